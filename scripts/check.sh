@@ -56,7 +56,7 @@ sanitize() {
     ninja -C build-asan --quiet
     ASAN_OPTIONS=detect_leaks=1:abort_on_error=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
         run_unit build-asan 4
-    REITOS_BUILD=build-asan $pytest tests/integration/test_abuse_leaks.py
+    REITOS_BUILD=build-asan $pytest tests/integration/abuse/test_abuse_leaks.py
 }
 
 fuzz() {
@@ -89,9 +89,9 @@ fuzz_one() {
 # Most wait most of the time, so four run at once on two cores. Those that race, or look at all processes, run two at a
 # time, and those that compare times alone.
 integration() {
-    few=$(ls tests/integration/test_abuse*.py tests/integration/test_idle.py tests/integration/test_reports.py \
-        tests/integration/test_soak.py)
-    alone=tests/integration/test_zygote.py
+    few=$(ls tests/integration/abuse/test_abuse*.py tests/integration/state/test_idle.py tests/integration/gateway/test_reports.py \
+        tests/integration/state/test_soak.py)
+    alone=tests/integration/shim/test_zygote.py
     slow="--durations=10 --durations-min=10"
     # shellcheck disable=SC2046,SC2086  # lists of words
     $pytest $slow -n 4 --dist loadscope $(printf -- '--ignore=%s ' $few $alone) tests/integration tests/state

@@ -1,5 +1,5 @@
 /* reitos: the command line. */
-#include "cli/cli.h"
+#include "cli/core/cli.h"
 
 int main(int argc, char **argv)
 {

@@ -8,7 +8,7 @@
 #include "base/alloc.h"
 #include "base/json.h"
 #include "base/log.h"
-#include "kernel/shim.h"
+#include "shim/shim.h"
 
 static const char usage[] =
     "usage: reitos-shim --data DIR [--grace SECONDS] [--journal-limit MIB] [--log text|json]\n"

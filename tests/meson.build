@@ -9,8 +9,8 @@ endif
 if get_option('fuzz')
   subdir('fuzz')
 endif
-# Our side of tests/integration/test_nb.py.
+# Our side of tests/integration/gateway/test_nb.py.
 executable('nb_tool', 'lib/nb_tool.c', dependencies: wire)
 executable('state_tool', 'lib/state_tool.c', dependencies: state)
-# The server under tests/integration/test_http.py.
+# The server under tests/integration/gateway/test_http.py.
 executable('http_echo', 'lib/http_echo.c', dependencies: http)

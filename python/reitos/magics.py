@@ -232,7 +232,7 @@ class Commands:
         for note in notes:
             print(f"  {note}")
 
-    # ---- devices: src/kernel/kernel_lease.c reads these lines before the kernel does ----
+    # ---- devices: src/shim/kernel_lease.c reads these lines before the kernel does ----
 
     def do_need(self, *words):
         print(f"Cells need {' '.join(words)} from here on." if words else "Cells need no devices from here on.")

@@ -20,7 +20,7 @@ def tracked(*paths):
 def commands():
     """Names of the commands: struct cli_command x = {"name", ... in src/cli/."""
     found = []
-    for path in sorted(Path("src/cli").glob("*.c")):
+    for path in sorted(Path("src/cli").rglob("*.c")):
         found += re.findall(r'struct cli_command \w+\s*=\s*\{\s*(?:\.name\s*=\s*)?"([a-z][\w-]*)"',
                             path.read_text())
     return found
@@ -29,7 +29,7 @@ def commands():
 def routes():
     """(method, path) of the tables in src/gateway, but for JupyterLab's pages and the login."""
     found = set()
-    for path in sorted(Path("src/gateway").glob("*.c")):
+    for path in sorted(p for d in ("gateway", "cluster", "daemon") for p in Path("src", d).rglob("*.c")):
         if path.stem in ("lab", "login"):
             continue
         text = path.read_text()
@@ -81,7 +81,7 @@ def main():
                 if "://" not in target and not (path.parent / target).exists():
                     bad.append(f"{path}: link to {target} leads nowhere")
             for name, test in re.findall(r"`(\w+\.py)::(\w+)`", content):
-                file = Path("tests/integration", name)
+                file = next(Path("tests/integration").rglob(name), Path(name))
                 if not file.exists() or f"def {test}(" not in file.read_text():
                     bad.append(f"{path}: there is no test {name}::{test}")
     print("\n".join(bad), end="\n" if bad else "")

@@ -6,16 +6,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-LAYERS = ["base", "store", "state", "wire", "meta", "device", "sched", "kernel", "node", "gateway",
-          "sim", "cli"]
+LAYERS = ["base", "store", "state", "wire", "meta", "device", "sched", "http", "journal", "proc",
+          "history", "shimc", "lease", "shim", "node", "gateway", "cluster", "daemon", "sim", "cli"]
 # library header -> files that may include it
 LIBRARIES = {
     r"jansson\.h": r"src/base/json\.h",
-    r"libwebsockets\.h": r"src/gateway/http\w*\.[ch]",
+    r"libwebsockets\.h": r"src/http/http\w*\.[ch]",
     r"zmq\w*\.h": r"src/wire/zmq_uv\.[ch]",
     r"curl/.*": r"src/wire/httpc\w*\.[ch]",
     r"sqlite3\.h": r"src/meta/sqlite\.c",
-    r"openssl/.*": r"src/base/crypto\.c|src/wire/link\w*\.c|src/gateway/http\w*\.c",
+    r"openssl/.*": r"src/base/crypto\.c|src/wire/link\w*\.c|src/http/http\w*\.c",
     r"ini\.h": r"src/base/conf\w*\.c",
     r"zstd\.h|blake3\.h": r"src/(base|store)/\w+\.c",
     r"Python\.h": r"python/.*",

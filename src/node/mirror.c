@@ -10,7 +10,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/log.h"
-#include "kernel/journal.h"
+#include "journal/journal.h"
 #include "node/node_own.h"
 #include "wire/frame.h"
 

@@ -9,9 +9,9 @@
 #include "base/fs.h"
 #include "base/log.h"
 #include "base/sys.h"
-#include "kernel/keeper.h"
 #include "node/node_own.h"
 #include "node/rules.h"
+#include "shimc/keeper.h"
 
 #define SKEW_US 5000000 /* of clocks, that people should hear of */
 #define DISK_FULL "the disk of its data is full: it gets no kernels"

@@ -5,7 +5,7 @@
  * others.
  * It keeps a link to each, on which it asks for a sign of life every NODE_BEAT_MS; one that has
  * given none for NODE_SILENT_MS is down. (When this node itself was too busy to listen, the others
- * get that time on top.) One whose daemon has ended, but not its shim (kernel/keeper.h), has
+ * get that time on top.) One whose daemon has ended, but not its shim (shimc/keeper.h), has
  * NODE_AWAY_MS until the next daemon is there: its kernels live on.
  *
  * A transient node is forgotten when it has gone: soon when it was told to end, and after a while

@@ -2,7 +2,7 @@
  *
  * A record is one chunk: a JSON object as payload, the tree (state/tree.h) as its first and only
  * reference. docs/state-format.md, "Version", specifies the fields. Which version comes after which
- * is not in it but in the control records (kernel/lineage.h). Any thread; calls block on the disk.
+ * is not in it but in the control records (history/lineage.h). Any thread; calls block on the disk.
  */
 #ifndef REITOS_STATE_VERSION_H
 #define REITOS_STATE_VERSION_H

@@ -8,8 +8,8 @@
 
 #include "base/alloc.h"
 #include "base/utf8.h"
-#include "gateway/http_parse.h"
-#include "gateway/ws_frame.h"
+#include "http/http_parse.h"
+#include "http/ws_frame.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

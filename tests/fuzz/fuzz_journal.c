@@ -6,9 +6,9 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "kernel/fold.h"
-#include "kernel/journal.h"
-#include "kernel/segment.h"
+#include "journal/fold.h"
+#include "journal/journal.h"
+#include "journal/segment.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

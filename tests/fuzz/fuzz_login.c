@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "gateway/cookie.h"
-#include "gateway/origin.h"
-#include "gateway/urltext.h"
+#include "gateway/auth/cookie.h"
+#include "http/origin.h"
+#include "http/urltext.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

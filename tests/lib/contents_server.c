@@ -7,8 +7,8 @@
 
 #include "base/alloc.h"
 #include "base/loop.h"
-#include "gateway/gw.h"
-#include "gateway/kernels.h"
+#include "gateway/core/gw.h"
+#include "gateway/kernels/kernels.h"
 #include "meta/meta.h"
 
 /* What the routes need of modules that are not here. */

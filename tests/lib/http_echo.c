@@ -1,4 +1,4 @@
-/* A server for tests of gateway/http.h: says what it received.
+/* A server for tests of http/http.h: says what it received.
  *
  *     http_echo LISTEN BASE_URL FILE [CERT KEY]
  *
@@ -15,7 +15,7 @@
 #include "base/log.h"
 #include "base/loop.h"
 #include "base/sys.h"
-#include "gateway/http.h"
+#include "http/http.h"
 
 static struct {
     uv_loop_t loop;

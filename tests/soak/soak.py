@@ -5,7 +5,7 @@
 What every cell has to find: counters, a chain of digests, random numbers, an alias, a view and a sum that all
 are functions of the number of steps done. After each death the state may be behind by what was not durable,
 never by more. At the end some of the published versions are taken back and checked, the store is verified,
-and no process may be left over. tests/integration/test_soak.py plays a short run.
+and no process may be left over. tests/integration/state/test_soak.py plays a short run.
 """
 
 import argparse

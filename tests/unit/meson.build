@@ -6,8 +6,8 @@ unit_tests = {
   'device': device,
   'usage': device,
   'meter': device,
-  'execq': kernel,
-  'fold': kernel,
+  'execq': shim,
+  'fold': journal,
   'frame': wire,
   'fs': base,
   'http_parse': http,
@@ -15,21 +15,21 @@ unit_tests = {
   'jmsg': wire,
   'jscan': wire,
   'json': wire,
-  'cellrun': kernel,
-  'journal': kernel,
+  'cellrun': journal,
+  'journal': journal,
   'kenv': shim,
   'kproc': shim,
-  'kspec': kernel,
+  'kspec': shimc,
   'link': wire,
   'kstate': shim,
   'lend': shim,
   'nb': wire,
   'nb_widgets': wire,
   'nbresume': cli,
-  'shimc': kernel,
+  'shimc': shimc,
   'contents': gateway,
-  'forget': statechan,
-  'retention': statechan,
+  'forget': history,
+  'retention': history,
   'pageout': shim,
   'pages': state,
   'meta': meta,
@@ -49,7 +49,7 @@ unit_tests = {
   'ws_frame': http,
   'zmq_uv': wire,
   'cookie': gateway,
-  'json5': gateway,
+  'json5': base,
   'lab': gateway,
   'origin': gateway,
   'throttle': gateway,
@@ -62,7 +62,7 @@ foreach name, deps : unit_tests
     depends: nvml_double, protocol: 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
 endforeach
 # 10,000 random schedules, side by side.
-schedules = executable('test_schedules', 'test_schedules.c', dependencies: [node, statechan, cmocka], c_args: '-Wno-conversion')
+schedules = executable('test_schedules', 'test_schedules.c', dependencies: [node, history, cmocka], c_args: '-Wno-conversion')
 foreach first : ['0', '2500', '5000', '7500']
   test('schedules ' + first, schedules, args: [first, '2500'], suite: 'unit', protocol: 'tap',
     env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])

@@ -10,7 +10,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "kernel/cellrun.h"
+#include "journal/cellrun.h"
 
 struct fixture {
     char base[64];

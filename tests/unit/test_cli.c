@@ -9,10 +9,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "cli/ask.h"
-#include "cli/cli.h"
-#include "cli/nbprep.h"
-#include "cli/routes.h"
+#include "cli/core/ask.h"
+#include "cli/core/cli.h"
+#include "cli/proxy/routes.h"
+#include "cli/runner/nbprep.h"
 
 /* --- the command table --------------------------------------------------------------------- */
 

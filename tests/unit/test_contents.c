@@ -11,10 +11,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "gateway/contents.h"
-#include "gateway/mime.h"
-#include "gateway/range.h"
-#include "gateway/trust.h"
+#include "gateway/contents/contents.h"
+#include "gateway/notebooks/trust.h"
+#include "http/mime.h"
+#include "http/range.h"
 
 static void test_paths(void **state)
 {

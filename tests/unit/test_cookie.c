@@ -14,7 +14,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "gateway/cookie.h"
+#include "gateway/auth/cookie.h"
 
 #define NOW ((int64_t)1800000000 * 1000000)
 #define NONCE "0123456789abcdef0123456789abcdef"

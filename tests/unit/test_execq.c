@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "kernel/execq.h"
+#include "shim/execq.h"
 
 /* What the queue asked for, as text: "send:a abort:b fail:c ". */
 struct fixture {

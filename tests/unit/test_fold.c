@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "kernel/fold.h"
+#include "journal/fold.h"
 #include "wire/textfold.h"
 
 static void expect_fold(const char *old, const char *add, const char *want)

@@ -14,7 +14,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/loop.h"
-#include "kernel/forget.h"
+#include "history/forget.h"
 #include "state/forget.h"
 #include "state/tree.h"
 #include "state/version.h"

@@ -10,8 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "gateway/http.h"
-#include "gateway/http_parse.h"
+#include "http/http.h"
+#include "http/http_parse.h"
 
 static char text[200000];
 static struct http_head head;

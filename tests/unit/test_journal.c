@@ -16,8 +16,8 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "kernel/journal.h"
-#include "kernel/segment.h"
+#include "journal/journal.h"
+#include "journal/segment.h"
 
 struct fixture {
     char base[64];

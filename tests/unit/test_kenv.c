@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "kernel/kenv.h"
+#include "shim/kenv.h"
 
 static json_t *parse(const char *text)
 {

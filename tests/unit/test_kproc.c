@@ -15,8 +15,8 @@
 #include "base/fs.h"
 #include "base/json.h"
 #include "base/loop.h"
-#include "kernel/kfiles.h"
-#include "kernel/kproc.h"
+#include "proc/kproc.h"
+#include "shim/kfiles.h"
 
 struct fixture {
     uv_loop_t loop;

@@ -11,7 +11,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/sys.h"
-#include "kernel/kspec.h"
+#include "shimc/kspec.h"
 
 #define GOOD                                                                             \
     "{\"argv\":[\"python\",\"-m\",\"ipykernel_launcher\",\"-f\",\"{connection_file}\"]," \

@@ -6,7 +6,7 @@
 #include <cmocka.h>
 
 #include "base/alloc.h"
-#include "kernel/kstate.h"
+#include "shim/kstate.h"
 
 static void life_of_a_kernel(void **state)
 {

@@ -12,11 +12,11 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "gateway/hub_api.h"
-#include "gateway/jdirs.h"
-#include "gateway/lab.h"
-#include "gateway/static.h"
-#include "gateway/terminals.h"
+#include "gateway/auth/hub_api.h"
+#include "gateway/core/jdirs.h"
+#include "gateway/lab/lab.h"
+#include "gateway/terminals/terminals.h"
+#include "http/static.h"
 
 static void rendered(const char *tmpl, const char *want)
 {

@@ -13,7 +13,7 @@
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "device/usage.h"
-#include "kernel/lend.h"
+#include "lease/lend.h"
 
 #define KERNELS 12
 #define DEVICES 4

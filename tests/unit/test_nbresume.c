@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "cli/nbresume.h"
+#include "cli/runner/nbresume.h"
 
 static json_t *parse(const char *text)
 {

@@ -18,7 +18,7 @@
 #include "base/fs.h"
 #include "base/listener.h"
 #include "base/sys.h"
-#include "kernel/journal.h"
+#include "journal/journal.h"
 #include "node/node_own.h"
 #include "wire/link_keys.h"
 

@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "gateway/origin.h"
+#include "http/origin.h"
 
 static int allowed(const char *allow, const char *pattern, const char *origin)
 {

@@ -17,7 +17,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "kernel/pageout.h"
+#include "proc/pageout.h"
 
 #define SIZE ((size_t)64 << 20)
 #define ALWAYS 101 /* per cent: there is never enough */

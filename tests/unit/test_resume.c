@@ -12,7 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "gateway/resume.h"
+#include "gateway/kernels/resume.h"
 
 static char path[] = "/tmp/reitos-resume-XXXXXX";
 

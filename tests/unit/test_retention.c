@@ -11,7 +11,7 @@
 #include "base/fs.h"
 #include "base/loop.h"
 #include "base/sys.h"
-#include "kernel/retention.h"
+#include "history/retention.h"
 
 #define SECOND ((int64_t)1000000)
 #define HOUR (3600 * SECOND)

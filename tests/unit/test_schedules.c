@@ -1,6 +1,6 @@
 /* Random schedules of kills, stops, cuts and delays in virtual time. Who runs the kernel, who has
  * copies and what is published is decided by the daemon's own code (node/rules.h,
- * kernel/lineage.h); links, control records, disks and the kernel's process are stand-ins.
+ * history/lineage.h); links, control records, disks and the kernel's process are stand-ins.
  *
  *     test_schedules [SEED [COUNT]]
  *
@@ -19,7 +19,7 @@
 #include "base/list.h"
 #include "base/log.h"
 #include "base/sys.h"
-#include "kernel/lineage.h"
+#include "history/lineage.h"
 #include "meta/meta_own.h"
 #include "node/node.h"
 #include "node/rules.h"
@@ -526,7 +526,7 @@ static void restore(void *arg)
         start_end(s, "was ended before it began");
 }
 
-/* As kernel/statechan.c has it. */
+/* As history/statechan.c has it. */
 static void process_begins(void *arg, int alive)
 {
     struct start *s = arg;
@@ -549,7 +549,7 @@ static void on_taken(void *arg)
     (void)arg;
 }
 
-/* The shim does not wait for a slow one with its answer, and gateway/takeover.c takes it for
+/* The shim does not wait for a slow one with its answer, and cluster/takeover.c takes it for
  * started. */
 static void is_slow(void *arg, int alive)
 {

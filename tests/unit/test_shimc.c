@@ -12,8 +12,8 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/loop.h"
-#include "kernel/shimc.h"
-#include "kernel/shimc_open.h"
+#include "shimc/shimc.h"
+#include "shimc/shimc_open.h"
 #include "wire/frame.h"
 
 /* A shim that writes down what it is asked ("hello 1 cli; list; ...") and answers as told. */

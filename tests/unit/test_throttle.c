@@ -8,7 +8,7 @@
 
 #include <stdio.h>
 
-#include "gateway/throttle.h"
+#include "http/throttle.h"
 
 #define T0 ((int64_t)1000000000)
 

@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "gateway/urltext.h"
+#include "http/urltext.h"
 
 static void field_is(const char *form, const char *key, const char *want)
 {

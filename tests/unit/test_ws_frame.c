@@ -8,7 +8,7 @@
 
 #include <string.h>
 
-#include "gateway/ws_frame.h"
+#include "http/ws_frame.h"
 
 static int parse(const void *p, size_t len, struct ws_frame *f)
 {

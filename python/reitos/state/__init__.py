@@ -7,6 +7,11 @@ Both report, for each name, ("exact", None) or ("missing", why). docs/state-form
 what is in the file. Restoring runs no code of the notebook and opens no file for writing.
 """
 
+# ruff: noqa: E402
+# Saved images refer to functions by module name, so the per-library modules in libraries/ are
+# imported as reitos.state.NAME.
+__path__.append(__path__[0] + "/libraries")
+
 import reitos.state.load  # noqa: F401 - before the function of this name, which would be hidden by it
 from reitos.state import ambient, modules, tensors, traits
 from reitos.state.names import user_names

@@ -1,7 +1,7 @@
 """Whether an idle kernel may sleep: its process is dropped, since its state is in the store, and comes back
 with the next request. What only a living process can keep prevents it, and has a name here.
 
-The shim asks on the control channel (kernel/kernel_sleep.c): first whether the kernel may sleep, which
+The shim asks on the control channel (shim/kernel_sleep.c): first whether the kernel may sleep, which
 makes it save what changed after its last cell; then, with all requests held back, to end itself.
 """
 

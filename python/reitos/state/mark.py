@@ -60,7 +60,7 @@ def import_module(name):
 
 class Mark:
     """Which request's code has begun, and what cell that is: known also after we were killed, to the shim and
-    to the process that comes after (kernel/kfiles.h). `before`: what the process before told of its last cell,
+    to the process that comes after (shim/kfiles.h). `before`: what the process before told of its last cell,
     None if there was none: (its count, counts of which the first that was not saved is the first lost one,
     count of the last, source of the last). `deaths`: modules in whose import a process has ended."""
 

@@ -1,8 +1,30 @@
-state_files = files('__init__.py', 'ambient.py', 'changes.py', 'channel.py', 'checkout.py', 'effects.py', 'errors.py',
-  'hooks.py', 'idle.py', 'jax_parts.py', 'kernel.py', 'late.py', 'link.py', 'load.py', 'mark.py', 'mentions.py', 'modules.py', 'names.py',
-  'outside.py', 'parts.py', 'patches.py', 'record.py', 'recompute.py', 'registries.py', 'restored.py', 'resume.py', 'save.py',
-  'settings.py', 'tensors.py', 'traits.py', 'unseen.py')
+state_files = files(
+  '__init__.py',
+  'ambient.py',
+  'changes.py',
+  'channel.py',
+  'checkout.py',
+  'effects.py',
+  'errors.py',
+  'hooks.py',
+  'idle.py',
+  'kernel.py',
+  'late.py',
+  'link.py',
+  'load.py',
+  'mark.py',
+  'mentions.py',
+  'modules.py',
+  'names.py',
+  'patches.py',
+  'recompute.py',
+  'record.py',
+  'restored.py',
+  'resume.py',
+  'save.py',
+)
 foreach f : state_files
   fs.copyfile(f)
 endforeach
 install_data(state_files, install_dir: package_dir / 'state')
+subdir('libraries')

@@ -1,0 +1,20 @@
+/* Nodes that come and go: what `reitos cluster` does besides init and join. Blocking. */
+#ifndef REITOS_CLI_CLUSTER_H
+#define REITOS_CLI_CLUSTER_H
+
+#include "cli/core/cli.h"
+
+/* Makes the keys of one more node of the cluster whose folder --dir names, and puts them into `to`,
+ * an absolute path: node.pem is its --node-key. *ret_meta: its --meta; heap. */
+int cluster_keys(const struct cli *c, const char *name, const char *address, const char *to,
+                 char **ret_meta, struct err *e) WARN_UNUSED;
+
+/* Whether this is the certificate of that cluster's authority. */
+int cluster_is_of(const struct cli *c, const char *authority);
+
+int noderun_run(struct cli *c, struct err *e); /* node: in the foreground (noderun.c) */
+int slurm_up(struct cli *c, struct err *e);    /* up: submits jobs that do that (slurm.c) */
+int slurm_down(struct cli *c, struct err *e);  /* down: lets them end */
+int slurm_submit(const char *script, char **ret_job, struct err *e) WARN_UNUSED; /* heap */
+
+#endif

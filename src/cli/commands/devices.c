@@ -1,0 +1,127 @@
+/* reitos devices: what this machine lends to cells, and who has it. */
+#include <string.h>
+
+#include "base/alloc.h"
+#include "cli/core/ask.h"
+#include "shimc/shimc.h"
+
+#define ASK_MS 5000
+
+static char *joined(const json_t *list)
+{
+    struct buf b = BUF_INIT(1 << 16);
+    size_t i;
+    json_t *v;
+    json_array_foreach(list, i, v)
+    {
+        if (json_is_string(v))
+            buf_add(&b, "%s%s", b.len ? " " : "", json_string_value(v));
+        else
+            buf_add(&b, "%s%lld", b.len ? " " : "", (long long)json_integer_value(v));
+    }
+    return b.data ? buf_steal(&b) : xstrdup("");
+}
+
+/* Notebook of a kernel; its id when it has none. */
+static const char *notebook(const json_t *kernels, const char *id)
+{
+    const json_t *k;
+    const char *path =
+        ask_pick(kernels, id, &k, NULL) < 0 ? "" : shimc_notebook(json_object_get(k, "annotation"));
+    return *path ? path : id;
+}
+
+static void print_device(const json_t *v)
+{
+    long long foreign = json_get_int(v, "foreign", 0);
+    printf("device   %s  %s  %lld of %lld MiB used%s", json_get_str(v, "id", ""),
+           json_get_str(v, "name", ""), (long long)json_get_int(v, "used", 0) >> 20,
+           (long long)json_get_int(v, "memory", 0) >> 20,
+           json_get_bool(v, "lost", 0) ? "  DOES NOT ANSWER" : "");
+    if (json_object_get(v, "busy"))
+        printf("  %.0f %% busy", json_number_value(json_object_get(v, "busy")));
+    if (json_get_int(v, "celsius", 0))
+        printf("  %lld C", (long long)json_get_int(v, "celsius", 0));
+    if (foreign)
+        printf("  %lld PROCESSES OF OTHERS", foreign);
+    putchar('\n');
+}
+
+/* "idle, held until 14:03:20 UTC" */
+static char *state_of(const json_t *loan)
+{
+    const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
+    if (!strcmp(state, "left")) /* its process is still there */
+        return xstrdup("idle, gives way");
+    return strlen(until) < 19 ? xstrdup(state)
+                              : xasprintf("%s, held until %.8s UTC", state, until + 11);
+}
+
+static void print_text(struct cli *c, const json_t *answer, const json_t *kernels)
+{
+    static const struct cli_column columns[] = {
+        {"notebook", "NOTEBOOK", 0}, {"state", "STATE", 0}, {"need", "NEEDS", 0},
+        {"devices", "DEVICES", 0},   {"cores", "CORES", 0}, {"seconds", "SECONDS", 1},
+    };
+    const json_t *devices = json_object_get(answer, "devices");
+    const char *fault = json_get_str(answer, "fault", "");
+    autofree char *cores = joined(json_object_get(answer, "cores"));
+    size_t i;
+    json_t *v;
+    printf("policy   %s\ncores    %s\nmemory   %lld MiB\n", json_get_str(answer, "policy", "none"),
+           cores, (long long)(json_get_int(answer, "memory", 0) >> 20));
+    if (*json_get_str(answer, "user_limit", ""))
+        printf("limit    %s for each user\n", json_get_str(answer, "user_limit", ""));
+    if (*json_get_str(answer, "group_limit", ""))
+        printf("groups   %s\n", json_get_str(answer, "group_limit", ""));
+    json_array_foreach(devices, i, v) print_device(v);
+    if (*fault)
+        printf("GPUs     %s\n", fault);
+    autojson json_t *rows = json_array();
+    json_array_foreach(json_object_get(answer, "loans"), i, v)
+    {
+        autofree char *has = joined(json_object_get(v, "devices"));
+        autofree char *on = joined(json_object_get(v, "cores"));
+        autofree char *state = state_of(v);
+        json_array_append_new(
+            rows,
+            json_pack("{s:s,s:s,s:s,s:s,s:s,s:I}", "notebook",
+                      notebook(kernels, json_get_str(v, "kernel", "")), "state", state, "need",
+                      json_get_str(v, "need", ""), "devices", has, "cores", on, "seconds",
+                      (json_int_t)json_number_value(json_object_get(v, "seconds"))));
+    }
+    if (json_array_size(rows))
+        cli_print_rows(c, rows, columns, COUNTOF(columns));
+}
+
+static int run_devices(struct cli *c, struct err *e)
+{
+    autojson json_t *answer = NULL;
+    autojson json_t *kernels = NULL;
+    int rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
+    if (rc == 0)
+        rc = ask_kernels(c, &kernels, e);
+    if (rc < 0)
+        return rc;
+    json_object_del(answer, "re");
+    if (c->json)
+        cli_print_json(answer);
+    else
+        print_text(c, answer, kernels);
+    return 0;
+}
+
+static const struct cli_option options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
+
+const struct cli_command cli_devices = {
+    .name = "devices",
+    .operands = "",
+    .summary = "show devices and cores, and the cells that have them or wait",
+    .description =
+        "A cell says what it needs in its first line: %%reitos gpu=1 cpu=4 mem=8G. It has "
+        "that while it runs. Exit code 3 when no kernel has been started yet.",
+    .examples =
+        "reitos devices\nreitos devices -o json | jq '.loans[] | select(.state == \"waits\")'",
+    .options = options,
+    .run = run_devices,
+};

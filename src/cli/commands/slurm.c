@@ -1,0 +1,302 @@
+/* reitos cluster up, down --slurm: nodes of a cluster as jobs of Slurm, each a batch script that
+ * runs `reitos cluster node` (noderun.c). Slurm is asked by its commands. */
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <poll.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "base/number.h"
+#include "base/sys.h"
+#include "cli/commands/cluster.h"
+#include "cli/core/kern.h"
+
+#define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
+#define ANSWER_MAX ((size_t)1 << 20)
+#define LOOK_MS 500
+
+/* ---- Slurm's commands ---- */
+
+static void become(const char *const *argv, int in, int out)
+{
+    if (dup2(in, 0) < 0 || dup2(out, 1) < 0 || dup2(out, 2) < 0)
+        _exit(127);
+    execvp(argv[0], (char *const *)(uintptr_t)argv);
+    _exit(errno == ENOENT ? 126 : 127);
+}
+
+/* What the command says, without the line's end; heap. It reads from the file `in`. */
+static int ask(const char *const *argv, const char *in, char **ret, struct err *e)
+{
+    int ends[2], status = 0;
+    autobuf struct buf said = BUF_INIT(ANSWER_MAX);
+    autofd int file = open(in, O_RDONLY | O_CLOEXEC);
+    if (file < 0 || pipe2(ends, O_CLOEXEC) < 0)
+        return err_errno(e, errno, "%s", in);
+    pid_t pid = fork();
+    if (pid == 0)
+        become(argv, file, ends[1]);
+    close(ends[1]);
+    int rc =
+        pid < 0 ? err_errno(e, errno, "%s", argv[0]) : fs_read_fd(ends[0], ANSWER_MAX, &said, e);
+    close(ends[0]);
+    while (pid > 0 && waitpid(pid, &status, 0) < 0 && errno == EINTR) {
+    }
+    while (said.len && said.data[said.len - 1] == '\n')
+        said.data[--said.len] = '\0';
+    if (rc == 0 && WIFEXITED(status) && WEXITSTATUS(status) == 126)
+        return err_set(e, ERR_UNAVAILABLE, "%s: not found; is this a machine of a Slurm cluster?",
+                       argv[0]);
+    if (rc == 0 && status)
+        return err_set(e, ERR_UNAVAILABLE, "%s: %s", argv[0],
+                       said.len ? buf_str(&said) : "it has failed");
+    if (rc == 0)
+        *ret = buf_steal(&said);
+    return rc;
+}
+
+int slurm_submit(const char *script, char **ret_job, struct err *e)
+{
+    const char *argv[] = {"sbatch", "--parsable", NULL};
+    autofree char *said = NULL;
+    int rc = ask(argv, script, &said, e);
+    if (rc < 0)
+        return rc;
+    const char *last = strrchr(said, '\n'); /* behind its warnings: JOB or JOB;CLUSTER */
+    last = last ? last + 1 : said;
+    *ret_job = xstrndup(last, strcspn(last, ";"));
+    return 0;
+}
+
+/* ---- up ---- */
+
+/* As one word of a shell, and of a line for sbatch. */
+static void add_word(struct buf *b, const char *word)
+{
+    buf_add(b, " '");
+    for (; *word; word++)
+        if (*word == '\'')
+            buf_add(b, "'\\''");
+        else
+            buf_add(b, "%c", *word);
+    buf_add(b, "'");
+}
+
+static void add_option(struct buf *b, const char *name, const char *value)
+{
+    autofree char *word = xasprintf("--%s=%s", name, value ? value : "");
+    if (value)
+        add_word(b, word);
+}
+
+static int read_notice(const struct cli *c, int64_t *ret_s, struct err *e)
+{
+    const char *notice = cli_value(c, "notice"), *idle = cli_value(c, "idle");
+    int64_t us;
+    if (idle && number_time(idle, &us) < 0)
+        return err_set(e, ERR_INVALID, "--idle: \"%.40s\" is not a time like 30m", idle);
+    if (number_time(notice ? notice : "5m", &us) < 0 || us > 65535000000)
+        return err_set(e, ERR_INVALID, "--notice: \"%.40s\" is not a time like 5m", notice);
+    *ret_s = us / 1000000;
+    return 0;
+}
+
+/* All that sbatch is to know stands in the script, so that a job can submit the one that follows
+ * it. `dir`: the cluster's folder, which names its jobs, and where they write what happens. */
+static int write_script(const struct cli *c, const char *dir, struct buf *b, struct err *e)
+{
+    static const struct conf none = {.python = ""};
+    int64_t notice_s = 0;
+    int rc = read_notice(c, &notice_s, e);
+    if (rc < 0)
+        return rc;
+    const char *root = cli_value(c, "root");
+    autofree char *served = realpath(root ? root : c->conf.root, NULL);
+    if (!served)
+        return err_errno(e, errno, "%s", root ? root : c->conf.root);
+    autofree char *log = xasprintf("%s/slurm-%%j.log", dir);
+    autofree char *notice = xasprintf("%llds", (long long)notice_s);
+    autofree char *signal = xasprintf("B:USR1@%lld", (long long)notice_s);
+    struct paths p;
+    paths_find(&p, &none);
+    autofree char *program = xasprintf("%s/reitos", p.dir);
+    paths_free(&p);
+    buf_add(b, "#!/bin/sh\n#SBATCH --job-name=reitos");
+    add_option(b, "output", log);
+    add_option(b, "time", cli_value(c, "time"));
+    add_option(b, "partition", cli_value(c, "partition"));
+    for (int i = 2; i < c->noperands; i++)
+        add_word(b, c->operands[i]);
+    add_option(b, "signal", signal);
+    add_option(b, "comment", dir);
+    buf_add(b, "\nexec");
+    add_word(b, program);
+    buf_add(b, " cluster node");
+    add_option(b, "dir", dir);
+    add_option(b, "notice", notice);
+    add_option(b, "idle", cli_value(c, "idle"));
+    buf_add(b, "%s --", cli_given(c, "renew") ? " --successor=\"$0\"" : "");
+    add_option(b, "root", served);
+    buf_add(b, "\n");
+    return 0;
+}
+
+/* The folder of `reitos cluster init`. Heap. */
+static int find_dir(const struct cli *c, char **ret, struct err *e)
+{
+    const char *dir = cli_value(c, "dir") ? cli_value(c, "dir") : "reitos-cluster";
+    autofree char *records = xasprintf("%s/cluster.json", dir);
+    if (!cli_given(c, "slurm"))
+        return err_set(e, ERR_INVALID, "where do nodes come from? --slurm is the one source");
+    if (access(records, R_OK) < 0)
+        return err_set(e, ERR_INVALID,
+                       "%s: no cluster is there; `reitos cluster init` makes one, --dir names it",
+                       dir);
+    *ret = realpath(dir, NULL);
+    return *ret ? 0 : err_errno(e, errno, "%s", dir);
+}
+
+static void print_jobs(const struct cli *c, const json_t *jobs)
+{
+    static const struct cli_column columns[] = {{"job", "JOB", 0}, {"node", "NODE", 0}};
+    cli_print_rows(c, jobs, columns, COUNTOF(columns));
+}
+
+int slurm_up(struct cli *c, struct err *e)
+{
+    int64_t n = 0;
+    autofree char *dir = NULL;
+    autobuf struct buf script = BUF_INIT(ANSWER_MAX);
+    autojson json_t *jobs = json_array();
+    int rc = find_dir(c, &dir, e);
+    if (rc < 0)
+        return rc;
+    if (c->noperands < 2 ||
+        number_decimal(c->operands[1], strlen(c->operands[1]), 1, JOBS_MAX, &n) < 0 || n < 1)
+        return err_set(e, ERR_INVALID, "how many? reitos cluster up --slurm 3; at most %d",
+                       JOBS_MAX);
+    rc = write_script(c, dir, &script, e);
+    autofree char *path = xasprintf("%s/slurm.sh", dir);
+    if (rc == 0)
+        rc = fs_write_path(path, buf_str(&script), script.len, 0600, e);
+    for (int64_t i = 0; i < n && rc == 0; i++) {
+        autofree char *job = NULL;
+        rc = slurm_submit(path, &job, e);
+        autofree char *node = xasprintf("slurm-%s", job ? job : "");
+        if (rc == 0)
+            json_array_append_new(jobs, json_pack("{s:s,s:s}", "job", job, "node", node));
+    }
+    if (json_array_size(jobs))
+        print_jobs(c, jobs);
+    return rc;
+}
+
+/* ---- down ---- */
+
+/* {job: state} of this cluster. New reference. */
+static int list_jobs(const char *dir, json_t **ret, struct err *e)
+{
+    autofree char *user = xasprintf("--user=%u", (unsigned)getuid()), *text = NULL;
+    const char *argv[] = {"squeue", "--noheader", user, "--format=%A %T %k", NULL};
+    int rc = ask(argv, "/dev/null", &text, e);
+    if (rc < 0)
+        return rc;
+    *ret = json_object();
+    for (char *line = text, *next; line && *line; line = next) {
+        next = strchr(line, '\n');
+        if (next)
+            *next++ = '\0';
+        char *state = line + strcspn(line, " "), *comment = state + (*state != '\0');
+        comment += strcspn(comment, " ");
+        if (!*comment || strcmp(comment + 1, dir) != 0)
+            continue;
+        *state++ = *comment = '\0';
+        json_object_set_new(*ret, line, json_string(state));
+    }
+    return 0;
+}
+
+static int is_wanted(const struct cli *c, const char *job)
+{
+    for (int i = 1; i < c->noperands; i++) {
+        const char *word = c->operands[i];
+        if (!strcmp(strncmp(word, "slurm-", 6) ? word : word + 6, job))
+            return 1;
+    }
+    return c->noperands == 1;
+}
+
+/* Only the script is told: its kernels leave before they hear of it. */
+static int end_job(const char *job, const char *state, struct err *e)
+{
+    const char *begun[] = {"scancel", "--batch", "--signal=TERM", job, NULL};
+    const char *waits[] = {"scancel", job, NULL};
+    autofree char *said = NULL;
+    return ask(strcmp(state, "PENDING") ? begun : waits, "/dev/null", &said, e);
+}
+
+/* Those that were told, and are still there. */
+static int left_of(const char *dir, const json_t *told, size_t *ret, struct err *e)
+{
+    autojson json_t *jobs = NULL;
+    const char *job;
+    json_t *state;
+    int rc = list_jobs(dir, &jobs, e);
+    *ret = 0;
+    if (rc == 0)
+        json_object_foreach((json_t *)(uintptr_t)told, job, state) *ret +=
+            json_object_get(jobs, job) != NULL;
+    return rc;
+}
+
+static int wait_for_end(const char *dir, const json_t *told, int64_t deadline_s, struct err *e)
+{
+    size_t left = json_object_size(told), shown = 0;
+    int64_t until = sys.mono_us() + deadline_s * 1000000;
+    int rc = 0;
+    while (rc == 0 && left && sys.mono_us() < until) {
+        if (left != shown)
+            fprintf(stderr, "%zu jobs left\n", left);
+        shown = left;
+        poll(NULL, 0, LOOK_MS);
+        rc = left_of(dir, told, &left, e);
+    }
+    if (rc == 0 && left)
+        return err_set(e, ERR_TIMEOUT,
+                       "%zu jobs are still there; `reitos nodes` tells whose kernels have not left",
+                       left);
+    return rc;
+}
+
+int slurm_down(struct cli *c, struct err *e)
+{
+    autofree char *dir = NULL;
+    autojson json_t *jobs = NULL;
+    autojson json_t *told = json_object();
+    const char *job;
+    json_t *state;
+    int64_t deadline = 0;
+    int rc = find_dir(c, &dir, e);
+    if (rc == 0)
+        rc = cli_number(c, "deadline", 600, &deadline, e);
+    if (rc == 0)
+        rc = list_jobs(dir, &jobs, e);
+    json_object_foreach(jobs, job, state)
+    {
+        if (rc < 0 || !is_wanted(c, job))
+            continue;
+        rc = end_job(job, json_string_value(state), e);
+        json_object_set(told, job, state);
+    }
+    if (rc < 0)
+        return rc;
+    if (!json_object_size(told))
+        return err_set(e, ERR_NOT_FOUND, "no such job of this cluster is there");
+    return wait_for_end(dir, told, deadline, e);
+}

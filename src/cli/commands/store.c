@@ -1,0 +1,152 @@
+/* reitos store: a chunk store looked at from outside. It is only read, also beside its daemon. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "cli/core/api.h"
+#include "cli/core/cli.h"
+#include "store/store.h"
+
+static int du(const struct cli *c, struct store *s)
+{
+    static const struct cli_column columns[] = {
+        {"chunks", "CHUNKS", 1}, {"packs", "PACKS", 1}, {"bytes", "BYTES", 1},
+        {"stored", "STORED", 1}, {"plain", "PLAIN", 1}, {"damaged", "DAMAGED", 1},
+    };
+    struct store_usage u;
+    store_usage(s, &u);
+    autojson json_t *row =
+        json_pack("{s:I,s:I,s:I,s:I,s:I,s:I}", "chunks", (json_int_t)u.chunks, "packs",
+                  (json_int_t)u.packs, "bytes", (json_int_t)u.bytes, "stored", (json_int_t)u.stored,
+                  "plain", (json_int_t)u.plain, "damaged", (json_int_t)u.damaged);
+    if (c->json) {
+        cli_print_json(row);
+        return 0;
+    }
+    autojson json_t *rows = json_array();
+    json_array_append(rows, row);
+    cli_print_rows(c, rows, columns, COUNTOF(columns));
+    return 0;
+}
+
+struct verify {
+    json_t *faults;
+    int64_t began_us, told_us;
+    int terminal;
+};
+
+static void on_fault(void *arg, const struct chunk_id *id, const char *what)
+{
+    struct verify *v = arg;
+    char text[CHUNK_ID_TEXT];
+    json_array_append_new(v->faults, json_pack("{s:s,s:s}", "chunk",
+                                               id ? chunk_id_text(id, text) : "", "fault", what));
+}
+
+static int on_progress(void *arg, uint64_t done, uint64_t all)
+{
+    struct verify *v = arg;
+    int64_t now = sys.mono_us();
+    if (v->terminal && now - v->began_us > 1000000 && now - v->told_us > 200000) {
+        v->told_us = now;
+        fprintf(stderr, "\r%" PRIu64 " of %" PRIu64 " chunks", done, all);
+    }
+    if (v->told_us && done == all)
+        fprintf(stderr, "\r%*s\r", 60, "");
+    return 0;
+}
+
+static int verify(const struct cli *c, struct store *s, struct err *e)
+{
+    static const struct cli_column columns[] = {{"chunk", "CHUNK", 0}, {"fault", "FAULT", 0}};
+    struct store_usage u;
+    autojson json_t *faults = json_array();
+    struct verify v = {
+        .faults = faults, .began_us = sys.mono_us(), .terminal = isatty(STDERR_FILENO)};
+    struct store_check check = {on_fault, on_progress, &v};
+    store_usage(s, &u);
+    int64_t n = store_verify(s, &check, e);
+    if (n < 0)
+        return (int)n;
+    if (c->json) {
+        autojson json_t *all =
+            json_pack("{s:I,s:O}", "chunks", (json_int_t)u.chunks, "faults", faults);
+        cli_print_json(all);
+    } else if (n) {
+        cli_print_rows(c, faults, columns, COUNTOF(columns));
+    } else {
+        printf("%" PRIu64 " chunks, all sound\n", u.chunks);
+    }
+    return n ? err_set(e, ERR_IO, "faults found: %" PRId64, n) : 0;
+}
+
+/* The daemon's store is its own to write: it is asked. */
+static int gc(struct cli *c, struct err *e)
+{
+    static const struct cli_column columns[] = {{"dropped", "VERSIONS DROPPED", 1},
+                                                {"dead_chunks", "CHUNKS FREED", 1},
+                                                {"freed", "BYTES FREED", 1},
+                                                {"chunks", "CHUNKS", 1},
+                                                {"bytes", "BYTES", 1},
+                                                {"held", "HELD", 1},
+                                                {"missing", "MISSING", 1},
+                                                {"unreadable", "UNREADABLE", 1}};
+    autojson json_t *answer = NULL;
+    autojson json_t *body = json_pack("{s:b}", "exact", cli_given(c, "exact"));
+    int rc = api_call(c, "POST", "reitos/api/store/gc", body, &answer, e);
+    if (rc < 0)
+        return rc;
+    autojson json_t *rows = json_array();
+    json_array_append(rows, answer);
+    if (c->json)
+        cli_print_json(answer);
+    else
+        cli_print_rows(c, rows, columns, COUNTOF(columns));
+    return 0;
+}
+
+static int run_store(struct cli *c, struct err *e)
+{
+    const char *action = c->operands[0];
+    int verifies = strcmp(action, "verify") == 0;
+    struct store *s;
+    if (strcmp(action, "gc") == 0 && c->noperands == 1)
+        return gc(c, e);
+    if (!verifies && strcmp(action, "du") != 0)
+        return err_set(e, ERR_INVALID, "%.40s: the actions are du, verify and, of the daemon's, gc",
+                       action);
+    autofree char *own = xasprintf("%s/store", c->conf.data);
+    int r = store_open(c->noperands > 1 ? c->operands[1] : own,
+                       &(struct store_options){.read_only = 1}, &s, e);
+    if (r < 0)
+        return r;
+    r = verifies ? verify(c, s, e) : du(c, s);
+    store_close(s);
+    return r;
+}
+
+static const struct cli_option options[] = {
+    {"exact", 0, NULL, "of gc: leave no byte behind of what is freed"},
+    CLI_OUTPUT,
+    CLI_OPTIONS_END};
+
+const struct cli_command cli_store = {
+    .name = "store",
+    .operands = "du|verify|gc [FOLDER]",
+    .summary = "look after a chunk store",
+    .description =
+        "Without FOLDER: that of the data folder, where versions are. du tells what a store takes: "
+        "its chunks, the bytes of its files, of the chunks in them, and of those before "
+        "compression, and the stretches that were found damaged. verify reads every chunk, "
+        "compares it with its name and looks for what it refers to; exit code 1 when there are "
+        "faults. Both only read, also while another process writes. gc asks the daemon to drop "
+        "the versions that its rule for old ones does not keep, and to free what only they held.",
+    .examples = "reitos store du\nreitos store verify /srv/states -o json\nreitos store gc",
+    .options = options,
+    .min = 1,
+    .max = 2,
+    .run = run_store,
+};

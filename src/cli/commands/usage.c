@@ -1,0 +1,207 @@
+/* reitos usage: what cells have used, from the journal in the data folder. */
+#include "device/usage.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "cli/core/cli.h"
+
+#define HOUR 3600.0
+#define KWH 3.6e6 /* joules */
+
+static const struct {
+    const char *name, *title;
+} groups[] = {[USAGE_USER] = {"user", "USER"},
+              [USAGE_KERNEL] = {"kernel", "KERNEL"},
+              [USAGE_NOTEBOOK] = {"notebook", "NOTEBOOK"},
+              [USAGE_DAY] = {"day", "DAY(UTC)"}};
+
+static int read_query(const struct cli *c, struct usage_query *q, struct err *e)
+{
+    static const char *const times[] = {"since", "before"};
+    int64_t *const at[] = {&q->from_us, &q->to_us};
+    const char *by = cli_value(c, "by");
+    const char *carbon = cli_given(c, "carbon") ? cli_value(c, "carbon") : c->conf.carbon;
+    for (size_t i = 0; by && i < COUNTOF(groups); i++)
+        if (strcmp(by, groups[i].name) == 0)
+            q->by = (enum usage_by)i;
+    for (size_t i = 0; i < COUNTOF(times); i++) {
+        const char *text = cli_value(c, times[i]);
+        *at[i] = text ? sys_time_parse(text) : 0;
+        if (*at[i] < 0)
+            return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is no date like 2026-01-31", times[i],
+                           text);
+    }
+    autofree char *file = carbon_file(carbon, c->conf.data);
+    return *file ? carbon_open(file, &q->carbon, e) : 0;
+}
+
+/* ---- rows ---- */
+
+/* Rounded for people, whole for programs. */
+static json_t *figure(const struct cli *c, double v, int decimals)
+{
+    char text[32];
+    double least = decimals == 3 ? 0.001 : decimals == 2 ? 0.01 : 1;
+    if (c->json)
+        return json_real(v);
+    if (v > 0 && v < least)
+        snprintf(text, sizeof text, "<%g", least);
+    else
+        snprintf(text, sizeof text, "%.*f", decimals, v);
+    return json_string(text);
+}
+
+static json_t *row_of(const struct cli *c, const struct usage_query *q, const struct usage_row *u)
+{
+    double kwh = u->joules / KWH, device_hours = u->devices / HOUR;
+    double device = c->conf.price_device, energy = c->conf.price_energy;
+    json_t *row = json_object();
+    const struct {
+        const char *name;
+        double value;
+        int decimals;
+        bool unknown;
+    } figures[] = {
+        {"waited_seconds", u->waited, 0, false},
+        {"device_hours", device_hours, 2, false},
+        {"core_hours", u->cores / HOUR, 2, false},
+        {"idle_device_hours", u->idle_devices / HOUR, 2, false},
+        {"idle_core_hours", u->idle_cores / HOUR, 2, false},
+        {"kwh", kwh, 3, false},
+        {"kwh_measured", u->measured / KWH, 3, false},
+        {"co2e_grams", u->grams, 2, !q->carbon},
+        {"cost", device_hours * device + kwh * energy, 2, device <= 0 && energy <= 0},
+    };
+    const char *key = u->key ? u->key : "(all)";
+    size_t shown = q->by == USAGE_KERNEL && !c->json ? strnlen(key, 8) : strlen(key);
+    if (u->key || !c->json)
+        json_object_set_new(row, groups[q->by].name, json_stringn(key, shown));
+    json_object_set_new(row, "cells", json_integer((json_int_t)u->cells));
+    for (size_t i = 0; i < COUNTOF(figures); i++)
+        json_object_set_new(row, figures[i].name,
+                            figures[i].unknown ? json_null()
+                                               : figure(c, figures[i].value, figures[i].decimals));
+    return row;
+}
+
+/* ---- what the figures rest on ---- */
+
+static void print_notes(const struct cli *c, const struct usage_query *q, const struct usage *u)
+{
+    const struct usage_row *t = &u->total;
+    const char *simulated = t->simulated < t->devices ? ", in part SIMULATED," : ", SIMULATED,";
+    if (t->devices > 0)
+        printf("Devices%s were held for %.1f hours. The same kernels would have held them for "
+               "%.1f (reserved from first to last cell) or %.1f (given back after %d idle "
+               "minutes).\n",
+               t->simulated > 0 ? simulated : "", t->devices / HOUR, u->reserved / HOUR,
+               u->culled / HOUR, USAGE_CULL_S / 60);
+    if (t->idle_devices + t->idle_cores > 0.01 * HOUR)
+        printf("While no cell ran, %.2f device-hours and %.2f core-hours were held: by %%reitos "
+               "hold, or by "
+               "what cells had left running.\n",
+               t->idle_devices / HOUR, t->idle_cores / HOUR);
+    if (t->joules > 0)
+        printf("Energy: %.0f%% measured, the rest modelled from utilisation.\n",
+               100 * t->measured / t->joules);
+    if (!q->carbon)
+        printf("CO2e: not known without --carbon, for example --carbon DEU.\n");
+    else
+        printf("CO2e: %s.\n", carbon_text(q->carbon));
+    if (q->carbon && carbon_guessed(q->carbon) > 0)
+        printf("%.0f%% of the energy was drawn in hours that it does not have; they count with its "
+               "mean.\n",
+               100 * carbon_guessed(q->carbon) / t->joules);
+    if (c->conf.price_device > 0 || c->conf.price_energy > 0)
+        printf("Cost: %g for a device-hour, %g for a kWh, as configured.\n", c->conf.price_device,
+               c->conf.price_energy);
+}
+
+static void print_text(const struct cli *c, const struct usage_query *q, const struct usage *u,
+                       const json_t *rows)
+{
+    const struct cli_column columns[] = {
+        {groups[q->by].name, groups[q->by].title, 0},
+        {"cells", "CELLS", 1},
+        {"waited_seconds", "WAITED(S)", 1},
+        {"device_hours", "DEVICE-H", 1},
+        {"core_hours", "CORE-H", 1},
+        {"kwh", "KWH", 1},
+        {"co2e_grams", "CO2E(G)", 1},
+        {"cost", "COST", 1},
+    };
+    if (!u->n) {
+        puts("Nothing to sum up: only cells count that ask for devices, cores or memory, with\n"
+             "%%reitos cpu=2 in their first line.");
+        return;
+    }
+    cli_print_rows(c, rows, columns, COUNTOF(columns));
+    putchar('\n');
+    print_notes(c, q, u);
+}
+
+static void print_json(const struct cli *c, const struct usage_query *q, const struct usage *u,
+                       json_t *rows)
+{
+    const char *carbon = q->carbon ? carbon_text(q->carbon) : NULL;
+    autojson json_t *all = json_pack(
+        "{s:O,s:o,s:f,s:f,s:f,s:s?,s:f,s:f,s:f,s:I}", "rows", rows, "total",
+        row_of(c, q, &u->total), "simulated_device_hours", u->total.simulated / HOUR,
+        "reserved_device_hours", u->reserved / HOUR, "culled_device_hours", u->culled / HOUR,
+        "carbon", carbon, "carbon_guessed_kwh", q->carbon ? carbon_guessed(q->carbon) / KWH : 0,
+        "price_device", c->conf.price_device, "price_energy", c->conf.price_energy,
+        "unreadable_lines", (json_int_t)u->unreadable);
+    cli_print_json(all);
+}
+
+static int run_usage(struct cli *c, struct err *e)
+{
+    struct usage_query q = {0};
+    struct usage u = {0};
+    int r = read_query(c, &q, e);
+    if (r >= 0)
+        r = usage_sum(c->conf.data, &q, &u, e);
+    autojson json_t *rows = json_array();
+    for (size_t i = 0; i < u.n; i++)
+        json_array_append_new(rows, row_of(c, &q, &u.rows[i]));
+    if (r >= 0 && c->json)
+        print_json(c, &q, &u, rows);
+    else if (r >= 0) {
+        if (u.n > 1)
+            json_array_append_new(rows, row_of(c, &q, &u.total));
+        print_text(c, &q, &u, rows);
+        if (u.unreadable)
+            fprintf(stderr,
+                    "reitos usage: lines of %s/usage that cannot be read, and are left out: %llu\n",
+                    c->conf.data, (unsigned long long)u.unreadable);
+    }
+    usage_free(&u);
+    carbon_close(q.carbon);
+    return r;
+}
+
+static const struct cli_option options[] = {
+    {"by", 0, "user|kernel|notebook|day", "what a row stands for (default: user)"},
+    {"since", 0, "DATE", "only what ended on that day or later (UTC)"},
+    {"before", 0, "DATE", "only what ended before that day"},
+    {"carbon", 0, "FILE|COUNTRY|GRAMS", "what a kWh causes: see below (default: as configured)"},
+    CLI_OUTPUT,
+    CLI_OPTIONS_END};
+
+const struct cli_command cli_usage = {
+    .name = "usage",
+    .operands = "",
+    .summary = "sum up devices, cores, energy and cost of cells",
+    .description =
+        "Beside it stands for how long the same kernels would have held their devices elsewhere.\n"
+        "What a kWh causes is a number of grams of CO2e, the mean of a country (DEU, Germany), or "
+        "that of each hour in a CSV file: the hour (UTC) and a column of grams; of several, one is "
+        "named as FILE:COLUMN. Prices are options of the configuration.",
+    .examples = "reitos usage --by notebook --since 2026-12-01\n"
+                "reitos usage --by day --carbon grid.csv:DE -o json",
+    .options = options,
+    .run = run_usage,
+};

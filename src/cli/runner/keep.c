@@ -1,0 +1,155 @@
+#include "cli/runner/keep.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "base/sys.h"
+#include "history/retention.h"
+#include "history/stateask.h"
+#include "history/statechan.h"
+
+struct keep {
+    uv_loop_t *loop;
+    const char *data;
+    char kernel[SYS_UUID_MAX], *lineage;
+    struct meta *meta;
+    struct store *store;
+    struct lineages *lineages;
+    struct statechan *chan;
+    int ours; /* the store is: nobody else writes to it */
+    /* of the operation that is waited for */
+    int done;
+    struct err why;
+    json_t *answer;
+};
+
+static int wait_done(struct keep *k, struct err *e)
+{
+    while (!k->done)
+        uv_run(k->loop, UV_RUN_ONCE);
+    k->done = 0;
+    return k->why.code ? err_set(e, k->why.code, "%s", k->why.msg) : 0;
+}
+
+static void on_assigned(void *arg, const struct err *e, const char *lineage, uint64_t at)
+{
+    struct keep *k = arg;
+    (void)at;
+    k->why = e ? *e : (struct err){0};
+    k->lineage = e ? NULL : xstrdup(lineage);
+    k->done = 1;
+}
+
+static int open_store(struct keep *k, const struct cli *c, struct err *e)
+{
+    autofree char *path = xasprintf("%s/store", k->data);
+    struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20};
+    int rc = store_open(path, &o, &k->store, e);
+    k->ours = rc >= 0;
+    o.read_only = 1;
+    return rc == ERR_BUSY ? store_open(path, &o, &k->store, e) : rc;
+}
+
+int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep **ret,
+              struct err *e)
+{
+    struct keep *k = xcalloc(1, sizeof *k);
+    *k = (struct keep){.loop = loop, .data = c->conf.data};
+    autofree char *run = xasprintf("%s/run", k->data);
+    autofree char *url = xasprintf("sqlite:%s/meta.db", k->data);
+    sys_uuid(k->kernel);
+    int rc = fs_mkdirs(run, 0700, e);
+    if (rc >= 0)
+        rc = open_store(k, c, e);
+    if (rc >= 0)
+        rc = meta_open(loop, url, &k->meta, e);
+    if (rc >= 0) {
+        k->lineages = lineages_new(k->meta);
+        lineage_assign(k->lineages, k->kernel, out, on_assigned, k);
+        rc = wait_done(k, e);
+    }
+    if (rc < 0)
+        keep_close(k);
+    else
+        *ret = k;
+    return rc < 0 ? rc : 0;
+}
+
+const char *keep_kernel(const struct keep *k)
+{
+    return k->kernel;
+}
+
+static void on_answer(void *arg, const struct err *e, json_t *answer,
+                      const struct stateask_image *image)
+{
+    struct keep *k = arg;
+    (void)image; /* is for kernels */
+    k->why = e ? *e : (struct err){0};
+    k->answer = e ? NULL : json_incref(answer);
+    k->done = 1;
+}
+
+int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e)
+{
+    struct stateask_conf conf = {k->loop, k->store, k->lineages};
+    stateask(&conf, k->lineage, 0, NULL, question, on_answer, k);
+    int rc = wait_done(k, e);
+    json_decref(question);
+    if (rc == 0)
+        *ret = STEAL(k->answer);
+    return rc;
+}
+
+int keep_serve(struct keep *k, struct err *e)
+{
+    struct statechan_conf c = {
+        .loop = k->loop, .data = k->data, .store = k->store, .lineages = k->lineages};
+    return k->ours ? statechan_new(&c, &k->chan, e) : 0;
+}
+
+static void on_thinned(void *arg, const struct err *e, const json_t *result)
+{
+    (void)arg, (void)e, (void)result; /* the next one will do it */
+}
+
+/* Without a daemon nobody else drops old versions. */
+static void thin(struct keep *k)
+{
+    struct retention_conf c = {.loop = k->loop, .store = k->store, .lineages = k->lineages};
+    retention_run(&c, on_thinned, NULL);
+    while (!retention_idle())
+        uv_run(k->loop, UV_RUN_ONCE);
+}
+
+void keep_close(struct keep *k)
+{
+    if (!k)
+        return;
+    statechan_free(k->chan);
+    if (k->chan)
+        thin(k);
+    if (k->meta)
+        meta_close(k->meta);
+    lineages_free(k->lineages);
+    store_close(k->store);
+    free(k->lineage);
+    free(k);
+}
+
+void keep_tidy(const struct cli *c)
+{
+    autofree char *path = xasprintf("%s/run/state.sock", c->conf.data);
+    autofree char *lock = xasprintf("%s/store/lock", c->conf.data);
+    if (access(path, F_OK) < 0)
+        return;
+    autofd int fd = open(lock, O_RDWR | O_CLOEXEC);
+    if (fd >= 0 && flock(fd, LOCK_EX | LOCK_NB) == 0)
+        unlink(path);
+}

@@ -1,0 +1,31 @@
+/* The state of a run's kernel (reitos run --resume): kept by this program while it runs, or by the
+ * daemon that holds the data folder's store; and what earlier runs have left there.
+ *
+ * Versions belong to the notebook that the run writes. Loop thread only; calls run the loop until
+ * they are done.
+ */
+#ifndef REITOS_CLI_KEEP_H
+#define REITOS_CLI_KEEP_H
+
+#include <uv.h>
+
+#include "base/json.h"
+#include "cli/core/cli.h"
+
+struct keep;
+/* `out`: absolute path of the notebook that is written. */
+int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep **ret,
+              struct err *e) WARN_UNUSED;
+/* The kernel that is to be started under this id has its versions in the notebook's lineage. */
+const char *keep_kernel(const struct keep *k);
+/* A question of history/stateask.h; `question` is taken, *ret a new reference. */
+int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e) WARN_UNUSED;
+/* From now on the kernel finds somebody who keeps its state. No questions afterwards. */
+int keep_serve(struct keep *k, struct err *e) WARN_UNUSED;
+void keep_close(struct keep *k); /* NULL-safe; what the kernel has sent is stored first */
+
+/* For runs that keep nothing: a program that was killed may have left its socket, on which their
+ * kernels would wait. */
+void keep_tidy(const struct cli *c);
+
+#endif

@@ -1,0 +1,205 @@
+#include "cli/runner/nbresume.h"
+
+#include <string.h>
+
+#include "base/alloc.h"
+#include "cli/runner/nbprep.h"
+#include "wire/nb.h"
+
+int nbresume_cell(const json_t *cell, char **ret)
+{
+    if (strcmp(json_get_str(cell, "cell_type", ""), "code") != 0)
+        return 0;
+    autofree char *source = nb_source(cell);
+    if (!source || !source[strspn(source, " \t\r\n")])
+        return 0;
+    if (ret)
+        *ret = STEAL(source);
+    return 1;
+}
+
+/* Code cells that a run counts; borrowed from the notebook. */
+struct cells {
+    json_t **list;
+    size_t n;
+};
+
+static struct cells cells_of(const json_t *notebook)
+{
+    const json_t *all = json_object_get(notebook, "cells");
+    struct cells c = {xcalloc(json_array_size(all) + 1, sizeof *c.list), 0};
+    size_t i;
+    json_t *cell;
+    json_array_foreach(all, i, cell)
+    {
+        if (nbresume_cell(cell, NULL))
+            c.list[c.n++] = cell;
+    }
+    return c;
+}
+
+size_t nbresume_count(const json_t *notebook)
+{
+    struct cells c = cells_of(notebook);
+    free(c.list);
+    return c.n;
+}
+
+static int has_source(const json_t *cell, const char *text)
+{
+    autofree char *source = nb_source(cell);
+    return source && !strcmp(source, text);
+}
+
+size_t nbresume_same(const json_t *notebook, const json_t *old)
+{
+    const json_t *own = json_object_get(json_object_get(old, "metadata"), "reitos");
+    int64_t done = json_get_int(own, "done", 0);
+    struct cells a = cells_of(notebook), b = cells_of(old);
+    size_t n = 0;
+    while (n < a.n && n < b.n && (int64_t)n < done) {
+        autofree char *source = nb_source(b.list[n]);
+        if (!source || !has_source(a.list[n], source))
+            break;
+        n++;
+    }
+    free(a.list);
+    free(b.list);
+    return n;
+}
+
+static const json_t *by_number(const json_t *versions, int64_t number)
+{
+    size_t i;
+    json_t *v;
+    json_array_foreach(versions, i, v)
+    {
+        if (json_get_int(v, "version", 0) == number)
+            return v;
+    }
+    return NULL;
+}
+
+/* Whether a version and all before it were left by the notebook's cells in their order. Its number
+ * is the count of the cell, since a run begins with a fresh kernel. */
+static int is_line(const struct cells *c, const json_t *versions, const json_t *v)
+{
+    int64_t count = json_get_int(v, "execution_count", 0);
+    while (v) {
+        int64_t n = json_get_int(v, "execution_count", 0), parent = json_get_int(v, "parent", 0);
+        if (n < 1 || n > count || (size_t)n > c->n ||
+            !has_source(c->list[n - 1], json_get_str(v, "source", "")))
+            return 0;
+        if (!parent)
+            return 1;
+        count = n;
+        v = by_number(versions, parent);
+    }
+    return 0;
+}
+
+static int is_done(const struct cells *c, const json_t *versions, const json_t *v, int allow_errors)
+{
+    size_t n = (size_t)json_get_int(v, "execution_count", 0);
+    while (v && !strcmp(json_get_str(v, "kind", ""), "idle")) /* what changed behind a cell */
+        v = by_number(versions, json_get_int(v, "parent", 0));
+    if (strcmp(json_get_str(v, "kind", ""), "cell") != 0)
+        return 0; /* published in the middle of one */
+    return !strcmp(json_get_str(v, "status", ""), "ok") || allow_errors ||
+           nbprep_tagged(c->list[n - 1], "raises-exception");
+}
+
+uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t most,
+                          int allow_errors, size_t *ret)
+{
+    struct cells c = cells_of(notebook);
+    int64_t best = 0;
+    size_t i;
+    json_t *v;
+    *ret = 0;
+    json_array_foreach(versions, i, v)
+    {
+        size_t n = (size_t)json_get_int(v, "execution_count", 0);
+        if (n < 1 || n > most || n > c.n || n < *ret || !is_line(&c, versions, v) ||
+            !is_done(&c, versions, v, allow_errors))
+            continue;
+        if (n > *ret || json_get_int(v, "version", 0) > best)
+            best = json_get_int(v, "version", 0);
+        *ret = n;
+    }
+    free(c.list);
+    return (uint64_t)best;
+}
+
+/* Adds names that are not there yet; of those that `only` lists, if it is not NULL. */
+static void add_names(json_t *to, const json_t *names, const json_t *only, const json_t *version)
+{
+    size_t i, j;
+    json_t *name, *v;
+    json_array_foreach(names, i, name)
+    {
+        int listed = !only;
+        json_array_foreach(only, j, v) listed = listed || json_equal(name, v);
+        if (listed && !json_object_get(to, json_string_value(name)))
+            json_object_set(to, json_string_value(name), (json_t *)version);
+    }
+}
+
+json_t *nbresume_lost(const json_t *history)
+{
+    const json_t *list = json_object_get(history, "versions");
+    json_t *lost = json_object(), *v;
+    autojson json_t *made = json_object(); /* or removed, by this cell or a later one */
+    size_t i;
+    json_array_foreach(list, i, v)
+    {
+        const json_t *before = json_array_get(list, i + 1);
+        autojson json_t *gone = json_object();
+        if (!i)
+            add_names(lost, json_object_get(v, "missing"), NULL, json_object_get(v, "version"));
+        add_names(made, json_object_get(v, "changed"), NULL, json_true());
+        add_names(made, json_object_get(v, "writes"), NULL, json_true());
+        if (before)
+            add_names(gone, json_object_get(v, "removed"), json_object_get(before, "missing"),
+                      json_object_get(before, "version"));
+        const char *name;
+        json_t *number;
+        json_object_foreach(gone, name, number)
+        {
+            if (!json_object_get(made, name))
+                json_object_set(lost, name, number);
+        }
+    }
+    return lost;
+}
+
+void nbresume_take(json_t *notebook, const json_t *old, size_t n)
+{
+    struct cells a = cells_of(notebook), b = cells_of(old);
+    for (size_t i = 0; i < n && i < a.n && i < b.n; i++) {
+        json_object_set(a.list[i], "outputs", json_object_get(b.list[i], "outputs"));
+        json_object_set(a.list[i], "execution_count",
+                        json_object_get(b.list[i], "execution_count"));
+    }
+    json_t *widgets = json_object_get(json_object_get(old, "metadata"), "widgets");
+    if (n && widgets)
+        json_object_set(json_object_get(notebook, "metadata"), "widgets", widgets);
+    free(a.list);
+    free(b.list);
+}
+
+void nbresume_mark(json_t *notebook, size_t done)
+{
+    json_object_set_new(json_object_get(notebook, "metadata"), "reitos",
+                        json_pack("{s:I}", "done", (json_int_t)done));
+}
+
+void nbresume_widgets(json_t *notebook, const json_t *before)
+{
+    static const char type[] = "application/vnd.jupyter.widget-state+json";
+    json_t *now = json_object_get(json_object_get(notebook, "metadata"), "widgets");
+    json_t *models = json_object_get(json_object_get(now, type), "state");
+    json_t *known = json_object_get(json_object_get(before, type), "state");
+    if (now != before && models && known)
+        json_object_update_missing(models, known);
+}

@@ -1,0 +1,39 @@
+/* Where a run of a notebook can go on: how many of its cells an earlier run has done, told by the
+ * notebook that it wrote and by the versions that it left. Pure functions on JSON trees.
+ *
+ * Cells are those that a run counts: code cells with something in them, from 1.
+ */
+#ifndef REITOS_CLI_NBRESUME_H
+#define REITOS_CLI_NBRESUME_H
+
+#include <stddef.h>
+#include <stdint.h>
+
+#include "base/json.h"
+
+/* Whether a run has this cell; with its source (heap) in *ret then. */
+int nbresume_cell(const json_t *cell, char **ret);
+
+size_t nbresume_count(const json_t *notebook);
+
+/* Cells at the head of `notebook` that are the same in `old`, which an earlier run wrote, and were
+ * done there. `old` may be NULL. */
+size_t nbresume_same(const json_t *notebook, const json_t *old);
+/* The newest of the versions that were left by the most cells of the notebook, at most `most`, one
+ * after the other and nothing else; *ret is how many. 0: there is none. `versions`: answer to the
+ * question `cells` (history/stateask.h). A cell that failed was done only where that is allowed. */
+uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t most,
+                          int allow_errors, size_t *ret);
+/* Names that the last version of a history lacks, since they could not be kept and no cell has made
+ * them again: {name: the last version that tells why}. `history`: answer to that question. */
+json_t *nbresume_lost(const json_t *history);
+/* Gives the first `n` cells what they show in `old`. */
+void nbresume_take(json_t *notebook, const json_t *old, size_t n);
+
+/* The notebook tells how many cells are done; kept in its metadata. */
+void nbresume_mark(json_t *notebook, size_t done);
+/* Models of widgets that earlier cells show and this run does not know; `before`: metadata's
+ * `widgets` as it was, borrowed. */
+void nbresume_widgets(json_t *notebook, const json_t *before);
+
+#endif

@@ -1,0 +1,155 @@
+/* All kernels leave this node: POST reitos/api/nodes/{}/drain, and cluster_retire() when it ends.
+ *
+ * Idle ones go first, a few at a time. Those that work only wait, in the shim, for the end of their
+ * cell. What cannot leave is asked again, unless the node ends. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "cluster/cluster.h"
+#include "gateway/kernels/kernels.h"
+#include "node/node.h"
+
+#define LOOK_MS 50
+#define AT_ONCE 8
+#define AGAIN_US 1000000 /* a kernel that stays is asked again */
+#define RETIRE_MS 8000   /* a node that ends waits so long for its kernels to be taken */
+
+struct draining {
+    struct gw *gw;
+    struct loop_timer *look, *late;
+    int64_t began_us;
+    void (*retired)(void *arg); /* NULL: the node stays */
+    void *arg;
+};
+
+static int is_busy(const struct kernel *k)
+{
+    return !strcmp(kernel_state(k), "busy");
+}
+
+/* The next one that is to leave; `since`: those that were asked later are not. NULL: none for now.
+ */
+static struct kernel *next(const struct gw *gw, int64_t since)
+{
+    struct kernel *idle = NULL, *works = NULL;
+    int go = 0;
+    list_foreach(it, kernels_list(gw))
+    {
+        struct kernel *k = container_of(it, struct kernel, link);
+        if (k->host->name)
+            continue;
+        go += k->leaving && !is_busy(k);
+        if (k->leaving || k->tried_us >= since)
+            continue;
+        if (is_busy(k))
+            works = works ? works : k;
+        else
+            idle = idle ? idle : k;
+    }
+    return !idle ? works : go < AT_ONCE ? idle : NULL;
+}
+
+static int any_leaves(const struct gw *gw)
+{
+    list_foreach(it, kernels_list(gw))
+    {
+        const struct kernel *k = container_of(it, struct kernel, link);
+        if (!k->host->name && k->leaving)
+            return 1;
+    }
+    return 0;
+}
+
+static void on_moved(void *arg, const char *kid, const struct err *e)
+{
+    (void)arg;
+    if (e)
+        log_info("a kernel stays for now", "kernel", kid, "reason", e->msg, NULL);
+}
+
+static void retire_end(void *arg)
+{
+    struct draining *d = arg;
+    struct gw *gw = d->gw;
+    void (*retired)(void *arg) = d->retired;
+    void *owner = d->arg;
+    drain_stop(gw);
+    if (gw->conf->node_transient)
+        copies_give(gw, retired, owner);
+    else
+        retired(owner);
+}
+
+static void look(void *arg)
+{
+    struct draining *d = arg;
+    struct gw *gw = d->gw;
+    struct kernel *k;
+    if (!gw->draining) {
+        drain_stop(gw);
+        return;
+    }
+    int taken = cluster_roomiest(gw, NULL) != NULL;
+    while (taken && (k = next(gw, d->retired ? d->began_us : sys.mono_us() - AGAIN_US))) {
+        k->tried_us = sys.mono_us();
+        move_kernel(k, NULL, d->retired ? RETIRE_MS / 1000 : MOVE_S, on_moved, NULL);
+    }
+    if (d->retired && (!taken || !any_leaves(gw)))
+        retire_end(d);
+}
+
+static struct draining *drain(struct gw *gw)
+{
+    gw->draining = 1;
+    if (gw->drain)
+        return gw->drain;
+    gw->drain = xcalloc(1, sizeof *gw->drain);
+    gw->drain->gw = gw;
+    gw->drain->look = loop_timer_start(gw->loop, 0, LOOK_MS, look, gw->drain);
+    return gw->drain;
+}
+
+void cluster_retire(struct gw *gw, void (*retired)(void *arg), void *arg)
+{
+    struct draining *d = drain(gw);
+    d->began_us = sys.mono_us();
+    d->retired = retired;
+    d->arg = arg;
+    d->late = loop_timer_start(gw->loop, RETIRE_MS, 0, retire_end, d);
+}
+
+void drain_stop(struct gw *gw)
+{
+    if (!gw->drain)
+        return;
+    loop_timer_stop(gw->drain->look);
+    loop_timer_stop(gw->drain->late);
+    free(gw->drain);
+    gw->drain = NULL;
+}
+
+static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct err e = {0};
+    autojson json_t *body = NULL;
+    if (!gw->cluster || strcmp(p[0], node_name(cluster_node(gw))) != 0)
+        err_set(&e, ERR_NOT_FOUND, "no node %.64s is up", p[0]);
+    else if (gw->ending)
+        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+    else if (http_body_json(r, &body, &e) == 0) {
+        gw->draining = json_get_bool(body, "on", 1);
+        if (gw->draining)
+            drain(gw);
+        http_reply_json(r, 200, json_pack("{s:s,s:b}", "node", p[0], "draining", gw->draining));
+        return;
+    }
+    http_reply_err(r, &e);
+}
+
+const struct route drain_routes[] = {
+    {METHOD(POST), "reitos/api/nodes/{}/drain", post_drain, NULL, ROUTE_NO_ACTIVITY},
+    {0, NULL, NULL, NULL, 0},
+};

@@ -1,0 +1,293 @@
+/* Kernels that leave their node while it is well: POST reitos/api/kernels/{}/move {node, deadline}.
+ * All of a node: drain.c.
+ *
+ * The kernel's node waits until the kernel has nothing to do, and lets it give up its process with
+ * all state saved (op "leave" of the shim). Then it asks the other node to go on with it
+ * (".../take"), which first gets what it lacks of the journal. What pages send meanwhile waits at
+ * their gateways.
+ */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "cluster/cluster.h"
+#include "cluster/takeover.h"
+#include "gateway/kernels/kernels.h"
+#include "node/home.h"
+#include "wire/httpc.h"
+
+#define COPY_MS 5
+#define COPY_TRIES 2000
+
+struct move {
+    struct gw *gw;
+    char *kid, *to;  /* to: who is asked; NULL: nobody yet */
+    int begun, any;  /* any: whoever has most room takes it */
+    json_t *refused; /* {name: true}; NULL: none */
+    moved_cb cb;
+    void *arg;
+};
+
+static void move_end(struct move *m, const struct err *e)
+{
+    struct kernel *k = kernels_find(m->gw, m->kid);
+    if (e && m->begun && k && k->leaving && !m->gw->ending) {
+        k->leaving = 0;
+        if (m->gw->shim)
+            shimc_call(m->gw->shim, json_pack("{s:s,s:s}", "op", "stay", "k", m->kid), 5000, NULL,
+                       NULL);
+        kernel_send_rest(k);
+    }
+    if (m->cb)
+        m->cb(m->arg, m->kid, e);
+    else if (e)
+        log_info("a kernel stays", "kernel", m->kid, "reason", e->msg, NULL);
+    free(m->kid);
+    free(m->to);
+    json_decref(m->refused);
+    free(m);
+}
+
+static void offer(struct move *m, const struct err *refusal);
+
+static void refused_by(struct move *m, const struct err *why)
+{
+    if (!m->any) {
+        move_end(m, why);
+        return;
+    }
+    m->refused = m->refused ? m->refused : json_object();
+    json_object_set_new(m->refused, m->to, json_true());
+    offer(m, why);
+}
+
+static void on_taken(void *arg, const struct err *e, struct httpc_response *r)
+{
+    struct move *m = arg;
+    struct err why = {0};
+    autojson json_t *answer = NULL;
+    struct kernel *k = kernels_find(m->gw, m->kid);
+    struct host *to = cluster_host(m->gw, m->to);
+    if (e)
+        err_set(&why, e->code, "%s: %s", m->to, e->msg);
+    else if (r->status != 200 && json_parse(buf_str(&r->body), r->body.len, &answer, NULL) == 0)
+        err_set(&why, ERR_UNAVAILABLE, "%s: %s", m->to, json_get_str(answer, "message", "refused"));
+    else if (r->status != 200)
+        err_set(&why, ERR_UNAVAILABLE, "%s: refused", m->to);
+    if (why.code) {
+        refused_by(m, &why);
+        return;
+    }
+    if (k && to)
+        kernels_move(k, to);
+    move_end(m, NULL);
+}
+
+/* Asks a node to go on with it. `refusal`: what the last one has said; NULL: there was none. */
+static void offer(struct move *m, const struct err *refusal)
+{
+    struct err e = {0};
+    const struct kernel *k = kernels_find(m->gw, m->kid);
+    const struct host *to =
+        m->any ? cluster_roomiest(m->gw, m->refused) : cluster_host(m->gw, m->to);
+    if (!k || !to || !to->shim) {
+        err_set(&e, ERR_UNAVAILABLE, "%s", k ? "no other node takes it" : "it has ended");
+        move_end(m, refusal ? refusal : &e);
+        return;
+    }
+    if (m->any) {
+        free(m->to);
+        m->to = xstrdup(to->name);
+    }
+    autofree char *path = xasprintf("reitos/api/kernels/%s/take", m->kid);
+    cluster_ask(m->gw, m->to, path, json_pack("{s:I}", "head", (json_int_t)k->head), on_taken, m);
+}
+
+/* The files that its cells have written are where the other node finds them. */
+static void on_files_published(void *arg)
+{
+    offer(arg, NULL);
+}
+
+static void on_left(void *arg, const struct err *e, json_t *reply)
+{
+    struct move *m = arg;
+    struct err gone;
+    (void)reply;
+    if (e || !m->gw->cluster) {
+        err_set(&gone, ERR_GONE, "the daemon of kernel %s has ended", m->kid);
+        move_end(m, e ? e : &gone);
+    } else {
+        home_sync(cluster_home(m->gw), on_files_published, m);
+    }
+}
+
+void move_kernel(struct kernel *k, const char *to, int64_t deadline_s, moved_cb cb, void *arg)
+{
+    struct gw *gw = k->gw;
+    struct err e = {0};
+    const struct host *h = to ? cluster_host(gw, to) : cluster_roomiest(gw, NULL);
+    struct move *m = xcalloc(1, sizeof *m);
+    *m = (struct move){.gw = gw, .kid = xstrdup(k->id), .any = !to, .cb = cb, .arg = arg};
+    if (!h || !h->shim)
+        err_set(&e, ERR_UNAVAILABLE, "%s", to ? "no such node is up" : "no other node is up");
+    else if (k->leaving || !gw->shim)
+        err_set(&e, ERR_BUSY, "kernel %s is on its way already", k->id);
+    if (e.code) {
+        move_end(m, &e);
+        return;
+    }
+    m->to = to ? xstrdup(to) : NULL;
+    m->begun = k->leaving = 1;
+    shimc_call(gw->shim, json_pack("{s:s,s:s}", "op", "leave", "k", k->id), (int)deadline_s * 1000,
+               on_left, m);
+}
+
+/* ---- one kernel ---- */
+
+struct post {
+    struct gw *gw;
+    struct http_req *r;
+};
+
+static void on_moved(void *arg, const char *kid, const struct err *e)
+{
+    struct post *p = arg;
+    const struct kernel *k = kernels_find(p->gw, kid);
+    if (e) {
+        http_reply_err(p->r, e);
+    } else {
+        const char *at = k && k->host->name ? k->host->name : node_name(cluster_node(p->gw));
+        http_reply_json(p->r, 200, json_pack("{s:s,s:s}", "kernel", kid, "node", at));
+    }
+    free(p);
+}
+
+static void post_move(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct err e = {0};
+    autojson json_t *body = NULL;
+    struct kernel *k = kernels_find(gw, p[0]);
+    int64_t deadline = 0;
+    if (http_body_json(r, &body, &e) == 0) {
+        deadline = json_get_int(body, "deadline", MOVE_S);
+        if (!k)
+            err_set(&e, ERR_NOT_FOUND, "Kernel does not exist: %.64s", p[0]);
+        else if (!gw->cluster)
+            err_set(&e, ERR_UNAVAILABLE, "there are no other nodes");
+        else if (deadline < 1 || deadline > HTTP_HOLD_S - 10)
+            err_set(&e, ERR_INVALID, "deadline must be 1 to %d seconds", HTTP_HOLD_S - 10);
+    }
+    if (e.code) {
+        http_reply_err(r, &e);
+        return;
+    }
+    struct post *call = xcalloc(1, sizeof *call);
+    *call = (struct post){gw, r};
+    if (!strcmp(json_get_str(body, "node", ""), node_name(cluster_node(gw)))) {
+        on_moved(call, k->id, NULL); /* it is here */
+        return;
+    }
+    move_kernel(k, json_get_str(body, "node", NULL), deadline, on_moved, call);
+}
+
+/* ---- at the other node ---- */
+
+struct taking {
+    struct gw *gw;
+    struct http_req *r;
+    char *kid;
+    uint64_t head;
+    int tries;
+    struct loop_timer *timer;
+};
+
+static void taking_end(struct taking *t, const struct err *e)
+{
+    struct kernel *k = kernels_find(t->gw, t->kid);
+    if (k && k->coming && --k->coming == 0)
+        cluster_listen(k);
+    if (e)
+        http_reply_err(t->r, e);
+    else
+        http_reply_json(t->r, 200, json_object());
+    loop_timer_stop(t->timer);
+    free(t->kid);
+    free(t);
+}
+
+/* It did not start here. What is left of it here goes, and this node may be the next that has it.
+ */
+static void stays_there(struct kernel *k)
+{
+    k->taken = 0;
+    if (k->gw->shim)
+        shimc_call(k->gw->shim, json_pack("{s:s,s:s,s:b}", "op", "stop", "k", k->id, "now", 1),
+                   5000, NULL, NULL);
+    channels_moved(k);
+    cluster_listen(k);
+}
+
+static void on_started(void *arg, const struct err *e, struct kernel *k)
+{
+    const struct taking *t = arg;
+    if (e && (k = kernels_find(t->gw, t->kid)) && k->host->name)
+        stays_there(k);
+    taking_end(arg, e);
+}
+
+static void wait_for_copy(void *arg)
+{
+    struct taking *t = arg;
+    struct kernel *k = kernels_find(t->gw, t->kid);
+    struct err e = {0};
+    const struct node *n = cluster_node(t->gw); /* NULL: the daemon ends */
+    if (t->gw->ending)
+        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+    else if (!n || !k || !k->host->name)
+        err_set(&e, ERR_NOT_FOUND, "kernel %s is not known here", t->kid);
+    else if (node_followed(n, t->kid) < t->head && ++t->tries > COPY_TRIES)
+        err_set(&e, ERR_TIMEOUT, "the kernel's output was not copied in time");
+    else if (node_followed(n, t->kid) < t->head)
+        return;
+    t->timer = loop_timer_stop(t->timer);
+    if (e.code)
+        taking_end(t, &e);
+    else
+        takeover_begin(cluster_takeover(t->gw), k, 1, on_started, t);
+}
+
+static void on_files(void *arg)
+{
+    struct taking *t = arg;
+    t->timer = loop_timer_start(t->gw->loop, 0, COPY_MS, wait_for_copy, t);
+}
+
+static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct err e = {0};
+    autojson json_t *body = NULL;
+    struct kernel *k = kernels_find(gw, p[0]);
+    if (gw->ending)
+        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+    if (e.code || http_body_json(r, &body, &e) < 0) {
+        http_reply_err(r, &e);
+        return;
+    }
+    if (k) {
+        k->coming++;
+        cluster_listen(k);
+    }
+    struct taking *t = xcalloc(1, sizeof *t);
+    *t = (struct taking){.gw = gw, .r = r, .kid = xstrdup(p[0])};
+    t->head = (uint64_t)json_get_int(body, "head", 0);
+    home_sync(cluster_home(gw), on_files, t);
+}
+
+const struct route move_routes[] = {
+    {METHOD(POST), "reitos/api/kernels/{}/move", post_move, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(POST), "reitos/api/kernels/{}/take", post_take, NULL, ROUTE_NO_ACTIVITY},
+    {0, NULL, NULL, NULL, 0},
+};

@@ -1,0 +1,190 @@
+/* What each node has free, and cells that wait here while another one has what they need: their
+ * kernel goes there. And what users have on all others, so that limits and fair shares hold for the
+ * cluster.
+ *
+ * The nodes tell each other with their signs of life, and this node's shim tells what changes here:
+ * nothing is done while nothing happens. Nobody decides for all: a node that is asked by two at
+ * once lets one of them wait, and that one may go on. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "cluster/cluster.h"
+#include "gateway/kernels/kernels.h"
+#include "node/node.h"
+#include "sched/need.h"
+
+#define LOOK_MS 200      /* while cells wait; who waits for less is better off here */
+#define AGAIN_US 2000000 /* a kernel that could not leave is asked again */
+#define USE 5            /* numbers of a user: lend_room() */
+
+struct room {
+    struct gw *gw;
+    struct loop_timer *timer; /* NULL: no cell waits here */
+    json_t *free;             /* {devices, cores, memory, users} of this node */
+    json_t *has;              /* {devices, cores, memory}: when no cell runs */
+    json_t *waits;            /* [{kernel, need}] */
+    json_t *others;           /* what this node's scheduler knows of users elsewhere */
+};
+
+/* Whether a node has `kind` of what is needed: "free", or "has", where it may take a while. */
+static int has_room(const json_t *node, const char *kind, const struct sched_need *need)
+{
+    const json_t *load = json_object_get(node, "load"), *what = json_object_get(load, kind);
+    return json_get_bool(node, "up", 0) && !json_get_bool(load, "draining", 0) &&
+           json_get_int(what, "devices", 0) >= need->devices &&
+           json_get_int(what, "cores", 0) >= need->cores &&
+           json_get_int(what, "memory", 0) >= need->memory;
+}
+
+static const char *where(const struct gw *gw, const json_t *nodes, const char *kind,
+                         const struct sched_need *need)
+{
+    for (size_t i = 1; i < json_array_size(nodes); i++) {
+        const json_t *n = json_array_get(nodes, i);
+        const struct host *h = cluster_host(gw, json_get_str(n, "name", ""));
+        if (h && h->shim && has_room(n, kind, need))
+            return h->name;
+    }
+    return NULL;
+}
+
+/* `lacks`: this machine does not have it at all. */
+static void consider(const struct gw *gw, struct kernel *k, const char *text, int lacks,
+                     const json_t *nodes)
+{
+    struct sched_need need = {0};
+    if (!k || k->host->name || k->leaving || sys.mono_us() - k->tried_us < AGAIN_US ||
+        need_parse(text, strlen(text), &need, NULL) < 0)
+        return;
+    const char *to = where(gw, nodes, "free", &need);
+    if (!to && lacks)
+        to = where(gw, nodes, "has", &need);
+    if (!to)
+        return;
+    log_info("a cell finds what it needs at another node", "kernel", k->id, "node", to, "need",
+             text, NULL);
+    k->tried_us = sys.mono_us();
+    move_kernel(k, to, MOVE_S, NULL, NULL);
+}
+
+static void on_time(void *arg)
+{
+    struct room *r = arg;
+    size_t i, lacking = 0;
+    json_t *cell;
+    autojson json_t *nodes = node_list(cluster_node(r->gw));
+    json_array_foreach(r->waits, i, cell)
+        consider(r->gw, kernels_find(r->gw, json_get_str(cell, "kernel", "")),
+                 json_get_str(cell, "need", ""), 0, nodes);
+    list_foreach(it, kernels_list(r->gw))
+    {
+        struct kernel *k = container_of(it, struct kernel, link);
+        const char *lacks = k->host->name ? "" : json_get_str(k->model, "lacks", "");
+        if (*lacks)
+            consider(r->gw, k, lacks, 1, nodes);
+        lacking += *lacks != '\0';
+    }
+    if (!lacking && !json_array_size(r->waits))
+        r->timer = loop_timer_stop(r->timer);
+}
+
+void room_wait(struct room *r)
+{
+    if (r && !r->timer)
+        r->timer = loop_timer_start(r->gw->loop, LOOK_MS, LOOK_MS, on_time, r);
+}
+
+/* Adds what a node's users have to `sum`. What they have now goes with the node, what they have had
+ * does not. */
+static void add_users(json_t *sum, const json_t *node)
+{
+    const char *name;
+    json_t *use,
+        *users = json_object_get(json_object_get(json_object_get(node, "load"), "free"), "users");
+    json_object_foreach(users, name, use)
+    {
+        json_t *all = json_object_get(sum, name);
+        if (!all)
+            json_object_set_new(sum, name, all = json_pack("[i,i,i,f,f]", 0, 0, 0, 0.0, 0.0));
+        for (size_t i = json_get_bool(node, "up", 0) ? 0 : 3; i < USE; i++) {
+            json_t *to = json_array_get(all, i), *n = json_array_get(use, i);
+            if (i < 3)
+                json_integer_set(to, json_integer_value(to) + json_integer_value(n));
+            else
+                json_real_set(to, json_real_value(to) + json_number_value(n));
+        }
+    }
+}
+
+void room_look(struct room *r)
+{
+    if (!r || !r->gw->shim)
+        return;
+    autojson json_t *sum = json_object(), *nodes = node_list(cluster_node(r->gw));
+    for (size_t i = 1; i < json_array_size(nodes); i++)
+        add_users(sum, json_array_get(nodes, i));
+    if (json_equal(sum, r->others))
+        return;
+    json_decref(r->others);
+    r->others = json_incref(sum);
+    shimc_call(r->gw->shim, json_pack("{s:s,s:O}", "op", "elsewhere", "users", sum), 5000, NULL,
+               NULL);
+}
+
+void room_told(struct room *r, json_t *room)
+{
+    if (!r)
+        return;
+    json_decref(r->waits);
+    json_decref(r->free);
+    json_decref(r->has);
+    r->waits = json_incref(json_object_get(room, "waits"));
+    r->has = json_incref(json_object_get(room, "has"));
+    r->free = json_copy(room);
+    json_object_del(r->free, "op");
+    json_object_del(r->free, "has");
+    json_object_del(r->free, "waits");
+    if (json_array_size(r->waits))
+        room_wait(r);
+}
+
+void room_begin(struct room *r)
+{
+    if (!r)
+        return;
+    json_decref(r->others);
+    r->others = NULL;
+    room_look(r);
+}
+
+struct room *room_new(struct gw *gw)
+{
+    struct room *r = xcalloc(1, sizeof *r);
+    r->gw = gw;
+    return r;
+}
+
+void room_free(struct room *r)
+{
+    if (!r)
+        return;
+    loop_timer_stop(r->timer);
+    json_decref(r->free);
+    json_decref(r->has);
+    json_decref(r->waits);
+    json_decref(r->others);
+    free(r);
+}
+
+json_t *room_free_now(const struct room *r)
+{
+    return r && r->free ? json_incref(r->free) : json_object();
+}
+
+json_t *room_has(const struct room *r)
+{
+    return r && r->has ? json_incref(r->has) : json_object();
+}

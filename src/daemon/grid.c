@@ -1,0 +1,108 @@
+#include "daemon/grid.h"
+
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "device/carbon.h"
+#include "gateway/core/gw.h"
+#include "wire/httpc.h"
+
+#define EVERY_MS 1800000
+#define TIMEOUT_MS 15000
+#define ANSWER_MAX ((size_t)8 << 20)
+#define NOW "{now}"
+
+struct grid {
+    struct gw *gw;
+    struct loop_timer *timer;
+    char *path;
+    /* of the request in progress */
+    int rc, failed, asking;
+    struct err err;
+};
+
+/* "{now}" in the URL is the time, as 2026-01-31T23:30Z. */
+static char *url_now(const char *url)
+{
+    char now[SYS_TIME_MAX];
+    const char *at = strstr(url, NOW);
+    sys_time_iso(sys.wall_us(), now);
+    return at ? xasprintf("%.*s%.16sZ%s", (int)(at - url), url, now, at + strlen(NOW))
+              : xstrdup(url);
+}
+
+static int ask(const struct grid *g, struct buf *answer, struct err *e)
+{
+    const struct conf *c = g->gw->conf;
+    autofree char *url = url_now(c->carbon);
+    autofree char *token = xasprintf("auth-token: %s", c->carbon_token);
+    const char *const headers[] = {"Accept: application/json", *c->carbon_token ? token : NULL,
+                                   NULL};
+    struct httpc_request q = {
+        .url = url, .headers = headers, .timeout_ms = TIMEOUT_MS, .max_body = ANSWER_MAX};
+    struct httpc_response a = {0};
+    int rc = httpc_call(&q, &a, e);
+    if (rc < 0)
+        return rc;
+    *answer = a.body;
+    return a.status == 200 ? 0 : err_set(e, ERR_UNAVAILABLE, "it answers with status %d", a.status);
+}
+
+static void work(void *arg)
+{
+    struct grid *g = arg;
+    autobuf struct buf answer = BUF_INIT(ANSWER_MAX);
+    autobuf struct buf before = BUF_INIT(CARBON_FILE_MAX);
+    autobuf struct buf out = BUF_INIT(CARBON_FILE_MAX);
+    g->rc = ask(g, &answer, &g->err);
+    if (g->rc < 0)
+        return;
+    (void)!fs_read_path(g->path, CARBON_FILE_MAX, &before, NULL); /* there is none at first */
+    g->rc = carbon_merge(buf_str(&before), buf_str(&answer), answer.len, &out, &g->err);
+    if (g->rc >= 0)
+        g->rc = fs_write_path(g->path, buf_str(&out), out.len, 0600, &g->err);
+}
+
+static void done(void *arg)
+{
+    struct grid *g = arg;
+    int failed = g->rc < 0;
+    g->asking = 0;
+    if (failed && !g->failed)
+        log_warn("what the grid emits is not known anew; what is known is used on", "reason",
+                 g->err.msg, NULL);
+    else if (!failed && g->failed)
+        log_info("what the grid emits is known again", NULL);
+    g->failed = failed;
+}
+
+static void refresh(void *arg)
+{
+    struct grid *g = arg;
+    if (!g->asking)
+        loop_work(g->gw->loop, work, done, g);
+    g->asking = 1;
+}
+
+struct grid *grid_new(struct gw *gw)
+{
+    if (!carbon_is_url(gw->conf->carbon))
+        return NULL;
+    struct grid *g = xcalloc(1, sizeof *g);
+    g->gw = gw;
+    g->path = carbon_file(gw->conf->carbon, gw->data);
+    g->timer = loop_timer_start(gw->loop, 0, EVERY_MS, refresh, g);
+    return g;
+}
+
+void grid_free(struct grid *g)
+{
+    if (!g)
+        return;
+    loop_timer_stop(g->timer);
+    free(g->path);
+    free(g);
+}

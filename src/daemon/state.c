@@ -1,0 +1,332 @@
+/* The state of kernels: the store and who may ask for what is in it; thinning and collection. */
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "cluster/cluster.h"
+#include "gateway/core/gw.h"
+#include "gateway/kernels/kernels.h"
+#include "history/forget.h"
+#include "history/retention.h"
+#include "history/stateask.h"
+#include "history/statechan.h"
+#include "node/node.h"
+
+#define THIN_MS ((uint64_t)3600 * 1000)
+#define COLD_S (24 * 3600)
+#define SKEW_US ((int64_t)3600 * 1000000)
+#define RETRY_MS 1000 /* while another program has the store */
+
+struct state {
+    struct loop_timer *thin, *retry;
+};
+
+/* ---- versions ---- */
+
+struct ask_call {
+    struct gw *gw;
+    struct http_req *r;
+    json_t *question;
+    struct head *head;
+};
+
+static void ask_end(struct ask_call *c)
+{
+    head_release(c->head);
+    json_decref(c->question);
+    free(c);
+}
+
+static void ask_failed(struct ask_call *c, const struct err *e)
+{
+    http_reply_err(c->r, e);
+    ask_end(c);
+}
+
+static void on_answer(void *arg, const struct err *e, json_t *answer,
+                      const struct stateask_image *image)
+{
+    struct ask_call *c = arg;
+    (void)image; /* is for kernels */
+    if (e) {
+        ask_failed(c, e);
+        return;
+    }
+    if (!strcmp(json_get_str(c->question, "what", ""), "forget"))
+        statechan_rewritten(c->gw->statechan, json_get_str(answer, "lineage", ""));
+    http_reply_json(c->r, 200, json_incref(answer));
+    ask_end(c);
+}
+
+static void ask_lineage(void *arg, const struct err *e, const char *lineage, uint64_t at)
+{
+    struct ask_call *c = arg;
+    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
+    if (e)
+        ask_failed(c, e);
+    else
+        stateask(&conf, lineage, at, c->head ? head_branch(c->head) : NULL, c->question, on_answer,
+                 c);
+}
+
+static void ask_head(void *arg, const struct err *e, struct head *h)
+{
+    struct ask_call *c = arg;
+    c->head = h;
+    ask_lineage(c, e, e ? NULL : head_lineage(h), e ? 0 : head_version(h));
+}
+
+/* The question is the body of a POST, or the query of a GET: numbers there may be text. */
+static int read_question(struct http_req *r, json_t **ret, struct err *e)
+{
+    static const char *const keys[] = {"what", "version", "from", "to", "name"};
+    if (http_method(r) == HTTP_POST)
+        return http_body_json(r, ret, e);
+    json_t *q = json_pack("{s:s}", "what", "log");
+    for (size_t i = 0; i < COUNTOF(keys); i++) {
+        const char *v = http_query(r, keys[i]);
+        if (v)
+            json_object_set_new(q, keys[i], json_string(v));
+    }
+    const char *limit = http_query(r, "limit");
+    if (limit)
+        json_object_set_new(q, "limit", json_integer(strtoll(limit, NULL, 10)));
+    *ret = q;
+    return 0;
+}
+
+static int changes(const json_t *question)
+{
+    const char *what = json_get_str(question, "what", "");
+    return !strcmp(what, "tag") || !strcmp(what, "branch") || !strcmp(what, "forget");
+}
+
+static struct ask_call *ask_new(struct gw *gw, struct http_req *r)
+{
+    struct err e = {0};
+    autojson json_t *question = NULL;
+    if (!gw->store)
+        err_set(&e, ERR_UNAVAILABLE, "the state of kernels is not kept: see the daemon's log");
+    else if (read_question(r, &question, &e) == 0 && http_method(r) != HTTP_POST &&
+             changes(question))
+        err_set(&e, ERR_INVALID, "what changes versions is a POST");
+    if (e.code) {
+        http_reply_err(r, &e);
+        return NULL;
+    }
+    struct ask_call *c = xcalloc(1, sizeof *c);
+    *c = (struct ask_call){.gw = gw, .r = r, .question = STEAL(question)};
+    return c;
+}
+
+static void ask_kernel(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct ask_call *c = ask_new(gw, r);
+    if (c)
+        head_open(gw->lineages, p[0], ask_head, c);
+}
+
+static void ask_notebook(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    (void)p;
+    struct ask_call *c = ask_new(gw, r);
+    const char *path = http_query(r, "notebook"), *lineage = http_query(r, "lineage");
+    if (c && lineage)
+        ask_lineage(c, NULL, lineage, 0);
+    else if (c)
+        lineage_of_notebook(gw->lineages, path ? path : "", ask_lineage, c);
+}
+
+/* ---- the store ---- */
+
+static void get_store(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct store_usage u;
+    (void)p;
+    if (!gw->store) {
+        http_reply_status(r, 503, "the state of kernels is not kept");
+        return;
+    }
+    store_usage(gw->store, &u);
+    http_reply_json(r, 200,
+                    json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "chunks", (json_int_t)u.chunks,
+                              "packs", (json_int_t)u.packs, "bytes", (json_int_t)u.bytes, "stored",
+                              (json_int_t)u.stored, "plain", (json_int_t)u.plain, "damaged",
+                              (json_int_t)u.damaged, "quota",
+                              (json_int_t)gw->conf->state_quota << 20));
+}
+
+/* A clock that is wrong here would make versions old for all nodes. */
+static int is_clock_doubtful(const struct gw *gw)
+{
+    const struct node *n = cluster_node(gw);
+    int doubt = n && node_skew(n) > SKEW_US;
+    if (doubt)
+        log_warn("no versions are thinned: the clocks of nodes are more than an hour apart "
+                 "(`reitos nodes`)",
+                 NULL);
+    return doubt;
+}
+
+static struct retention_conf retention(const struct gw *gw)
+{
+    return (struct retention_conf){.loop = gw->loop,
+                                   .store = gw->store,
+                                   .lineages = gw->lineages,
+                                   .cold_s = COLD_S,
+                                   .keep = is_clock_doubtful(gw)};
+}
+
+static void gc_done(void *arg, const struct err *e, const json_t *result)
+{
+    if (e)
+        http_reply_err(arg, e);
+    else
+        http_reply_json(arg, 200, json_deep_copy(result));
+}
+
+static void post_gc(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    struct err e = {0};
+    autojson json_t *body = NULL;
+    (void)p;
+    if (!gw->store)
+        err_set(&e, ERR_UNAVAILABLE, "the state of kernels is not kept");
+    else if (http_body_json(r, &body, &e) == 0) {
+        struct retention_conf c = retention(gw);
+        c.exact = json_get_bool(body, "exact", 0);
+        retention_run(&c, gc_done, r);
+        return;
+    }
+    http_reply_err(r, &e);
+}
+
+const struct route state_routes[] = {
+    {METHOD(GET) | METHOD(POST), "reitos/api/kernels/{}/versions", ask_kernel, NULL,
+     ROUTE_NO_ACTIVITY},
+    {METHOD(GET) | METHOD(POST), "reitos/api/versions", ask_notebook, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(GET), "reitos/api/store", get_store, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(POST), "reitos/api/store/gc", post_gc, NULL, ROUTE_NO_ACTIVITY},
+    {0, NULL, NULL, NULL, 0},
+};
+
+static void thinned(void *arg, const struct err *e, const json_t *result)
+{
+    (void)arg;
+    if (e && e->code != ERR_BUSY)
+        log_warn("versions are not thinned", "reason", e->msg, NULL);
+    else if (!e)
+        log_debug("versions thinned", "dropped",
+                  json_get_int(result, "dropped", 0) ? "some" : "none", NULL);
+}
+
+static void thin(void *arg)
+{
+    const struct gw *gw = arg;
+    struct retention_conf c = retention(gw);
+    retention_run(&c, thinned, NULL);
+}
+
+static int lives(void *arg, const char *kernel)
+{
+    return kernels_find(arg, kernel) != NULL;
+}
+
+static int left_by(void *arg, const char *kernel, const char *node)
+{
+    struct kernel *k = kernels_find(arg, kernel);
+    return k && rules_left(&k->left_by, !k->host->name && !k->claimed && cluster_knows(arg, node),
+                           sys.mono_us());
+}
+
+static const struct lineages_ops lineages_ops = {lives, cluster_copy_anew, left_by};
+
+static void spread(void *arg, const char *kernel, const struct chunk_id *body,
+                   void (*done)(void *done_arg, const struct err *e), void *done_arg)
+{
+    cluster_spread(arg, kernel, body, done, done_arg);
+}
+
+static void fetch(void *arg, const struct chunk_id *body,
+                  void (*done)(void *done_arg, const struct err *e), void *done_arg)
+{
+    cluster_fetch(arg, body, done, done_arg);
+}
+
+static int open_store(struct gw *gw, struct err *e)
+{
+    autofree char *path = xasprintf("%s/store", gw->data);
+    struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
+    int rc = store_open(path, &o, &gw->store, e);
+    struct statechan_conf c = {.loop = gw->loop,
+                               .data = gw->data,
+                               .store = gw->store,
+                               .lineages = gw->lineages,
+                               .spread = spread,
+                               .fetch = fetch,
+                               .arg = gw};
+    return rc < 0 ? rc : statechan_new(&c, &gw->statechan, e);
+}
+
+static void retry(void *arg);
+
+/* `waiting`: it has been said why there is no store. */
+static void begin(struct gw *gw, int waiting)
+{
+    struct state *s = gw->state;
+    struct err e = {0};
+    int rc = open_store(gw, &e);
+    s->retry = loop_timer_stop(s->retry);
+    if (rc == ERR_BUSY)
+        s->retry = loop_timer_start(gw->loop, RETRY_MS, 0, retry, gw);
+    if (rc < 0 && !(waiting && rc == ERR_BUSY))
+        log_error("the state of kernels is not kept", "reason", e.msg, NULL);
+    if (rc < 0)
+        return;
+    if (waiting) {
+        lineages_refresh(gw->lineages);
+        if (cluster_node(gw))
+            node_use_store(cluster_node(gw), gw->store);
+        log_info("the state of kernels is kept from now on", NULL);
+    }
+    s->thin = loop_timer_start(gw->loop, THIN_MS, THIN_MS, thin, gw);
+}
+
+/* A command such as `reitos run --resume` writes to the store until it ends. */
+static void retry(void *arg)
+{
+    begin(arg, 1);
+}
+
+void state_begin(struct gw *gw)
+{
+    gw->state = xcalloc(1, sizeof *gw->state);
+    gw->lineages = lineages_new(gw->meta);
+    lineages_watch(gw->lineages, &lineages_ops, gw);
+    if (gw->conf->state)
+        begin(gw, 0);
+}
+
+void state_stop(struct gw *gw)
+{
+    if (!gw->state)
+        return;
+    gw->state->thin = loop_timer_stop(gw->state->thin);
+    gw->state->retry = loop_timer_stop(gw->state->retry);
+    statechan_free(gw->statechan);
+    gw->statechan = NULL;
+    while (gw->following)
+        uv_run(gw->loop, UV_RUN_ONCE);
+    while (!retention_idle() || !forget_idle())
+        uv_run(gw->loop, UV_RUN_ONCE);
+}
+
+void state_free(struct gw *gw)
+{
+    lineages_free(gw->lineages);
+    store_close(gw->store);
+    free(gw->state);
+}

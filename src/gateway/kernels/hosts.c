@@ -1,0 +1,278 @@
+/* Kernels and the nodes that run them: what is on its way to one, and moving to another. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "cluster/cluster.h"
+#include "cluster/takeover.h"
+#include "gateway/kernels/cells.h"
+#include "gateway/kernels/kernels.h"
+#include "gateway/notebooks/merge.h"
+#include "history/lineage.h"
+
+#define UNBEGUN_MAX 1000
+#define STOP_MS 30000
+#define CONFIRM_MS 10000
+
+struct sent {
+    struct list link;
+    struct jmsg *m;
+    int sent;  /* to the host that it has now */
+    int again; /* it was sent to one before */
+    int returned;
+};
+
+char *kernel_journal_dir(const struct kernel *k)
+{
+    const char *name = k->host->name;
+    return xasprintf("%s%s%s/kernels/%s/journal", k->gw->data, name ? "/nodes/" : "",
+                     name ? name : "", k->id);
+}
+
+static void forget(struct kernel *k, struct sent *s)
+{
+    list_remove(&s->link);
+    k->nunbegun--;
+    jmsg_unref(s->m);
+    free(s);
+}
+
+void kernel_drop_sent(struct kernel *k)
+{
+    while (!list_empty(&k->unbegun))
+        forget(k, container_of(k->unbegun.next, struct sent, link));
+}
+
+static int is_cell(const struct sent *s, const char *id)
+{
+    const struct jhead *h;
+    return jmsg_head(s->m, &h, NULL) == 0 && !strcmp(h->msg_id, id);
+}
+
+/* What has been sent, up to `last`. */
+static void forget_sent(struct kernel *k, const struct sent *last)
+{
+    list_foreach(it, &k->unbegun)
+    {
+        struct sent *s = container_of(it, struct sent, link);
+        int ends = s == last;
+        if (s->sent)
+            forget(k, s);
+        if (ends)
+            return;
+    }
+}
+
+void kernel_forget_heard(struct kernel *k, const char *heard)
+{
+    list_foreach(it, &k->unbegun)
+    {
+        const struct sent *s = container_of(it, struct sent, link);
+        if (s->sent && is_cell(s, heard)) {
+            forget_sent(k, s);
+            return;
+        }
+    }
+}
+
+/* Cells are kept until they have begun, or here until the kernel is idle; all else while nobody
+ * takes it. */
+void kernel_send(struct kernel *k, struct jmsg *m)
+{
+    if (cluster_node(k->gw))
+        node_wake(cluster_node(k->gw)); /* the kernel may be another node's by now */
+    int away = k->leaving || (k->lost_us && !k->host->name); /* kernel_found() sends all in order */
+    struct shimc *shim = away ? NULL : k->host->shim;
+    if (shim)
+        shimc_send(shim, k->id, m);
+    if (shim && !jmsg_is(m, "execute_request"))
+        return;
+    if (k->nunbegun >= UNBEGUN_MAX) {
+        if (!shim)
+            log_warn("a message to a kernel is not kept", "kernel", k->id, NULL);
+        return;
+    }
+    struct sent *s = xcalloc(1, sizeof *s);
+    *s = (struct sent){.m = jmsg_ref(m), .sent = shim != NULL};
+    list_append(&k->unbegun, &s->link);
+    k->nunbegun++;
+}
+
+void kernel_send_later(struct kernel *k, struct jmsg *m)
+{
+    struct list *at = k->unbegun.next;
+    while (at != &k->unbegun && container_of(at, struct sent, link)->returned)
+        at = at->next;
+    struct sent *s = xcalloc(1, sizeof *s);
+    *s = (struct sent){.m = jmsg_ref(m), .returned = 1};
+    list_append(at, &s->link); /* before it */
+    k->nunbegun++;
+}
+
+void kernel_begun(struct kernel *k, struct jmsg *m)
+{
+    const struct jhead *said;
+    if (list_empty(&k->unbegun) || jmsg_head(m, &said, NULL) < 0)
+        return;
+    int answers = !strcmp(said->msg_type, "execute_reply"); /* all that is said of an aborted one */
+    const char *id = answers ? said->parent_id : said->msg_id;
+    if (!answers && strcmp(said->msg_type, "execute_request") != 0)
+        return;
+    list_foreach(it, &k->unbegun)
+    {
+        struct sent *s = container_of(it, struct sent, link);
+        int waited = s->returned && !s->sent; /* for devices: that is in the journal, too */
+        if (!waited && is_cell(s, id))
+            forget(k, s);
+    }
+}
+
+void kernel_send_rest(struct kernel *k)
+{
+    if (!k->host->shim || k->leaving)
+        return;
+    list_foreach(it, &k->unbegun)
+    {
+        struct sent *s = container_of(it, struct sent, link);
+        if (!s->sent && s->again)
+            shimc_send_again(k->host->shim, k->id, s->m);
+        else if (!s->sent)
+            shimc_send(k->host->shim, k->id, s->m);
+        s->sent = 1;
+        if (!jmsg_is(s->m, "execute_request"))
+            forget(k, s);
+    }
+}
+
+/* To be sent to whoever has the kernel now. */
+static void send_anew(struct kernel *k)
+{
+    list_foreach(it, &k->unbegun)
+    {
+        struct sent *s = container_of(it, struct sent, link);
+        s->again |= s->sent;
+        s->sent = 0;
+    }
+    kernel_send_rest(k);
+}
+
+void kernel_found(struct kernel *k)
+{
+    k->lost_us = 0;
+    send_anew(k);
+}
+
+static void leave_here(struct kernel *k)
+{
+    if (!k->moves_to) /* else it was ended here, and has given nothing back */
+        forget_sent(k, NULL);
+    merge_kernel_gone(k->gw, k->id);
+    cells_gone(k);
+    head_close(k->gw->lineages, k->id);
+}
+
+static void stop_here(struct kernel *k)
+{
+    shimc_call(k->host->shim,
+               json_pack("{s:s,s:s,s:b,s:b}", "op", "stop", "k", k->id, "now", 1, "left", 1),
+               STOP_MS, NULL, NULL);
+}
+
+/* Its new host tells which kernels it has. Two nodes may each have left one to the other. */
+static void on_list(void *arg, const struct err *e, json_t *reply)
+{
+    struct host *h = arg;
+    size_t i;
+    json_t *model;
+    h->asked = 0;
+    if (e || !h->gw->cluster)
+        return;
+    json_array_foreach(json_object_get(reply, "kernels"), i, model)
+        kernels_shim_ops.changed(h, json_get_str(model, "id", ""), model);
+    list_foreach(it, kernels_list(h->gw))
+    {
+        struct kernel *k = container_of(it, struct kernel, link);
+        int listed = 0;
+        json_array_foreach(json_object_get(reply, "kernels"), i, model) listed |=
+            !strcmp(json_get_str(model, "id", ""), k->id);
+        if (k->host != h || k->confirm || k->lost_us || listed)
+            continue;
+        log_warn("a kernel is not where it was said to be", "kernel", k->id, "node", h->name, NULL);
+        k->absent = 1;
+        k->lost_us = sys.mono_us();
+        takeover_look(cluster_takeover(h->gw));
+    }
+}
+
+void kernels_ask(struct host *h)
+{
+    if (!h->name || !h->shim || h->asked)
+        return;
+    h->asked = 1;
+    shimc_call(h->shim, json_pack("{s:s}", "op", "list"), STOP_MS, on_list, h);
+}
+
+static void confirm(void *arg)
+{
+    struct kernel *k = arg;
+    k->confirm = loop_timer_stop(k->confirm);
+    kernels_ask(k->host);
+}
+
+static void arrive(struct kernel *k, struct host *to)
+{
+    if (!k->host->name)
+        leave_here(k);
+    cluster_leave(k, to);
+    k->host = to;
+    k->taken = k->leaving = k->left = k->found = 0;
+    k->lost_us = to->name && !to->shim ? sys.mono_us() : 0;
+    k->moves_to = NULL;
+    k->absent = 0;
+    loop_timer_stop(k->confirm);
+    k->confirm = to->name ? loop_timer_start(k->gw->loop, CONFIRM_MS, 0, confirm, k) : NULL;
+    channels_moved(k);
+    cluster_listen(k);
+    send_anew(k);
+}
+
+void kernels_move(struct kernel *k, struct host *to)
+{
+    struct host *from = k->host;
+    if (from == to || k->moves_to)
+        return;
+    if (from->name || !from->shim || k->leaving) {
+        if (!from->name && from->shim)
+            stop_here(k); /* its process has gone already */
+        arrive(k, to);
+        return;
+    }
+    /* Taken over while this node was not to be reached. What was asked here since then is answered
+     * by its end here, and then the pages follow. */
+    log_warn("another node runs this kernel now; its process here ends", "kernel", k->id, NULL);
+    k->leaving = 1;
+    k->moves_to = to;
+    stop_here(k);
+}
+
+void kernels_left(struct kernel *k)
+{
+    if (k->claimed) {
+        arrive(k, k->claimed);
+        return;
+    }
+    k->left = 1;
+    k->lost_us = sys.mono_us(); /* nobody waits forever for the other one */
+    takeover_look(cluster_takeover(k->gw));
+}
+
+int kernels_gone_here(struct kernel *k)
+{
+    if (!k->moves_to)
+        return 0;
+    arrive(k, k->moves_to);
+    kernels_ask(k->host);
+    return 1;
+}

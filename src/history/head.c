@@ -1,0 +1,999 @@
+#include "history/lineage_own.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/json.h"
+#include "base/log.h"
+#include "base/sys.h"
+
+struct waiter {
+    struct list link;
+    head_cb cb;
+    void *arg;
+};
+
+struct head {
+    struct list link;
+    struct lineages *ls;
+    char *kernel, *path; /* path: NULL without a notebook */
+    int loaded;
+    int loading; /* neither: the records could not be read; the next one who opens it tries */
+    int held;    /* by head_bind(): the kernel lives */
+    int ended;   /* for good: its record is to say so */
+    int users;   /* whoever opened it, and publications under way */
+    int bound;   /* the notebook's record names this lineage */
+    int renamed; /* `path` is news since it was loaded, or began to be */
+    struct list waiters;
+    char *id;               /* of the lineage */
+    struct record kernels;  /* kernel/<id> */
+    struct record lineages; /* lineage/<id> */
+    uint64_t at, seq;
+    int moved;            /* since save `seq` */
+    int doubt;            /* it is not known whether the last write of its records took place */
+    struct chunk_id body; /* of version `at`, when it is known: its first byte is not 0 */
+    int covered;
+    char *branch, *process;
+};
+
+struct lineages *lineages_new(struct meta *m)
+{
+    struct lineages *ls = xcalloc(1, sizeof *ls);
+    ls->m = m;
+    list_init(&ls->heads);
+    return ls;
+}
+
+static void head_free(struct head *h)
+{
+    list_remove(&h->link);
+    while (!list_empty(&h->waiters)) {
+        struct waiter *w = container_of(h->waiters.next, struct waiter, link);
+        list_remove(&w->link);
+        free(w);
+    }
+    record_free(&h->kernels);
+    record_free(&h->lineages);
+    free(h->kernel);
+    free(h->path);
+    free(h->id);
+    free(h->branch);
+    free(h->process);
+    free(h);
+}
+
+void lineages_at(struct lineages *ls, const char *node)
+{
+    free(ls->node);
+    ls->node = xstrdup(node);
+}
+
+void lineages_free(struct lineages *ls)
+{
+    if (!ls)
+        return;
+    list_foreach(it, &ls->heads) head_free(container_of(it, struct head, link));
+    free(ls->node);
+    free(ls);
+}
+
+/* ---- loading ---- */
+
+static struct head *find(const struct lineages *ls, const char *kernel)
+{
+    list_foreach(it, (struct list *)&ls->heads)
+    {
+        struct head *h = container_of(it, struct head, link);
+        if (!strcmp(h->kernel, kernel))
+            return h;
+    }
+    return NULL;
+}
+
+static struct head *add(struct lineages *ls, const char *kernel)
+{
+    struct head *h = xcalloc(1, sizeof *h);
+    h->ls = ls;
+    h->kernel = xstrdup(kernel);
+    list_init(&h->waiters);
+    list_append(&ls->heads, &h->link);
+    return h;
+}
+
+static void answer_waiters(struct head *h, const struct err *e)
+{
+    struct list waiting;
+    list_init(&waiting);
+    while (!list_empty(&h->waiters)) {
+        struct list *first = h->waiters.next;
+        list_remove(first);
+        list_append(&waiting, first);
+    }
+    while (!list_empty(&waiting)) {
+        struct waiter *w = container_of(waiting.next, struct waiter, link);
+        list_remove(&w->link);
+        h->users += !e;
+        w->cb(w->arg, e, e ? NULL : h);
+        free(w);
+    }
+}
+
+static void adopt(struct head *h);
+static void drop(struct head *h);
+static void write_kernel(struct head *h, void (*done)(void *arg), void *arg);
+
+static void load_end(struct head *h, const struct err *e)
+{
+    if (!e && h->renamed && !h->kernels.value) {
+        adopt(h);
+        return;
+    }
+    h->loaded = !e;
+    h->loading = 0;
+    h->users++; /* those who are answered may release it at once, or open it again */
+    answer_waiters(h, e);
+    h->users--;
+    if (!h->held && !h->users && !h->loading)
+        drop(h);
+}
+
+static void on_lineage(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct head *h = arg;
+    struct err e = {0};
+    if (record_read(&h->lineages, rc, kv, n, &e) < 0) {
+        load_end(h, &e);
+        return;
+    }
+    if (!h->lineages.value)
+        h->lineages.value = lineage_record_new();
+    load_end(h, NULL);
+}
+
+static void load_lineage(struct head *h, const char *id)
+{
+    char fresh[SYS_UUID_MAX];
+    free(h->id);
+    h->id = xstrdup(*id ? id : sys_uuid(fresh));
+    autofree char *key = record_key("lineage", h->id);
+    meta_get(h->ls->m, key, 0, on_lineage, h);
+}
+
+static void on_notebook(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct head *h = arg;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        load_end(h, &e);
+        return;
+    }
+    h->bound = r.value != NULL;
+    load_lineage(h, json_get_str(r.value, "lineage", ""));
+    record_free(&r);
+}
+
+static void set_text(char **to, const char *text)
+{
+    free(*to);
+    *to = text ? xstrdup(text) : NULL;
+}
+
+static void on_kernel(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct head *h = arg;
+    struct err e = {0};
+    if (record_read(&h->kernels, rc, kv, n, &e) < 0) {
+        load_end(h, &e);
+        return;
+    }
+    const json_t *v = h->kernels.value;
+    if (v) {
+        h->at = (uint64_t)json_get_int(v, "head", 0);
+        h->seq = (uint64_t)json_get_int(v, "seq", 0);
+        h->covered = json_get_bool(v, "covered", 0);
+        h->bound = 1;
+        set_text(&h->branch, json_get_str(v, "branch", NULL));
+        set_text(&h->process, json_get_str(v, "process", NULL));
+        if (!h->path)
+            set_text(&h->path, json_get_str(v, "path", NULL));
+        load_lineage(h, json_get_str(v, "lineage", ""));
+    } else if (h->path) {
+        autofree char *key = record_key("notebook", h->path);
+        meta_get(h->ls->m, key, 0, on_notebook, h);
+    } else {
+        load_lineage(h, "");
+    }
+}
+
+static void load(struct head *h)
+{
+    h->loading = 1;
+    autofree char *key = record_key("kernel", h->kernel);
+    meta_get(h->ls->m, key, 0, on_kernel, h);
+}
+
+void lineages_refresh(struct lineages *ls)
+{
+    list_foreach(it, &ls->heads)
+    {
+        struct head *h = container_of(it, struct head, link);
+        if (!h->loaded || h->users)
+            continue;
+        h->loaded = 0;
+        h->body = (struct chunk_id){{0}};
+        load(h);
+    }
+}
+
+/* Copies of the record learn the name. Their revision stays old, so the next publication meets a
+ * conflict and reads it again. */
+void heads_named(struct lineages *ls, const char *lineage, const char *kind, const char *name,
+                 uint64_t number)
+{
+    list_foreach(it, &ls->heads)
+    {
+        struct head *h = container_of(it, struct head, link);
+        json_t *names = json_object_get(h->lineages.value, kind);
+        if (!h->loaded || strcmp(h->id, lineage) != 0)
+            continue;
+        if (number)
+            json_object_set_new(names, name, json_integer((json_int_t)number));
+        else
+            json_object_del(names, name);
+    }
+}
+
+void lineages_watch(struct lineages *ls, const struct lineages_ops *ops, void *arg)
+{
+    ls->ops = ops;
+    ls->arg = arg;
+}
+
+void lineages_rewritten(struct lineages *ls, const char *lineage)
+{
+    list_foreach(it, &ls->heads)
+    {
+        struct head *h = container_of(it, struct head, link);
+        if (h->id && !strcmp(h->id, lineage))
+            h->body = (struct chunk_id){{0}};
+    }
+    if (ls->ops && ls->ops->rewritten)
+        ls->ops->rewritten(ls->arg);
+}
+
+void head_open(struct lineages *ls, const char *kernel, head_cb cb, void *arg)
+{
+    struct head *h = find(ls, kernel);
+    if (h && h->loaded) {
+        h->users++;
+        cb(arg, NULL, h);
+        return;
+    }
+    struct waiter *w = xcalloc(1, sizeof *w);
+    w->cb = cb;
+    w->arg = arg;
+    if (!h)
+        h = add(ls, kernel);
+    list_append(&h->waiters, &w->link);
+    if (!h->loading)
+        load(h);
+}
+
+/* A kernel that is told its notebook when it runs already takes the notebook's lineage, unless it
+ * has saved something by then. Whoever opens it meanwhile waits. */
+struct adopt {
+    struct head *h;
+    char *id;
+};
+
+static void adopt_end(struct adopt *a)
+{
+    a->h->users--;
+    load_end(a->h, NULL);
+    free(a->id);
+    free(a);
+}
+
+static int has_begun(const struct head *h)
+{
+    return h->kernels.value != NULL || h->users > 2; /* its connection, and we */
+}
+
+static void on_adopt_lineage(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct adopt *a = arg;
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, NULL) == 0 && r.value && !has_begun(a->h)) {
+        set_text(&a->h->id, a->id);
+        record_free(&a->h->lineages);
+        a->h->lineages = r;
+        a->h->bound = 1;
+    } else {
+        record_free(&r);
+    }
+    adopt_end(a);
+}
+
+static void on_adopt_notebook(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct adopt *a = arg;
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, NULL) < 0 || !r.value) {
+        adopt_end(a);
+        return;
+    }
+    a->id = xstrdup(json_get_str(r.value, "lineage", ""));
+    record_free(&r);
+    autofree char *key = record_key("lineage", a->id);
+    meta_get(a->h->ls->m, key, 0, on_adopt_lineage, a);
+}
+
+static void adopt(struct head *h)
+{
+    struct adopt *a = xcalloc(1, sizeof *a);
+    a->h = h;
+    h->users++;
+    h->loading = 1;
+    h->renamed = h->loaded = h->bound = 0; /* the first version tells the notebook its lineage */
+    autofree char *key = record_key("notebook", h->path);
+    meta_get(h->ls->m, key, 0, on_adopt_notebook, a);
+}
+
+void head_bind(struct lineages *ls, const char *kernel, const char *path)
+{
+    struct head *h = find(ls, kernel);
+    int fresh = !h;
+    if (fresh)
+        h = add(ls, kernel);
+    h->held = 1;
+    if (!h->path || strcmp(h->path, path) != 0) {
+        set_text(&h->path, path);
+        h->renamed = !fresh;
+        if (h->loaded && !h->kernels.value)
+            adopt(h);
+    }
+    if (fresh)
+        load(h);
+}
+
+static void on_end_written(void *arg)
+{
+    (void)arg; /* what goes wrong has been logged */
+}
+
+/* Nobody uses it any more. The last word comes after the kernel's last version. */
+static void drop(struct head *h)
+{
+    if (h->ended && h->kernels.value) {
+        h->ended = 0;
+        json_object_set_new(h->kernels.value, "ended", json_true());
+        write_kernel(h, on_end_written, NULL);
+    } else {
+        head_free(h);
+    }
+}
+
+void head_close(struct lineages *ls, const char *kernel)
+{
+    struct head *h = find(ls, kernel);
+    if (!h)
+        return;
+    h->held = 0;
+    if (!h->loading && !h->users)
+        drop(h);
+}
+
+static void on_last(void *arg, const struct err *e, struct head *h)
+{
+    (void)arg;
+    if (e)
+        return; /* without records nobody can be told */
+    h->ended = 1;
+    head_release(h);
+}
+
+void head_end(struct lineages *ls, const char *kernel)
+{
+    if (ls->node)
+        head_open(ls, kernel, on_last, NULL);
+}
+
+void head_release(struct head *h)
+{
+    if (h && --h->users == 0 && !h->held)
+        drop(h);
+}
+
+const char *head_lineage(const struct head *h)
+{
+    return h->id;
+}
+
+const char *head_branch(const struct head *h)
+{
+    return h->branch;
+}
+
+uint64_t head_version(const struct head *h)
+{
+    return h->at;
+}
+
+uint64_t head_seq(const struct head *h)
+{
+    return h->seq;
+}
+
+uint64_t head_begin(struct head *h, const char *process, int restore, uint64_t at)
+{
+    if (h->process && !strcmp(h->process, process))
+        return h->seq;
+    set_text(&h->process, process);
+    h->seq = 0;
+    h->moved = 0;
+    if (!restore)
+        head_move(h, at);
+    return 0;
+}
+
+void head_move(struct head *h, uint64_t version)
+{
+    const char *name;
+    json_t *tip;
+    if (h->at == version)
+        return;
+    h->at = version;
+    h->moved = 1;
+    h->covered = 0;
+    h->body = (struct chunk_id){{0}};
+    set_text(&h->branch, NULL);
+    if (version)
+        json_object_foreach(json_object_get(h->lineages.value, "branches"), name, tip)
+        {
+            if ((uint64_t)json_integer_value(tip) == version)
+                set_text(&h->branch, name);
+        }
+}
+
+void head_take_branch(struct head *h, const char *name)
+{
+    set_text(&h->branch, name);
+}
+
+struct base {
+    struct head *h;
+    base_cb cb;
+    void *arg;
+};
+
+static void on_base(void *arg, const struct err *e, const struct version_ref *v, size_t n)
+{
+    struct base *b = arg;
+    struct err none = {0};
+    (void)n;
+    if (!e && v->number == b->h->at)
+        b->h->body = v->body;
+    else if (!e)
+        err_set(&none, ERR_CONFLICT, "the state before is gone");
+    b->cb(b->arg, e ? e : none.code ? &none : NULL, &b->h->body);
+    head_release(b->h);
+    free(b);
+}
+
+void head_base(struct head *h, uint64_t seq, base_cb cb, void *arg)
+{
+    struct err e = {0};
+    if (!h->at || h->seq != seq || h->moved) {
+        err_set(&e, ERR_CONFLICT, "the state before was not saved");
+        cb(arg, &e, NULL);
+    } else if (h->body.b[0]) {
+        cb(arg, NULL, &h->body);
+    } else {
+        struct base *b = xcalloc(1, sizeof *b);
+        *b = (struct base){h, cb, arg};
+        h->users++;
+        lineage_version(h->ls, h->id, h->at, on_base, b);
+    }
+}
+
+int head_has_base(const struct head *h, const struct chunk_id *body)
+{
+    return chunk_id_equal(&h->body, body);
+}
+
+int head_is_covered(const struct head *h)
+{
+    return h->covered;
+}
+
+static json_t *kernel_record(const struct head *h, uint64_t at, const char *branch, uint64_t seq,
+                             int covered)
+{
+    return json_pack("{s:s,s:s?,s:I,s:s?,s:s?,s:I,s:b,s:s*}", "lineage", h->id, "path", h->path,
+                     "head", (json_int_t)at, "branch", branch, "process", h->process, "seq",
+                     (json_int_t)seq, "covered", covered, "node", h->ls->node);
+}
+
+struct writing {
+    struct head *h;
+    void (*done)(void *arg);
+    void *arg;
+};
+
+static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct writing *w = arg;
+    w->h->doubt |= rc == META_UNKNOWN;
+    if (rc == 0 && n == 1)
+        w->h->kernels.revision = kv[0].revision;
+    else
+        log_warn("the record of a kernel is not written", "kernel", w->h->kernel, "reason",
+                 rc < 0 ? err_text(rc) : "no answer", NULL); /* the next version does it */
+    w->done(w->arg);
+    head_release(w->h);
+    free(w);
+}
+
+static void write_kernel(struct head *h, void (*done)(void *arg), void *arg)
+{
+    struct writing *w = xcalloc(1, sizeof *w);
+    *w = (struct writing){h, done, arg};
+    h->users++;
+    autofree char *key = record_key("kernel", h->kernel);
+    autofree char *text = json_text(h->kernels.value);
+    struct meta_change change = {key, text, strlen(text), h->kernels.revision};
+    meta_txn(h->ls->m, &change, 1, on_written, w);
+}
+
+static int is_foreign(const struct head *h, const json_t *record)
+{
+    const char *node = json_get_str(record, "node", NULL);
+    return node && h->ls->node && strcmp(node, h->ls->node) != 0;
+}
+
+int head_is_foreign(const struct head *h)
+{
+    return is_foreign(h, h->kernels.value);
+}
+
+struct taking {
+    struct head *h;
+    json_t *record; /* as it will be: until then, a process that begins has to wait */
+    int tries;
+    void (*done)(void *arg);
+    void *arg;
+};
+
+static void take_try(struct taking *t);
+
+static void take_end(struct taking *t, int rc)
+{
+    t->h->doubt |= rc == META_UNKNOWN;
+    if (rc != 0)
+        log_warn("the record of a kernel is not written", "kernel", t->h->kernel, "reason",
+                 rc < 0 ? err_text(rc) : "no answer", NULL); /* the next version does it */
+    t->done(t->arg);
+    head_release(t->h);
+    json_decref(t->record);
+    free(t);
+}
+
+/* Whoever ran it until now has published one more version. */
+static void on_newer(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct taking *t = arg;
+    struct head *h = t->h;
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, NULL) < 0 || !r.value) {
+        record_free(&r);
+        take_end(t, rc ? rc : ERR_CONFLICT);
+        return;
+    }
+    record_free(&h->kernels);
+    h->kernels = r;
+    h->at = (uint64_t)json_get_int(r.value, "head", 0);
+    h->covered = json_get_bool(r.value, "covered", 0);
+    h->body = (struct chunk_id){{0}};
+    set_text(&h->branch, json_get_str(r.value, "branch", NULL));
+    take_try(t);
+}
+
+static void on_took(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct taking *t = arg;
+    if (rc == ERR_CONFLICT && ++t->tries < LINEAGE_TRIES) {
+        autofree char *key = record_key("kernel", t->h->kernel);
+        meta_get(t->h->ls->m, key, 0, on_newer, t);
+        return;
+    }
+    if (rc == 0 && n == 1) {
+        json_decref(t->h->kernels.value);
+        t->h->kernels = (struct record){STEAL(t->record), kv[0].revision};
+    }
+    take_end(t, rc);
+}
+
+static void take_try(struct taking *t)
+{
+    struct head *h = t->h;
+    json_decref(t->record);
+    t->record = json_deep_copy(h->kernels.value);
+    json_object_set_new(t->record, "node", json_string(h->ls->node));
+    json_object_del(t->record, "taker");
+    autofree char *key = record_key("kernel", h->kernel), *text = json_text(t->record);
+    meta_put(h->ls->m, key, text, strlen(text), h->kernels.revision, on_took, t);
+}
+
+void head_take(struct head *h, void (*done)(void *arg), void *arg)
+{
+    struct taking *t = xcalloc(1, sizeof *t);
+    *t = (struct taking){.h = h, .done = done, .arg = arg};
+    h->users++;
+    take_try(t);
+}
+
+const char *head_taker(const struct head *h)
+{
+    return json_get_str(h->kernels.value, "taker", "");
+}
+
+int head_is_reserved(const struct head *h)
+{
+    return h->ls->node && !strcmp(head_taker(h), h->ls->node);
+}
+
+struct reservation {
+    struct head *h;
+    json_t *record;
+    head_reserved_cb cb;
+    void *arg;
+};
+
+static void on_reserved(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct reservation *r = arg;
+    struct head *h = r->h;
+    struct err e = {0};
+    h->doubt |= rc == META_UNKNOWN;
+    if (rc != 0)
+        meta_failed(rc, &e);
+    for (size_t i = 0; i < n && rc == 0; i++)
+        if (!strncmp(kv[i].key, "kernel/", 7))
+            h->kernels.revision = kv[i].revision;
+    if (rc == 0) {
+        json_decref(h->kernels.value);
+        h->kernels.value = STEAL(r->record);
+        h->bound = 1;
+    }
+    json_decref(r->record);
+    r->cb(r->arg, rc ? &e : NULL);
+    head_release(h);
+    free(r);
+}
+
+void head_reserve(struct head *h, const char *node, head_reserved_cb cb, void *arg)
+{
+    struct reservation *r = xcalloc(1, sizeof *r);
+    *r = (struct reservation){.h = h, .cb = cb, .arg = arg};
+    h->users++;
+    r->record = h->kernels.value ? json_deep_copy(h->kernels.value)
+                                 : kernel_record(h, h->at, h->branch, h->seq, h->covered);
+    if (!h->kernels.value)
+        json_object_set_new(r->record, "node", json_string(node));
+    json_object_set_new(r->record, "taker", json_string(h->ls->node));
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
+    autofree char *key = record_key("kernel", h->kernel), *text = json_text(r->record);
+    autofree char *nkey = record_key("notebook", h->path ? h->path : "");
+    autofree char *ntext = json_text(notebook);
+    struct meta_change changes[] = {{key, text, strlen(text), h->kernels.revision},
+                                    {nkey, ntext, strlen(ntext), META_ANY}};
+    meta_txn(h->ls->m, changes, h->path && !h->bound ? 2 : 1, on_reserved, r);
+}
+
+static void on_given_back(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)arg, (void)rc, (void)kv, (void)n; /* else it is taken back after a while (is_ours()) */
+}
+
+void head_give_back(const struct head *h)
+{
+    if (!head_is_reserved(h))
+        return;
+    autojson json_t *record = json_deep_copy(h->kernels.value);
+    json_object_del(record, "taker");
+    autofree char *key = record_key("kernel", h->kernel), *text = json_text(record);
+    meta_put(h->ls->m, key, text, strlen(text), h->kernels.revision, on_given_back, NULL);
+}
+
+void head_checkout(struct head *h, uint64_t version, uint64_t seq, void (*done)(void *arg),
+                   void *arg)
+{
+    head_move(h, version);
+    h->seq = seq;
+    h->moved = 0;
+    json_decref(h->kernels.value);
+    h->kernels.value = kernel_record(h, version, h->branch, seq, h->covered);
+    write_kernel(h, done, arg);
+}
+
+void head_covered(struct head *h, uint64_t seq, void (*done)(void *arg), void *arg)
+{
+    if (h->covered || h->moved || h->seq != seq || !h->kernels.value) {
+        done(arg);
+        return;
+    }
+    h->covered = 1;
+    json_object_set_new(h->kernels.value, "covered", json_true());
+    write_kernel(h, done, arg);
+}
+
+int lineages_stand_on(const struct lineages *ls, const char *lineage, uint64_t version)
+{
+    list_foreach(it, (struct list *)&ls->heads)
+    {
+        const struct head *h = container_of(it, struct head, link);
+        uint64_t recorded = (uint64_t)json_get_int(h->kernels.value, "head", 0);
+        if (h->loaded && (h->at == version || recorded == version) && !strcmp(h->id, lineage))
+            return 1;
+    }
+    return 0;
+}
+
+/* ---- publishing ---- */
+
+struct publish {
+    struct head *h;
+    struct chunk_id body;
+    uint64_t seq, number;
+    int tries, covered, revives;
+    char *branch;
+    json_t *lineage, *kernel; /* as they will be */
+    publish_cb cb;
+    void *arg;
+};
+
+static void publish_end(struct publish *p, const struct err *e)
+{
+    struct head *h = p->h;
+    p->cb(p->arg, e, e ? 0 : p->number);
+    head_release(h);
+    json_decref(p->lineage);
+    json_decref(p->kernel);
+    free(p->branch);
+    free(p);
+}
+
+static void publish_try(struct publish *p);
+
+static void on_revived(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)arg, (void)rc, (void)kv, (void)n; /* there may be another notebook of that name */
+}
+
+/* The notebook was deleted, and somebody still works with it. */
+static void revive(const struct head *h)
+{
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
+    autofree char *text = json_text(notebook), *key = record_key("notebook", h->path);
+    meta_put(h->ls->m, key, text, strlen(text), 0, on_revived, NULL);
+}
+
+static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    if (rc == ERR_CONFLICT && ++p->tries < LINEAGE_TRIES) {
+        publish_try(p);
+        return;
+    }
+    if (rc != 0) {
+        h->doubt |= rc == META_UNKNOWN;
+        meta_failed(rc, &e);
+        publish_end(p, &e);
+        return;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (!strncmp(kv[i].key, "lineage/", 8))
+            h->lineages.revision = kv[i].revision;
+        else if (!strncmp(kv[i].key, "kernel/", 7))
+            h->kernels.revision = kv[i].revision;
+    }
+    json_decref(h->lineages.value);
+    h->lineages.value = STEAL(p->lineage);
+    json_decref(h->kernels.value);
+    h->kernels.value = STEAL(p->kernel);
+    h->at = p->number;
+    h->seq = p->seq;
+    h->body = p->body;
+    h->moved = 0;
+    h->covered = p->covered;
+    h->bound = 1;
+    set_text(&h->branch, p->branch);
+    if (p->revives && h->path)
+        revive(h);
+    publish_end(p, NULL);
+}
+
+static void plan(struct publish *p)
+{
+    struct head *h = p->h;
+    json_decref(p->lineage);
+    json_decref(p->kernel);
+    p->lineage = json_deep_copy(h->lineages.value);
+    p->revives = json_object_del(p->lineage, "deleted") == 0;
+    p->number = (uint64_t)json_get_int(p->lineage, "next", 1);
+    json_t *branches = json_object_get(p->lineage, "branches");
+    free(p->branch);
+    if (h->branch && (uint64_t)json_get_int(branches, h->branch, 0) == h->at)
+        p->branch = xstrdup(h->branch);
+    else
+        p->branch = xasprintf("run-%llu", (unsigned long long)p->number);
+    json_object_set_new(branches, p->branch, json_integer((json_int_t)p->number));
+    json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
+    p->kernel = kernel_record(h, p->number, p->branch, p->seq, p->covered);
+}
+
+static struct meta_change change(const char *key, char **text, const json_t *v, uint64_t revision)
+{
+    *text = json_text(v);
+    return (struct meta_change){key, *text, strlen(*text), revision};
+}
+
+static void publish_write(struct publish *p)
+{
+    struct head *h = p->h;
+    plan(p);
+    struct version_ref v = {
+        .number = p->number, .parent = h->at, .time_us = sys.wall_us(), .body = p->body};
+    v.keep = h->process && !strcmp(h->process, HEAD_JOURNAL);
+    autofree char *version = version_ref_text(&v);
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
+    autofree char *vkey = version_key(h->id, p->number);
+    autofree char *lkey = record_key("lineage", h->id);
+    autofree char *kkey = record_key("kernel", h->kernel);
+    autofree char *nkey = record_key("notebook", h->path ? h->path : "");
+    char *text[3] = {0};
+    size_t n = 0;
+    struct meta_change c[4];
+    c[n++] = (struct meta_change){vkey, version, strlen(version), 0};
+    c[n++] = change(lkey, &text[0], p->lineage, h->lineages.revision);
+    c[n++] = change(kkey, &text[1], p->kernel, h->kernels.revision);
+    if (h->path && !h->bound)
+        c[n++] = change(nkey, &text[2], notebook, META_ANY);
+    meta_txn(h->ls->m, c, n, on_published, p);
+    for (size_t i = 0; i < COUNTOF(text); i++)
+        free(text[i]);
+}
+
+/* A write that was in doubt has taken place: the kernel's record is ours as it is now, and the next
+ * version follows that one. */
+static void take_record(struct head *h, struct record r)
+{
+    record_free(&h->kernels);
+    h->kernels = r;
+    if (h->moved || !h->process || strcmp(json_get_str(r.value, "process", ""), h->process) != 0)
+        return;
+    h->at = (uint64_t)json_get_int(r.value, "head", 0);
+    h->body = (struct chunk_id){{0}};
+    set_text(&h->branch, json_get_str(r.value, "branch", NULL));
+}
+
+/* Whether a record that another node has changed is still, or again, this node's: one that was to
+ * go on with the kernel has given it back, or has not done so in time. */
+static int is_ours(const struct head *h, const json_t *record)
+{
+    const struct lineages_ops *ops = h->ls->ops;
+    const char *node = json_get_str(record, "node", ""), *taker = json_get_str(record, "taker", "");
+    int same = h->process && !strcmp(json_get_str(record, "process", ""), h->process);
+    if (!h->ls->node || (!same && (uint64_t)json_get_int(record, "head", 0) != h->at))
+        return 0; /* others go on from what it has published */
+    if (*taker || is_foreign(h, record))
+        return ops && ops->left_by && ops->left_by(h->ls->arg, h->kernel, *taker ? taker : node);
+    return 1;
+}
+
+static void on_own_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    if (!is_ours(h, r.value)) {
+        record_free(&r);
+        err_set(&e, ERR_CONFLICT, "another process has published versions of kernel %s", h->kernel);
+        publish_end(p, &e);
+        return;
+    }
+    take_record(h, r);
+    publish_write(p);
+}
+
+static void on_reread(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    if (r.revision == p->h->lineages.revision) {
+        record_free(&r);
+        autofree char *own = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, own, 0, on_own_record, p);
+        return;
+    }
+    record_free(&p->h->lineages);
+    p->h->lineages = r;
+    if (!r.value)
+        p->h->lineages.value = lineage_record_new();
+    publish_write(p);
+}
+
+static void on_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    h->doubt = 0;
+    if (r.revision == h->kernels.revision || is_foreign(h, r.value))
+        record_free(&r); /* what another node wrote is a conflict */
+    else
+        take_record(h, r);
+    publish_write(p);
+}
+
+static void publish_try(struct publish *p)
+{
+    if (head_is_foreign(p->h) && !head_is_reserved(p->h)) {
+        autofree char *key = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, key, 0, on_own_record, p);
+        return;
+    }
+    if (p->h->doubt) {
+        autofree char *own = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, own, 0, on_record, p);
+        return;
+    }
+    if (!p->tries) {
+        publish_write(p);
+        return;
+    }
+    autofree char *key = record_key("lineage", p->h->id);
+    meta_get(p->h->ls->m, key, 0, on_reread, p);
+}
+
+void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int covered,
+                  publish_cb cb, void *arg)
+{
+    struct publish *p = xcalloc(1, sizeof *p);
+    *p = (struct publish){
+        .h = h, .body = *body, .seq = seq, .covered = covered, .cb = cb, .arg = arg};
+    h->users++;
+    publish_try(p);
+}
+
+void heads_renamed(struct lineages *ls, const char *from, const char *to)
+{
+    list_foreach(it, &ls->heads)
+    {
+        struct head *h = container_of(it, struct head, link);
+        char *path = h->path ? path_moved(h->path, from, to) : NULL;
+        if (path) {
+            free(h->path);
+            h->path = path;
+        }
+    }
+}

@@ -1,0 +1,494 @@
+#include "history/lineage.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/json.h"
+#include "base/log.h"
+#include "base/sys.h"
+#include "history/lineage_own.h"
+
+#define NAME_MAX_BYTES 128
+
+/* ---- records ---- */
+
+void record_free(struct record *r)
+{
+    json_decref(r->value);
+    *r = (struct record){0};
+}
+
+int record_read(struct record *r, int rc, const struct meta_kv *kv, size_t n, struct err *e)
+{
+    record_free(r);
+    if (rc != 0)
+        return meta_failed(rc, e);
+    if (n == 0)
+        return 0;
+    rc = json_parse(kv->value, kv->len, &r->value, e);
+    if (rc < 0)
+        return e ? err_wrap(e, "control record %s", kv->key) : rc;
+    r->revision = kv->revision;
+    return 0;
+}
+
+int meta_failed(int rc, struct err *e)
+{
+    return err_set(e, rc < 0 ? rc : ERR_UNAVAILABLE, "control records: %s",
+                   rc < 0 ? err_text(rc) : "it is not known whether the write took place");
+}
+
+char *record_key(const char *kind, const char *name)
+{
+    return xasprintf("%s/%s", kind, name);
+}
+
+char *version_key(const char *lineage, uint64_t number)
+{
+    return xasprintf("version/%s/%010llu", lineage, (unsigned long long)number);
+}
+
+json_t *lineage_record_new(void)
+{
+    return json_pack("{s:i,s:{},s:{}}", "next", 1, "branches", "tags");
+}
+
+char *path_moved(const char *path, const char *from, const char *to)
+{
+    size_t n = strlen(from);
+    if (strncmp(path, from, n) != 0 || (path[n] && path[n] != '/'))
+        return NULL;
+    return xasprintf("%s%s", to, path + n);
+}
+
+/* ---- versions ---- */
+
+struct query {
+    uint64_t number; /* 0: all */
+    versions_cb cb;
+    void *arg;
+};
+
+int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct err *e)
+{
+    struct record r = {0};
+    int rc = record_read(&r, 0, kv, 1, e);
+    const char *slash = strrchr(kv->key, '/');
+    if (rc == 0) {
+        ret->number = strtoull(slash + 1, NULL, 10);
+        ret->parent = (uint64_t)json_get_int(r.value, "parent", 0);
+        ret->time_us = json_get_int(r.value, "time", 0);
+        ret->keep = json_get_bool(r.value, "keep", 0);
+        ret->gap = json_get_bool(r.value, "gap", 0);
+        if (chunk_id_parse(json_get_str(r.value, "chunk", ""), &ret->body) < 0)
+            rc = err_set(e, ERR_PARSE, "control record %s names no chunk", kv->key);
+    }
+    record_free(&r);
+    return rc;
+}
+
+char *version_ref_text(const struct version_ref *v)
+{
+    char chunk[CHUNK_ID_TEXT];
+    autojson json_t *record =
+        json_pack("{s:s,s:I,s:I}", "chunk", chunk_id_text(&v->body, chunk), "parent",
+                  (json_int_t)v->parent, "time", (json_int_t)v->time_us);
+    if (v->keep)
+        json_object_set_new(record, "keep", json_true());
+    if (v->gap)
+        json_object_set_new(record, "gap", json_true());
+    return json_text(record);
+}
+
+const struct version_ref *version_ref_find(const struct version_ref *v, size_t n, uint64_t number)
+{
+    size_t low = 0, high = n;
+    while (low < high) {
+        size_t mid = low + (high - low) / 2;
+        if (v[mid].number < number)
+            low = mid + 1;
+        else
+            high = mid;
+    }
+    return low < n && v[low].number == number ? &v[low] : NULL;
+}
+
+static void on_versions(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct query *q = arg;
+    struct err e = {0};
+    struct version_ref *v = xcalloc(n + 1, sizeof *v);
+    if (rc != 0)
+        meta_failed(rc, &e);
+    for (size_t i = 0; i < n && rc == 0; i++)
+        rc = version_ref_read(&kv[i], &v[i], &e);
+    if (rc == 0 && n == 0 && q->number)
+        rc = err_set(&e, ERR_NOT_FOUND, "no version %llu", (unsigned long long)q->number);
+    q->cb(q->arg, rc ? &e : NULL, v, rc ? 0 : n);
+    free(q);
+    free(v);
+}
+
+static struct query *query_new(uint64_t number, versions_cb cb, void *arg)
+{
+    struct query *q = xcalloc(1, sizeof *q);
+    *q = (struct query){number, cb, arg};
+    return q;
+}
+
+void lineage_versions(struct lineages *ls, const char *lineage, versions_cb cb, void *arg)
+{
+    autofree char *prefix = xasprintf("version/%s/", lineage);
+    meta_get(ls->m, prefix, 1, on_versions, query_new(0, cb, arg));
+}
+
+void lineage_version(struct lineages *ls, const char *lineage, uint64_t number, versions_cb cb,
+                     void *arg)
+{
+    autofree char *key = version_key(lineage, number);
+    meta_get(ls->m, key, 0, on_versions, query_new(number, cb, arg));
+}
+
+/* ---- names ---- */
+
+struct naming {
+    struct lineages *ls;
+    char *lineage, *name;
+    const char *kind; /* NULL: only read */
+    uint64_t number;
+    int tries;
+    struct record r;
+    lineage_cb cb;
+    void *arg;
+};
+
+static void naming_end(struct naming *g, const struct err *e)
+{
+    g->cb(g->arg, e, e ? NULL : g->r.value);
+    record_free(&g->r);
+    free(g->lineage);
+    free(g->name);
+    free(g);
+}
+
+static void naming_read(struct naming *g);
+
+static void on_named(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct naming *g = arg;
+    struct err e = {0};
+    (void)kv, (void)n;
+    if (rc == ERR_CONFLICT && ++g->tries < LINEAGE_TRIES) {
+        naming_read(g);
+        return;
+    }
+    if (rc != 0)
+        meta_failed(rc, &e);
+    else
+        heads_named(g->ls, g->lineage, g->kind, g->name, g->number);
+    naming_end(g, rc ? &e : NULL);
+}
+
+static void on_naming_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct naming *g = arg;
+    struct err e = {0};
+    rc = record_read(&g->r, rc, kv, n, &e);
+    if (rc == 0 && !g->r.value)
+        rc = err_set(&e, ERR_NOT_FOUND, "nothing has been saved yet");
+    if (rc || !g->kind) {
+        naming_end(g, rc ? &e : NULL);
+        return;
+    }
+    json_t *names = json_object_get(g->r.value, g->kind);
+    if (!g->number && !json_object_get(names, g->name)) {
+        err_set(&e, ERR_NOT_FOUND, "no %s is called %s", *g->kind == 't' ? "tag" : "branch",
+                g->name);
+        naming_end(g, &e);
+        return;
+    }
+    if (g->number)
+        json_object_set_new(names, g->name, json_integer((json_int_t)g->number));
+    else
+        json_object_del(names, g->name);
+    autofree char *text = json_text(g->r.value);
+    autofree char *key = record_key("lineage", g->lineage);
+    meta_put(g->ls->m, key, text, strlen(text), g->r.revision, on_named, g);
+}
+
+static void naming_read(struct naming *g)
+{
+    autofree char *key = record_key("lineage", g->lineage);
+    meta_get(g->ls->m, key, 0, on_naming_read, g);
+}
+
+void lineage_get(struct lineages *ls, const char *lineage, lineage_cb cb, void *arg)
+{
+    struct naming *g = xcalloc(1, sizeof *g);
+    *g = (struct naming){.ls = ls, .lineage = xstrdup(lineage), .cb = cb, .arg = arg};
+    naming_read(g);
+}
+
+/* A name that could be taken for a number would never be found. */
+static int valid_name(const char *name, struct err *e)
+{
+    size_t n = strlen(name);
+    if (n == 0 || n > NAME_MAX_BYTES || strspn(name, "0123456789") == n || strpbrk(name, " /\t\n"))
+        return err_set(e, ERR_INVALID,
+                       "%.40s: a name has 1 to %d bytes, no spaces or slashes, and is no number",
+                       name, NAME_MAX_BYTES);
+    return 0;
+}
+
+void lineage_name(struct lineages *ls, const char *lineage, const char *kind, const char *name,
+                  uint64_t number, lineage_cb cb, void *arg)
+{
+    struct err e = {0};
+    if (valid_name(name, &e) < 0) {
+        cb(arg, &e, NULL);
+        return;
+    }
+    struct naming *g = xcalloc(1, sizeof *g);
+    *g = (struct naming){.ls = ls,
+                         .lineage = xstrdup(lineage),
+                         .name = xstrdup(name),
+                         .kind = kind,
+                         .number = number,
+                         .cb = cb,
+                         .arg = arg};
+    naming_read(g);
+}
+
+/* ---- notebooks ---- */
+
+struct lookup {
+    char *what;
+    lineage_id_cb cb;
+    void *arg;
+};
+
+/* A record {lineage, and of a kernel: head}. */
+static void on_lookup(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct lookup *l = arg;
+    struct err e = {0};
+    struct record r = {0};
+    rc = record_read(&r, rc, kv, n, &e);
+    if (rc == 0 && n == 0)
+        rc = err_set(&e, ERR_NOT_FOUND, "%s: no version of it has been saved", l->what);
+    else if (rc == 0 && n > 1)
+        rc = err_set(&e, ERR_INVALID, "%s: more than one kernel begins so; give more of the id",
+                     l->what);
+    l->cb(l->arg, rc ? &e : NULL, json_get_str(r.value, "lineage", ""),
+          (uint64_t)json_get_int(r.value, "head", 0));
+    record_free(&r);
+    free(l->what);
+    free(l);
+}
+
+static void look_up(struct lineages *ls, const char *kind, const char *what, int prefix,
+                    lineage_id_cb cb, void *arg)
+{
+    struct lookup *l = xcalloc(1, sizeof *l);
+    *l = (struct lookup){xstrdup(what), cb, arg};
+    autofree char *key = record_key(kind, what);
+    meta_get(ls->m, key, prefix, on_lookup, l);
+}
+
+void lineage_of_notebook(struct lineages *ls, const char *path, lineage_id_cb cb, void *arg)
+{
+    look_up(ls, "notebook", path, 0, cb, arg);
+}
+
+void lineage_of_kernel(struct lineages *ls, const char *prefix, lineage_id_cb cb, void *arg)
+{
+    look_up(ls, "kernel", prefix, 1, cb, arg);
+}
+
+struct assign {
+    struct lineages *ls;
+    char *kernel, *path;
+    char lineage[SYS_UUID_MAX];
+    lineage_id_cb cb;
+    void *arg;
+};
+
+static void assign_end(struct assign *a, const struct err *e)
+{
+    a->cb(a->arg, e, e ? NULL : a->lineage, 0);
+    free(a->kernel);
+    free(a->path);
+    free(a);
+}
+
+static void on_assigned(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct err e = {0};
+    (void)kv, (void)n;
+    if (rc != 0)
+        meta_failed(rc, &e);
+    assign_end(arg, rc ? &e : NULL);
+}
+
+static void on_assign(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct assign *a = arg;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        assign_end(a, &e);
+        return;
+    }
+    snprintf(a->lineage, sizeof a->lineage, "%s", json_get_str(r.value, "lineage", ""));
+    if (!r.value)
+        sys_uuid(a->lineage);
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", a->lineage);
+    autojson json_t *kernel =
+        json_pack("{s:s,s:s,s:i}", "lineage", a->lineage, "path", a->path, "head", 0);
+    autofree char *nkey = record_key("notebook", a->path), *ntext = json_text(notebook);
+    autofree char *kkey = record_key("kernel", a->kernel), *ktext = json_text(kernel);
+    struct meta_change c[] = {{kkey, ktext, strlen(ktext), 0},
+                              {nkey, ntext, strlen(ntext), r.revision}};
+    meta_txn(a->ls->m, c, COUNTOF(c), on_assigned, a);
+    record_free(&r);
+}
+
+void lineage_assign(struct lineages *ls, const char *kernel, const char *path, lineage_id_cb cb,
+                    void *arg)
+{
+    struct assign *a = xcalloc(1, sizeof *a);
+    *a = (struct assign){ls, xstrdup(kernel), xstrdup(path), "", cb, arg};
+    autofree char *key = record_key("notebook", path);
+    meta_get(ls->m, key, 0, on_assign, a);
+}
+
+struct rename {
+    struct lineages *ls;
+    char *from, *to;
+};
+
+static struct rename *rename_new(struct lineages *ls, const char *from, const char *to)
+{
+    struct rename *r = xcalloc(1, sizeof *r);
+    *r = (struct rename){ls, xstrdup(from), xstrdup(to)};
+    return r;
+}
+
+static void rename_free(struct rename *r)
+{
+    free(r->from);
+    free(r->to);
+    free(r);
+}
+
+static void on_rename_done(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)arg, (void)kv, (void)n;
+    if (rc != 0)
+        log_warn("versions keep a notebook's old path", "reason", err_text(rc), NULL);
+}
+
+static void on_rename_list(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct rename *r = arg;
+    if (rc != 0)
+        on_rename_done(NULL, rc, NULL, 0);
+    for (size_t i = 0; i < n; i++) {
+        autofree char *path = path_moved(kv[i].key + strlen("notebook/"), r->from, r->to);
+        if (!path)
+            continue;
+        autofree char *key = record_key("notebook", path);
+        struct meta_change c[] = {{key, kv[i].value, kv[i].len, META_ANY},
+                                  {kv[i].key, NULL, 0, kv[i].revision}};
+        meta_txn(r->ls->m, c, COUNTOF(c), on_rename_done, NULL);
+    }
+    rename_free(r);
+}
+
+void lineage_renamed(struct lineages *ls, const char *from, const char *to)
+{
+    heads_renamed(ls, from, to);
+    autofree char *prefix = record_key("notebook", from);
+    meta_get(ls->m, prefix, 1, on_rename_list, rename_new(ls, from, to));
+}
+
+/* ---- notebooks that are deleted ---- */
+
+struct deletions { /* a notebook, or all in a folder */
+    struct lineages *ls;
+    char *path;
+    size_t left; /* under way */
+    void (*done)(void *arg);
+    void *arg;
+};
+
+struct deletion {
+    struct deletions *all;
+    char *notebook, *lineage; /* keys */
+    uint64_t revision;        /* of the notebook's record */
+};
+
+static void one_less(struct deletions *all)
+{
+    if (--all->left)
+        return;
+    all->done(all->arg);
+    free(all->path);
+    free(all);
+}
+
+static void on_deleted(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)kv, (void)n;
+    if (rc != 0)
+        log_warn("the next notebook of that name has the versions of the one that was deleted",
+                 "reason", err_text(rc), NULL);
+    one_less(arg);
+}
+
+static void on_deletion(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct deletion *d = arg;
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, NULL) == 0 && r.value) {
+        json_object_set_new(r.value, "deleted", json_integer(sys.wall_us()));
+        autofree char *text = json_text(r.value);
+        struct meta_change c[] = {{d->lineage, text, strlen(text), r.revision},
+                                  {d->notebook, NULL, 0, d->revision}};
+        meta_txn(d->all->ls->m, c, COUNTOF(c), on_deleted, d->all);
+    } else {
+        one_less(d->all);
+    }
+    record_free(&r);
+    free(d->notebook);
+    free(d->lineage);
+    free(d);
+}
+
+static void on_deletion_list(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct deletions *all = arg;
+    for (size_t i = 0; i < n; i++) {
+        autofree char *path = path_moved(kv[i].key + strlen("notebook/"), all->path, all->path);
+        autojson json_t *record = NULL;
+        if (!path || json_parse(kv[i].value, kv[i].len, &record, NULL) < 0)
+            continue;
+        struct deletion *d = xcalloc(1, sizeof *d);
+        *d = (struct deletion){all, xstrdup(kv[i].key),
+                               record_key("lineage", json_get_str(record, "lineage", "")),
+                               kv[i].revision};
+        all->left++;
+        meta_get(all->ls->m, d->lineage, 0, on_deletion, d);
+    }
+    on_deleted(all, rc, NULL, 0);
+}
+
+void lineage_deleted(struct lineages *ls, const char *path, void (*done)(void *arg), void *arg)
+{
+    struct deletions *all = xcalloc(1, sizeof *all);
+    *all = (struct deletions){ls, xstrdup(path), 1, done, arg};
+    autofree char *prefix = record_key("notebook", path);
+    meta_get(ls->m, prefix, 1, on_deletion_list, all);
+}

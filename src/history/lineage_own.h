@@ -1,0 +1,39 @@
+/* Shared by head.c (heads, publishing) and lineage.c (records, versions, names). */
+#ifndef REITOS_KERNEL_LINEAGE_OWN_H
+#define REITOS_KERNEL_LINEAGE_OWN_H
+
+#include "base/list.h"
+#include "history/lineage.h"
+
+#define LINEAGE_TRIES 8 /* of a transaction that another one overtakes */
+
+struct lineages {
+    struct meta *m;
+    struct list heads;
+    char *node;                     /* NULL: there is only one */
+    const struct lineages_ops *ops; /* NULL: nobody watches */
+    void *arg;
+};
+
+struct record { /* a control record as it was read */
+    json_t *value;
+    uint64_t revision; /* 0: does not exist */
+};
+
+void record_free(struct record *r);
+/* The first of what meta gave with `rc`. A record that cannot be read is an error: it would be
+ * overwritten. */
+int record_read(struct record *r, int rc, const struct meta_kv *kv, size_t n,
+                struct err *e) WARN_UNUSED;
+/* An error for the outcome of an operation that did not succeed. */
+int meta_failed(int rc, struct err *e);
+char *record_key(const char *kind, const char *name);    /* heap */
+char *version_key(const char *lineage, uint64_t number); /* heap */
+json_t *lineage_record_new(void);
+/* `path` with `from` at its head replaced, NULL when it is not below it. Heap. */
+char *path_moved(const char *path, const char *from, const char *to);
+void heads_named(struct lineages *ls, const char *lineage, const char *kind, const char *name,
+                 uint64_t number); /* 0: not any more */
+void heads_renamed(struct lineages *ls, const char *from, const char *to);
+
+#endif

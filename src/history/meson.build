@@ -1,0 +1,12 @@
+history_deps = [meta, state]
+history_lib = static_library('history',
+  'forget.c',
+  'head.c',
+  'lineage.c',
+  'retention.c',
+  'stateask.c',
+  'statechan.c',
+  'statecheck.c',
+  'statejob.c',
+  dependencies: history_deps)
+history = declare_dependency(link_with: history_lib, dependencies: history_deps)

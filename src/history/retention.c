@@ -1,0 +1,362 @@
+#include "history/retention.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "history/lineage_own.h"
+
+#define HOUR_US ((int64_t)3600 * 1000000)
+#define DAY_US (24 * HOUR_US)
+#define CHANGES_MAX 512 /* of one transaction */
+
+/* ---- the plan ---- */
+
+/* Versions of one slot stand for one another; slots of what is not thinned are never equal. */
+static int64_t slot_of(int64_t time_us, int64_t now_us)
+{
+    int64_t age = now_us - time_us;
+    if (age < DAY_US)
+        return -1;
+    return age < 7 * DAY_US ? time_us / HOUR_US : -2 - time_us / DAY_US;
+}
+
+size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char *pinned,
+                      int64_t now_us, unsigned char *drop)
+{
+    size_t gone = 0;
+    int64_t later = -1; /* slot of the next newer version that is thinned */
+    for (size_t i = n; i-- > 0;) {
+        int64_t slot = n - i <= RETENTION_NEWEST ? -1 : slot_of(v[i].time_us, now_us);
+        drop[i] = slot != -1 && slot == later && !pinned[i];
+        gone += drop[i];
+        later = slot;
+    }
+    return gone;
+}
+
+/* ---- one run ---- */
+
+struct run {
+    struct retention_conf conf;
+    json_t *names; /* of versions: lineage -> {branches, tags} */
+    json_t *heads; /* versions that kernels stand on: lineage -> [number] */
+    json_t *used;  /* lineages of kernels that are there */
+    size_t dropped, writing;
+    uv_async_t *wake; /* the pool asks for the roots */
+    uv_sem_t given;
+    struct chunk_id *roots;
+    size_t nroots;
+    int roots_rc;
+    struct store_gc_result result;
+    struct err e;
+    retention_cb cb;
+    void *arg;
+};
+
+static const struct run *running; /* NULL: none */
+
+int retention_idle(void)
+{
+    return !running;
+}
+
+static void close_async(uv_handle_t *h)
+{
+    free(h);
+}
+
+static void run_end(struct run *r)
+{
+    autojson json_t *result = json_pack(
+        "{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "dropped", (json_int_t)r->dropped, "chunks",
+        (json_int_t)r->result.chunks, "bytes", (json_int_t)r->result.bytes, "dead_chunks",
+        (json_int_t)r->result.dead_chunks, "freed", (json_int_t)r->result.freed, "held",
+        (json_int_t)r->result.held, "missing", (json_int_t)r->result.missing, "unreadable",
+        (json_int_t)r->result.unreadable, "stuck", (json_int_t)r->result.stuck);
+    if (running == r) /* and not one that was refused */
+        running = NULL;
+    r->cb(r->arg, r->e.code ? &r->e : NULL, r->e.code ? NULL : result);
+    uv_close((uv_handle_t *)r->wake, close_async);
+    uv_sem_destroy(&r->given);
+    json_decref(r->names);
+    json_decref(r->heads);
+    json_decref(r->used);
+    free(r->roots);
+    free(r);
+}
+
+/* ---- collection ---- */
+
+/* The served folder, where nodes copy it (node/home.h): as it is, and as it was before. */
+static void on_files(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    static const char *const keys[] = {"root", "before"};
+    struct run *r = arg;
+    autojson json_t *v = NULL;
+    if (r->roots_rc == 0)
+        r->roots_rc = rc;
+    if (rc == 0 && n == 1 && (r->roots_rc = json_parse(kv->value, kv->len, &v, NULL)) == 0)
+        for (size_t i = 0; i < COUNTOF(keys); i++)
+            r->nroots += chunk_id_parse(json_get_str(v, keys[i], ""), &r->roots[r->nroots]) == 0;
+    uv_sem_post(&r->given);
+}
+
+/* On the loop, once the collection has begun: what is published from now on is safe already. */
+static void on_roots(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    r->roots = xcalloc(n + 2, sizeof *r->roots);
+    r->roots_rc = rc;
+    for (size_t i = 0; i < n && r->roots_rc == 0; i++) {
+        struct version_ref v;
+        r->roots_rc = version_ref_read(&kv[i], &v, NULL);
+        r->roots[r->nroots++] = v.body;
+    }
+    meta_get(r->conf.lineages->m, "files", 0, on_files, r);
+}
+
+static void on_wake(uv_async_t *a)
+{
+    struct run *r = a->data;
+    meta_get(r->conf.lineages->m, "version/", 1, on_roots, r);
+}
+
+static int give_roots(void *arg, store_visit_fn visit, void *visit_arg, struct err *e)
+{
+    struct run *r = arg;
+    uv_async_send(r->wake);
+    uv_sem_wait(&r->given);
+    if (r->roots_rc != 0)
+        return err_set(e, r->roots_rc < 0 ? r->roots_rc : ERR_UNAVAILABLE,
+                       "the control records of versions cannot be read: nothing is collected");
+    for (size_t i = 0; i < r->nroots; i++)
+        visit(visit_arg, &r->roots[i]);
+    return 0;
+}
+
+static void collect(void *arg)
+{
+    struct run *r = arg;
+    struct store_gc_options o = {.exact = r->conf.exact, .cold_s = r->conf.cold_s};
+    if (store_gc(r->conf.store, &o, give_roots, r, &r->result, &r->e) >= 0)
+        r->e.code = 0;
+}
+
+static void collected(void *arg)
+{
+    run_end(arg);
+}
+
+/* ---- thinning ---- */
+
+static void thinned(struct run *r)
+{
+    if (r->e.code)
+        run_end(r);
+    else
+        loop_work(r->conf.loop, collect, collected, r);
+}
+
+static void on_dropped(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    (void)kv, (void)n;
+    if (rc != 0 && rc != ERR_CONFLICT && !r->e.code) /* a conflict: it was used, and stays */
+        meta_failed(rc, &r->e);
+    if (--r->writing == 0)
+        thinned(r);
+}
+
+static int is_named(const json_t *names, uint64_t number)
+{
+    const char *name;
+    json_t *v;
+    json_object_foreach((json_t *)names, name, v)
+    {
+        if ((uint64_t)json_integer_value(v) == number)
+            return 1;
+    }
+    return 0;
+}
+
+static int is_pinned(const struct run *r, const char *lineage, uint64_t number)
+{
+    const json_t *names = json_object_get(r->names, lineage);
+    const json_t *heads = json_object_get(r->heads, lineage);
+    size_t i;
+    json_t *v;
+    json_array_foreach(heads, i, v)
+    {
+        if ((uint64_t)json_integer_value(v) == number)
+            return 1;
+    }
+    return is_named(json_object_get(names, "branches"), number) ||
+           is_named(json_object_get(names, "tags"), number) ||
+           lineages_stand_on(r->conf.lineages, lineage, number);
+}
+
+/* Versions of one lineage, as they were read. */
+struct family {
+    const char *lineage;
+    const struct meta_kv *kv;
+    struct version_ref *v;
+    unsigned char *drop;
+    size_t n;
+};
+
+static uint64_t parent_that_stays(const struct family *f, uint64_t parent)
+{
+    const struct version_ref *v;
+    while ((v = version_ref_find(f->v, f->n, parent)) && f->drop[v - f->v])
+        parent = v->parent;
+    return parent;
+}
+
+/* One transaction for each that goes, with the new parents of its children. */
+static void drop_one(struct run *r, struct family *f, size_t at)
+{
+    struct meta_change c[CHANGES_MAX];
+    char *texts[CHANGES_MAX];
+    size_t n = 0;
+    uint64_t up = parent_that_stays(f, f->v[at].parent);
+    c[n++] = (struct meta_change){f->kv[at].key, NULL, 0, f->kv[at].revision};
+    for (size_t i = 0; i < f->n && n < CHANGES_MAX; i++) {
+        if (f->drop[i] || f->v[i].parent != f->v[at].number)
+            continue;
+        struct version_ref moved = f->v[i];
+        moved.parent = up;
+        moved.gap = 1;
+        texts[n] = version_ref_text(&moved);
+        c[n] = (struct meta_change){f->kv[i].key, texts[n], strlen(texts[n]), f->kv[i].revision};
+        n++;
+    }
+    if (n < CHANGES_MAX) {
+        r->writing++;
+        r->dropped++;
+        meta_txn(r->conf.lineages->m, c, n, on_dropped, r);
+    }
+    for (size_t i = 1; i < n; i++)
+        free(texts[i]);
+}
+
+/* The lineage's record goes with the last versions, in the same transaction. */
+static void drop_all(struct run *r, const struct family *f)
+{
+    autofree char *key = record_key("lineage", f->lineage);
+    for (size_t i = 0, n; i < f->n; i += n) {
+        struct meta_change c[CHANGES_MAX];
+        for (n = 0; i + n < f->n && n < CHANGES_MAX - 1; n++)
+            c[n] = (struct meta_change){f->kv[i + n].key, NULL, 0, f->kv[i + n].revision};
+        if (i + n == f->n)
+            c[n] = (struct meta_change){key, NULL, 0, META_ANY};
+        r->writing++;
+        r->dropped += n;
+        meta_txn(r->conf.lineages->m, c, n + (i + n == f->n), on_dropped, r);
+    }
+}
+
+static int is_deleted(const struct run *r, const char *lineage)
+{
+    int64_t when = json_get_int(json_object_get(r->names, lineage), "deleted", 0);
+    return when && sys.wall_us() - when > RETENTION_DELETED_US &&
+           !json_object_get(r->used, lineage);
+}
+
+static void thin_family(struct run *r, struct family *f)
+{
+    if (is_deleted(r, f->lineage)) {
+        drop_all(r, f);
+        return;
+    }
+    unsigned char *pinned = xcalloc(f->n + 1, 1);
+    for (size_t i = 0; i < f->n; i++)
+        pinned[i] = f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number);
+    if (retention_plan(f->v, f->n, pinned, sys.wall_us(), f->drop))
+        for (size_t i = 0; i < f->n; i++)
+            if (f->drop[i])
+                drop_one(r, f, i);
+    free(pinned);
+}
+
+static void on_versions(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    struct version_ref *v = xcalloc(n + 1, sizeof *v);
+    unsigned char *drop = xcalloc(n + 1, 1);
+    for (size_t i = 0; i < n && rc == 0; i++)
+        rc = version_ref_read(&kv[i], &v[i], &r->e);
+    r->writing = 1; /* until all are under way */
+    for (size_t i = 0, end; i < n && rc == 0 && !r->conf.keep; i = end) {
+        const char *key = kv[i].key, *id = key + strlen("version/"), *slash = strrchr(key, '/');
+        autofree char *lineage = xstrndup(id, (size_t)(slash - id));
+        for (end = i + 1; end < n && !strncmp(kv[end].key, key, (size_t)(slash - key) + 1);)
+            end++;
+        struct family f = {lineage, kv + i, v + i, drop + i, end - i};
+        thin_family(r, &f);
+    }
+    free(v);
+    free(drop);
+    on_dropped(r, rc, NULL, 0);
+}
+
+static void on_heads(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    struct record kernel = {0};
+    const struct lineages_ops *ops = r->conf.lineages->ops;
+    rc = rc ? meta_failed(rc, &r->e) : 0;
+    for (size_t i = 0; i < n && rc == 0; i++) {
+        rc = record_read(&kernel, 0, &kv[i], 1, &r->e);
+        const char *lineage = json_get_str(kernel.value, "lineage", "");
+        if (!json_object_get(r->heads, lineage))
+            json_object_set_new(r->heads, lineage, json_array());
+        json_array_append_new(json_object_get(r->heads, lineage),
+                              json_integer((json_int_t)json_get_int(kernel.value, "head", 0)));
+        if (!ops || ops->lives(r->conf.lineages->arg, kv[i].key + strlen("kernel/")))
+            json_object_set_new(r->used, lineage, json_true());
+    }
+    record_free(&kernel);
+    if (rc != 0)
+        run_end(r);
+    else
+        meta_get(r->conf.lineages->m, "version/", 1, on_versions, r);
+}
+
+static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    struct record lineage = {0};
+    rc = rc ? meta_failed(rc, &r->e) : 0;
+    for (size_t i = 0; i < n && rc == 0; i++) {
+        rc = record_read(&lineage, 0, &kv[i], 1, &r->e);
+        if (rc == 0)
+            json_object_set(r->names, kv[i].key + strlen("lineage/"), lineage.value);
+    }
+    record_free(&lineage);
+    if (rc != 0)
+        run_end(r);
+    else
+        meta_get(r->conf.lineages->m, "kernel/", 1, on_heads, r);
+}
+
+void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
+{
+    struct run *r = xcalloc(1, sizeof *r);
+    *r = (struct run){
+        .conf = *c, .names = json_object(), .heads = json_object(), .cb = cb, .arg = arg};
+    r->used = json_object();
+    r->wake = xcalloc(1, sizeof *r->wake);
+    r->wake->data = r;
+    uv_async_init(c->loop, r->wake, on_wake);
+    uv_sem_init(&r->given, 0);
+    if (running) {
+        err_set(&r->e, ERR_BUSY, "versions are being thinned and collected already");
+        loop_work(c->loop, NULL, collected, r);
+        return;
+    }
+    running = r;
+    meta_get(c->lineages->m, "lineage/", 1, on_names, r);
+}

@@ -1,0 +1,40 @@
+/* Which versions stay, and the collection of what only the others held.
+ *
+ * Kept for ever: what a branch or tag names, and where a kernel stands. Of the rest: all of the
+ * last day and the newest RETENTION_NEWEST of each lineage; then the last one of each hour for a
+ * week; then the last one of each day. Versions whose parent goes get the nearest ancestor that
+ * stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing stays.
+ */
+#ifndef REITOS_KERNEL_RETENTION_H
+#define REITOS_KERNEL_RETENTION_H
+
+#include <uv.h>
+
+#include "base/json.h"
+#include "history/lineage.h"
+#include "store/store.h"
+
+#define RETENTION_NEWEST 100
+#define RETENTION_DELETED_US ((int64_t)30 * 86400 * 1000000)
+
+/* Pure: sets drop[i] for versions that go. `v` by number; `pinned[i]` stay. Returns how many go. */
+size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char *pinned,
+                      int64_t now_us, unsigned char *drop);
+
+struct retention_conf {
+    uv_loop_t *loop;
+    struct store *store;
+    struct lineages *lineages;
+    int64_t cold_s; /* pieces of packs older than this are compressed; 0: none */
+    int exact;      /* leave no dead byte behind */
+    int keep;       /* all versions: how old they are is not known */
+};
+/* `result`: {dropped, chunks, bytes, dead_chunks, freed, held, missing, unreadable, stuck};
+ * borrowed. */
+typedef void (*retention_cb)(void *arg, const struct err *e, const json_t *result);
+/* Thins all lineages, then collects. Loop thread only; one at a time (ERR_BUSY); `cb` runs once,
+ * never inside the call. Ends before meta_close() and store_close(): retention_idle(). */
+void retention_run(const struct retention_conf *c, retention_cb cb, void *arg);
+int retention_idle(void);
+
+#endif

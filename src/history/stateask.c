@@ -1,0 +1,728 @@
+#include "history/stateask.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+
+#include "base/alloc.h"
+#include "base/loop.h"
+#include "history/forget.h"
+#include "state/tree.h"
+#include "state/version.h"
+
+#define LOG_LIMIT 50
+#define SUMMARY_MAX 200 /* bytes of a cell's first line */
+
+struct ask {
+    struct stateask_conf conf;
+    char *lineage, *branch;
+    uint64_t at;
+    json_t *question;
+    json_t *names; /* {next, branches, tags} */
+    struct version_ref *refs;
+    size_t nrefs;
+    json_t *answer;
+    struct stateask_image image;
+    struct err e; /* code 0: none */
+    stateask_cb cb;
+    void *arg;
+};
+
+static void ask_end(struct ask *a)
+{
+    int failed = a->e.code < 0;
+    a->cb(a->arg, failed ? &a->e : NULL, failed ? NULL : a->answer, &a->image);
+    stateask_unmap(&a->image);
+    json_decref(a->question);
+    json_decref(a->names);
+    json_decref(a->answer);
+    free(a->lineage);
+    free(a->branch);
+    free(a->refs);
+    free(a);
+}
+
+/* ---- which version is meant ---- */
+
+static const struct version_ref *by_number(const struct ask *a, uint64_t number)
+{
+    return version_ref_find(a->refs, a->nrefs, number);
+}
+
+static uint64_t named(const struct ask *a, const char *name)
+{
+    size_t digits = strspn(name, "0123456789");
+    if (digits && !name[digits])
+        return strtoull(name, NULL, 10);
+    if (!strcmp(name, "head"))
+        return a->at ? a->at : a->nrefs ? a->refs[a->nrefs - 1].number : 0;
+    int64_t n = json_get_int(json_object_get(a->names, "tags"), name, 0);
+    return (uint64_t)(n ? n : json_get_int(json_object_get(a->names, "branches"), name, 0));
+}
+
+static const struct version_ref *resolve(struct ask *a, const char *text)
+{
+    const char *tilde = strchr(text, '~');
+    autofree char *name = xstrndup(text, tilde ? (size_t)(tilde - text) : strlen(text));
+    uint64_t up = tilde ? strtoull(tilde + 1, NULL, 10) : 0;
+    const struct version_ref *v = by_number(a, named(a, name));
+    while (v && up--)
+        v = by_number(a, v->parent);
+    if (!v)
+        err_set(&a->e, ERR_NOT_FOUND, "no version %.60s; see: reitos log", text);
+    return v;
+}
+
+/* The version that the question names under `key`; `def` when it names none. */
+static const struct version_ref *asked(struct ask *a, const char *key, const char *def)
+{
+    const json_t *v = json_object_get(a->question, key);
+    if (json_is_integer(v)) {
+        char text[24];
+        snprintf(text, sizeof text, "%lld", (long long)json_integer_value(v));
+        return resolve(a, text);
+    }
+    return resolve(a, json_is_string(v) ? json_string_value(v) : def);
+}
+
+/* ---- answers, on the thread pool ---- */
+
+static json_t *names_of(const json_t *names, uint64_t number)
+{
+    json_t *found = json_array();
+    const char *name;
+    json_t *n;
+    json_object_foreach((json_t *)names, name, n)
+    {
+        if ((uint64_t)json_integer_value(n) == number)
+            json_array_append_new(found, json_string(name));
+    }
+    return found;
+}
+
+/* A cell's first line with something on it, cut between characters. */
+static char *summary(const char *source)
+{
+    source += strspn(source, " \t\r\n");
+    if (!strncmp(source, "%%reitos", 8) &&
+        strchr(source, '\n')) { /* what it needs is not what it does */
+        source = strchr(source, '\n');
+        source += strspn(source, " \t\r\n");
+    }
+    size_t n = strcspn(source, "\r\n");
+    if (n > SUMMARY_MAX) {
+        n = SUMMARY_MAX;
+        while (n && ((unsigned char)source[n] & 0xc0) == 0x80)
+            n--;
+    }
+    return xstrndup(source, n);
+}
+
+static json_t *describe(struct ask *a, const struct version_ref *v, const json_t *record)
+{
+    const json_t *cell = json_object_get(record, "cell");
+    int idle = !strcmp(json_get_str(record, "kind", ""),
+                       "idle"); /* its cell is that of the version before */
+    autofree char *line = idle ? xstrdup("(found when the kernel was idle)")
+                               : summary(json_get_str(cell, "source", ""));
+    json_t *o = json_pack(
+        "{s:I,s:o,s:s,s:s,s:O?,s:s,s:s,s:o,s:o}", "version", (json_int_t)v->number, "parent",
+        v->parent ? json_integer((json_int_t)v->parent) : json_null(), "kind",
+        json_get_str(record, "kind", ""), "started", json_get_str(record, "started", ""), "seconds",
+        json_object_get(record, "seconds"), "status", json_get_str(cell, "status", ""), "summary",
+        line, "tags", names_of(json_object_get(a->names, "tags"), v->number), "branches",
+        names_of(json_object_get(a->names, "branches"), v->number));
+    json_t *count = json_object_get(cell, "execution_count");
+    if (count)
+        json_object_set(o, "execution_count", count);
+    json_t *restore = json_object_get(record, "restore"), *spec = json_object_get(record, "kernel");
+    if (restore)
+        json_object_set(o, "restore", restore);
+    if (spec)
+        json_object_set(o, "kernel", spec);
+    return o;
+}
+
+/* What cannot be read is in the list all the same, with the reason. */
+static json_t *describe_ref(struct ask *a, const struct version_ref *v)
+{
+    struct version body = {0};
+    struct err e = {0};
+    if (version_get(a->conf.store, &v->body, &body, &e) < 0)
+        return json_pack("{s:I,s:o,s:s}", "version", (json_int_t)v->number, "parent",
+                         v->parent ? json_integer((json_int_t)v->parent) : json_null(), "damaged",
+                         e.msg);
+    json_t *o = describe(a, v, body.record);
+    version_free(&body);
+    return o;
+}
+
+static void do_log(struct ask *a)
+{
+    int64_t limit = json_get_int(a->question, "limit", LOG_LIMIT);
+    json_t *list = json_array();
+    for (size_t i = a->nrefs; i-- > 0 && limit-- > 0;)
+        json_array_append_new(list, describe_ref(a, &a->refs[i]));
+    a->answer = json_pack("{s:s,s:o,s:s?,s:O?,s:O?,s:I,s:o}", "lineage", a->lineage, "head",
+                          a->at ? json_integer((json_int_t)a->at) : json_null(), "branch",
+                          a->branch, "branches", json_object_get(a->names, "branches"), "tags",
+                          json_object_get(a->names, "tags"), "count", (json_int_t)a->nrefs,
+                          "versions", list);
+}
+
+static const char *const kind_names[] = {"", "name", "ambient", "missing"};
+
+/* A reason begins with the object's path, which for the name itself says nothing new. */
+static const char *plain_reason(const struct state_tree_name *n)
+{
+    size_t len = n->name_len;
+    int own = !strncmp(n->reason, n->name, len) && !strncmp(n->reason + len, ": ", 2);
+    return n->reason + (own ? len + 2 : 0);
+}
+
+static json_t *name_json(const struct state_tree_name *n)
+{
+    json_t *o = json_pack("{s:s%,s:s,s:I,s:s}", "name", n->name, n->name_len, "type", n->type,
+                          "bytes", (json_int_t)n->bytes, "kind", kind_names[n->kind]);
+    if (o && *n->reason)
+        json_object_set_new(o, "reason", json_string(plain_reason(n)));
+    return o;
+}
+
+static int names_at(struct ask *a, const struct version_ref *v, struct state_tree_names *ret)
+{
+    struct version body = {0};
+    int rc = version_get(a->conf.store, &v->body, &body, &a->e);
+    if (rc < 0)
+        return rc;
+    rc = state_tree_names(a->conf.store, &body.tree, ret, &a->e);
+    version_free(&body);
+    return rc;
+}
+
+static void do_show(struct ask *a)
+{
+    const struct version_ref *v = asked(a, "version", "head");
+    struct version body = {0};
+    struct state_tree_names names = {0};
+    if (!v || version_get(a->conf.store, &v->body, &body, &a->e) < 0)
+        return;
+    if (state_tree_names(a->conf.store, &body.tree, &names, &a->e) >= 0) {
+        json_t *list = json_array();
+        for (size_t i = 0; i < names.n; i++)
+            json_array_append_new(list, name_json(&names.list[i]));
+        a->answer = describe(a, v, body.record);
+        json_object_set_new(a->answer, "names", list);
+        json_object_set(a->answer, "cell", json_object_get(body.record, "cell"));
+        json_object_set(a->answer, "notes", json_object_get(body.record, "notes"));
+    }
+    state_tree_names_free(&names);
+    version_free(&body);
+}
+
+/* Versions made from what a kernel was sent have cells and no names. */
+static int has_names(struct ask *a, const struct version_ref *v)
+{
+    struct version body = {0};
+    if (version_get(a->conf.store, &v->body, &body, &a->e) < 0)
+        return 0;
+    if (!strcmp(json_get_str(body.record, "restore", ""), "replay"))
+        err_set(&a->e, ERR_INVALID,
+                "version %llu has no saved names: its kernel (%s) does not keep its state; "
+                "reitos replay runs its cells again",
+                (unsigned long long)v->number, json_get_str(body.record, "kernel", "unknown"));
+    version_free(&body);
+    return !a->e.code;
+}
+
+static void do_diff(struct ask *a)
+{
+    const struct version_ref *to = asked(a, "to", "head"), *from = NULL;
+    char parent[24];
+    if (!to || !has_names(a, to))
+        return;
+    snprintf(parent, sizeof parent, "%llu~1", (unsigned long long)to->number);
+    struct state_tree_names old = {0}, new = {0};
+    if (to->parent || json_object_get(a->question, "from")) {
+        from = asked(a, "from", parent);
+        if (!from || names_at(a, from, &old) < 0)
+            return;
+    }
+    if (names_at(a, to, &new) >= 0) {
+        json_t *added = json_array(), *removed = json_array(), *changed = json_array();
+        for (size_t i = 0; i < new.n; i++) {
+            const struct state_tree_name *before = state_tree_find(&old, &new.list[i], i);
+            if (!before)
+                json_array_append_new(added, name_json(&new.list[i]));
+            else if (!state_tree_same(before, &new.list[i]))
+                json_array_append_new(changed, name_json(&new.list[i]));
+        }
+        for (size_t i = 0; i < old.n; i++)
+            if (!state_tree_find(&new, &old.list[i], i))
+                json_array_append_new(removed, name_json(&old.list[i]));
+        a->answer = json_pack("{s:o,s:I,s:o,s:o,s:o}", "from",
+                              from ? json_integer((json_int_t)from->number) : json_null(), "to",
+                              (json_int_t)to->number, "added", added, "removed", removed, "changed",
+                              changed);
+    }
+    state_tree_names_free(&old);
+    state_tree_names_free(&new);
+}
+
+/* The id of a name's content as of `v`: 1; 0 when there is no such name; or an error. */
+static int content_at(struct ask *a, const struct version_ref *v, const char *name,
+                      struct chunk_id *ret)
+{
+    struct state_tree_names l = {0};
+    int rc = names_at(a, v, &l);
+    struct state_tree_name wanted = {
+        .kind = STATE_SEG_NAME, .name = name, .name_len = strlen(name)};
+    const struct state_tree_name *found = rc < 0 ? NULL : state_tree_find(&l, &wanted, 0);
+    if (found)
+        *ret = found->content;
+    state_tree_names_free(&l);
+    return rc < 0 ? rc : found != NULL;
+}
+
+/* "*" stands for any name. */
+static int lists(const json_t *names, const char *name)
+{
+    size_t i;
+    json_t *v;
+    json_array_foreach(names, i, v)
+    {
+        const char *s = json_string_value(v);
+        if (s && (!strcmp(s, name) || !strcmp(s, "*")))
+            return 1;
+    }
+    return 0;
+}
+
+/* "version 2, which was erased": those that were between `v` and its parent. Heap. */
+static char *erased(struct ask *a, const struct version_ref *v)
+{
+    uint64_t first = 0, last = 0;
+    for (uint64_t n = v->parent + 1; n < v->number; n++) {
+        if (by_number(a, n))
+            continue;
+        first = first ? first : n;
+        last = n;
+    }
+    if (first == last)
+        return xasprintf("version %llu, which was erased", (unsigned long long)last);
+    return xasprintf("one of the versions from %llu to %llu that were erased",
+                     (unsigned long long)first, (unsigned long long)last);
+}
+
+/* In words who changed the name last, and the cell of `v` unless that was an erased one. */
+static void tell_why(struct ask *a, const struct version_ref *v, const json_t *record,
+                     const char *name)
+{
+    const json_t *reads = json_object_get(record, "reads");
+    int idle = !strcmp(json_get_str(record, "kind", ""), "idle");
+    int gap = v->gap && !lists(json_object_get(record, "writes"), name);
+    int own = !gap || !reads || lists(reads, name);
+    autofree char *before = gap ? erased(a, v) : xstrdup("");
+    autofree char *here =
+        xasprintf("%s version %llu%s",
+                  idle ? "found changed when the kernel was idle, in" : "changed last by",
+                  (unsigned long long)v->number, gap ? ", or by " : "");
+    autofree char *said = xasprintf("%s was %s%s", name, own ? here : "changed last by ", before);
+    json_object_set_new(a->answer, "said", json_string(said));
+    if (own)
+        json_object_set(a->answer, "cell", json_object_get(record, "cell"));
+}
+
+/* Whether `v` has the name in other words only because its process was restored. */
+static int only_restored(struct ask *a, const struct version_ref *v, const char *name)
+{
+    struct version body = {0};
+    int rc = version_get(a->conf.store, &v->body, &body, &a->e);
+    if (rc >= 0)
+        rc = lists(json_object_get(body.record, "restored"), name);
+    version_free(&body);
+    return rc;
+}
+
+static void do_why(struct ask *a)
+{
+    const char *name = json_get_str(a->question, "name", "");
+    const struct version_ref *v = asked(a, "version", "head");
+    struct chunk_id now, before;
+    if (!v || !has_names(a, v))
+        return;
+    int rc = content_at(a, v, name, &now);
+    if (rc == 0)
+        err_set(&a->e, ERR_NOT_FOUND, "version %llu has no name %.60s",
+                (unsigned long long)v->number, name);
+    if (rc <= 0)
+        return;
+    for (const struct version_ref *p; (p = by_number(a, v->parent)); v = p) {
+        rc = content_at(a, p, name, &before);
+        int same = rc > 0 && chunk_id_equal(&now, &before);
+        if (rc > 0 && !same)
+            rc = same = only_restored(a, v, name);
+        if (rc < 0)
+            return;
+        if (!same)
+            break;
+        now = before;
+    }
+    a->answer = describe_ref(a, v);
+    json_object_set_new(a->answer, "name", json_string(name));
+    struct version body = {0};
+    if (version_get(a->conf.store, &v->body, &body, &a->e) >= 0)
+        tell_why(a, v, body.record, name);
+    version_free(&body);
+}
+
+static void add_name(json_t *list, const struct state_tree_name *n)
+{
+    json_array_append_new(list, json_stringn(n->name, n->name_len));
+}
+
+/* One version of a history: what it was, and what became of the names. */
+static json_t *describe_cell(struct ask *a, const struct version_ref *v,
+                             const struct state_tree_names *before,
+                             const struct state_tree_names *now)
+{
+    static const char *const copied[] = {"cell", "reads", "writes", "effects", "notes"};
+    struct version body = {0};
+    if (version_get(a->conf.store, &v->body, &body, &a->e) < 0)
+        return NULL;
+    json_t *o = describe(a, v, body.record);
+    json_t *changed = json_array(), *removed = json_array(), *missing = json_array();
+    autofree unsigned char *marks = xcalloc(now->n + 1, 1);
+    state_tree_changes(before, now, marks);
+    for (size_t i = 0; i < now->n; i++) {
+        if (now->list[i].kind == STATE_SEG_MISSING)
+            add_name(missing, &now->list[i]);
+        if (now->list[i].kind != STATE_SEG_AMBIENT && marks[i])
+            add_name(changed, &now->list[i]);
+    }
+    for (size_t i = 0; i < before->n; i++)
+        if (!state_tree_find(now, &before->list[i], i))
+            add_name(removed, &before->list[i]);
+    for (size_t i = 0; i < COUNTOF(copied); i++)
+        json_object_set(o, copied[i], json_object_get(body.record, copied[i]));
+    json_object_set_new(o, "changed", changed);
+    json_object_set_new(o, "removed", removed);
+    json_object_set_new(o, "missing", missing);
+    version_free(&body);
+    return o;
+}
+
+/* A version and its ancestors. The first that cannot be read ends the list, and is told. */
+static void do_history(struct ask *a)
+{
+    const struct version_ref *v = asked(a, "version", "head");
+    struct state_tree_names now = {0}, before = {0};
+    int64_t limit = json_get_int(a->question, "limit", LOG_LIMIT);
+    json_t *list = json_array();
+    int rc = v ? names_at(a, v, &now) : -1;
+    while (v && rc >= 0 && limit-- > 0) {
+        const struct version_ref *p = by_number(a, v->parent);
+        rc = p ? names_at(a, p, &before) : 0;
+        json_t *o = rc < 0 ? NULL : describe_cell(a, v, &before, &now);
+        if (!o)
+            break;
+        json_array_append_new(list, o);
+        state_tree_names_free(&now);
+        now = before;
+        before = (struct state_tree_names){0};
+        v = p;
+    }
+    state_tree_names_free(&now);
+    state_tree_names_free(&before);
+    if (json_array_size(list)) {
+        a->answer =
+            json_pack("{s:O,s:s?}", "versions", list, "unread", a->e.code ? a->e.msg : NULL);
+        a->e.code = 0;
+    }
+    json_decref(list);
+}
+
+/* All versions, with their cells and no names. */
+static void do_cells(struct ask *a)
+{
+    json_t *list = json_array();
+    for (size_t i = 0; i < a->nrefs; i++) {
+        struct version body = {0};
+        struct err e = {0};
+        if (version_get(a->conf.store, &a->refs[i].body, &body, &e) < 0)
+            continue; /* and so is no line that leads over it */
+        json_t *o = describe(a, &a->refs[i], body.record);
+        json_object_set(o, "source",
+                        json_object_get(json_object_get(body.record, "cell"), "source"));
+        json_array_append_new(list, o);
+        version_free(&body);
+    }
+    a->answer = json_pack("{s:o}", "versions", list);
+}
+
+static void do_sharing(struct ask *a)
+{
+    const struct version_ref *v = asked(a, "version", "head");
+    struct state_tree_names l = {0};
+    if (!v || names_at(a, v, &l) < 0)
+        return;
+    autofree unsigned char *marks = xcalloc(l.n + 1, 1);
+    json_t *list = json_array(), *name;
+    size_t k;
+    json_array_foreach(json_object_get(a->question, "names"), k, name)
+    {
+        struct state_tree_name wanted = {.name = json_string_value(name),
+                                         .name_len = json_string_length(name)};
+        const struct state_tree_name *n = wanted.name ? state_tree_find(&l, &wanted, 0) : NULL;
+        if (n)
+            marks[n - l.list] = 1;
+    }
+    state_tree_sharing(&l, marks);
+    for (size_t i = 0; i < l.n; i++)
+        if (marks[i])
+            add_name(list, &l.list[i]);
+    a->answer = json_pack("{s:I,s:o}", "version", (json_int_t)v->number, "names", list);
+    state_tree_names_free(&l);
+}
+
+/* Names that a kernel with the state of `here` need not take from `there`. */
+static json_t *common(struct ask *a, const struct version_ref *here,
+                      const struct version_ref *there)
+{
+    struct state_tree_names has = {0}, wants = {0};
+    json_t *list = json_array();
+    if (names_at(a, here, &has) >= 0 && names_at(a, there, &wants) >= 0) {
+        autofree unsigned char *marks = xcalloc(wants.n + 1, 1);
+        state_tree_common(&has, &wants, marks);
+        for (size_t i = 0; i < wants.n; i++)
+            if (marks[i])
+                add_name(list, &wants.list[i]);
+    }
+    state_tree_names_free(&has);
+    state_tree_names_free(&wants);
+    return list;
+}
+
+static void do_checkout(struct ask *a)
+{
+    const struct version_ref *v = asked(a, "version", "head"), *here = NULL;
+    if (!v || !has_names(a, v))
+        return;
+    if (json_is_integer(json_object_get(a->question, "here")) && !(here = asked(a, "here", "")))
+        return;
+    autojson json_t *same = here ? common(a, here, v) : json_array();
+    if (!a->e.code && stateask_map(a->conf.store, &v->body, &a->image, &a->e) == 0) {
+        a->answer = describe_ref(a, v);
+        json_object_set(a->answer, "same", same);
+    }
+}
+
+static int list_missing(struct ask *a, int fd, json_t *missing)
+{
+    struct stat st;
+    struct state_image *img = NULL;
+    if (fstat(fd, &st) < 0)
+        return err_errno(&a->e, errno, "state of a kernel");
+    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    if (p == MAP_FAILED)
+        return err_errno(&a->e, errno, "mapping the state of a kernel");
+    int rc = state_image_open(p, (size_t)st.st_size, &img, &a->e);
+    for (uint32_t i = 0; rc == 0 && i < state_image_segs(img); i++) {
+        const struct state_seg *s = state_image_seg(img, i);
+        if (s->kind == STATE_SEG_MISSING)
+            json_array_append_new(missing,
+                                  json_pack("{s:s%,s:s%}", "name", s->name.data, s->name.len,
+                                            "reason", s->reason.data, s->reason.len));
+    }
+    int n = rc < 0 ? rc : (int)state_image_segs(img);
+    state_image_close(img);
+    munmap(p, (size_t)st.st_size);
+    return n;
+}
+
+/* An image of all bytes, each compared with its digest (`image` NULL), or one whose buffers are
+ * mapped. */
+static int write_state(struct store *s, const struct chunk_id *body, struct stateask_image *image,
+                       struct err *e)
+{
+    struct version v = {0};
+    int rc = version_get(s, body, &v, e);
+    if (rc < 0)
+        return rc;
+    autofd int fd = memfd_create("reitos-state", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    if (fd < 0)
+        rc = err_errno(e, errno, "memory for the state of a kernel");
+    else
+        rc = state_tree_map(s, &v.tree, fd, image ? &image->files : NULL, e);
+    version_free(&v);
+    if (rc >= 0 &&
+        fcntl(fd, F_ADD_SEALS, F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK | F_SEAL_SEAL) < 0)
+        rc = err_errno(e, errno, "sealing the state of a kernel");
+    return rc < 0 ? rc : STEAL_FD(fd);
+}
+
+static void do_verify(struct ask *a)
+{
+    const struct version_ref *v = asked(a, "version", "head");
+    if (!v)
+        return;
+    autofd int fd = write_state(a->conf.store, &v->body, NULL, &a->e);
+    autojson json_t *missing = json_array();
+    int n = fd < 0 ? fd : list_missing(a, fd, missing);
+    if (n >= 0)
+        a->answer = json_pack("{s:I,s:i,s:O}", "version", (json_int_t)v->number, "names", n,
+                              "missing", missing);
+}
+
+int stateask_map(struct store *s, const struct chunk_id *body, struct stateask_image *ret,
+                 struct err *e)
+{
+    struct stateask_image made = {.fd = -1};
+    made.fd = write_state(s, body, &made, e);
+    if (made.fd < 0) {
+        int rc = made.fd;
+        stateask_unmap(&made);
+        return rc;
+    }
+    *ret = made;
+    return 0;
+}
+
+void stateask_unmap(struct stateask_image *i)
+{
+    if (i->fd > 0)
+        close(i->fd);
+    while (i->files.n > 0)
+        close(i->files.fds[--i->files.n]);
+    i->fd = -1;
+}
+
+/* ---- from question to answer ---- */
+
+static const struct {
+    const char *what;
+    void (*fn)(struct ask *a);
+} questions[] = {{"log", do_log},         {"show", do_show},     {"diff", do_diff},
+                 {"why", do_why},         {"verify", do_verify}, {"checkout", do_checkout},
+                 {"tag", NULL},           {"branch", NULL},      {"history", do_history},
+                 {"sharing", do_sharing}, {"cells", do_cells},   {"forget", NULL}};
+
+static void work(void *arg)
+{
+    struct ask *a = arg;
+    const char *what = json_get_str(a->question, "what", "");
+    for (size_t i = 0; i < COUNTOF(questions); i++)
+        if (!strcmp(what, questions[i].what))
+            questions[i].fn(a);
+}
+
+static void worked(void *arg)
+{
+    ask_end(arg);
+}
+
+static void on_named(void *arg, const struct err *e, const json_t *record)
+{
+    struct ask *a = arg;
+    if (e)
+        a->e = *e;
+    else
+        a->answer = json_deep_copy(record);
+    ask_end(a);
+}
+
+static void name_version(struct ask *a, const char *kind)
+{
+    const struct version_ref *v = NULL;
+    if (json_object_get(a->question, "version")) {
+        v = asked(a, "version", "");
+        if (!v) {
+            ask_end(a);
+            return;
+        }
+    }
+    lineage_name(a->conf.lineages, a->lineage, kind, json_get_str(a->question, "name", ""),
+                 v ? v->number : 0, on_named, a);
+}
+
+static void forget(struct ask *a)
+{
+    const struct version_ref *v = NULL;
+    const char *name = json_get_str(a->question, "name", "");
+    if (json_object_get(a->question, "version"))
+        v = asked(a, "version", "");
+    else if (!*name)
+        err_set(&a->e, ERR_INVALID, "what is to be forgotten: a name, or a version?");
+    if (a->e.code) {
+        ask_end(a);
+        return;
+    }
+    struct forget_conf c = {.loop = a->conf.loop,
+                            .store = a->conf.store,
+                            .lineages = a->conf.lineages,
+                            .lineage = a->lineage,
+                            .version = v ? v->number : 0,
+                            .name = name,
+                            .sources = json_get_bool(a->question, "sources", 0),
+                            .force = json_get_bool(a->question, "force", 0)};
+    forget_run(&c, on_named, a);
+}
+
+static void on_versions(void *arg, const struct err *e, const struct version_ref *v, size_t n)
+{
+    struct ask *a = arg;
+    if (e) {
+        a->e = *e;
+        ask_end(a);
+        return;
+    }
+    a->refs = xcalloc(n + 1, sizeof *v);
+    if (n)
+        memcpy(a->refs, v, n * sizeof *v);
+    a->nrefs = n;
+    const char *what = json_get_str(a->question, "what", "");
+    if (!strcmp(what, "tag") || !strcmp(what, "branch"))
+        name_version(a, *what == 't' ? "tags" : "branches");
+    else if (!strcmp(what, "forget"))
+        forget(a);
+    else
+        loop_work(a->conf.loop, work, worked, a);
+}
+
+static void on_names(void *arg, const struct err *e, const json_t *record)
+{
+    struct ask *a = arg;
+    if (e) {
+        a->e = *e;
+        ask_end(a);
+        return;
+    }
+    a->names = json_deep_copy(record);
+    lineage_versions(a->conf.lineages, a->lineage, on_versions, a);
+}
+
+void stateask(const struct stateask_conf *c, const char *lineage, uint64_t at, const char *branch,
+              json_t *question, stateask_cb cb, void *arg)
+{
+    struct ask *a = xcalloc(1, sizeof *a);
+    const char *what = json_get_str(question, "what", "");
+    *a = (struct ask){.conf = *c,
+                      .lineage = xstrdup(lineage),
+                      .branch = xstrdup(branch),
+                      .at = at,
+                      .question = json_deep_copy(question),
+                      .image = {.fd = -1},
+                      .cb = cb,
+                      .arg = arg};
+    for (size_t i = 0; i < COUNTOF(questions); i++) {
+        if (!strcmp(what, questions[i].what)) {
+            lineage_get(c->lineages, lineage, on_names, a);
+            return;
+        }
+    }
+    err_set(&a->e, ERR_INVALID, "unknown question: %.40s", what);
+    loop_work(c->loop, NULL, worked, a);
+}

@@ -1,0 +1,738 @@
+/* Sockets and the order of things; what a save is, is in statejob.c. */
+#include "history/statechan.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/list.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "history/stateask.h"
+#include "history/statechan_own.h"
+#include "history/statecheck.h"
+
+#define PENDING_MAX 16 /* saves of one kernel; more stay in the socket */
+#define SEND_BUFFER (1 << 20)
+#define TELL_US 10000000
+#define FILES_MAX (STATE_FILES_MAX + 2) /* that go with a packet; Linux takes 253 */
+
+struct statechan {
+    struct statechan_conf conf;
+    int fd;
+    uv_poll_t *poll;
+    struct list conns;
+    char *packet;    /* the one that is being read */
+    int checks;      /* of restored states, under way */
+    int64_t told_us; /* that kernels wait */
+    int ending;      /* jobs: one that fails at once ends within the end of another */
+};
+
+struct conn {
+    struct list link;
+    struct statechan *sc;
+    int fd;
+    uv_poll_t *poll;
+    char *kernel, *process; /* from its hello */
+    int restore;
+    uint64_t at; /* what it says it stands at */
+    struct head *head;
+    struct list jobs; /* the first one is at work */
+    size_t njobs;
+    int working;
+    char *failure; /* of the last save; NULL when it was published */
+    int alone;     /* no other node has the last version */
+};
+
+static void close_poll(uv_handle_t *h)
+{
+    free(h);
+}
+
+static uv_poll_t *poll_start(uv_loop_t *loop, int fd, uv_poll_cb cb, void *arg)
+{
+    uv_poll_t *p = xcalloc(1, sizeof *p);
+    p->data = arg;
+    uv_poll_init(loop, p, fd);
+    uv_poll_start(p, UV_READABLE, cb);
+    return p;
+}
+
+static void conn_free(struct conn *c)
+{
+    list_remove(&c->link);
+    head_release(c->head);
+    free(c->kernel);
+    free(c->process);
+    free(c->failure);
+    free(c);
+}
+
+/* What was received is still done: a kernel may have ended right after it sent its last save. */
+static void conn_close(struct conn *c)
+{
+    if (c->fd >= 0) {
+        uv_close((uv_handle_t *)c->poll, close_poll);
+        close(c->fd);
+        c->fd = -1;
+        c->poll = NULL;
+    }
+    if (list_empty(&c->jobs) && !c->sc->ending)
+        conn_free(c);
+}
+
+/* ---- sending ---- */
+
+static int send_packet(int fd, const char *text, const int *fds, size_t nfds)
+{
+    char control[CMSG_SPACE(FILES_MAX * sizeof(int))] = {0};
+    struct iovec iov = {(void *)(uintptr_t)text, strlen(text)};
+    struct msghdr m = {.msg_iov = &iov, .msg_iovlen = 1};
+    if (nfds) {
+        m.msg_control = control;
+        m.msg_controllen = CMSG_SPACE(nfds * sizeof(int));
+        struct cmsghdr *cm = CMSG_FIRSTHDR(&m);
+        cm->cmsg_level = SOL_SOCKET;
+        cm->cmsg_type = SCM_RIGHTS;
+        cm->cmsg_len = CMSG_LEN(nfds * sizeof(int));
+        memcpy(CMSG_DATA(cm), fds, nfds * sizeof(int));
+    }
+    return sendmsg(fd, &m, MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ? -1 : 0;
+}
+
+/* `m` is taken. A kernel that does not read what it asked for is cut off: it comes back, and hears
+ * what it missed from the welcome. */
+static void reply(struct conn *c, json_t *m, const int *fds, size_t nfds)
+{
+    autofree char *text = json_text(m);
+    json_decref(m);
+    if (c->fd < 0 || send_packet(c->fd, text, fds, nfds) == 0)
+        return;
+    log_warn("kernel does not read its state channel", "kernel", c->kernel, "reason",
+             strerror(errno), NULL);
+    shutdown(c->fd, SHUT_RDWR); /* shows up in its poll */
+}
+
+/* A text, and the state of a version, where there is one. */
+static void reply_state(struct conn *c, json_t *m, int text, const struct stateask_image *image)
+{
+    int fds[FILES_MAX] = {text};
+    size_t n = 1;
+    if (image->fd >= 0) {
+        fds[n++] = image->fd;
+        memcpy(fds + n, image->files.fds, image->files.n * sizeof *fds);
+        n += image->files.n;
+    }
+    reply(c, m, fds, text < 0 ? 0 : n);
+}
+
+static void refuse(struct conn *c, const char *reason)
+{
+    reply(c, json_pack("{s:s,s:s}", "op", "refused", "reason", reason), NULL, 0);
+}
+
+/* ---- jobs: one at a time, in order ---- */
+
+static void next_job(struct conn *c);
+static void on_readable(uv_poll_t *p, int status, int events);
+
+static int of_same_kernel(const struct conn *a, const struct conn *b)
+{
+    return a->kernel && b->kernel && !strcmp(a->kernel, b->kernel);
+}
+
+static void job_end(struct conn *c, struct statejob *j)
+{
+    struct statechan *sc = c->sc;
+    list_remove(&j->link);
+    statejob_free(j);
+    c->njobs--;
+    c->working = 0;
+    if (c->fd >= 0)
+        uv_poll_start(c->poll, UV_READABLE, on_readable);
+    sc->ending++;
+    list_foreach(it, &sc->conns)
+    {
+        struct conn *other = container_of(it, struct conn, link);
+        if (of_same_kernel(other, c))
+            next_job(other);
+    }
+    if (--sc->ending)
+        return;
+    list_foreach(it, &sc->conns)
+    {
+        struct conn *done = container_of(it, struct conn, link);
+        if (done->fd < 0 && list_empty(&done->jobs))
+            conn_free(done);
+    }
+}
+
+static void tell_saved(struct conn *c, const struct statejob *j, const struct err *e, uint64_t n)
+{
+    const struct statechan_conf *conf = &c->sc->conf;
+    free(c->failure);
+    c->failure = e ? xstrdup(e->msg) : NULL;
+    if (e) {
+        log_warn("version not saved", "kernel", c->kernel, "reason", e->msg, NULL);
+        reply(
+            c,
+            json_pack("{s:s,s:I,s:s}", "op", "failed", "seq", (json_int_t)j->seq, "reason", e->msg),
+            NULL, 0);
+    } else {
+        reply(c,
+              json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq, "version",
+                        (json_int_t)n, "alone", c->alone),
+              NULL, 0);
+    }
+    if (conf->saved)
+        conf->saved(conf->arg, c->kernel, n, e ? e->msg : NULL);
+}
+
+static void on_published(void *arg, const struct err *e, uint64_t version)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    tell_saved(c, j, e, version);
+    job_end(c, j);
+}
+
+static void not_saved(struct statejob *j)
+{
+    tell_saved(j->owner, j, &j->e, 0);
+    job_end(j->owner, j);
+}
+
+/* A version that too few others have is published all the same: it is durable here. */
+static void on_spread(void *arg, const struct err *e)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (e && !c->alone)
+        log_warn("versions are on this node alone", "kernel", c->kernel, "reason", e->msg, NULL);
+    c->alone = e != NULL;
+    if (j->base >= 0 && !head_has_base(c->head, &j->before)) {
+        err_set(&j->e, ERR_CONFLICT, "a name was erased from the state before it meanwhile");
+        not_saved(j);
+        return;
+    }
+    head_publish(c->head, &j->body, j->seq, j->covered, on_published, j);
+}
+
+static void on_stored(void *arg)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    const struct statechan_conf *conf = &c->sc->conf;
+    if (j->e.code < 0)
+        not_saved(j);
+    else if (conf->spread)
+        conf->spread(conf->arg, c->kernel, &j->body, on_spread, j);
+    else
+        on_spread(j, NULL);
+}
+
+static void on_answer(void *arg, const struct err *e, json_t *answer,
+                      const struct stateask_image *image)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    struct err bad = {0};
+    autofd int text = e ? -1 : statejob_text_file(answer, &bad);
+    const char *reason = e ? e->msg : text < 0 ? bad.msg : NULL;
+    const char *name = json_get_str(j->question, "name", "");
+    const char *what = json_get_str(j->question, "what", "");
+    if (!e && !strcmp(what, "forget"))
+        statechan_rewritten(c->sc, head_lineage(c->head));
+    if (!e && !strcmp(what, "branch") &&
+        (uint64_t)json_get_int(json_object_get(answer, "branches"), name, 0) ==
+            head_version(c->head))
+        head_take_branch(c->head, name);
+    reply_state(c,
+                json_pack("{s:s,s:I,s:b,s:s?}", "op", "answer", "id", (json_int_t)j->seq, "ok",
+                          !reason, "reason", reason),
+                reason ? -1 : text, image);
+    job_end(c, j);
+}
+
+static void start_ask(struct conn *c, struct statejob *j)
+{
+    struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages};
+    stateask(&conf, head_lineage(c->head), head_version(c->head), head_branch(c->head), j->question,
+             on_answer, j);
+}
+
+static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
+{
+    const struct stateask_image none = {.fd = -1}, *image = j ? &j->image : &none;
+    const char *failed = j && j->e.code < 0 ? j->e.msg : NULL;
+    uint64_t at = head_version(c->head);
+    json_t *m =
+        json_pack("{s:s,s:s,s:o,s:I,s:s?,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
+                  "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq,
+                  "failed", failed, "covered", head_is_covered(c->head));
+    reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
+}
+
+static int will_pass(int code)
+{
+    return code == ERR_UNAVAILABLE || code == ERR_BUSY || code == ERR_TIMEOUT || code == ERR_MEMORY;
+}
+
+/* 1: records or versions cannot be had now, and the job has ended. The kernel says hello again, for
+ * as long as it can wait. */
+static int put_off(struct statejob *j, const struct err *e)
+{
+    struct conn *c = j->owner;
+    if (!e || !will_pass(e->code))
+        return 0;
+    if (sys.mono_us() - c->sc->told_us > TELL_US)
+        log_warn("a kernel waits for its state", "kernel", c->kernel, "reason", e->msg, NULL);
+    c->sc->told_us = sys.mono_us();
+    if (c->fd >= 0)
+        shutdown(c->fd, SHUT_RDWR); /* shows up in its poll */
+    job_end(c, j);
+    return 1;
+}
+
+static void on_checked(void *arg, const char *kernel, json_t *damaged)
+{
+    struct statechan *sc = arg;
+    sc->checks--;
+    list_foreach(it, &sc->conns)
+    {
+        struct conn *c = container_of(it, struct conn, link);
+        if (c->kernel && !strcmp(c->kernel, kernel))
+            reply(c, json_pack("{s:s,s:O}", "op", "checked", "damaged", damaged), NULL, 0);
+    }
+}
+
+static void on_restored(void *arg)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (put_off(j, &j->e))
+        return;
+    if (j->e.code < 0) {
+        log_error("version cannot be restored", "kernel", c->kernel, "reason", j->e.msg, NULL);
+        head_move(c->head, 0); /* what cannot be read is no base of what comes */
+    }
+    welcome(c, 0, j);
+    if (j->image.files.n > 0) {
+        c->sc->checks++;
+        statecheck(c->sc->conf.loop, c->sc->conf.store, &j->body, c->kernel, on_checked, c->sc);
+    }
+    job_end(c, j);
+}
+
+static void on_here(void *arg, const struct err *e)
+{
+    struct statejob *j = arg;
+    const struct conn *c = j->owner;
+    if (put_off(j, e)) /* the node that has it may be back in a moment */
+        return;
+    if (e) {
+        j->e = *e;
+        on_restored(j);
+        return;
+    }
+    loop_work(c->sc->conf.loop, statejob_restore, on_restored, j);
+}
+
+static void on_found(void *arg, const struct err *e, const struct version_ref *v, size_t n)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    (void)n;
+    if (put_off(j, e))
+        return;
+    if (e) {
+        j->e = *e;
+        on_restored(j);
+        return;
+    }
+    j->body = v->body;
+    if (c->sc->conf.fetch)
+        c->sc->conf.fetch(c->sc->conf.arg, &j->body, on_here, j);
+    else
+        on_here(j, NULL);
+}
+
+static void restore_head(void *arg)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (!head_version(c->head)) {
+        welcome(c, head_seq(c->head), NULL);
+        job_end(c, j);
+        return;
+    }
+    lineage_version(c->sc->conf.lineages, head_lineage(c->head), head_version(c->head), on_found,
+                    j);
+}
+
+static void on_head(void *arg, const struct err *e, struct head *h)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (put_off(j, e))
+        return;
+    if (e) {
+        refuse(c, e->msg);
+        job_end(c, j);
+        return;
+    }
+    c->head = h;
+    uint64_t seq = head_begin(h, c->process, c->restore, c->at);
+    if (c->restore && head_is_reserved(h)) {
+        head_take(h, restore_head, j);
+    } else if (c->restore && head_version(h)) {
+        restore_head(j);
+    } else {
+        welcome(c, seq, NULL);
+        job_end(c, j);
+    }
+}
+
+/* Whether an earlier process of the kernel has left saves that are not published yet. */
+static int must_wait(const struct conn *c)
+{
+    for (struct list *it = c->link.prev; it != &c->sc->conns; it = it->prev) {
+        const struct conn *earlier = container_of(it, struct conn, link);
+        if (of_same_kernel(earlier, c) && earlier->njobs)
+            return 1;
+    }
+    return 0;
+}
+
+/* Its hello was refused. */
+static void without_head(struct conn *c, struct statejob *j)
+{
+    err_set(&j->e, ERR_UNAVAILABLE, "no state is kept for this kernel");
+    if (j->kind == STATEJOB_SAVE)
+        on_stored(j);
+    else if (j->kind == STATEJOB_ASK)
+        on_answer(j, &j->e, NULL, &j->image);
+    else
+        job_end(c, j);
+}
+
+static void on_base(void *arg, const struct err *e, const struct chunk_id *body)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (e) {
+        j->e = *e;
+        on_stored(j);
+        return;
+    }
+    j->before = *body;
+    loop_work(c->sc->conf.loop, statejob_save, on_stored, j);
+}
+
+static void on_written(void *arg)
+{
+    struct statejob *j = arg;
+    job_end(j->owner, j);
+}
+
+/* `h` is the connection's: it is opened once more since it may just be learning its notebook. */
+static void start_job(void *arg, const struct err *e, struct head *h)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (e) {
+        without_head(c, j);
+        return;
+    }
+    if (j->kind == STATEJOB_SAVE && j->base >= 0) {
+        head_base(c->head, (uint64_t)j->base, on_base, j);
+    } else if (j->kind == STATEJOB_SAVE) {
+        loop_work(c->sc->conf.loop, statejob_save, on_stored, j);
+    } else if (j->kind == STATEJOB_COVERED) {
+        head_covered(c->head, j->seq, on_written, j);
+    } else if (j->kind == STATEJOB_ASK) {
+        start_ask(c, j);
+    } else {
+        head_checkout(c->head, j->seq, (uint64_t)json_get_int(j->question, "seq", 0), on_written,
+                      j);
+    }
+    head_release(h);
+}
+
+static void next_job(struct conn *c)
+{
+    if (c->working || list_empty(&c->jobs) || must_wait(c))
+        return;
+    struct statejob *j = container_of(c->jobs.next, struct statejob, link);
+    c->working = 1;
+    if (j->kind != STATEJOB_HELLO && !c->head)
+        without_head(c, j);
+    else
+        head_open(c->sc->conf.lineages, c->kernel, j->kind == STATEJOB_HELLO ? on_head : start_job,
+                  j);
+}
+
+static void push_job(struct conn *c, struct statejob *j)
+{
+    list_append(&c->jobs, &j->link);
+    if (++c->njobs >= PENDING_MAX && c->fd >= 0)
+        uv_poll_stop(c->poll);
+    next_job(c);
+}
+
+/* ---- receiving ---- */
+
+static void drain(struct conn *c);
+
+/* Another process runs the kernel now. What the former one sent last may be unread yet; its end
+ * need not show, where a child of it holds the socket open. */
+static void supersede(struct conn *by)
+{
+    list_foreach(it, &by->sc->conns)
+    {
+        struct conn *c = container_of(it, struct conn, link);
+        if (c == by || c->fd < 0 || !of_same_kernel(c, by))
+            continue;
+        drain(c);
+    }
+}
+
+static int on_hello(struct conn *c, const json_t *m)
+{
+    const char *kernel = json_get_str(m, "kernel", ""), *process = json_get_str(m, "process", "");
+    if (c->kernel || !*kernel || strlen(kernel) > 64 || !*process || strlen(process) > 64)
+        return -1;
+    c->kernel = xstrdup(kernel);
+    c->process = xstrdup(process);
+    c->restore = json_get_bool(m, "restore", 0);
+    int64_t at = json_get_int(m, "head", 0);
+    c->at = at > 0 ? (uint64_t)at : 0;
+    supersede(c);
+    push_job(c, statejob_new(c->sc->conf.store, c, STATEJOB_HELLO));
+    return 0;
+}
+
+static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
+{
+    int64_t seq = json_get_int(m, "seq", 0);
+    if (!c->kernel || seq <= 0 || nfds != 2)
+        return -1;
+    struct statejob *j = statejob_new(c->sc->conf.store, c, STATEJOB_SAVE);
+    j->seq = (uint64_t)seq;
+    j->base = json_get_int(m, "base", -1);
+    j->covered = json_get_bool(m, "covered", 0);
+    j->record_fd = fds[0];
+    j->image_fd = fds[1];
+    fds[0] = fds[1] = -1;
+    push_job(c, j);
+    return 0;
+}
+
+/* {op: ask, id, what, ...}, {op: at, version}, {op: covered, seq}: in order with saves. */
+static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const char *number)
+{
+    int64_t n = json_get_int(m, number, -1);
+    if (!c->kernel || n < 0)
+        return -1;
+    struct statejob *j = statejob_new(c->sc->conf.store, c, kind);
+    j->seq = (uint64_t)n;
+    j->question = json_incref(m);
+    push_job(c, j);
+    return 0;
+}
+
+static int on_packet(struct conn *c, const char *text, size_t len, int *fds, size_t nfds)
+{
+    autojson json_t *m = NULL;
+    if (json_parse(text, len, &m, NULL) < 0)
+        return -1;
+    const char *op = json_get_str(m, "op", "");
+    if (!strcmp(op, "hello"))
+        return on_hello(c, m);
+    if (!strcmp(op, "save"))
+        return on_save(c, m, fds, nfds);
+    if (!strcmp(op, "ask"))
+        return on_request(c, m, STATEJOB_ASK, "id");
+    if (!strcmp(op, "at"))
+        return on_request(c, m, STATEJOB_MOVE, "version");
+    if (!strcmp(op, "covered"))
+        return on_request(c, m, STATEJOB_COVERED, "seq");
+    return -1;
+}
+
+static size_t take_fds(struct msghdr *m, int fds[2])
+{
+    size_t n = 0;
+    for (struct cmsghdr *cm = CMSG_FIRSTHDR(m); cm; cm = CMSG_NXTHDR(m, cm)) {
+        if (cm->cmsg_level != SOL_SOCKET || cm->cmsg_type != SCM_RIGHTS)
+            continue;
+        n = (cm->cmsg_len - CMSG_LEN(0)) / sizeof(int); /* at most 2: there is no more room */
+        memcpy(fds, CMSG_DATA(cm), n * sizeof(int));
+    }
+    return n;
+}
+
+/* 1 a packet was handled, 0 there is none, -1 the connection is to be closed. */
+static int receive(struct conn *c)
+{
+    char control[CMSG_SPACE(2 * sizeof(int))];
+    struct iovec iov = {c->sc->packet, STATECHAN_PACKET_MAX};
+    struct msghdr m = {
+        .msg_iov = &iov, .msg_iovlen = 1, .msg_control = control, .msg_controllen = sizeof control};
+    int fds[2] = {-1, -1};
+    ssize_t n = recvmsg(c->fd, &m, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    if (n < 0 && errno == ECONNRESET)
+        return 1; /* told once where the peer ended with our answers unread: what it sent is next */
+    if (n < 0)
+        return errno == EAGAIN || errno == EINTR ? 0 : -1;
+    size_t nfds = take_fds(&m, fds);
+    int rc = n == 0 || (m.msg_flags & (MSG_TRUNC | MSG_CTRUNC))
+                 ? -1
+                 : on_packet(c, c->sc->packet, (size_t)n, fds, nfds);
+    if (rc < 0 && n > 0)
+        log_warn("malformed message on the state channel", "kernel", c->kernel, NULL);
+    for (size_t i = 0; i < 2; i++)
+        if (fds[i] >= 0)
+            close(fds[i]);
+    return rc < 0 ? -1 : 1;
+}
+
+/* Everything that has arrived; the connection may be gone afterwards. */
+static void drain(struct conn *c)
+{
+    while (receive(c) > 0)
+        continue;
+    conn_close(c);
+}
+
+static void on_readable(uv_poll_t *p, int status, int events)
+{
+    struct conn *c = p->data;
+    int rc = 1;
+    (void)events;
+    if (status < 0) { /* the peer has ended without reading all answers */
+        drain(c);
+        return;
+    }
+    while (rc > 0 && c->njobs < PENDING_MAX)
+        rc = receive(c);
+    if (rc < 0)
+        conn_close(c);
+}
+
+/* ---- the socket ---- */
+
+static int is_ours(int fd)
+{
+    struct ucred peer;
+    socklen_t len = sizeof peer;
+    return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &len) == 0 && peer.uid == geteuid();
+}
+
+static void on_connection(uv_poll_t *p, int status, int events)
+{
+    struct statechan *sc = p->data;
+    (void)status, (void)events;
+    int fd = accept4(sc->fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+    if (fd < 0)
+        return;
+    if (!is_ours(fd)) {
+        log_warn("another user's process on the state channel", NULL);
+        close(fd);
+        return;
+    }
+    int size = SEND_BUFFER;
+    IGNORE_RESULT(setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &size, sizeof size)); /* best effort */
+    struct conn *c = xcalloc(1, sizeof *c);
+    c->sc = sc;
+    c->fd = fd;
+    list_init(&c->jobs);
+    list_append(&sc->conns, &c->link);
+    c->poll = poll_start(sc->conf.loop, fd, on_readable, c);
+}
+
+/* Paths of sockets are short; the folder is reached through a descriptor. */
+static int listen_at(const char *data, struct err *e)
+{
+    autofree char *run = xasprintf("%s/run", data);
+    autofd int dir = open(run, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    if (dir < 0)
+        return err_errno(e, errno, "%s", run);
+    struct sockaddr_un a = {.sun_family = AF_UNIX};
+    snprintf(a.sun_path, sizeof a.sun_path, "/proc/self/fd/%d/state.sock", dir);
+    autofd int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd < 0)
+        return err_errno(e, errno, "state channel");
+    unlinkat(dir, "state.sock", 0); /* of a daemon that was killed: we hold the folder's lock */
+    if (bind(fd, (struct sockaddr *)&a, sizeof a) < 0 || listen(fd, 1024) < 0 ||
+        fchmodat(dir, "state.sock", 0600, 0) < 0)
+        return err_errno(e, errno, "state channel: %s/state.sock", run);
+    return STEAL_FD(fd);
+}
+
+int statechan_new(const struct statechan_conf *conf, struct statechan **ret, struct err *e)
+{
+    int fd = listen_at(conf->data, e);
+    if (fd < 0)
+        return fd;
+    struct statechan *sc = xcalloc(1, sizeof *sc);
+    sc->conf = *conf;
+    sc->fd = fd;
+    sc->packet = xmalloc(STATECHAN_PACKET_MAX);
+    list_init(&sc->conns);
+    sc->poll = poll_start(conf->loop, fd, on_connection, sc);
+    *ret = sc;
+    return 0;
+}
+
+void statechan_free(struct statechan *sc)
+{
+    if (!sc)
+        return;
+    autofree char *path = xasprintf("%s/run/state.sock", sc->conf.data);
+    unlink(path);
+    uv_close((uv_handle_t *)sc->poll, close_poll);
+    close(sc->fd);
+    list_foreach(it, &sc->conns) conn_close(container_of(it, struct conn, link));
+    while (!list_empty(&sc->conns) || sc->checks > 0)
+        uv_run(sc->conf.loop, UV_RUN_ONCE);
+    free(sc->packet);
+    free(sc);
+}
+
+json_t *statechan_status(const struct statechan *sc, const char *kernel)
+{
+    const struct conn *c = NULL;
+    if (!sc)
+        return NULL;
+    list_foreach(it, (struct list *)&sc->conns)
+    {
+        const struct conn *found = container_of(it, struct conn, link);
+        if (found->kernel && found->head && found->fd >= 0 && !strcmp(found->kernel, kernel))
+            c = found;
+    }
+    if (!c)
+        return NULL;
+    return json_pack("{s:s,s:I,s:s?,s:I,s:s?}", "lineage", head_lineage(c->head), "version",
+                     (json_int_t)head_version(c->head), "branch", head_branch(c->head), "pending",
+                     (json_int_t)c->njobs, "failed", c->failure);
+}
+
+void statechan_rewritten(const struct statechan *sc, const char *lineage)
+{
+    if (!sc)
+        return;
+    list_foreach(it, (struct list *)&sc->conns)
+    {
+        struct conn *c = container_of(it, struct conn, link);
+        if (c->head && !strcmp(head_lineage(c->head), lineage))
+            reply(c, json_pack("{s:s}", "op", "rewritten"), NULL, 0);
+    }
+}

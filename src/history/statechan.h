@@ -1,0 +1,48 @@
+/* The state channel: kernels hand over what is to be saved, and are given what is to be restored.
+ *
+ * Kernel processes connect to <data>/run/state.sock (docs/protocol.md, "State channel"). What they
+ * send is not trusted: descriptors must be sealed memory files, images are checked record by
+ * record, a peer must run under this user. Hashing, compression and disk are the thread pool's
+ * work; saves of one kernel are published in order, and the kernel told.
+ *
+ * Loop thread only.
+ */
+#ifndef REITOS_KERNEL_STATECHAN_H
+#define REITOS_KERNEL_STATECHAN_H
+
+#include <uv.h>
+
+#include "base/json.h"
+#include "history/lineage.h"
+#include "store/store.h"
+
+struct statechan;
+struct statechan_conf {
+    uv_loop_t *loop;
+    const char *data; /* absolute folder */
+    struct store *store;
+    struct lineages *lineages;
+    /* May be NULL. A version of a kernel is durable (`failed` NULL), or was not saved. */
+    void (*saved)(void *arg, const char *kernel, uint64_t version, const char *failed);
+    /* May be NULL: there are no other nodes. A version is copied to them before it is published,
+     * and one that is to be restored is brought here. `done` may run within the call. */
+    void (*spread)(void *arg, const char *kernel, const struct chunk_id *body,
+                   void (*done)(void *done_arg, const struct err *e), void *done_arg);
+    void (*fetch)(void *arg, const struct chunk_id *body,
+                  void (*done)(void *done_arg, const struct err *e), void *done_arg);
+    void *arg;
+};
+int statechan_new(const struct statechan_conf *c, struct statechan **ret,
+                  struct err *e) WARN_UNUSED;
+/* NULL-safe. Waits for saves under way; kernels keep what was not acknowledged. */
+void statechan_free(struct statechan *sc);
+
+/* What is known of a kernel's state, for people: {version, branch, lineage, connected, pending,
+ * last_failure}. New reference; NULL for a kernel that keeps none. */
+json_t *statechan_status(const struct statechan *sc, const char *kernel);
+
+/* The versions of a lineage were written anew (history/forget.h): its kernels tell all of their
+ * next state, and not what differs. `sc` may be NULL. */
+void statechan_rewritten(const struct statechan *sc, const char *lineage);
+
+#endif

@@ -1,0 +1,155 @@
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "history/stateask.h"
+#include "history/statechan_own.h"
+#include "state/image.h"
+#include "state/tree.h"
+#include "state/version.h"
+
+#define SEALS (F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK)
+
+struct statejob *statejob_new(struct store *s, void *owner, enum statejob_kind kind)
+{
+    struct statejob *j = xcalloc(1, sizeof *j);
+    j->store = s;
+    j->owner = owner;
+    j->kind = kind;
+    j->record_fd = j->image_fd = j->image.fd = -1;
+    j->base = -1;
+    list_init(&j->link);
+    return j;
+}
+
+void statejob_free(struct statejob *j)
+{
+    if (j->record_fd >= 0)
+        close(j->record_fd);
+    if (j->image_fd >= 0)
+        close(j->image_fd);
+    stateask_unmap(&j->image);
+    json_decref(j->question);
+    store_end(j->batch);
+    free(j);
+}
+
+struct mapped {
+    void *p;
+    size_t len;
+};
+
+static void unmap(struct mapped *m)
+{
+    if (m->p)
+        munmap(m->p, m->len);
+}
+
+/* Only what nobody can change or cut off any more: a read past a shortened file would kill us. */
+static int map_sealed(int fd, size_t max, struct mapped *ret, struct err *e)
+{
+    struct stat st;
+    int seals = fcntl(fd, F_GET_SEALS);
+    if (seals < 0 || (seals & SEALS) != SEALS)
+        return err_set(e, ERR_PROTOCOL, "the kernel sent a file that is not sealed");
+    if (fstat(fd, &st) < 0)
+        return err_errno(e, errno, "state of a kernel");
+    if (st.st_size <= 0 || (uint64_t)st.st_size > max)
+        return err_set(e, ERR_TOO_LARGE, "the kernel sent %lld bytes, at most %zu are taken",
+                       (long long)st.st_size, max);
+    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    if (p == MAP_FAILED)
+        return err_errno(e, errno, "mapping the state of a kernel");
+    *ret = (struct mapped){p, (size_t)st.st_size};
+    return 0;
+}
+
+static int read_record(int fd, json_t **ret, struct err *e)
+{
+    struct mapped m = {0};
+    int rc = map_sealed(fd, VERSION_RECORD_MAX, &m, e);
+    if (rc < 0)
+        return rc;
+    rc = json_parse(m.p, m.len, ret, e);
+    unmap(&m);
+    return rc < 0 ? rc : version_check(*ret, e);
+}
+
+static int put_image(struct store_batch *b, const struct mapped *m, const struct chunk_id *base,
+                     struct chunk_id *ret, struct err *e)
+{
+    struct state_image *img = NULL;
+    int rc = state_image_open(m->p, m->len, &img, e);
+    if (rc < 0)
+        return rc;
+    for (uint32_t i = 0; i < state_image_segs(img) && rc == 0; i++)
+        rc = state_image_check(img, i, e);
+    if (rc == 0)
+        rc = state_tree_put(b, img, base, ret, e);
+    state_image_close(img);
+    return rc;
+}
+
+static int save(struct statejob *j, struct err *e)
+{
+    autojson json_t *record = NULL;
+    struct mapped image = {0};
+    struct version base = {0};
+    struct chunk_id tree;
+    int rc = read_record(j->record_fd, &record, e);
+    if (rc >= 0 && j->base >= 0)
+        rc = version_get(j->store, &j->before, &base, e);
+    version_free(&base);
+    if (rc < 0 || (rc = map_sealed(j->image_fd, SIZE_MAX / 2, &image, e)) < 0)
+        return rc;
+    j->batch = store_begin(j->store);
+    rc = put_image(j->batch, &image, j->base >= 0 ? &base.tree : NULL, &tree, e);
+    unmap(&image);
+    if (rc == 0)
+        rc = version_put(j->batch, record, &tree, &j->body, e);
+    if (rc == 0)
+        rc = store_sync(j->batch, e);
+    if (rc < 0)
+        store_drop(j->batch);
+    return rc;
+}
+
+void statejob_save(void *arg)
+{
+    struct statejob *j = arg;
+    if (save(j, &j->e) >= 0)
+        j->e.code = 0;
+}
+
+int statejob_text_file(const json_t *v, struct err *e)
+{
+    autofree char *text = json_text(v);
+    autofd int fd = memfd_create("reitos-answer", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    if (fd < 0)
+        return err_errno(e, errno, "answering a kernel");
+    int rc = fs_write_all(fd, text, strlen(text), e);
+    return rc < 0 ? rc : STEAL_FD(fd);
+}
+
+static int restore(struct statejob *j, struct err *e)
+{
+    struct version v = {0};
+    int rc = version_get(j->store, &j->body, &v, e);
+    if (rc == 0)
+        rc = j->record_fd = statejob_text_file(v.record, e);
+    version_free(&v);
+    return rc < 0 ? rc : stateask_map(j->store, &j->body, &j->image, e);
+}
+
+void statejob_restore(void *arg)
+{
+    struct statejob *j = arg;
+    if (restore(j, &j->e) >= 0)
+        j->e.code = 0;
+}

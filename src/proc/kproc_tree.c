@@ -1,0 +1,188 @@
+/* A kernel's threads and the processes below it: where they run, and how much. */
+#include <ctype.h>
+#include <dirent.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include "base/fs.h"
+#include "base/proc.h"
+#include "device/meter.h"
+#include "proc/kproc.h"
+
+#define DEPTH_MAX 64
+#define STATUS_MAX ((size_t)1 << 16)
+#define CHILDREN_MAX ((size_t)1 << 20)
+
+typedef void (*visit)(void *arg, pid_t pid, pid_t thread, int depth);
+
+static void walk(pid_t pid, int depth, int below, visit fn, void *arg);
+
+static void walk_children(pid_t pid, const char *thread, int depth, visit fn, void *arg)
+{
+    char path[96];
+    snprintf(path, sizeof path, "/proc/%d/task/%.20s/children", pid, thread);
+    autobuf struct buf b = BUF_INIT(CHILDREN_MAX);
+    if (fs_read_path(path, b.max, &b, NULL) < 0)
+        return; /* it has just ended */
+    for (char *at = b.data, *end; at && (pid = (pid_t)strtol(at, &end, 10)) > 0; at = end)
+        walk(pid, depth + 1, 1, fn, arg);
+}
+
+/* Every thread of a process, and with `below` of its descendants. */
+static void walk(pid_t pid, int depth, int below, visit fn, void *arg)
+{
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/task", pid);
+    DIR *d = depth < DEPTH_MAX ? opendir(path) : NULL;
+    for (struct dirent *de; d && (de = readdir(d));) {
+        if (!isdigit((unsigned char)de->d_name[0]))
+            continue;
+        fn(arg, pid, (pid_t)strtol(de->d_name, NULL, 10), depth);
+        if (below)
+            walk_children(pid, de->d_name, depth, fn, arg);
+    }
+    if (d)
+        closedir(d);
+}
+
+static void pin(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    (void)pid, (void)depth;
+    sched_setaffinity(thread, sizeof(cpu_set_t), arg); /* fails when it has just ended */
+}
+
+void kproc_pin(pid_t pid, int below, const uint32_t *cores, size_t n)
+{
+    cpu_set_t set;
+    CPU_ZERO(&set);
+    for (size_t i = 0; i < n; i++)
+        CPU_SET(cores[i], &set);
+    if (n == 0 && sched_getaffinity(0, sizeof set, &set) < 0)
+        return;
+    walk(pid, 0, below, pin, &set);
+    walk(pid, 0, below, pin, &set); /* one may have started another while we looked */
+}
+
+static void add(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    struct kproc_below *below = arg;
+    struct proc_stat p;
+    if (!depth)
+        return;
+    below->works += proc_stat(pid, thread, &p) && (p.state == 'R' || p.state == 'D');
+    if (thread == pid)
+        below->used_us += meter_cpu_us(pid) + 1; /* one for being there */
+}
+
+struct kproc_below kproc_below(pid_t pid)
+{
+    struct kproc_below below = {0};
+    walk(pid, 0, 1, add, &below);
+    return below;
+}
+
+/* Character devices /dev/nvidia0 to 247; those beyond are for control. */
+static int is_gpu(const struct stat *st)
+{
+    return S_ISCHR(st->st_mode) && major(st->st_rdev) == 195 && minor(st->st_rdev) < 248;
+}
+
+static void look_for_gpu(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    int *found = arg;
+    char path[64];
+    struct stat st;
+    (void)depth;
+    if (*found || thread != pid)
+        return;
+    snprintf(path, sizeof path, "/proc/%d/fd", pid);
+    DIR *d = opendir(path);
+    for (struct dirent *de; d && !*found && (de = readdir(d));)
+        *found = fstatat(dirfd(d), de->d_name, &st, 0) == 0 && is_gpu(&st);
+    if (d)
+        closedir(d);
+}
+
+int kproc_on_gpu(pid_t pid)
+{
+    int found = 0;
+    walk(pid, 0, 1, look_for_gpu, &found);
+    return found;
+}
+
+struct memory {
+    int exactly;
+    uint64_t bytes;
+};
+
+/* The sum of these lines, such as "RssAnon:  1024 kB"; -1: there are none. */
+static int64_t sum_of(pid_t pid, const char *file, const char *const names[2])
+{
+    char path[64];
+    int64_t kib = -1;
+    snprintf(path, sizeof path, "/proc/%d/%s", pid, file);
+    autobuf struct buf b = BUF_INIT(STATUS_MAX);
+    if (fs_read_path(path, b.max, &b, NULL) < 0)
+        return kib;
+    for (int i = 0; i < 2; i++) {
+        const char *found = strstr(buf_str(&b), names[i]);
+        if (found)
+            kib = (kib < 0 ? 0 : kib) + strtoll(found + strlen(names[i]), NULL, 10);
+    }
+    return kib;
+}
+
+static void add_memory(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    static const char *const rss[2] = {"\nRssAnon:", "\nRssShmem:"};
+    static const char *const pss[2] = {"\nPss_Anon:", "\nPss_Shmem:"};
+    struct memory *m = arg;
+    (void)depth;
+    if (thread != pid)
+        return;
+    int64_t kib = m->exactly ? sum_of(pid, "smaps_rollup", pss) : -1;
+    kib = kib < 0 ? sum_of(pid, "status", rss) : kib; /* Linux before 5.4 */
+    m->bytes += kib < 0 ? 0 : (uint64_t)kib << 10;
+}
+
+uint64_t kproc_memory(pid_t pid, int exactly)
+{
+    struct memory m = {.exactly = exactly};
+    walk(pid, 0, 1, add_memory, &m);
+    return m.bytes;
+}
+
+static void signal_one(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    if (depth && thread == pid)
+        kill(pid, *(const int *)arg);
+}
+
+void kproc_signal_below(pid_t pid, int sig)
+{
+    walk(pid, 0, 1, signal_one, &sig);
+}
+
+struct each {
+    void (*fn)(void *arg, pid_t pid);
+    void *arg;
+};
+
+static void call_once(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    const struct each *each = arg;
+    (void)depth;
+    if (thread == pid)
+        each->fn(each->arg, pid);
+}
+
+void kproc_each(pid_t pid, void (*fn)(void *arg, pid_t pid), void *arg)
+{
+    struct each each = {fn, arg};
+    walk(pid, 0, 1, call_once, &each);
+}

@@ -1,0 +1,8 @@
+proc_deps = [base]
+proc_lib = static_library('proc',
+  'kproc.c',
+  'kproc_sweep.c',
+  'kproc_tree.c',
+  'pageout.c',
+  dependencies: proc_deps)
+proc = declare_dependency(link_with: proc_lib, dependencies: proc_deps)

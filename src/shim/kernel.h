@@ -1,0 +1,99 @@
+/* One kernel of the shim: its life, its messages, its model (shimc/shimc.h).
+ *
+ * Lives in a checked state machine (shim/kstate.h). Everything that it says goes to its journal;
+ * requests go through its execute queue. Loop thread only. Callbacks of the host and of waiters
+ * may call any function here; a kernel is freed only from the loop, after host->gone.
+ */
+#ifndef REITOS_KERNEL_KERNEL_H
+#define REITOS_KERNEL_KERNEL_H
+
+#include <uv.h>
+
+#include "base/json.h"
+#include "base/list.h"
+#include "shim/kstate.h"
+#include "shim/zygote.h"
+#include "wire/jmsg.h"
+
+struct kernel;
+struct lend;
+
+struct kernel_host {
+    uv_loop_t *loop;
+    struct zctx *zctx;
+    const char *data, *hash_seed;
+    char *carbon;           /* what the grid emits, see device/carbon.h; NULL */
+    uint64_t journal_limit; /* bytes */
+    int others;             /* there are other nodes, to which a kernel can go */
+    int64_t sleep_s;        /* the process of a kernel idle for so long is dropped; 0: never */
+    struct zygotes *zygotes;
+    struct lend *lend;
+    void *arg;
+    /* `urgent`: not only a part of a cell that more follows in a moment. */
+    void (*grown)(void *arg, struct kernel *k, int urgent);
+    /* `urgent`: more than busy, idle and times. */
+    void (*changed)(void *arg, struct kernel *k, int urgent);
+    void (*gone)(void *arg, struct kernel *k); /* take it off the list; it is freed next */
+};
+
+struct kernel_link { /* first member of struct kernel: for the host's bookkeeping */
+    struct list link;
+    int grown, changed;
+    int64_t told_us;
+};
+
+/* Starts a kernel from a `start` request. Errors before there is a process. */
+int kernel_start(const struct kernel_host *host, const json_t *request, struct kernel **ret,
+                 struct err *e) WARN_UNUSED;
+/* A dead kernel from the folder that a shim left behind, kept when its journal holds messages that
+ * nobody acknowledged. ERR_GONE when there is nothing to keep. */
+int kernel_recover(const struct kernel_host *host, const char *id, struct kernel **ret,
+                   struct err *e) WARN_UNUSED;
+
+const char *kernel_id(const struct kernel *k);
+json_t *kernel_model(const struct kernel *k); /* new reference */
+uint64_t kernel_head(const struct kernel *k);
+uint64_t kernel_journal_bytes(const struct kernel *k);
+enum kstate kernel_state(const struct kernel *k);
+
+/* `cb` runs once. READY: it serves (e NULL), or it died or was stopped first. GONE: e is NULL.
+ * LEFT: see kernel_leave(). */
+enum kernel_event { KERNEL_READY, KERNEL_GONE, KERNEL_LEFT };
+typedef void (*kernel_cb)(void *arg, struct kernel *k, const struct err *e);
+void kernel_wait(struct kernel *k, enum kernel_event what, kernel_cb cb, void *arg);
+/* Its model was given out: a failed start leaves it as dead instead of removing it. */
+void kernel_shown(struct kernel *k);
+
+/* `cwd`: its folder from now on; NULL: as before. */
+void kernel_restart(struct kernel *k, const char *cwd);
+void kernel_interrupt(struct kernel *k);
+/* `keep`: leave the folder when messages in it were not acknowledged. */
+void kernel_stop(struct kernel *k, int now, int keep);
+void kernel_annotate(struct kernel *k, json_t *annotation); /* borrowed */
+/* What follows the news that variables are gone, should its process die; NULL: nothing. */
+void kernel_notice(struct kernel *k, const char *text);
+void kernel_ack(struct kernel *k, uint64_t seq);
+int kernel_send(struct kernel *k, struct jmsg *m, struct err *e) WARN_UNUSED; /* of a client */
+void kernel_heard(struct kernel *k, struct jmsg *m); /* the daemon sends it: the model tells */
+/* One that was sent to the node which has run the kernel until now: a cell that waited there behind
+ * one that was lost is aborted, as after an error. */
+int kernel_send_again(struct kernel *k, struct jmsg *m, struct err *e) WARN_UNUSED;
+void kernel_tick(struct kernel *k); /* every 10 s: heartbeat, limits */
+void kernel_doze(struct kernel *k); /* host->sleep_s is another */
+/* It gives up its process when its work is done and its state saved, and gets no other one: another
+ * node goes on with it. KERNEL_LEFT tells, or why it cannot. */
+void kernel_leave(struct kernel *k);
+int kernel_left(const struct kernel *k);
+void kernel_stay(struct kernel *k); /* it serves here after all */
+/* It is stopped next, in whatever it does, and another node goes on with what was saved. */
+void kernel_abandon(struct kernel *k);
+/* After KERNEL_LEFT: what waits for it, one after the other; NULL: nothing any more. */
+struct jmsg *kernel_hand_over(struct kernel *k);
+/* This node has lost all others: no process of the kernel runs until it is told to go on. */
+void kernel_freeze(struct kernel *k, int on);
+
+/* What a page may have read of a journal beyond what is there to go on with: a copy of another
+ * node's, or what had reached the disk when the machine lost its power. */
+#define KERNEL_TAKE_GAP 1000000
+
+#endif

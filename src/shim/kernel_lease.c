@@ -1,0 +1,411 @@
+/* Devices for the cells of one kernel: a cell that needs some waits in front of the queue until it
+ * has them, says so in its output, and gives them back when it ends. kernel_need.c tells what it
+ * needs.
+ *
+ * What a cell has left running in the background (`!python train.py &`) keeps its devices, as long
+ * as it does something. */
+#include <signal.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "device/usage.h"
+#include "shim/kernel_own.h"
+#include "shimc/shimc.h"
+
+#define TELL_MS 300 /* who waits for less is not told */
+#define TELL_AGAIN_MS 1000
+#define NOT_IN_QUEUE UINT32_MAX
+#define LOOK_MS 500 /* at what a cell has left running */
+
+/* ---- what the cell's output says meanwhile ---- */
+
+/* One output, which changes: `again`. */
+void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again)
+{
+    const struct jhead *h;
+    const char *cell = jmsg_head(m, &h, NULL) < 0 ? "" : h->msg_id;
+    autofree char *id = xasprintf("reitos-%s-%s", what, cell);
+    kernel_say(k, JCHAN_IOPUB, again ? "update_display_data" : "display_data", m,
+               json_pack("{s:{s:s},s:{},s:{s:s}}", "data", "text/plain", text, "metadata",
+                         "transient", "display_id", id));
+}
+
+static void show(struct kernel *k, const char *what, const char *text, int again)
+{
+    kernel_show(k, k->wanted, what, text, again);
+}
+
+static void tell_place(void *arg);
+
+static void tell_later(struct kernel *k, unsigned ms)
+{
+    loop_timer_stop(k->waits);
+    k->waits = loop_timer_start(k->host->loop, ms, 0, tell_place, k);
+}
+
+/* While it is in the queue, its kernel counts as busy. */
+static void set_place(struct kernel *k, uint32_t place)
+{
+    int changes = !k->place != !place;
+    k->place = place;
+    if (changes)
+        k->host->changed(k->host->arg, k, 0);
+}
+
+static void tell_place(void *arg)
+{
+    struct kernel *k = arg;
+    char need[NEED_TEXT_MAX];
+    tell_later(k, TELL_AGAIN_MS);
+    lend_look(k->host->lend);
+    enum sched_whose limit = lend_limited(k->host->lend, &k->loan);
+    uint32_t place = limit ? NOT_IN_QUEUE : lend_place(k->host->lend, &k->loan) + 1;
+    if (place == k->place)
+        return;
+    if (!k->told) {
+        kernel_record(k, k->wanted); /* so that readers know whose output this is */
+        kernel_say_status(k, "busy", k->wanted);
+    }
+    k->told = 1;
+    need_text(&k->loan.need, need);
+    autofree char *text =
+        limit == SCHED_USERS
+            ? xasprintf("Waits for %s until another cell of %s has ended: that is the most that "
+                        "one user may have at once here (user-limit).",
+                        need, k->loan.user)
+        : limit == SCHED_GROUPS
+            ? xasprintf("Waits for %s until another cell of the group %s has ended: it has the "
+                        "most that it may have at once here (group-limit).",
+                        need, lend_group(k->host->lend, &k->loan))
+            : xasprintf("Waits for %s: number %u in the queue.", need, place);
+    show(k, "queue", text, k->place > 0);
+    set_place(k, place);
+}
+
+static void tell_no_more(struct kernel *k)
+{
+    k->waits = loop_timer_stop(k->waits);
+    if (k->place)
+        kernel_say(k, JCHAN_IOPUB, "clear_output", k->wanted, json_pack("{s:b}", "wait", 0));
+    set_place(k, 0);
+}
+
+void kernel_lease_abort(struct kernel *k)
+{
+    char need[NEED_TEXT_MAX];
+    autofree char *text = xasprintf("Has not run: it was stopped while it waited for %s.",
+                                    need_text(&k->loan.need, need));
+    if (k->place)
+        show(k, "queue", text, 1);
+    set_place(k, 0);
+    kernel_lease_end(k);
+}
+
+/* ---- the loan ---- */
+
+/* Threads and children follow, and new ones have it from those that start them. */
+static void pin(struct kernel *k)
+{
+    if (!k->pid || !k->loan.ncores)
+        return;
+    k->pinned = k->pid;
+    kproc_pin(k->pid, k->below_us > 0, k->loan.cores, k->loan.ncores);
+}
+
+static void unpin(struct kernel *k)
+{
+    if (k->pinned && k->pinned == k->pid)
+        kproc_pin(k->pid, k->below_us > 0, NULL, 0);
+    k->pinned = 0;
+}
+
+int kernel_lease_holds(const struct kernel *k)
+{
+    return k->loan.state && k->pid && k->pid == k->loan.pid &&
+           sys.mono_us() < k->loan.hold_until_us;
+}
+
+int kernel_lease_begin(struct kernel *k, const struct jmsg *m)
+{
+    if (m != execq_running(k->queue))
+        return 0; /* in a subshell */
+    k->need = k->next_need;
+    if (m != k->wanted)
+        return kernel_defer_told(k, m);
+    if (k->loan.devices && k->bound != k->pid) {
+        k->bound = k->pid;
+        k->sees = k->loan.devices;
+    }
+    if (!k->pid)
+        return k->told; /* it has just died */
+    loan_runs(&k->loan, k->pid);
+    if (k->hold_us)
+        k->loan.hold_until_us = sys.mono_us() + k->hold_us;
+    k->hold_us = 0;
+    k->below_us = kproc_below(k->pid).used_us;
+    pin(k);
+    kernel_memory_watch(k);
+    return k->told;
+}
+
+/* Says in a cell that runs how long it has been paused. */
+static void tell_pause(struct kernel *k, int begins)
+{
+    int64_t now = sys.mono_us();
+    k->paused_us += begins ? -now : now;
+    autofree char *text =
+        begins ? xstrdup("Paused, so that shorter cells can run. It goes on by itself.")
+               : xasprintf("Was paused for %.1f s, so that shorter cells could run.",
+                           (double)k->paused_us / 1e6);
+    show(k, "pause", text, k->pauses++ > 0);
+}
+
+/* Stops the cell, or what it has left running: then the kernel itself still serves. */
+static void halt(struct kernel *k, int stop)
+{
+    int sig = stop ? SIGSTOP : SIGCONT;
+    if (k->halted == stop)
+        return;
+    k->halted = stop;
+    if (k->pid && !k->wanted)
+        kproc_signal_below(k->pid, sig);
+    else if (k->pid)
+        kproc_sweep(k->pid, k->id, sig);
+    if (!stop)
+        kernel_pageout_end(k);
+    else if (k->wanted)
+        kernel_pageout_begin(k);
+    if (k->wanted)
+        tell_pause(k, stop);
+}
+
+static void on_loan(void *arg, enum loan_event what)
+{
+    struct kernel *k = arg;
+    if (what == LOAN_WANTED) {
+        k->yields = 1;
+        kernel_renew(k);
+        return;
+    }
+    if (k->wanted && k->wanted != execq_running(k->queue)) { /* its process may still be starting */
+        tell_no_more(k);
+        if (what == LOAN_PAUSED)
+            tell_later(k, TELL_MS);
+        else
+            execq_ready(k->queue, k->state == KSTATE_READY);
+    } else if (what == LOAN_PAUSED) {
+        halt(k, 1);
+    } else {
+        pin(k);
+        halt(k, 0);
+    }
+}
+
+/* For `reitos usage`. */
+static void note_use(struct kernel *k, const struct loan *l)
+{
+    struct err e = {0};
+    struct usage_entry u = {.kernel = k->id,
+                            .user = *l->user ? l->user : NULL,
+                            .path = shimc_notebook(k->annotation),
+                            .count = k->execution_count,
+                            .waited = (double)(l->granted_us - l->asked_us) / 1e6,
+                            .held = (double)l->held_us / 1e6,
+                            .run = (double)k->run_us / 1e6,
+                            .devices = l->need.devices,
+                            .cores = l->need.cores,
+                            .simulated = lend_simulates(k->host->lend),
+                            .joules = l->use.joules,
+                            .measured = l->use.measured};
+    if (usage_add(k->host->data, &u, &e) < 0)
+        log_warn("what a cell has used is not noted", "kernel", k->id, "reason", e.msg, NULL);
+}
+
+static void give_back(struct kernel *k)
+{
+    int had = k->loan.state && k->loan.granted_us;
+    k->look = loop_timer_stop(k->look);
+    unpin(k);
+    halt(k, 0);
+    lend_end(k->host->lend, &k->loan);
+    if (k->pid != k->loan.pid) /* a hold ends with its process */
+        k->loan.hold_until_us = 0;
+    if (had)
+        note_use(k, &k->loan);
+}
+
+/* What was held, or had left something running, is given back when that is over. */
+static void look_below(void *arg)
+{
+    struct kernel *k = arg;
+    if (k->halted || kernel_lease_holds(k))
+        return;
+    struct kproc_below now = k->pid ? kproc_below(k->pid) : (struct kproc_below){0};
+    int64_t used = now.used_us - k->below_us;
+    k->below_us = now.used_us;
+    k->loan.rests = false;
+    if (!now.works && used * 10 < LOOK_MS * 1000)
+        give_back(k);
+}
+
+/* A process keeps to the devices that it has used first, and counts them from 0. */
+static int sees_others(const struct kernel *k)
+{
+    uint64_t lent = k->loan.devices;
+    return lent && k->bound && k->bound == k->pid &&
+           (k->sees & ~0ULL >> __builtin_clzll(lent)) != lent;
+}
+
+/* For devices that its process does not see there has to be a new one. */
+static int has_process(struct kernel *k, struct err *e)
+{
+    if (!sees_others(k))
+        return 1;
+    if (!k->stays) {
+        if (!k->renews)
+            kernel_renew(k);
+        return 0;
+    }
+    autofree char *why = STEAL(k->stays);
+    give_back(k);
+    k->wanted = jmsg_unref(k->wanted);
+    return err_set(e, ERR_CONFLICT,
+                   "the devices that this kernel has used before are taken. Others need another "
+                   "process, and this one has to stay: %s",
+                   why);
+}
+
+void kernel_lease_stays(struct kernel *k, const char *why)
+{
+    free(k->stays);
+    k->stays = xstrdup(why);
+    if (k->yields)
+        lend_stays(&k->loan);
+    k->yields = 0;
+    execq_ready(k->queue, k->state == KSTATE_READY);
+}
+
+void kernel_lease_left(struct kernel *k)
+{
+    k->yields = 0;
+    lend_left(k->host->lend, &k->loan);
+}
+
+/* Goes on with what the kernel holds, if that is enough. */
+static int go_on(struct kernel *k, const struct sched_need *need)
+{
+    if (!kernel_lease_holds(k) || !loan_granted(&k->loan) || !need_within(need, &k->loan.need))
+        return 0;
+    k->look = loop_timer_stop(k->look);
+    struct loan before = lend_again(k->host->lend, &k->loan);
+    note_use(k, &before);
+    return 1;
+}
+
+int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
+{
+    if (k->wanted == m)
+        return loan_granted(&k->loan) ? has_process(k, e) : 0;
+    if (k->yields && k->renews)
+        return 0;
+    struct kernel_wish wish;
+    int rc = kernel_need(k, m, &wish, e);
+    if (rc < 0)
+        return rc;
+    if (!need_none(&wish.need) && (rc = lend_check(k->host->lend, &wish.need, e)) < 0)
+        return rc == ERR_INVALID && kernel_lack(k, m, &wish.need) ? 0 : rc;
+    if (wish.defer_us && kernel_defer(k, m, wish.defer_us))
+        return 0;
+    if (wish.hold_us == HOLD_OFF)
+        k->loan.hold_until_us = 0;
+    if (need_none(&wish.need))
+        return 1; /* what runs in the background keeps what it has */
+    int has = go_on(k, &wish.need);
+    if (!has) {
+        give_back(k);
+        k->loan.need = wish.need;
+    }
+    k->loan.rests = false;
+    k->hold_us = wish.hold_us;
+    k->wanted = jmsg_ref(m);
+    k->told = kernel_defer_told(k, m);
+    k->pauses = 0;
+    k->paused_us = k->run_us = 0;
+    free(STEAL(k->stays));
+    k->loan.user = json_get_str(k->spec, "user", "");
+    rc = has ? 1 : lend_ask(k->host->lend, &k->loan, e);
+    if (rc < 0)
+        k->wanted = jmsg_unref(k->wanted);
+    else if (rc == 0)
+        tell_later(k, TELL_MS);
+    return rc <= 0 ? rc : has_process(k, e);
+}
+
+void kernel_lease_end(struct kernel *k)
+{
+    if (!k->wanted)
+        return;
+    tell_no_more(k);
+    kernel_memory_end(k);
+    halt(k, 0);
+    k->wanted = jmsg_unref(k->wanted);
+    k->run_us = k->loan.pid ? loan_held(&k->loan) : 0;
+    int64_t before = k->below_us;
+    int ran = k->pid && k->pid == k->loan.pid;
+    k->below_us = ran ? kproc_below(k->pid).used_us : 0;
+    k->loan.rests = kernel_lease_holds(k);
+    if (k->loan.rests ||
+        k->below_us > before) /* else it was there, and has slept through the cell */
+        k->look = loop_timer_start(k->host->loop, LOOK_MS, LOOK_MS, look_below, k);
+    else
+        give_back(k);
+}
+
+int kernel_lease_paused(const struct kernel *k)
+{
+    return k->halted && k->wanted;
+}
+
+int kernel_lease_thaw(struct kernel *k)
+{
+    int paused = kernel_lease_paused(k);
+    if (paused) { /* others have its cores: it hears the signal on any */
+        unpin(k);
+        halt(k, 0);
+    }
+    return paused;
+}
+
+json_t *kernel_lease_model(const struct kernel *k)
+{
+    if (!k->wanted || !loan_granted(&k->loan))
+        return NULL;
+    json_t *cores = json_array();
+    for (uint32_t i = 0; i < k->loan.ncores; i++)
+        json_array_append_new(cores, json_integer(k->loan.cores[i]));
+    json_t *model =
+        json_pack("{s:o,s:o}", "devices", lend_devices(k->host->lend, &k->loan), "cores", cores);
+    int64_t left = k->loan.hold_until_us - sys.mono_us();
+    if (left > 0)
+        json_object_set_new(model, "until", json_real((double)(sys.wall_us() + left) / 1e6));
+    return model;
+}
+
+void kernel_lease_init(struct kernel *k)
+{
+    k->need = k->next_need = (struct sched_need){.share = SCHED_WHOLE};
+    k->loan = (struct loan){.kernel = k->id, .tell = on_loan, .arg = k};
+}
+
+void kernel_lease_free(struct kernel *k)
+{
+    kernel_memory_end(k);
+    kernel_pageout_end(k);
+    free(k->greed);
+    k->waits = loop_timer_stop(k->waits);
+    k->wanted = jmsg_unref(k->wanted);
+    give_back(k);
+    free(k->stays);
+    lend_close(k->host->lend, &k->loan);
+}

@@ -1,0 +1,151 @@
+"""reitos sim: what it prints and writes, and what it says about bad input."""
+
+import hashlib
+import sys
+import xml.dom.minidom
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
+
+import shared_work
+from cli import Cli
+from daemon import VENV, Daemon
+
+TRACE = Path(__file__).resolve().parents[2] / "data/adobe_june_day.csv"
+
+
+@pytest.fixture
+def cli():
+    c = Cli()
+    yield c
+    c.close()
+
+
+def test_what_it_finds(cli):
+    rows = cli.json("sim", "--trace", TRACE, "--hosts", 6)
+    assert [r["policy"] for r in rows] == ["reserve", "cull:30m", "batch-fcfs", "on-demand", "fair-share",
+                                           "replicated", "las", "oracle"]
+    found = {r["policy"]: r for r in rows}
+    for r in rows:
+        assert r["hosts"] == 6 and r["refused"] == 0 and r["events"] > 0 and r["wall_s"] >= 0
+        assert r["gpu_hours_used"] == pytest.approx(755.2, abs=0.1)
+        assert r["gpu_hours_held"] >= r["gpu_hours_used"]
+        assert r["live"] == (r["policy"] in ("on-demand", "fair-share", "las"))
+        d = r["delay_s"]
+        assert 0 <= d["p50"] <= d["p95"] <= d["p99"] <= d["max"]
+    assert found["reserve"]["gpu_hours_held"] > 1.3 * found["replicated"]["gpu_hours_held"]
+    assert found["replicated"]["gpu_hours_held"] < 1.01 * found["replicated"]["gpu_hours_used"]
+    assert found["cull:30m"]["state_losses"] > 0 == found["replicated"]["state_losses"]
+    assert found["batch-fcfs"]["started_1s"] == 0 and found["replicated"]["started_1s_short"] > 0.95
+
+
+def test_users(cli):
+    """The traces' column of users: fair share serves the one who uses little first, and limits hold."""
+    (cli.work / "work.csv").write_text("session,start_s,duration_s,gpus,user\n1,0,600,1,ann\n" + "".join(
+        f"{i},{i},600,1,ann\n" for i in range(2, 9)) + "9,30,60,1,bob\n")
+    run = ("sim", "--trace", "work.csv", "--hosts", 1, "--gpus", 1)
+    asked, fair = cli.json(*run, "--policy", "on-demand", "--policy", "fair-share:1h")
+    assert asked["users"]["count"] == 2 and fair["users"]["jain"] > asked["users"]["jain"]
+    assert fair["users"]["light_delay_s"] < 600 < 4000 < asked["users"]["light_delay_s"]
+    (cli.work / "work.csv").write_text("session,start_s,duration_s,gpus,user\n" + "".join(
+        f"{i},{700 * i},600,1,{'bob' if i == 8 else 'ann'}\n" for i in range(9)))
+    p = cli(*run, "--policy", "on-demand", "--user-limit", "gpu-hours=0.5/1d")
+    assert "5 of 9 cells are refused" in p.err and "GPU-hours are used up: 0.5 of the 0.5" in p.err
+    p = cli(*run, "--user-limit", "gpus=2", rc=2)
+    assert "--user-limit: gpus=2: there are gpu, cpu and mem" in p.err
+
+
+def test_table_and_sweep(cli):
+    out = cli("sim", "--trace", TRACE, "--sweep", "hosts=4..12:4", "--policy", "las:5m",
+              "--policy", "replicated:2").out.splitlines()
+    assert out[0].split()[:2] == ["POLICY", "HOSTS"] and len(out) == 7
+    assert [line.split()[:2] for line in out[1:]] == [[p, n] for n in ("4", "8", "12")
+                                                     for p in ("las:5m", "replicated:2")]
+    assert out[1].endswith("not taken from cells yet") and out[2].endswith("-")
+
+
+def digest(folder):
+    return {p.name: hashlib.sha256(p.read_bytes()).hexdigest() for p in sorted(folder.iterdir())}
+
+
+def test_same_seed_same_bytes(cli):
+    def run(folder, seed):
+        rows = cli.json("sim", "--synthetic", "classroom:40", "--hosts", 2, "--policy", "cull:5m",
+                        "--policy", "las", "--seed", seed, "--out", cli.work / folder)
+        return [{k: v for k, v in r.items() if k not in ("wall_s", "decision_us")} for r in rows]
+    assert run("a", 7) == run("b", 7)
+    files = digest(cli.work / "a")
+    assert files == digest(cli.work / "b")
+    assert sorted(files) == ["cells-cull-5m-2.csv", "cells-las-2.csv", "delay-2.svg", "held-2.svg",
+                             "queue-2.svg", "summary.json"]
+    run("c", 8)
+    assert files["cells-las-2.csv"] != digest(cli.work / "c")["cells-las-2.csv"]
+    for picture in (cli.work / "a").glob("*.svg"):
+        text = xml.dom.minidom.parse(str(picture)).documentElement.toxml()
+        assert "cull:5m" in text and "2 hosts" in text
+
+
+def test_unlike_hosts_and_what_fits_none(cli):
+    (cli.work / "nodes.csv").write_text(
+        "sn,cpu_milli,memory_mib,gpu,model\na,8000,4096,1,A10\nb,64000,8192,4,H100\n")
+    (cli.work / "work.csv").write_text(
+        "session,start_s,duration_s,gpus,gpu_milli,cpu_milli,memory_mib\n"
+        "1,0,100,1,500,4000,100\n2,1,100,1,500,4000,100\n3,2,100,4,1000,60000,100\n4,3,9,5,1000,0,0\n")
+    p = cli("sim", "--trace", "work.csv", "--nodes", "nodes.csv", "--policy", "on-demand", "-o", "json")
+    assert '"refused": 1' in p.out and '"started_1s": 1.0' in p.out
+    assert "1 of 4 cells are refused with 2 hosts; the first: no node can give gpu=5;" in p.err
+
+
+@pytest.mark.parametrize("args, said", [
+    ([], "--hosts 52"),
+    (["--hosts", "4"], "--trace FILE or --synthetic NAME"),
+    (["--hosts", "4", "--sweep", "hosts=1..2", "--trace", TRACE], "one of"),
+    (["--hosts", "0", "--trace", TRACE], "from 1 to 100000"),
+    (["--hosts", "4", "--gpus", "65", "--trace", TRACE], "from 0 to 64"),
+    (["--sweep", "hosts=9..2", "--trace", TRACE], "hosts=48..64"),
+    (["--sweep", "gpus=1..2", "--trace", TRACE], "hosts=48..64"),
+    (["--hosts", "4", "--trace", TRACE, "--policy", "cull:never"], "--policy: cull:never: wanted is a time"),
+    (["--hosts", "4", "--trace", TRACE, "--policy", "magic"], "there are reserve, cull"),
+    (["--hosts", "4", "--trace", TRACE, "--cost", "cold=fast"], "cold=30s"),
+    (["--hosts", "4", "--trace", TRACE, "--cost", "fee=1s"], "warm, restore"),
+    (["--hosts", "4", "--synthetic", "seminar"], "adobe-like, crunch, classroom"),
+    (["--hosts", "4", "--trace", "bad.csv"], "bad.csv:3: column 2 (duration_s): \"-7\""),
+])
+def test_wrong_use(cli, args, said):
+    (cli.work / "bad.csv").write_text("submit_s,duration_s,gpus,vc\n1,2,1,a\n1,-7,1,a\n")
+    p = cli("sim", *args, rc=2)
+    assert said in p.err and p.out == "" and p.err.count("\n") == 1
+
+
+def test_files_that_are_not_there(cli):
+    assert "none.csv" in cli("sim", "--hosts", 4, "--trace", "none.csv", rc=1).err
+    (cli.work / "file").write_text("")
+    assert "file" in cli("sim", "--hosts", 4, "--trace", TRACE, "--out", "file/x", rc=1).err
+
+
+def test_costs_count(cli):
+    def median(*args):
+        return cli.json("sim", "--trace", TRACE, "--hosts", 20, "--policy", "batch-fcfs",
+                        *args)[0]["delay_s"]["p50"]
+    assert median() == 30 and median("--cost", "cold=1.5m") == 90
+
+
+def test_beside_a_daemon(cli):
+    """Cells of real kernels wait as long as the simulator says."""
+    trace = cli.work / "work.csv"
+    shared_work.write(trace, 1, sessions=8, seconds=20)
+    assert "no daemon runs" in cli("sim", "--trace", trace, "--live", 1, rc=3).err
+    d = Daemon(python=str(VENV / "bin/python"), simulated_devices=2)
+    try:
+        d.start()
+        assert "leave out --hosts" in cli("sim", "--trace", trace, "--live", 1, "--hosts", 2, rc=2).err
+        cli.env = d.env  # kernels of another environment would not be taken from the spare ones
+        simulated, real = cli.json("sim", "--trace", trace, "--live", 2, "--data", d.data)
+    finally:
+        d.close()
+    assert (simulated["note"], real["note"]) == ("the simulator", "the daemon")
+    assert real["cells"] == simulated["cells"] > 10 and real["state_losses"] == 0
+    assert real["gpu_hours_held"] is None and 0 < real["delay_s"]["p50"] <= real["delay_s"]["max"]
+    assert real["delay_s"]["mean"] == pytest.approx(simulated["delay_s"]["mean"], rel=0.1)
