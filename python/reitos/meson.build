@@ -2,7 +2,7 @@
 # and by reitos-shim: beside itself, and in lib/reitos when it is installed.
 fs = import('fs')
 package_dir = 'lib/reitos/python/reitos'
-package_files = files('__init__.py', 'extension.py', 'magics.py', 'zygote.py')
+package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 foreach f : package_files
   fs.copyfile(f)
 endforeach

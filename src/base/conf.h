@@ -53,6 +53,10 @@
     X(state, "state", BOOL, "true", "", "keep the state of kernels, a version after each cell")  \
     X(state_quota, "state-quota", INT, "0", "MIB",                                               \
       "disk that versions may take; beyond it they are not saved; 0: no limit")                  \
+    X(history_limit, "history-limit", INT, "-1", "MIB",                                          \
+      "prune old versions beyond this size; 0: no limit; -1: the data folder's default")         \
+    X(save_every_cell, "save-every-cell", BOOL, "false", "",                                     \
+      "never coalesce the saves of cells that change large data")                                \
     X(lend_policy, "lend-policy", STR, "on-demand", "on-demand|fair-share|las",                  \
       "whose cell is next; las: long ones are paused for short ones")                            \
     X(lend_half_life, "lend-half-life", INT, "86400", "SECONDS",                                 \
@@ -69,9 +73,15 @@
       "longest time for which %reitos hold keeps devices between cells; 0: none")                \
     X(lend_gpus, "lend-gpus", BOOL, "false", "",                                                 \
       "GPUs are lent to cells that ask for them; others see none")                               \
+    X(gpu_checkpoint_timeout, "gpu-checkpoint-timeout", INT, "120", "SECONDS",                   \
+      "deadline for a driver checkpoint or restore; 0: do not use checkpoints")                  \
+    X(gpu_ignore_processes, "gpu-ignore-processes", STR, "", "NAME,...",                         \
+      "further programs whose use of a GPU does not prevent leasing it")                         \
     X(simulated, "simulated-devices", INT, "0", "N",                                             \
       "made-up devices for learning and tests, called SIMULATED everywhere")                     \
     X(hidden, "allow-hidden", BOOL, "false", "", "serve files whose name begins with a dot")     \
+    X(symlink_targets, "symlink-targets", STR, "", "DIR,...",                                    \
+      "folders outside --root that symbolic links may lead to")                                  \
     X(carbon, "carbon", STR, "", "FILE|COUNTRY|GRAMS|URL",                                       \
       "what a kWh emits: a CSV file of hours, DEU, 381 (g CO2e), or a service on the web")       \
     X(carbon_token, "carbon-token", STR, "", "TOKEN", "for that service: its header auth-token") \
@@ -84,6 +94,8 @@
     X(node_key, "node-key", STR, "", "FILE", "key and certificate of this node (PEM)")           \
     X(node_address, "node-address", STR, "", "HOST[:PORT]",                                      \
       "what other nodes are told to connect to (default: as --nodes)")                           \
+    X(heartbeat_timeout, "heartbeat-timeout", INT, "800", "MS",                                  \
+      "a node without a heartbeat for this long is suspected; the same on all nodes")            \
     X(copy_files, "copy-files", BOOL, "false", "",                                               \
       "each node has a --root of its own: files are copied between them")                        \
     X(node_transient, "node-transient", BOOL, "false", "",                                       \

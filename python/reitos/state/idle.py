@@ -20,7 +20,7 @@ import time
 import types
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import ambient, modules, settings, tensors
+from reitos.state import ambient, device_memory, modules, settings
 from reitos.state.names import user_names
 from reitos.state.parts import waits_for_work
 
@@ -86,13 +86,14 @@ class Idle:
         try:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
-            said = {"reason": "", "saving": True} if tensors.room else {"reason": "its loop is held up"}
+            copying = device_memory.lifted_limit
+            said = {"reason": "", "saving": True} if copying else {"reason": "its loop is held up"}
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
         try:
             reasons = self.reasons()
-            if content.get("wanted") and reasons and all(tensors.LIMITS in why for why in reasons):
+            if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()
             if not reasons and self.context is not None:
                 self.compare()
@@ -105,7 +106,7 @@ class Idle:
             self.keeper.log_error("it is not known whether this kernel may sleep")
             reasons = [f"{type(e).__name__}: {e}"]
         if reasons:
-            tensors.usual_limits()
+            device_memory.reset_limits()
         if not reasons and content.get("now") and time.monotonic() < content.get("until", 0):
             self.keeper.mark.set_request(MARK)
             os._exit(0)  # nothing is tidied up: the state refers to what would be
@@ -113,7 +114,7 @@ class Idle:
 
     def empty_devices(self):
         """Others wait for them, and too much is there for a save after each cell."""
-        why = tensors.make_room()
+        why = device_memory.lift_limits()
         if why:
             said = f"Others wait for this kernel's devices, and it keeps them: {why}."
             if (said, False) not in self.keeper.notices:

@@ -22,8 +22,8 @@ import time
 import traceback
 from io import open  # the notebook may wrap the builtin one
 
-from reitos import _state, magics, state
-from reitos.state import ambient, patches, settings, tensors
+from reitos import _state, gate, magics, state
+from reitos.state import ambient, device_memory, patches, settings, tensors
 from reitos.state.changes import Changes
 from reitos.state.checkout import Held
 from reitos.state.channel import Closed, Descriptor, close_all, memory_file, read_json, seal, sealed_json
@@ -503,7 +503,7 @@ class Keeper:
         if self.silent:
             self.ran.append(None)
         self.busy = self.silent = True
-        tensors.usual_limits()
+        device_memory.reset_limits()
         if self.due is not None:
             self.save_due()
         request = self.app.kernel.get_parent("shell")
@@ -549,6 +549,7 @@ class Keeper:
                 self.ran.append(source)
             if source.strip() and not self.off and not magics.ONLY.fullmatch(source):
                 self.due = Cell(source, self.began, result, self.shell)
+                gate.set_save_pending(True)
                 later = self.loop.call_soon if self.on_loop() else self.loop.call_soon_threadsafe
                 later(self.save_due)
             self.count = self.shell.execution_count
@@ -573,14 +574,18 @@ class Keeper:
     def save_due(self):
         cell, self.due = self.due, None
         if cell is None or self.link.refused or not self.link.mine():
+            gate.set_save_pending(False)
             return
         with self.shielded():
             try:
                 self.let_reply_go()
                 self.save(cell)
+                device_memory.refresh_mirrors()
             except BaseException as e:  # a reducer of the notebook may raise anything
                 self.log_error(f"cell [{cell.count}] is not saved")
                 self.not_saved(cell, text_of(e))
+            finally:
+                gate.set_save_pending(False)
 
     def let_reply_go(self):
         """The reply and the output are sent by threads of ipykernel's, which wait for the interpreter while
@@ -674,7 +679,7 @@ class Keeper:
         if not self.link.mine() or self.link.refused or self.off or self.last is None:
             return
         ready = (not self.busy and self.due is None and self.link.welcomed and not self.waiting
-                 and self.changes.late is None and tensors.room is None)
+                 and self.changes.late is None and device_memory.lifted_limit is None)
         if ready and (self.complaint or not self.changes.whole):  # else there is nothing to compare with
             with self.shielded():
                 try:
@@ -805,7 +810,7 @@ class Keeper:
 def see_devices(ids):
     """CUDA reads the variable once, when it is used first."""
     gpus = [d for d in ids if not d.startswith("sim:")]
-    if gpus:
+    if gpus and gate.epoch() is None:  # the gate selects devices itself
         ambient.given("CUDA_VISIBLE_DEVICES", ",".join(gpus))
 
 

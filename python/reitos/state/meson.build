@@ -7,6 +7,7 @@ state_files = files(
   'effects.py',
   'errors.py',
   'hooks.py',
+  'host_memory.py',
   'idle.py',
   'kernel.py',
   'late.py',

@@ -1,4 +1,5 @@
 library_files = files(
+  'device_memory.py',
   'jax_parts.py',
   'outside.py',
   'parts.py',

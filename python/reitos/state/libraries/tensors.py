@@ -2,13 +2,7 @@
 
 A tensor is a window onto a storage, and storages share memory with NumPy arrays. So each storage is saved as
 an array of bytes, once, and large ones are watched, compared and mapped as other arrays are. What is on a
-device is copied to the host first, within limits:
-
-    REITOS_DEVICE_MIB=4096    of all devices, at each save; the copies are kept, to be compared with
-    REITOS_DEVICE_SECONDS=2   for copying them
-
-When others wait for the devices, all is copied that the host has room for. The process has to end then: a
-device is free only when no process has it open, and one that has used CUDA has, until it ends.
+device is copied to the host first (device_memory.py).
 
 What an autograd graph leads to is not saved: without the graph, gradients would come out wrong unseen.
 """
@@ -18,23 +12,16 @@ import ctypes
 import functools
 import os
 import re
-import sys
-import time
 import weakref
 from io import open  # the notebook may wrap the builtin one
 
+from reitos.state import device_memory
 from reitos.state.errors import Unsaveable
 from reitos.state.save import AS_ALIAS, AS_GLOBAL, AS_REDUCE, Memory, make, slots_of
 
-STEP = 64 << 20  # bytes that are copied from a device at a time
-LIMITS = "REITOS_DEVICE_"  # in what is said of data that is beyond them
-HOST_SPARE = 0.1  # of the host's memory: for everybody else
 FILE_MAP = re.compile(r"(\w+)-(\w+) ...s \S+ \S+ \d+ +(?!/dev/shm/torch_|/dev/zero)/")
 
 restored = weakref.WeakValueDictionary()  # arrays that storages were made from, by address
-mirrors = {}     # what was on a device: id of the storage -> (a weak reference to it, its copy)
-elsewhere = set()  # devices that were wanted and are not there
-room = None  # bytes that are copied from devices while others wait for these; None: the usual limits
 
 
 def storage_of(t):
@@ -46,47 +33,9 @@ def device_of(storage):
     return None if storage.device.type == "cpu" else str(storage.device)
 
 
-def settle(device):
-    """Waits for what a cell has asked of it."""
-    if device.startswith("cuda"):
-        sys.modules["torch"].cuda.synchronize(device)
-
-
 def raw(t):
     """The bytes of a tensor that has all of its memory in order. Works without NumPy."""
     return ctypes.string_at(t.data_ptr(), t.numel() * t.element_size())
-
-
-def on_devices():
-    """Bytes of tensors that this process has on GPUs."""
-    cuda = sys.modules["torch"].cuda
-    return sum(map(cuda.memory_allocated, range(cuda.device_count()))) if cuda.is_initialized() else 0
-
-
-def make_room():
-    """For all that is on devices, if the host has enough memory; else a sentence. What is copied is there
-    twice, until it is on the disk."""
-    global room
-    with open("/proc/meminfo") as f:
-        total, available = (int(line.split()[1]) << 10 for line in f if re.match("Mem(Total|Available):", line))
-    free, needed = int(available - total * HOST_SPARE) // 2, on_devices()
-    if needed > free:
-        return (f"{needed >> 20} MiB are on its devices, and the host has memory for no more than "
-                f"{max(free, 0) >> 20} of them")
-    room = free
-    return None
-
-
-def usual_limits():
-    global room
-    if room is not None:
-        mirrors.clear()
-    room = None
-
-
-def flat(storage):
-    import torch
-    return torch.empty(0, dtype=torch.uint8, device=storage.device).set_(storage, 0, (storage.nbytes(),), (1,))
 
 
 def from_raw(data):
@@ -142,10 +91,7 @@ def set_options(torch, wanted):
 
 def take_notes():
     """Sentences on what was restored otherwise than it was."""
-    found = [f"what was on {d} is in the host's memory: there is no such device here"
-             for d in sorted(elsewhere)]
-    elsewhere.clear()
-    return found
+    return device_memory.take_notes()
 
 
 # ---- saving ----
@@ -161,8 +107,7 @@ class Tensors:
         self.creation = getattr(torch._C._autograd, "_get_creation_meta", None)
         self.storages = {}  # by id: the one Python object that stands for it, and its bytes
         self.memories = {}
-        self.room = int(os.environ.get("REITOS_DEVICE_MIB", 4096)) << 20 if room is None else room
-        self.seconds = float(os.environ.get("REITOS_DEVICE_SECONDS", 2)) if room is None else float("inf")
+        self.copier = device_memory.Copier()
 
     def tensor(self, v):
         with self.torch._C.DisableTorchFunction():  # it is the notebook's, where a class has its own
@@ -244,7 +189,7 @@ class Tensors:
         """An array of its bytes; None if there are none."""
         found = self.memories.get(s._cdata)
         if found is None and s.nbytes():
-            at = s if device is None else self.mirror(s, device)
+            at = s if device is None else self.copier.mirror(s, device)
             rewritten = device is not None or self.foreign(at)  # its bytes are compared, no pages watched
             found = self.memories[s._cdata] = self.array(at.data_ptr(), at.nbytes(), at, rewritten)
         return found
@@ -263,28 +208,6 @@ class Tensors:
         with open("/proc/self/maps") as f:
             return [(int(m[1], 16), int(m[2], 16)) for m in map(FILE_MAP.match, f) if m]
 
-    def mirror(self, s, device):
-        """A copy on the host, the same one each time."""
-        from torch.multiprocessing.reductions import StorageWeakRef
-        size = s.nbytes()
-        for key in [k for k, (ref, _) in mirrors.items() if ref.expired()]:
-            del mirrors[key]
-        if size > self.room:
-            raise Unsaveable(f"{size >> 20} MiB on {device}, and no more than REITOS_DEVICE_MIB are copied")
-        self.room -= size
-        if s._cdata not in mirrors:
-            mirrors[s._cdata] = StorageWeakRef(s), self.torch.UntypedStorage(size)
-        copy, began = mirrors[s._cdata][1], time.monotonic()
-        settle(device)
-        source, target = flat(s), flat(copy)
-        for i in range(0, size, STEP):
-            if time.monotonic() - began > self.seconds:
-                self.seconds = 0
-                raise Unsaveable(f"on {device}, and copying it takes longer than REITOS_DEVICE_SECONDS")
-            target[i:i + STEP].copy_(source[i:i + STEP])
-        self.seconds -= time.monotonic() - began
-        return copy
-
     def generator(self, g):
         if g is self.torch.default_generator:
             return AS_GLOBAL, "torch", "default_generator"
@@ -301,22 +224,15 @@ class Tensors:
 def make_storage(memory, device, shared):
     import torch
     if memory is None:
-        return torch.UntypedStorage(0, device=device or "cpu")
+        empty = torch.UntypedStorage(0)
+        return empty if device is None else device_memory.place(empty, device)
     made = storage_of(torch.frombuffer(memory, dtype=torch.uint8) if type(memory) is bytearray
                       else torch.from_numpy(memory))
     if shared:
         made.share_memory_()
     else:
         restored[made.data_ptr()] = made if type(memory) is bytearray else memory
-    if device is not None:
-        try:
-            target = storage_of(torch.empty(made.nbytes(), dtype=torch.uint8, device=device))
-        except (RuntimeError, AssertionError):  # torch without CUDA asserts
-            elsewhere.add(device)
-        else:
-            flat(target).copy_(flat(made))
-            return target
-    return made
+    return made if device is None else device_memory.place(made, device)
 
 
 def typed_storage(storage, dtype):

@@ -1,0 +1,43 @@
+"""How much host memory this process may still allocate. All sizes are bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+RESERVE = 0.1  # fraction of each limit that is left for other allocations
+# limit, usage, and the reclaimable part of usage in memory.stat
+CGROUP_V1 = "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"
+CGROUP_V2 = "memory.max", "memory.current", "inactive_file"
+
+
+def read_counters(path: Path) -> dict[str, int]:
+    rows = (line.split() for line in path.read_text().splitlines())
+    return {row[0].rstrip(":"): int(row[1]) for row in rows}
+
+
+def cgroup_limits(root: Path) -> Iterator[tuple[int, int]]:
+    """(limit, free) of this process's control group and of each ancestor that has a limit."""
+    for line in (root / "proc/self/cgroup").read_text().splitlines():
+        _, controllers, group = line.split(":", 2)
+        if controllers and "memory" not in controllers.split(","):
+            continue
+        mount = root / "sys/fs/cgroup" / ("memory" if controllers else "")
+        limit_file, usage_file, cache = CGROUP_V1 if controllers else CGROUP_V2
+        leaf = Path(group.lstrip("/"))
+        for folder in (mount / level for level in (leaf, *leaf.parents)):
+            try:
+                limit = int((folder / limit_file).read_text())
+                used = int((folder / usage_file).read_text())
+                used -= read_counters(folder / "memory.stat").get(cache, 0)
+            except (OSError, ValueError):
+                continue  # "max", or a level that this container does not see
+            yield limit, limit - used
+
+
+def available(root: Path = Path("/")) -> int:
+    """The smallest free amount among the host and the control groups, less a reserve."""
+    host = read_counters(root / "proc/meminfo")
+    limits = [(host["MemTotal"] << 10, host["MemAvailable"] << 10), *cgroup_limits(root)]
+    host_total = limits[0][0]
+    return max(0, min(int(free - min(limit, host_total) * RESERVE) for limit, free in limits))
