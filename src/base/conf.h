@@ -53,8 +53,8 @@
     X(state, "state", BOOL, "true", "", "keep the state of kernels, a version after each cell")  \
     X(state_quota, "state-quota", INT, "0", "MIB",                                               \
       "disk that versions may take; beyond it they are not saved; 0: no limit")                  \
-    X(history_limit, "history-limit", INT, "-1", "MIB",                                          \
-      "prune old versions beyond this size; 0: no limit; -1: the data folder's default")         \
+    X(history_limit, "history-limit", STR, "auto", "MIB|auto",                                   \
+      "prune old versions beyond this size; 0: no limit; auto: the data folder's default")       \
     X(save_every_cell, "save-every-cell", BOOL, "false", "",                                     \
       "never coalesce the saves of cells that change large data")                                \
     X(lend_policy, "lend-policy", STR, "on-demand", "on-demand|fair-share|las",                  \
