@@ -10,6 +10,16 @@ sys.path.insert(0, str(Path(__file__).parent / "lib"))
 from cluster import Cluster  # noqa: E402
 from daemon import Daemon  # noqa: E402
 
+CLUSTER_TESTS = Path(__file__).parent / "integration" / "cluster"
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m selects by marker
+def pytest_collection_modifyitems(items):
+    """Cluster tests are serial: a node that is starved of CPU looks like a failed one."""
+    for item in items:
+        if CLUSTER_TESTS in item.path.parents:
+            item.add_marker(pytest.mark.serial)
+
 
 @pytest.fixture(scope="module")
 def daemon():
