@@ -1,35 +1,36 @@
 """%reitos: the versions of a notebook, from within it.
 
-    %reitos status              where this kernel stands, and what is not saved
-    %reitos log [-n N]          versions, newest first
-    %reitos show [VERSION]      a version's cell and its names
-    %reitos diff [FROM [TO]]    the names that differ; without TO: from those of now
-    %reitos why NAME            the cell that changed a name last
-    %reitos checkout VERSION    makes this kernel's state that of a version
-    %reitos tag NAME [VERSION]  gives a version a name that stays; -d takes it away
-    %reitos branch NAME [VERSION]  as tag, but the name moves on with what follows
-    %reitos verify [VERSION]    reads all of a version and checks it
-    %reitos recompute NAME...   tells which cells would make a name anew that could not be saved
-                                and how long that takes; --yes: runs them
-    %reitos forget NAME|VERSION erases a name from all versions, or a version. A name stays in
-                                this kernel, but is not saved from then on.
-                                --sources: also blanks the source of cells that mention it
-                                --force: also when other names share its objects and are lost
-                                Not erased: the notebook file, the kernel's journal of cells and
-                                outputs (until the kernel is deleted), IPython's history file
-    %reitos exclude [NAME...]   names that are not to be saved
-    %reitos include NAME...     takes that back
-    %reitos off, %reitos on     saves nothing at all from here on; saves again
-    %reitos keep [on|off]       whether the process stays when it is idle, not only its state
+    %reitos status                 show the current version and anything that is not saved
+    %reitos log [-n N]             list versions, newest first
+    %reitos show [VERSION]         show a version's cell and variables
+    %reitos diff [FROM [TO]]       list the variables that differ; TO defaults to head
+    %reitos why NAME               show the cell that last changed a variable
+    %reitos checkout VERSION       restore a version into this kernel
+    %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
+    %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
+    %reitos verify [VERSION]       read a version and verify its checksums
+    %reitos recompute NAME...      list the cells that rebuild an unsaved variable, with their
+                                   run time; --yes runs them
+    %reitos forget NAME|VERSION    erase a version, or a variable from all versions. The
+                                   variable stays in this kernel but is no longer saved.
+                                   --sources: also erase the source of cells that mention it
+                                   --force: also erase variables that share objects with it
+                                   Not erased: the notebook file, IPython's history file and
+                                   the kernel's output journal (until the kernel is deleted)
+    %reitos exclude [NAME...]      exclude variables from saving
+    %reitos include NAME...        save excluded variables again
+    %reitos off, %reitos on        disable or enable saving
+    %reitos keep [on|off]          keep the kernel's process running while it is idle
 
-As first line of a cell:
+Resource requests, at the top of a cell:
 
-    %%reitos gpu=1 cpu=2        it runs once it has these; reitos.devices() lists them
-    %reitos need [cpu=2 ...]    this cell and all that follow need these; nothing: none
-    %reitos hold [10m] [cpu=2]  what this cell needs, or else what the last one had, stays with
-                                this kernel for so long, also while no cell runs; off ends it
+    %%reitos gpu=1 cpu=2           run this cell with these resources; see reitos.devices()
+    %reitos need [cpu=2 ...]       request resources for this and all later cells; without
+                                   arguments, clear the request
+    %reitos hold [10m] [cpu=2]     reserve resources (by default, those of the last cell) for
+                                   this long, even between cells; `hold off` releases them
 
-VERSION is a number, a tag, a branch or `head`, where the kernel stands; with ~N behind it, its
+VERSION is a number, a tag, a branch or `head` (the kernel's current version). Append ~N for its
 N-th ancestor.
 """
 
@@ -74,7 +75,7 @@ def options(words, letter, value):
     if letter in rest:
         i = rest.index(letter)
         if value and i + 1 == len(rest):
-            raise UsageError(f"{letter} wants a number")
+            raise UsageError(f"{letter} requires a number")
         found = rest.pop(i + 1) if value else True
         rest.remove(letter)
     return found, rest
@@ -96,7 +97,7 @@ class Commands:
             words = ["help"]
         command = getattr(self, "do_" + words[0].replace("-", "_"), None)
         if command is None:
-            raise UsageError(f"%reitos {words[0]}: no such command; %reitos help lists all")
+            raise UsageError(f"%reitos {words[0]}: no such command; see %reitos help")
         if self.keeper is None and words[0] not in ("help", "status", "need", "hold"):
             raise UsageError(f"no state is kept in this kernel: {self.why}")
         try:
@@ -104,9 +105,9 @@ class Commands:
         except TypeError as e:
             if "positional argument" not in str(e):
                 raise
-            raise UsageError(f"%reitos {words[0]}: wrong number of words; see %reitos help") from None
+            raise UsageError(f"%reitos {words[0]}: wrong number of arguments; see %reitos help") from None
         except Closed as e:
-            raise UsageError(f"the daemon cannot be asked now: {e}") from None
+            raise UsageError(f"cannot reach the daemon: {e}") from None
         except Refusal as e:
             raise UsageError(str(e).replace("see: reitos", "see: %reitos")) from None
 
@@ -127,16 +128,16 @@ class Commands:
             return
         s = k.status()
         if s["off"]:
-            print("Saving is off: %reitos on turns it on.")
+            print("Saving is off. Run `%reitos on` to enable it.")
         where = f"version {s['version']}" if s["version"] else "no version yet"
         print(f"{'Connected' if s['connected'] else 'NOT connected'} to the daemon; {where}"
               f"{' (durable)' if s['version'] and not s['under_way'] and not s['complaint'] else ''}.")
         if s["alone"]:
-            print("  No other node had a copy of it when it was saved.")
+            print("  No other node had a replica of it when it was saved.")
         if s["complaint"]:
-            print(f"  What was done since is NOT saved: {s['complaint']}")
+            print(f"  Later changes are NOT saved: {s['complaint']}")
         if not s["covered"]:
-            print("  Names that the last cells do not mention are still to be compared.")
+            print("  Variables that recent cells do not mention have yet to be compared with it.")
         for count, n in s["under_way"]:
             print(f"  [{count}] is being saved: {size(n)}")
         for count, why in s["unsaved"][-5:]:
@@ -144,14 +145,14 @@ class Commands:
         for name, why in s["missing"].items():
             print(f"  {name} is not saved: {why}")
         if ambient.excluded:
-            print("  Not saved at your wish: " + ", ".join(sorted(ambient.excluded)))
+            print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         for why in k.idle.reasons():
-            print(f"  Its process stays when it is idle: {why}")
+            print(f"  The kernel cannot sleep: {why}")
         if k.restored is not None:
             for said in k.restored.later(k.shell.user_ns) if k.restored.past else [k.restored.text()]:
                 print(said)
             if k.restored.mapped:
-                print("  Large arrays are being compared with their digests.")
+                print("  Verifying the checksums of large arrays.")
 
     # ---- versions ----
 
@@ -193,11 +194,11 @@ class Commands:
         d = self.ask("diff", **dict(zip(("from", "to"), versions)))
         rows = [(n["name"], change, n["type"], size(n["bytes"]), n.get("reason", ""))
                 for change in ("added", "changed", "removed") for n in d[change] if n["kind"] != "ambient"]
-        print(f"from {d['from'] or 'nothing'} to {d['to']}: {plural(len(rows), 'name')}")
+        print(f"from {d['from'] or 'nothing'} to {d['to']}: {plural(len(rows), 'variable')}")
         if rows:
             self.names(rows, "CHANGE")
         if any(n["kind"] == "ambient" for n in d["changed"]):
-            print("and state of the process: random generators, options, In[] and the like")
+            print("Process state also differs (random generators, options, input history).")
 
     def do_why(self, name):
         v = self.ask("why", name=name)
@@ -217,14 +218,14 @@ class Commands:
 
     def do_verify(self, version=None):
         v = self.ask("verify", version=version)
-        print(f"version {v['version']}: {plural(v['names'], 'name')} read, "
-              f"{plural(len(v['missing']), 'name')} missing")
+        print(f"version {v['version']}: {plural(v['names'], 'variable')} read, "
+              f"{plural(len(v['missing']), 'variable')} missing")
         for n in v["missing"]:
             print(f"  {n['name']}: {n['reason']}")
 
     def do_checkout(self, version):
         missing, removed, notes = checkout(self.keeper, version)
-        print(f"This kernel's state is that of version {self.keeper.version}.")
+        print(f"Checked out version {self.keeper.version}.")
         if removed:
             print("  removed: " + ", ".join(removed))
         for name, why in missing.items():
@@ -235,10 +236,10 @@ class Commands:
     # ---- devices: src/shim/kernel_lease.c reads these lines before the kernel does ----
 
     def do_need(self, *words):
-        print(f"Cells need {' '.join(words)} from here on." if words else "Cells need no devices from here on.")
+        print(f"Cells now request {' '.join(words)}." if words else "Cells now request no resources.")
 
     def do_hold(self, *words):
-        print("Nothing is held from here on." if words[:1] == ("off",) else held())
+        print("Held resources were released." if words[:1] == ("off",) else held())
 
     # ---- what could not be saved ----
 
@@ -258,23 +259,23 @@ class Commands:
 
     def tell_plan(self, plan):
         print(f"To recompute {', '.join(plan.names)}, {plural(len(plan.cells), 'cell')} would run"
-              + (f", beginning with the state of version {plan.base}:" if plan.base else ":"))
+              + (f", starting from version {plan.base}:" if plan.base else ":"))
         for c in plan.cells:
             lines = c.source.strip().splitlines()
             print(f"  [{c.count}] {c.seconds:8.3f} s  {lines[0][:80]}"
                   + (f"  (and {plural(len(lines) - 1, 'line')} more)" if len(lines) > 1 else ""))
         for gap in plan.gaps:
-            print(f"NOT among them, since no version tells of it: {gap}")
+            print(f"Omitted because no version records it: {gap}")
         print(f"Predicted time: {plan.seconds:.3f} s.")
-        said = {"files": "wrote, made or removed", "programs": "started", "network": "connected to"}
+        said = {"files": "wrote, created or removed", "programs": "started", "network": "connected to"}
         for kind, whats in plan.effects.items():
             print(f"They {said.get(kind, kind)}: " + ", ".join(whats))
         if not plan.effects:
             print("No side effects were seen: no file written, no program started, no connection made.")
-        print(f"Other names stay as they are. To run them: %reitos recompute {' '.join(plan.names)} --yes")
+        print(f"Other variables will not change. To run the cells: %reitos recompute {' '.join(plan.names)} --yes")
 
     def recomputed(self, plan, verdicts):
-        said = {"equal": "equal to the one that is here", "different": "DIFFERENT from the one before",
+        said = {"equal": "equal to the current value", "different": "DIFFERENT from the previous value",
                 "unknown": "there is nothing to compare it with"}
         for name in plan.names:
             print(f"{name} is recomputed: {said[verdicts.pop(name)]}")
@@ -304,22 +305,22 @@ class Commands:
         print(f"{what} is erased from {plural(a['versions'], 'version')}; {size(a['freed'])} freed.\n"
               "It is still in this kernel, and not saved from now on"
               f"{' (nor ' + ', '.join(also) + ')' if also else ''}.")
-        said = {"held": "STILL THERE are objects of it, in",
-                "unreadable": "damaged, and left as they are, are versions",
-                "mentioned": "their source is blank now, for it mentioned the name: versions" if sources else
-                             "their source mentions it and is kept (--sources blanks it): versions"}
+        said = {"held": "its objects are STILL STORED as part of",
+                "unreadable": "damaged versions that were left unchanged",
+                "mentioned": "cell source that mentioned it was erased in versions" if sources else
+                             "cell source still mentions it (use --sources to erase it) in versions"}
         for key, text in said.items():
             if a[key]:
                 print(f"  {text}: " + ", ".join(map(str, a[key])))
         if a["elsewhere"]:
             n = plural(a["elsewhere"], "chunk")
-            print(f"  the same bytes are still there as part of something else: {n}")
+            print(f"  identical bytes remain as part of other data: {n}")
         self.tell_rest(a)
 
     def tell_rest(self, a):
         if a["remains"]:
             print(f"  ITS BYTES MAY STILL BE ON THE DISK: {a['remains']}.\n"
-                  "  reitos store gc --exact erases them then")
+                  "  Once that is resolved, run `reitos store gc --exact` to erase them.")
 
     def results(self, name, shell):
         """Of cells, that are the same object."""
@@ -337,12 +338,12 @@ class Commands:
     def do_exclude(self, *names):
         for name in names:
             if not name.isidentifier():
-                raise UsageError(f"{name} is no name")
+                raise UsageError(f"{name} is not a valid variable name")
         ambient.excluded.update(names)
         if ambient.excluded:
-            print("Not saved at your wish: " + ", ".join(sorted(ambient.excluded)))
+            print("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         else:
-            print("All names are saved that can be.")
+            print("No variables are excluded.")
 
     def do_include(self, *names):
         ambient.excluded.difference_update(names)
@@ -350,14 +351,14 @@ class Commands:
 
     def do_off(self):
         self.keeper.off = True
-        print("Nothing is saved from here on. What was saved before stays; %reitos on saves again.")
+        print("Saving is off; existing versions are kept. Run `%reitos on` to enable it.")
 
     def do_keep(self, how="on"):
         if how not in ("on", "off"):
             raise UsageError("%reitos keep [on|off]")
         ambient.kept = how == "on"
-        print("The process of this kernel stays when it is idle." if ambient.kept else
-              "When this kernel is idle, its process may be dropped until it is needed.")
+        print("This kernel will keep running while idle." if ambient.kept else
+              "This kernel may sleep while idle; the next request wakes it.")
 
     def do_on(self):
         self.keeper.off = False
@@ -369,7 +370,7 @@ def held():
     found = lent()
     what = found["devices"] + [f"core {n}" for n in found["cores"]]
     until = time.strftime("%H:%M:%S", time.localtime(found["until"]))
-    return f"{', '.join(what) or 'Memory'}: held until {until}, also while no cell runs"
+    return f"{', '.join(what) or 'Memory'}: held until {until}, even between cells"
 
 
 def without_need(lines):

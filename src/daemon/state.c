@@ -112,7 +112,7 @@ static struct ask_call *ask_new(struct gw *gw, struct http_req *r)
         err_set(&e, ERR_UNAVAILABLE, "the state of kernels is not kept: see the daemon's log");
     else if (read_question(r, &question, &e) == 0 && http_method(r) != HTTP_POST &&
              changes(question))
-        err_set(&e, ERR_INVALID, "what changes versions is a POST");
+        err_set(&e, ERR_INVALID, "use POST to modify versions");
     if (e.code) {
         http_reply_err(r, &e);
         return NULL;
@@ -165,7 +165,7 @@ static int is_clock_doubtful(const struct gw *gw)
     const struct node *n = cluster_node(gw);
     int doubt = n && node_skew(n) > SKEW_US;
     if (doubt)
-        log_warn("no versions are thinned: the clocks of nodes are more than an hour apart "
+        log_warn("no versions are pruned: the clocks of nodes are more than an hour apart "
                  "(`reitos nodes`)",
                  NULL);
     return doubt;
@@ -217,9 +217,9 @@ static void thinned(void *arg, const struct err *e, const json_t *result)
 {
     (void)arg;
     if (e && e->code != ERR_BUSY)
-        log_warn("versions are not thinned", "reason", e->msg, NULL);
+        log_warn("cannot prune versions", "reason", e->msg, NULL);
     else if (!e)
-        log_debug("versions thinned", "dropped",
+        log_debug("versions pruned", "dropped",
                   json_get_int(result, "dropped", 0) ? "some" : "none", NULL);
 }
 

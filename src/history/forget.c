@@ -148,11 +148,11 @@ static void on_collected(void *arg, const struct err *e, const json_t *result)
     if (e)
         remains = e->msg;
     else if (held)
-        remains = "a state that is being saved may need them, and has to end first";
+        remains = "a save in progress may need them";
     else if (json_get_int(result, "stuck", 0))
-        remains = "something that versions need lies beside them and cannot be read";
+        remains = "their pack file holds live data that cannot be read";
     else if (g->conf.lineages->node)
-        remains = "other nodes have copies, which they drop after the kernel's next cell";
+        remains = "other nodes have replicas, which they drop after the kernel's next cell";
     g->answer = answer(g, remains);
     end(g);
 }
@@ -277,7 +277,7 @@ static int stands_on(const struct forgetting *g, const json_t *kernel)
 static int refuse_head(struct forgetting *g)
 {
     return err_set(&g->e, ERR_CONFLICT,
-                   "a kernel stands on version %llu: run a cell or check out another version first",
+                   "a kernel is at version %llu: run a cell or check out another version first",
                    (unsigned long long)g->conf.version);
 }
 
@@ -400,8 +400,8 @@ static void refuse_losses(struct forgetting *g)
             break;
     }
     err_set(&g->e, ERR_CONFLICT,
-            "these names share objects with %s and cannot be restored without it: %s. --force "
-            "forgets it all the same",
+            "these variables share objects with %s and cannot be restored without it: %s. --force "
+            "erases them too",
             g->name, buf_str(&names));
 }
 
@@ -415,7 +415,7 @@ static void rewritten(void *arg)
     if (!g->e.code && json_object_size(g->f.lost) && !g->conf.force)
         refuse_losses(g);
     else if (!g->e.code && !c.n)
-        err_set(&g->e, ERR_NOT_FOUND, "no version has a name %.60s", g->name);
+        err_set(&g->e, ERR_NOT_FOUND, "no version has a variable %.60s", g->name);
     if (!g->e.code) {
         write_all(g, &c);
         return;

@@ -476,7 +476,7 @@ static void on_base(void *arg, const struct err *e, const struct version_ref *v,
     if (!e && v->number == b->h->at)
         b->h->body = v->body;
     else if (!e)
-        err_set(&none, ERR_CONFLICT, "the state before is gone");
+        err_set(&none, ERR_CONFLICT, "the base version no longer exists");
     b->cb(b->arg, e ? e : none.code ? &none : NULL, &b->h->body);
     head_release(b->h);
     free(b);
@@ -486,7 +486,7 @@ void head_base(struct head *h, uint64_t seq, base_cb cb, void *arg)
 {
     struct err e = {0};
     if (!h->at || h->seq != seq || h->moved) {
-        err_set(&e, ERR_CONFLICT, "the state before was not saved");
+        err_set(&e, ERR_CONFLICT, "the base version was not saved");
         cb(arg, &e, NULL);
     } else if (h->body.b[0]) {
         cb(arg, NULL, &h->body);
@@ -529,7 +529,7 @@ static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (rc == 0 && n == 1)
         w->h->kernels.revision = kv[0].revision;
     else
-        log_warn("the record of a kernel is not written", "kernel", w->h->kernel, "reason",
+        log_warn("cannot write kernel metadata", "kernel", w->h->kernel, "reason",
                  rc < 0 ? err_text(rc) : "no answer", NULL); /* the next version does it */
     w->done(w->arg);
     head_release(w->h);
@@ -572,7 +572,7 @@ static void take_end(struct taking *t, int rc)
 {
     t->h->doubt |= rc == META_UNKNOWN;
     if (rc != 0)
-        log_warn("the record of a kernel is not written", "kernel", t->h->kernel, "reason",
+        log_warn("cannot write kernel metadata", "kernel", t->h->kernel, "reason",
                  rc < 0 ? err_text(rc) : "no answer", NULL); /* the next version does it */
     t->done(t->arg);
     head_release(t->h);

@@ -29,15 +29,15 @@ int record_read(struct record *r, int rc, const struct meta_kv *kv, size_t n, st
         return 0;
     rc = json_parse(kv->value, kv->len, &r->value, e);
     if (rc < 0)
-        return e ? err_wrap(e, "control record %s", kv->key) : rc;
+        return e ? err_wrap(e, "metadata record %s", kv->key) : rc;
     r->revision = kv->revision;
     return 0;
 }
 
 int meta_failed(int rc, struct err *e)
 {
-    return err_set(e, rc < 0 ? rc : ERR_UNAVAILABLE, "control records: %s",
-                   rc < 0 ? err_text(rc) : "it is not known whether the write took place");
+    return err_set(e, rc < 0 ? rc : ERR_UNAVAILABLE, "metadata store: %s",
+                   rc < 0 ? err_text(rc) : "the outcome of the write is unknown");
 }
 
 char *record_key(const char *kind, const char *name)
@@ -83,7 +83,7 @@ int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct e
         ret->keep = json_get_bool(r.value, "keep", 0);
         ret->gap = json_get_bool(r.value, "gap", 0);
         if (chunk_id_parse(json_get_str(r.value, "chunk", ""), &ret->body) < 0)
-            rc = err_set(e, ERR_PARSE, "control record %s names no chunk", kv->key);
+            rc = err_set(e, ERR_PARSE, "metadata record %s names no chunk", kv->key);
     }
     record_free(&r);
     return rc;
@@ -236,9 +236,10 @@ static int valid_name(const char *name, struct err *e)
 {
     size_t n = strlen(name);
     if (n == 0 || n > NAME_MAX_BYTES || strspn(name, "0123456789") == n || strpbrk(name, " /\t\n"))
-        return err_set(e, ERR_INVALID,
-                       "%.40s: a name has 1 to %d bytes, no spaces or slashes, and is no number",
-                       name, NAME_MAX_BYTES);
+        return err_set(
+            e, ERR_INVALID,
+            "%.40s: a name must have 1 to %d bytes, no spaces or slashes, and not be a number",
+            name, NAME_MAX_BYTES);
     return 0;
 }
 
@@ -279,7 +280,7 @@ static void on_lookup(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (rc == 0 && n == 0)
         rc = err_set(&e, ERR_NOT_FOUND, "%s: no version of it has been saved", l->what);
     else if (rc == 0 && n > 1)
-        rc = err_set(&e, ERR_INVALID, "%s: more than one kernel begins so; give more of the id",
+        rc = err_set(&e, ERR_INVALID, "%s: more than one kernel matches; give more of the id",
                      l->what);
     l->cb(l->arg, rc ? &e : NULL, json_get_str(r.value, "lineage", ""),
           (uint64_t)json_get_int(r.value, "head", 0));

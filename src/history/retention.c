@@ -131,7 +131,7 @@ static int give_roots(void *arg, store_visit_fn visit, void *visit_arg, struct e
     uv_sem_wait(&r->given);
     if (r->roots_rc != 0)
         return err_set(e, r->roots_rc < 0 ? r->roots_rc : ERR_UNAVAILABLE,
-                       "the control records of versions cannot be read: nothing is collected");
+                       "cannot read version metadata; garbage collection skipped");
     for (size_t i = 0; i < r->nroots; i++)
         visit(visit_arg, &r->roots[i]);
     return 0;
@@ -353,7 +353,7 @@ void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
     uv_async_init(c->loop, r->wake, on_wake);
     uv_sem_init(&r->given, 0);
     if (running) {
-        err_set(&r->e, ERR_BUSY, "versions are being thinned and collected already");
+        err_set(&r->e, ERR_BUSY, "garbage collection is already running");
         loop_work(c->loop, NULL, collected, r);
         return;
     }

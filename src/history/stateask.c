@@ -231,7 +231,7 @@ static int has_names(struct ask *a, const struct version_ref *v)
         return 0;
     if (!strcmp(json_get_str(body.record, "restore", ""), "replay"))
         err_set(&a->e, ERR_INVALID,
-                "version %llu has no saved names: its kernel (%s) does not keep its state; "
+                "version %llu has no saved variables: its kernel (%s) does not keep its state; "
                 "reitos replay runs its cells again",
                 (unsigned long long)v->number, json_get_str(body.record, "kernel", "unknown"));
     version_free(&body);
@@ -356,7 +356,7 @@ static void do_why(struct ask *a)
         return;
     int rc = content_at(a, v, name, &now);
     if (rc == 0)
-        err_set(&a->e, ERR_NOT_FOUND, "version %llu has no name %.60s",
+        err_set(&a->e, ERR_NOT_FOUND, "version %llu has no variable %.60s",
                 (unsigned long long)v->number, name);
     if (rc <= 0)
         return;
@@ -655,7 +655,7 @@ static void forget(struct ask *a)
     if (json_object_get(a->question, "version"))
         v = asked(a, "version", "");
     else if (!*name)
-        err_set(&a->e, ERR_INVALID, "what is to be forgotten: a name, or a version?");
+        err_set(&a->e, ERR_INVALID, "specify a variable or a version to forget");
     if (a->e.code) {
         ask_end(a);
         return;
@@ -723,6 +723,6 @@ void stateask(const struct stateask_conf *c, const char *lineage, uint64_t at, c
             return;
         }
     }
-    err_set(&a->e, ERR_INVALID, "unknown question: %.40s", what);
+    err_set(&a->e, ERR_INVALID, "unknown query: %.40s", what);
     loop_work(c->loop, NULL, worked, a);
 }

@@ -215,10 +215,10 @@ static void on_spread(void *arg, const struct err *e)
     struct statejob *j = arg;
     struct conn *c = j->owner;
     if (e && !c->alone)
-        log_warn("versions are on this node alone", "kernel", c->kernel, "reason", e->msg, NULL);
+        log_warn("versions are not replicated", "kernel", c->kernel, "reason", e->msg, NULL);
     c->alone = e != NULL;
     if (j->base >= 0 && !head_has_base(c->head, &j->before)) {
-        err_set(&j->e, ERR_CONFLICT, "a name was erased from the state before it meanwhile");
+        err_set(&j->e, ERR_CONFLICT, "a variable was erased from the base version during the save");
         not_saved(j);
         return;
     }

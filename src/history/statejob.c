@@ -61,7 +61,7 @@ static int map_sealed(int fd, size_t max, struct mapped *ret, struct err *e)
     if (fstat(fd, &st) < 0)
         return err_errno(e, errno, "state of a kernel");
     if (st.st_size <= 0 || (uint64_t)st.st_size > max)
-        return err_set(e, ERR_TOO_LARGE, "the kernel sent %lld bytes, at most %zu are taken",
+        return err_set(e, ERR_TOO_LARGE, "the kernel sent %lld bytes, the limit is %zu",
                        (long long)st.st_size, max);
     void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
     if (p == MAP_FAILED)

@@ -132,7 +132,7 @@ static int put_bytes(struct put *p, const struct state_buffer *b, struct chunk_i
         return tree_put_buffer(p->b, data, b->len, ret, e);
     const struct tree_buffer *was = buffer_before(p, b);
     if (!was)
-        return err_set(e, ERR_CONFLICT, "a buffer differs from one that is not there");
+        return err_set(e, ERR_CONFLICT, "a buffer's base is missing");
     return tree_edit_buffer(p->b, &was->id, b->len, b->edit.runs, data, ret, e);
 }
 
@@ -244,7 +244,8 @@ static int keep(struct put *p, const struct state_seg *s, json_t **ret, struct e
         if (tree_compare(0, p->base->names[i].name, 0, s->name) == 0)
             at = i;
     if (at == TREE_NONE)
-        return err_set(e, ERR_CONFLICT, "\"%.*s\" is said to be as before, and was not there",
+        return err_set(e, ERR_CONFLICT,
+                       "\"%.*s\" is marked unchanged but is not in the base version",
                        (int)(s->name.len < 200 ? s->name.len : 200), (const char *)s->name.data);
     *ret = entry_was(p, &p->base->names[at]);
     return 0;
@@ -460,8 +461,7 @@ static int load_base(struct put *p, const struct chunk_id *base, struct err *e)
     if (state_image_whole(p->img))
         return 0;
     if (!base || tree_load(store_of(p->b), base, &p->base, &why) < 0)
-        return err_set(e, ERR_CONFLICT, "the state that this one differs from is not there: %s",
-                       why.msg);
+        return err_set(e, ERR_CONFLICT, "the base version is missing: %s", why.msg);
     tree_index(p->base);
     return 0;
 }

@@ -120,8 +120,7 @@ bool tree_is_damage(int code)
 static int malformed(const struct chunk_id *id, struct err *e)
 {
     char text[CHUNK_ID_TEXT];
-    return err_set(e, ERR_PARSE, "its bytes are not what they should be: chunk %s",
-                   chunk_id_text(id, text));
+    return err_set(e, ERR_PARSE, "its data is malformed: chunk %s", chunk_id_text(id, text));
 }
 
 /* 1 unless the digest says otherwise: this build may lack the algorithm, and the store has looked
@@ -145,7 +144,7 @@ int tree_get(struct store *s, const struct chunk_id *id, struct chunk *ret, stru
         r = ERR_IO;
     }
     if (r == ERR_NOT_FOUND)
-        return err_set(e, r, "its bytes are not there: chunk %s", chunk_id_text(id, text));
+        return err_set(e, r, "its data is missing: chunk %s", chunk_id_text(id, text));
     if (r == ERR_IO || r == ERR_TOO_LARGE)
         return err_set(e, ERR_IO, "its bytes are damaged: chunk %s", chunk_id_text(id, text));
     return r;
@@ -283,7 +282,7 @@ struct edit { /* pieces that are new, and how far they are used */
 static int no_base(const struct chunk_id *was, struct err *e)
 {
     char text[CHUNK_ID_TEXT];
-    return err_set(e, ERR_CONFLICT, "what it is said to differ from is not there: chunk %s",
+    return err_set(e, ERR_CONFLICT, "a buffer's base is missing: chunk %s",
                    chunk_id_text(was, text));
 }
 

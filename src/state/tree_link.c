@@ -67,7 +67,7 @@ static void fail_twins(struct tree *t)
     for (uint32_t i = 1; i <= t->nsorted; i++) {
         bool same = i < t->nsorted && by_name(&t->sorted[i - 1], &t->sorted[i], t) == 0;
         if (same || before)
-            tree_fail(&t->names[t->sorted[i - 1]], "it is there twice");
+            tree_fail(&t->names[t->sorted[i - 1]], "it is listed twice");
         before = same;
     }
 }
@@ -228,6 +228,6 @@ uint32_t tree_order(struct tree *t, uint32_t *ret)
     }
     for (uint32_t i = 0; i < t->n; i++)
         if (o[i].listed) /* and not reached from any name that has no opener */
-            tree_fail(&t->names[i], "it is said to be in the middle of itself");
+            tree_fail(&t->names[i], "it is nested in itself");
     return n;
 }

@@ -135,7 +135,7 @@ static bool get_name(const json_t *o, const struct chunk *page, struct tree_name
     if (!ok || !get_records(o, page, n) || !get_lists(o, page, n) ||
         !get_number(o, "objects", n->len, &n->objects)) {
         n->nimports = n->nbuffers = 0;
-        tree_fail(n, "what is said of it is malformed");
+        tree_fail(n, "its entry is malformed");
     }
     return true;
 }
@@ -194,8 +194,7 @@ static int read_page(struct tree *t, struct store *s, const struct chunk_id *id,
     }
     for (uint32_t i = 0; i <= done; i++)
         free_name(&t->names[t->n + i]);
-    return err_set(e, ERR_PARSE, "what is said of them is malformed: chunk %s",
-                   chunk_id_text(id, text));
+    return err_set(e, ERR_PARSE, "their entries are malformed: chunk %s", chunk_id_text(id, text));
 }
 
 /* One entry for all names of a page. */

@@ -30,7 +30,7 @@ static int place(struct writing *w, uint64_t len, uint64_t align, uint64_t *ret,
 {
     uint64_t at = (w->end + align - 1) / align * align;
     if (at + len > STATE_TREE_BYTES_MAX)
-        return err_set(e, ERR_PARSE, "it is said to have %llu bytes", (unsigned long long)len);
+        return err_set(e, ERR_PARSE, "its size is invalid: %llu bytes", (unsigned long long)len);
     *ret = at;
     w->end = at + len;
     return 0;

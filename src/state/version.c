@@ -16,7 +16,7 @@ static int check_fields(const json_t *o, const char *of, const struct field *fie
                         struct err *e)
 {
     if (!json_is_object(o))
-        return err_set(e, ERR_INVALID, "%s is missing or no object", of);
+        return err_set(e, ERR_INVALID, "%s is missing or not an object", of);
     for (size_t i = 0; i < n; i++) {
         const json_t *v = json_object_get(o, fields[i].name);
         int number = fields[i].type == JSON_REAL && json_is_number(v);
@@ -60,7 +60,7 @@ static int read_version(const struct chunk *c, struct version *ret, struct err *
 {
     autojson json_t *record = NULL;
     if (c->nrefs != 1)
-        return err_set(e, ERR_PARSE, "it is no version");
+        return err_set(e, ERR_PARSE, "not a version record");
     int rc = json_parse(c->data, c->len, &record, e);
     if (rc < 0)
         return rc;
@@ -69,7 +69,7 @@ static int read_version(const struct chunk *c, struct version *ret, struct err *
         return err_set(e, ERR_UNSUPPORTED, "version of format %lld, this program reads %d",
                        (long long)format, FORMAT);
     if ((rc = version_check(record, e)) < 0)
-        return err_set(e, ERR_PARSE, "it is no version");
+        return err_set(e, ERR_PARSE, "not a version record");
     ret->tree = c->refs[0];
     ret->record = STEAL(record);
     return 0;

@@ -110,8 +110,8 @@ static int certain(const struct gc *g, struct err *e)
     if (!g->s->unread || !g->result->missing)
         return 0;
     return err_set(e, ERR_IO,
-                   "%s: the disk failed when this was opened, and versions lack what may be there: "
-                   "nothing is collected. Mend the disk and restart, or move packs/*.pack that "
+                   "%s: disk errors at startup left some chunks unread, so "
+                   "nothing is collected. Repair the disk and restart, or move packs/*.pack that "
                    "have no .idx away",
                    g->s->path);
 }
@@ -327,8 +327,7 @@ static int fits(struct store *s, const struct entry *list, size_t n, struct err 
         need += list[i].flags & ENTRY_PIECE ? STORE_PIECE : list[i].stored + PACK_RECORD_HEAD;
     if (need <= packs_disk_room(s, &reserve))
         return 0;
-    return err_set(e, ERR_FULL,
-                   "%s: a pack is to be written anew, and the disk has no room for %llu MiB",
+    return err_set(e, ERR_FULL, "%s: not enough disk space to rewrite a pack; free %llu MiB",
                    s->path, (unsigned long long)((need >> 20) + 1));
 }
 

@@ -21,7 +21,7 @@ static int busy(const struct store *s, struct err *e)
     char text[32] = "";
     ssize_t n = pread(s->lock_fd, text, sizeof text - 1, 0);
     text[n > 0 ? strcspn(text, "\n") : 0] = '\0';
-    return err_set(e, ERR_BUSY, "%s is in use by process %s; end it first", s->path,
+    return err_set(e, ERR_BUSY, "%s is in use by process %s; stop it first", s->path,
                    *text ? text : "(unknown)");
 }
 
@@ -52,7 +52,7 @@ static int check_format(struct store *s, struct err *e)
     if (r < 0)
         return r;
     if (strncmp(buf_str(&text), "reitos-store ", 13) != 0)
-        return err_set(e, ERR_INVALID, "%s is not a store's: move it away", path);
+        return err_set(e, ERR_INVALID, "%s is not a store format file; move it away", path);
     long format = strtol(text.data + 13, &end, 10);
     if (format != STORE_FORMAT)
         return err_set(e, ERR_UNSUPPORTED,

@@ -86,7 +86,7 @@ static int64_t check_one(struct store *s, const struct store_check *c, const str
     if (r == ERR_NOT_FOUND && !store_has(s, NULL, &n->id))
         return 0; /* collected meanwhile */
     if (r == 0 && !pack_body_is(&now, &body))
-        r = err_set(&e, ERR_IO, "its content does not have its name");
+        r = err_set(&e, ERR_IO, "its content does not match its hash");
     if (r < 0) {
         report(c, &n->id, e.msg);
         return 1;
@@ -103,11 +103,11 @@ int64_t store_verify(struct store *s, const struct store_check *c, struct err *e
     for (size_t i = 0; i < n && r == 0; i++) {
         faults += check_one(s, c, &list[i]);
         if (c->progress && (i % 256 == 0 || i + 1 == n) && c->progress(c->arg, i + 1, n))
-            r = err_set(e, ERR_TIMEOUT, "%s: the check was ended early", s->path);
+            r = err_set(e, ERR_TIMEOUT, "%s: the check was interrupted", s->path);
     }
     pthread_mutex_lock(&s->lock);
     if (s->damaged)
-        report(c, NULL, "stretches of packs are damaged; what they held cannot be told");
+        report(c, NULL, "regions of pack files are damaged; their contents are unknown");
     faults += (int64_t)s->damaged;
     pthread_mutex_unlock(&s->lock);
     return r < 0 ? r : faults;

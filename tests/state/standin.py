@@ -143,7 +143,7 @@ class Daemon:
 
     def answer(self, save, answer="saved"):
         if answer == "saved" and not self.take(save):
-            answer = "the state before was not saved"
+            answer = "the base version was not saved"
         if answer != "saved":
             self.send(save["sock"], {"op": "failed", "seq": save["seq"], "reason": answer})
             return

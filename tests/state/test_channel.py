@@ -307,7 +307,7 @@ def test_only_the_latest_saves_are_kept_for_an_absent_daemon(daemon, start):
     saves = daemon.saved(7)[1:]
     assert [s["record"]["cell"]["source"] for s in saves] == [f"x = {i}" for i in range(64, 70)]
     notes = [n for s in saves for n in s["record"].get("notes", ())]
-    assert len(notes) == 20 and notes[-1] == "the state after [65] is not saved: the daemon was away"
+    assert len(notes) == 20 and notes[-1] == "the state after [65] is not saved: the daemon was unreachable"
 
 
 def test_a_daemon_that_does_not_keep_up(daemon, start):
@@ -383,7 +383,7 @@ def test_crash_and_restore(daemon, start, kind):
     seen, reply = k.messages("print(c.double(), b.base is a, int(b[0]))")
     (kind_of, notice), output = said(seen)
     assert kind_of == "display" and output == ("stdout", "42 True 5\n")
-    assert notice.startswith("Restored after the process had ended: 6 names exact; missing: g (generator). ")
+    assert notice.startswith("The kernel crashed and was restored with 6 variables. Not restored: g (generator). ")
     assert reply["execution_count"] == 3
     assert k.run("import random; r = random.random(); random.seed(3)\n"
                  "print(r == random.random(), _2)") == "True 5\n"
@@ -414,7 +414,7 @@ def test_damaged_image_is_told_loudly(daemon, start):
     daemon.image = daemon.versions[0][:200]
     k = start(restore=True)
     seen, _ = k.messages("print('x' in dir())")
-    assert said(seen)[0][0] == "stderr" and "could NOT be restored" in said(seen)[0][1]
+    assert said(seen)[0][0] == "stderr" and "could not be restored" in said(seen)[0][1]
     assert said(seen)[1] == ("stdout", "False\n")
     assert "could not be restored" in daemon.saved(2)[1]["record"]["notes"][0]
 
@@ -426,7 +426,7 @@ def test_damage_that_is_found_before_the_state_is_loaded_is_told(daemon, start):
     k.close()
     daemon.damaged = {"x": "other bytes"}
     seen, _ = start(restore=True).messages("print(x)")
-    assert "x is DAMAGED on the disk" in said(seen)[1][1], said(seen)
+    assert "x is DAMAGED on disk" in said(seen)[1][1], said(seen)
 
 
 def test_crash_before_anything_was_saved(daemon, start):
@@ -478,8 +478,8 @@ def test_not_compared_is_told(daemon, start):
     k.wait()
     k = start(restore=True)
     seen, _ = k.messages("print(a, b)")
-    notice = ("Restored after the process had ended: 1 name exact; 1 unverified, since the process ended "
-              "before they were compared: b.")
+    notice = ("The kernel crashed and was restored with 2 variables. 1 unverified "
+              "(not checked after the last cell): b.")
     assert said(seen) == [("display", notice), ("stdout", "[1, 3] [2]\n")]
 
 

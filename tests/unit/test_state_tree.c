@@ -642,7 +642,7 @@ static void test_damaged_page(void **state)
             lost = state_image_seg(img, i);
     assert_non_null(lost);
     autofree char *called = xasprintf("(%u names)", (unsigned)(COUNTOF(names) - (n - 1)));
-    expect_missing(img, called, "are not there: chunk ");
+    expect_missing(img, called, "is missing: chunk ");
     state_image_close(img);
     for (size_t i = 0; i < root.nrefs; i++) /* and no page at all */
         root.refs[i].b[5] ^= 3;
@@ -688,10 +688,10 @@ static void test_entries(void **state)
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\"", NULL},
         {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":0", NULL},
         {"\"type\":\"\",\"objects\":1,\"len\":10,\"ref\":2", NULL},
-        {"\"type\":\"\",\"objects\":1,\"len\":9,\"ref\":2", "not what they should be: chunk "},
-        {"\"type\":\"\",\"objects\":1,\"len\":11,\"ref\":2", "not what they should be"},
-        {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":4", "not what they should be"},
-        {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":3", "not there: chunk "},
+        {"\"type\":\"\",\"objects\":1,\"len\":9,\"ref\":2", "data is malformed: chunk "},
+        {"\"type\":\"\",\"objects\":1,\"len\":11,\"ref\":2", "data is malformed"},
+        {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":4", "data is malformed"},
+        {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":3", "is missing: chunk "},
         {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":5", "malformed"},
         {"\"type\":\"\",\"objects\":1,\"len\":5,\"ref\":-1", "malformed"},
         {"\"type\":\"\",\"objects\":1,\"len\":5", "malformed"},
@@ -700,8 +700,7 @@ static void test_entries(void **state)
         {"\"type\":\"\",\"objects\":0,\"inline\":\"A\"", "malformed"},
         {"\"type\":\"\",\"objects\":0,\"inline\":7", "malformed"},
         {"\"type\":3,\"objects\":0,\"inline\":\"AA==\"", "malformed"},
-        {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"opener\":\"x\"",
-         "in the middle of itself"},
+        {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"opener\":\"x\"", "nested in itself"},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"opener\":\"y\"", NULL},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"opener\":7", "malformed"},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"imports\":[\"x\"]", NULL},
@@ -714,9 +713,9 @@ static void test_entries(void **state)
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"buffers\":[{\"len\":32768,\"ref\":1}]",
          NULL},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"buffers\":[{\"len\":32769,\"ref\":1}]",
-         "not what"},
+         "data is malformed"},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"buffers\":[{\"len\":10,\"ref\":2}]",
-         "not what"},
+         "data is malformed"},
         {"\"type\":\"\",\"objects\":0,\"inline\":\"AA==\",\"buffers\":[{\"len\":17592186044417,"
          "\"ref\":1}]",
          "malformed"},
@@ -806,11 +805,11 @@ static void test_strange_names(void **state)
     autobuf struct buf back = BUF_INIT(1 << 20);
     struct state_image *img = written(f, &id, &back);
     assert_int_equal(state_image_segs(img), 8);
-    expect_missing(img, "x", "it is there twice");
+    expect_missing(img, "x", "it is listed twice");
     expect_missing(img, "y", "it refers to \"x\"");
-    expect_missing(img, "c", "in the middle of itself");
-    expect_missing(img, "d", "in the middle of itself");
-    expect_missing(img, "e", "in the middle of itself");
+    expect_missing(img, "c", "nested in itself");
+    expect_missing(img, "d", "nested in itself");
+    expect_missing(img, "e", "nested in itself");
     assert_int_equal(named(img, "ok")->kind, STATE_SEG_NAME);
     state_image_close(img);
 }

@@ -139,7 +139,7 @@ class Channel:
                 raise Closed(str(e)) from None
             raise
         if not data:
-            raise Closed("the daemon has ended")
+            raise Closed("the daemon closed the connection")
         try:
             if flags & (socket.MSG_TRUNC | socket.MSG_CTRUNC):
                 raise ValueError("cut off")

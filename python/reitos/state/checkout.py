@@ -61,6 +61,6 @@ def checkout(keeper, version):
         out.update((int(n[1:]), v) for n, v in list(ns.items()) if re.fullmatch(r"_\d+", str(n)))
     keeper.stand_at(answer["version"])
     if held:
-        notes.append("cannot be saved, and stay as they are now: " + ", ".join(sorted(held)))
+        notes.append("left unchanged because they cannot be saved: " + ", ".join(sorted(held)))
     return ({n: why for n, why in missing_of(report).items() if n not in held},
             [n for n in gone if shown(n)], notes)

@@ -141,7 +141,7 @@ class Keeper:
     def ask(self, what, **arguments):
         """See Link.ask()."""
         if not self.on_loop():
-            raise Refusal("only a cell of the main shell can ask")
+            raise Refusal("this command is not available in a subshell or thread; run it in a cell")
         return self.link.ask(what, **arguments)
 
     def load_version(self, version, shell=None, here=None, names=(), **options):
@@ -150,7 +150,7 @@ class Keeper:
         answer, image = self.ask("checkout", version=version, here=here)
         try:
             if not image:
-                raise Refusal("the daemon gave no image")
+                raise Refusal("the daemon sent no state")
             stay = {n: names[n] for n in answer["same"] if n in names}
             return answer, state.load(image[0], self.shell.user_ns, shell, packs=image[1:], stay=stay,
                                       **options)
@@ -182,9 +182,9 @@ class Keeper:
     def savepoint(self, wait):
         """See reitos.savepoint()."""
         if not self.link.mine() or threading.current_thread() is not threading.main_thread():
-            raise RuntimeError("only the main thread of the kernel can publish a version")
+            raise RuntimeError("savepoint() must be called from the main thread of the kernel")
         if self.off:
-            raise RuntimeError("saving is off: %reitos on turns it on")
+            raise RuntimeError("saving is off; run `%reitos on` to enable it")
         seq, unsaved = self.seq + 1, len(self.unsaved)
         self.ran.append(self.source)
         with self.running(), self.shielded():
@@ -312,8 +312,7 @@ class Keeper:
         self.restore = False
         if self.image is None and self.version is None and self.link.welcomed and not self.unread:
             if self.slept is None:
-                self.tell("The process had ended before any of its state was saved. This kernel begins "
-                          "empty.", True)
+                self.tell("The kernel crashed before any of its state was saved. It starts empty.", True)
             return
         self.restored = self.load()
         self.restored.lost = self.lost_cells()
@@ -321,7 +320,7 @@ class Keeper:
             self.restored.how = woken(self.slept)
         if ambient.excluded:
             names = ", ".join(sorted(ambient.excluded))
-            self.restored.notes.append(f"Not here, since they are not saved at your wish: {names}")
+            self.restored.notes.append(f"Excluded from saving: {names}")
         self.tell(self.restored.text(), bool(self.restored.error))
         missing = self.restored.missing()
         if self.restored.error:
@@ -346,7 +345,7 @@ class Keeper:
 
     def load(self):
         if self.image is None:
-            why = self.unread or "the daemon gave no image"
+            why = self.unread or "the daemon sent no state"
             return Restored(self.version, error=why if self.link.welcomed else "the daemon does not answer")
         notes, image = [], self.image
         self.image = None
@@ -393,7 +392,7 @@ class Keeper:
                 try:
                     late.some()
                 except BaseException:
-                    self.log_error("a slice of the state is not made")
+                    self.log_error("cannot load part of the restored state")
                     pause = LOOK_MAX_S
         self.loop.call_later(pause, self.make_some)
 
@@ -408,8 +407,7 @@ class Keeper:
             self.watch.restored(name, value)
         elif shown(name):
             why = why.removeprefix(f"{name}: ")
-            said.append(f"{name} is missing: {why}. %reitos recompute {name} tells which cells would make it "
-                        "anew.")
+            said.append(f"{name} is missing: {why}. Run `%reitos recompute {name}` to rebuild it.")
             self.lost.append(f"missing since the process was restored: {name}")
         for text in said:
             self.show(text, False) if self.busy else self.tell(text)
@@ -455,8 +453,8 @@ class Keeper:
         self.restored.mapped = False
         for name, why in self.damaged.items():
             self.restored.report[name] = "damaged", why
-            self.tell(f"{name} is DAMAGED on the disk, and has had wrong values since it was restored: {why}.",
-                      True)
+            self.tell(f"{name} is DAMAGED on disk and was restored with wrong values: {why}. Recompute it or "
+                      "check out an earlier version.", True)
 
     def on_welcome(self, message, files):
         self.lineage, self.unread = message.get("lineage"), message.get("failed")
@@ -562,14 +560,14 @@ class Keeper:
         """The notebook may have had this name before it was opened again, or its kernel restarted."""
         if self.changes.late is not None and name in self.changes.late.left:
             self.need_all()  # it was asked for in a way that nobody has foreseen
-            self.show(f"{name} was still to be loaded, and is here now: run the cell again.", True)
+            self.show(f"{name} had not been loaded yet and is available now: run the cell again.", True)
             return
         with contextlib.suppress(Refusal, Closed):
             known = self.ask("log", limit=1)[0]
             v = max((v for branch, v in known["branches"].items() if branch != known["branch"]), default=None)
             if v is not None and any(n["name"] == name for n in self.ask("show", version=v)[0]["names"]):
                 self.show(f"{name} is in version {v} of this notebook, from another run of its kernel: "
-                          f"%reitos checkout {v} brings that state back.", False)
+                          f"run `%reitos checkout {v}` to restore that state.", False)
 
     def save_due(self):
         cell, self.due = self.due, None
@@ -688,7 +686,7 @@ class Keeper:
                 except BlockingIOError:
                     pass  # a request has come: it is looked at later
                 except BaseException:
-                    self.log_error("the names are not compared")
+                    self.log_error("cannot check variables for changes")
                     self.changes.forget()
         self.look_soon()
 
@@ -715,7 +713,7 @@ class Keeper:
         if not self.link.welcomed:
             return  # it is sent after the next welcome
         if not all(f.ours() for f in save.files):
-            self.drop(save.seq, "its memory was closed by the notebook")
+            self.drop(save.seq, "its file descriptor was closed by the notebook")
             return
         try:
             message = {"op": "save", "seq": save.seq, "covered": save.covered}
@@ -732,7 +730,7 @@ class Keeper:
             self.limit = memory_limit() * MEMORY_SHARE
         while self.waiting and (len(self.waiting) >= WAITING_MAX or self.bytes() >= self.limit):
             if not link.welcomed:
-                self.drop(next(iter(self.waiting)), "the daemon was away")
+                self.drop(next(iter(self.waiting)), "the daemon was unreachable")
                 continue  # and all that build on it: the next one is whole
             try:
                 if link.stalled or not link.channel.wait(deadline - time.monotonic()):
@@ -828,7 +826,7 @@ def attach(app, path, restore, log_fd):
     try:
         made.start()
     except FileNotFoundError:
-        made.link.refused = f"nobody listens at {path}"
+        made.link.refused = f"no daemon is listening at {path}"
         log(log_fd, f"no state is kept: {made.link.refused}")
     keeper = None if made.link.refused else made
     magics.register(app.shell, keeper, made.link.refused or "")

@@ -133,9 +133,9 @@ class Link:
                 raise Closed("the daemon does not answer")
             self.take_in()
             if self.channel is None:
-                raise Closed("the daemon has ended")
+                raise Closed("the daemon closed the connection")
         message, files = self.answer
         if not message.get("ok") or not files:
             close_all(files)
-            raise Refusal(message.get("reason") or "the daemon says no")
+            raise Refusal(message.get("reason") or "the daemon rejected the request")
         return read_json(files[0]), files[1:]

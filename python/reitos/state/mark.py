@@ -48,7 +48,7 @@ def import_module(name):
     if name in given_up:
         raise ImportError(f"{name} was not imported in time")
     if mark.deaths.count(name) > 1:
-        raise ImportError(f"two processes have ended while they imported {name}")
+        raise ImportError(f"the kernel crashed twice while importing {name}")
     mark.set_import(name)
     try:
         with limited(name):

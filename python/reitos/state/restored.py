@@ -15,6 +15,11 @@ def plural(n, what):
     return f"{n} {what}" + "s" * (n != 1)
 
 
+def abridged(items):
+    more = len(items) - SHOWN_MAX
+    return ", ".join(items[:SHOWN_MAX]) + f" and {more} more" * (more > 0)
+
+
 def missing_of(report):
     """{name: why}. The reason begins with the object's path, which for the name itself says nothing new."""
     return {n: why.removeprefix(f"{n}: ") for n, (how, why) in report.items() if how == "missing" and shown(n)}
@@ -27,7 +32,7 @@ class Restored:
         self.version, self.report, self.notes, self.error = version, report or {}, list(notes), error
         self.lost = None  # (first, last, source of the last) of cells that are not in it
         self.mapped = False  # large arrays have not been compared with their digests yet
-        self.how = "Restored after the process had ended"
+        self.how = "The kernel crashed and was restored"
         self.left = ()  # names that are not made yet
         self.past = False  # versions have been saved since
 
@@ -42,43 +47,37 @@ class Restored:
 
     def loading(self):
         left = sum(map(shown, self.left))
-        return f"Still to be loaded, when needed or in a moment: {plural(left, 'name')}." if left else ""
+        return f"Loading in the background or on first use: {plural(left, 'variable')}." if left else ""
 
     def later(self, namespace):
         """What still counts when cells have been saved since."""
         missing = [f"{n} ({why})" for n, why in self.missing().items() if n not in namespace]
-        said = "Missing since it was restored: " + ", ".join(missing) if missing else ""
+        said = "Not restored: " + ", ".join(missing) if missing else ""
         return [text for text in (self.loading(), said) if text]
 
     def text(self):
         if self.error:
-            return (f"The process had ended, and its state could NOT be restored: {self.error}. This kernel "
-                    "begins empty. What was saved before is kept as it was.")
+            return (f"The kernel's state could not be restored: {self.error}. The kernel starts "
+                    "empty; its saved versions are unchanged (see `%reitos log`).")
         missing = self.missing()
         exact = sum(how == "exact" and shown(n) for n, (how, _) in self.report.items())
-        said = f"{self.how}: {plural(exact, 'name')} exact"
         doubted = [n for n, (how, _) in self.report.items() if how == "unverified" and shown(n)]
+        said = f"{self.how} with {plural(exact + len(doubted), 'variable')}."
         if doubted:
-            said += (f"; {len(doubted)} unverified, since the process ended before they were compared: "
-                     + ", ".join(doubted[:SHOWN_MAX])
-                     + f" and {len(doubted) - SHOWN_MAX} more" * (len(doubted) > SHOWN_MAX))
-        if missing:
-            some = [f"{n} ({why})" for n, why in list(missing.items())[:SHOWN_MAX]]
-            more = len(missing) - len(some)
-            said += "; missing: " + ", ".join(some) + (f" and {more} more" if more else "")
-        said += "."
+            said += f" {len(doubted)} unverified (not checked after the last cell): {abridged(doubted)}."
         if self.loading():
             said += " " + self.loading()
         if missing:
-            said += " %reitos recompute NAME tells which cells would make one anew."
+            name, which = (next(iter(missing)), "it") if len(missing) == 1 else ("NAME", "one")
+            said += (f" Not restored: {abridged([f'{n} ({why})' for n, why in missing.items()])}. "
+                     f"Run `%reitos recompute {name}` to rebuild {which}.")
         lines = [said, *self.notes]
         if self.lost:
             first, last, source = self.lost
             if first < last:
-                lines.append(f"NOT in it is what the cells from [{first}] to [{last}] did, which had not been "
-                             "saved. The last of them:")
+                lines.append(f"Cells [{first}] to [{last}] were not saved. Run them again. The last one was:")
             else:
-                lines.append(f"NOT in it is what cell [{last}] did, which had not been saved:")
+                lines.append(f"Cell [{last}] was not saved. Run it again:")
             lines += ["    " + line for line in source.splitlines()[:LOST_LINES]]
             if source.count("\n") >= LOST_LINES:
                 lines.append("    ...")

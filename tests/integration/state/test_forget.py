@@ -90,7 +90,7 @@ def test_name_is_gone_from_disk(nb):
     assert found(nb.d.data, SMALL) and found(nb.d.data, LARGE)
     said = nb.text("%reitos forget key")
     assert "key is erased from 4 versions" in said and "still in this kernel" in said
-    assert "mentions it and is kept (--sources blanks it): versions: 2, 4" in said
+    assert "still mentions it (use --sources to erase it) in versions: 2, 4" in said
     assert not found(nb.d.data, SMALL) and found(nb.d.data, LARGE)
     nb.run("d = 1")
     nb.settle(7)
@@ -103,7 +103,7 @@ def test_name_is_gone_from_disk(nb):
     nb.run("%reitos checkout 5")
     assert nb.text("print(a, b is a, c)") == "[1, 2, 3] True 5"
     assert "all sound" in cli(nb, "store", "verify")
-    assert "no version has a name key" in nb.run("%reitos forget key", status="error").text
+    assert "no version has a variable key" in nb.run("%reitos forget key", status="error").text
 
 
 def test_without_a_daemon(nb):
@@ -120,7 +120,7 @@ def test_sources(nb):
     """Of versions and of IPython's inputs. The journal keeps what the help says, and goes with the kernel."""
     run(nb, "a = 1", f"key = '{SMALL}'", "b = 2", "print(len(key))")
     said = nb.text("%reitos forget key --sources")
-    assert "their source is blank now, for it mentioned the name: versions: 2, 4" in said
+    assert "cell source that mentioned it was erased in versions: 2, 4" in said
     nb.run("c = 3")
     nb.settle(6)
     assert all("journal" in path for path in found(nb.d.data + "/kernels", SMALL))
@@ -149,7 +149,7 @@ def test_names_that_share_objects(nb):
 
 def test_value_that_another_name_holds(nb):
     run(nb, f"user = {{'key': [{hidden(SMALL)}]}}; key = user['key']", "key")
-    assert "STILL THERE are objects of it, in: user" in nb.text("%reitos forget key")
+    assert "its objects are STILL STORED as part of: user" in nb.text("%reitos forget key")
     assert found(nb.d.data, SMALL)
 
 
@@ -158,7 +158,7 @@ def test_version_is_erased(nb):
     nb.run("%reitos tag two 2")
     assert "no tag is called nope" in cli(nb, "tag", nb.name, "-d", "nope", rc=1)
     assert found(nb.d.data, SMALL)
-    assert "a kernel stands on version 4" in cli(nb, "forget", "4", nb.name, rc=1)
+    assert "a kernel is at version 4" in cli(nb, "forget", "4", nb.name, rc=1)
     assert "version 2 is erased" in cli(nb, "forget", "2", nb.name)
     assert not found(nb.d.data, SMALL)
     log = nb.log()
@@ -229,7 +229,7 @@ def test_where_a_sleeping_kernel_stands(daemon_factory):
     log = server.api("GET", f"reitos/api/kernels/{kid}/versions").json()
     r = server.api("POST", f"reitos/api/versions?lineage={log['lineage']}",
                    {"what": "forget", "version": log["head"]})
-    assert r.status_code == 409 and "stands on version" in r.text
+    assert r.status_code == 409 and "is at version" in r.text
     assert page.execute("print(x)").text == "2\n"
 
 
@@ -262,7 +262,7 @@ def test_where_a_kernel_stands_without_a_daemon(nb):
     run(nb, "x = [1]", "x.append(2)")
     nb.calm()
     nb.d.kill()
-    assert "stands on version 2" in cli(nb, "forget", "2", nb.name, rc=1)
+    assert "is at version 2" in cli(nb, "forget", "2", nb.name, rc=1)
     nb.d.start()
     nb.server.__init__(nb.d.url, nb.d.token)
     nb.c = nb.server.connect(nb.kid)

@@ -101,9 +101,9 @@ def test_each_cell_is_a_version(nb):
     assert newest["restore"] == "replay" and newest["kernel"] == "bash" and newest["execution_count"] == 3
     assert "echo $x" in nb.reitos("log", nb.name)
     assert "restored by: reitos replay" in nb.reitos("show", nb.name, "3")
-    assert "no saved names" in nb.reitos("diff", nb.name, code=2)
+    assert "no saved variables" in nb.reitos("diff", nb.name, code=2)
     r = nb.server.api("GET", f"reitos/api/kernels/{nb.kid}/versions?what=diff")
-    assert r.status_code == 400 and "no saved names" in r.json()["message"]
+    assert r.status_code == 400 and "no saved variables" in r.json()["message"]
 
 
 def test_what_a_cell_needs_is_no_code(nb):

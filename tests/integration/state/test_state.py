@@ -81,7 +81,7 @@ def test_killed_kernel_goes_on(daemon_factory, zygote):
     killed.kill(pid)
     r = killed.run(CHECK)
     assert r.text == plain.text(CHECK) + "\n"
-    assert "Restored after the process had ended" in killed.shown(r) and "NOT" not in killed.shown(r)
+    assert "crashed and was restored" in killed.shown(r) and "not saved" not in killed.shown(r)
     assert r.reply["execution_count"] == 4
     states = [m["content"]["execution_state"] for m in r.of("status")]
     assert states == ["busy", "idle"]
@@ -119,9 +119,9 @@ def test_running_cell_is_reported(nb):
     r = nb.run("print(n)")
     assert r.text == "1\n"  # of the cell nothing is in it
     shown = nb.shown(r)
-    assert "NOT in it is what cell [2] did" in shown and "    os.kill(os.getpid(), signal.SIGKILL)" in shown
+    assert "Cell [2] was not saved" in shown and "    os.kill(os.getpid(), signal.SIGKILL)" in shown
     assert r.reply["execution_count"] == 3
-    assert "NOT in it" not in nb.shown(nb.run("print(n)"))
+    assert "not saved. Run" not in nb.shown(nb.run("print(n)"))
 
 
 def test_inputs_keep_their_numbers(nb):
@@ -148,7 +148,7 @@ def test_restart_begins_empty(nb):
     nb.settle(3)
     log = nb.log()
     assert log["branches"] == {"run-1": 1, "run-2": 3}
-    assert nb.text("%reitos checkout 1").startswith("This kernel's state is that of version 1")
+    assert nb.text("%reitos checkout 1").startswith("Checked out version 1")
     assert nb.text("print(n)") == "1"
 
 
@@ -163,10 +163,10 @@ def test_missing_is_named(nb):
     assert "g is not saved: generator" in nb.text("%reitos status")
     nb.kill(pid)
     r = nb.run("%reitos status")
-    assert "g (generator)" in nb.shown(r) and "h (" in nb.shown(r) and "Restored after" in r.text
+    assert "g (generator)" in nb.shown(r) and "h (" in nb.shown(r) and "crashed and was restored" in r.text
     assert nb.text("print(ok, list(gen()), 'g' in globals(), 'h' in globals())") == "5 [1] False False"
     nb.settle(3)
-    assert "Restored after" not in nb.text("%reitos status")
+    assert "crashed and was restored" not in nb.text("%reitos status")
 
 
 def test_slow_reducers_wait_until_the_kernel_is_idle(nb):
@@ -225,7 +225,7 @@ def test_import_that_ends_the_process(nb):
     nb.run(source, status="error")
     r = nb.run("print(n, 'x' in globals())")
     assert r.text == "5 False\n"
-    assert "x (ImportError: two processes have ended while they imported fatal)" in nb.shown(r)
+    assert "x (ImportError: the kernel crashed twice while importing fatal)" in nb.shown(r)
     assert source in nb.shown(r)
 
 
@@ -310,7 +310,7 @@ def test_rewind_branch_and_come_back(nb):
     assert "CHANGE" in nb.text("%reitos diff 1 2") and "z" in nb.text("%reitos diff 1 2")
     assert "from 3 to 8:" in nb.text("%reitos diff 3"), "as git has it: up to where the kernel stands"
     assert "x.append(9)" in nb.text("%reitos why x")
-    assert "0 names missing" in nb.text("%reitos verify")
+    assert "0 variables missing" in nb.text("%reitos verify")
     assert "names" not in nb.text("%reitos show 1") and "x = [1]" in nb.text("%reitos show 1")
     assert "magic" not in nb.text("%reitos show 1"), "IPython's own are none of the notebook's"
     assert "no such command" in nb.run("%reitos fly", status="error").text
@@ -340,7 +340,7 @@ def test_checkout_leaves_what_is_the_same(nb):
     nb.run("late = (i for i in range(8)); big[5] = 1")
     nb.settle(5)
     said = nb.text("w = 4\n%reitos checkout 3")
-    assert "stay as they are now: g" in said and "missing" not in said and "removed: late, w" in said
+    assert "cannot be saved: g" in said and "missing" not in said and "removed: late, w" in said
     check = "print(x, other['k'] is x, next(g), near[0] is big, id(g) == ids[2], big[5], 'gone' in globals())"
     assert nb.text(check) == "[1, 2] True 1 True True 0.0 False"
     where = nb.text("print(id(big), id(near), id(np))")
@@ -501,7 +501,7 @@ def test_memory_map_that_is_only_read(nb):
     nb.kill(pid)
     r = nb.run("print(x[7, 1], part[1].tolist(), plain[0], own.sum(), type(part).__name__, x.flags.writeable)")
     assert r.text == "64.0 [17.0, 15.0, 13.0, 11.0, 9.0] 9.0 153.0 memmap False\n"
-    assert "missing: y (" in nb.shown(r) and "w (memory map)" in nb.shown(r)
+    assert "Not restored: y (" in nb.shown(r) and "w (memory map)" in nb.shown(r)
 
 
 def test_module_that_was_changed_is_told(nb):
@@ -576,9 +576,9 @@ def test_exclude_and_off(nb):
     pid = nb.pid()
     nb.kill(pid)
     r = nb.run("print(a, b, 'secret' in globals())")
-    assert r.text == "1 3 False\n" and "not saved at your wish: secret" in nb.shown(r)
+    assert r.text == "1 3 False\n" and "Excluded from saving: secret" in nb.shown(r)
     assert "secret" in nb.text("%reitos status")
-    assert "All names are saved" in nb.text("%reitos include secret")
+    assert "No variables are excluded" in nb.text("%reitos include secret")
     nb.run("secret = 'x'")
     pid = nb.pid()
     nb.settle(nb.log()["count"])
@@ -595,7 +595,7 @@ def test_savepoint(nb):
     r = nb.run(code, status="error")
     assert r.text == "5\n"
     r = nb.run("print(done)")
-    assert r.text == "[0, 1, 2, 3]\n" and "NOT in it is what cell [2] did" in nb.shown(r)
+    assert r.text == "[0, 1, 2, 3]\n" and "Cell [2] was not saved" in nb.shown(r)
     assert [v["status"] for v in nb.log()["versions"]].count("running") == 4
     nb.run("import threading\ndef g():\n    global e\n    try:\n        reitos.savepoint()\n"
            "    except RuntimeError as x:\n        e = str(x)\n"
@@ -793,7 +793,7 @@ def test_damaged_array_is_told(daemon_factory):
     while "DAMAGED" not in said:
         assert time.monotonic() < deadline
         said += n.text("pass")
-    assert "a is DAMAGED on the disk" in said and "b is" not in said
+    assert "a is DAMAGED on disk" in said and "b is" not in said
 
 
 def test_widgets_live_on(nb):

@@ -48,7 +48,7 @@ def small(daemon_factory):
 def refused(nb, why):
     """What is said of the last cell once its save has failed."""
     said = nb.refused()
-    assert f"What was done since is NOT saved: {nb.d.data}/store: {why}" in said, said
+    assert f"Later changes are NOT saved: {nb.d.data}/store: {why}" in said, said
     assert "(durable)" not in said
 
 
@@ -68,7 +68,7 @@ def test_full_disk(small):
     nb.kill(pid)
     r = nb.run("print(float(x.sum()), d, 'late' in globals())")
     assert r.text == "0.0 {'k': [0]} False\n"
-    assert "NOT in it is what the cells from [" in nb.shown(r)
+    assert "were not saved. Run them again" in nb.shown(r)
     nb.run("huge = np.random.rand(15_000_000)")
     for cell in EDITS:
         nb.run(cell)

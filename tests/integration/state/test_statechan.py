@@ -199,7 +199,7 @@ def test_questions(daemon, peer):
         p.ask("why", name="y")
     with pytest.raises(LookupError, match="no version 9"):
         p.ask("show", version=9)
-    with pytest.raises(LookupError, match="unknown question"):
+    with pytest.raises(LookupError, match="unknown query"):
         p.ask("guess")
     assert p.ask("verify")[0] == {"version": 3, "names": 2, "missing": []}
     shown = p.ask("show", version=3)[0]
@@ -207,7 +207,7 @@ def test_questions(daemon, peer):
     assert [n["name"] for n in shown["names"]] == ["x", "z"]
 
     p.ask("tag", name="good", version=2)
-    with pytest.raises(LookupError, match="is no number"):
+    with pytest.raises(LookupError, match="not be a number"):
         p.ask("tag", name="12", version=2)
     answer, fd = p.ask("checkout", version="good")
     assert answer["version"] == 2 and answer["tags"] == ["good"]
