@@ -8,7 +8,6 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/sys.h"
 #include "cluster/cluster.h"
 #include "daemon/dispatch.h"
 
@@ -152,9 +151,4 @@ void dispatch_done(void *arg, struct http_req *r, int status, double seconds)
     snprintf(code, sizeof code, "%d", status);
     log_event(status >= 500 ? LOG_WARN : LOG_DEBUG, "request", "method", method, "url",
               log_redact(http_raw_uri(r), url, sizeof url), "status", code, "ms", took, NULL);
-}
-
-void gw_activity(struct gw *gw)
-{
-    gw->last_activity_us = sys.wall_us();
 }
