@@ -212,6 +212,8 @@ static int open_root(struct daemon *d, struct err *e)
 
 static int start_modules(struct daemon *d, struct err *e)
 {
+    static const struct cluster_handlers handlers = {dispatch_handle, dispatch_upgrade,
+                                                     dispatch_done};
     struct gw *gw = &d->gw;
     autofree char *own = xasprintf("sqlite:%s/meta.db", gw->data);
     int rc = meta_open(gw->loop, *d->conf.meta ? d->conf.meta : own, &gw->meta, e);
@@ -230,7 +232,7 @@ static int start_modules(struct daemon *d, struct err *e)
     gw->contents = gw->auth ? contents_new(gw, e) : NULL;
     gw->merge = gw->contents ? merge_new(gw, e) : NULL;
     gw->kernels = gw->merge ? kernels_new(gw, e) : NULL;
-    return gw->kernels ? cluster_begin(gw, e) : e->code;
+    return gw->kernels ? cluster_begin(gw, &handlers, e) : e->code;
 }
 
 static int start_http(struct daemon *d, struct err *e)

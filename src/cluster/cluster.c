@@ -12,7 +12,6 @@
 #include "base/log.h"
 #include "base/loop.h"
 #include "cluster/takeover.h"
-#include "daemon/dispatch.h"
 #include "gateway/auth/auth.h"
 #include "gateway/kernels/kernels.h"
 #include "history/lineage.h"
@@ -30,6 +29,7 @@
 struct cluster {
     struct gw *gw;
     struct node *node;
+    struct cluster_handlers handlers;
     struct httpc *http;
     struct http_server *door; /* where other gateways pass requests on */
     struct loop_timer *retry;
@@ -515,7 +515,7 @@ static void on_files(void *arg)
 {
     struct starting *s = arg;
     s->gw->cluster->ready = s->r;
-    dispatch_handle(s->gw, s->r);
+    s->gw->cluster->handlers.handle(s->gw, s->r);
     free(s);
 }
 
@@ -692,14 +692,14 @@ static int open_door(struct cluster *c, struct err *e)
     struct http_conf hc = {.listen = listen,
                            .base_url = c->gw->base_url,
                            .filter = trust,
-                           .handle = dispatch_handle,
-                           .upgrade = dispatch_upgrade,
-                           .done = dispatch_done,
+                           .handle = c->handlers.handle,
+                           .upgrade = c->handlers.upgrade,
+                           .done = c->handlers.done,
                            .arg = c->gw};
     return http_server_start(c->gw->loop, &hc, &c->door, e);
 }
 
-int cluster_begin(struct gw *gw, struct err *e)
+int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct err *e)
 {
     static const struct node_ops ops = {on_up, on_down, on_stood, on_mirrored,
                                         load,  on_room, on_told};
@@ -708,6 +708,7 @@ int cluster_begin(struct gw *gw, struct err *e)
         return 0;
     struct cluster *c = gw->cluster = xcalloc(1, sizeof *c);
     c->gw = gw;
+    c->handlers = *handlers;
     c->http = httpc_open(gw->loop);
     struct node_conf nc = {.loop = gw->loop,
                            .meta = gw->meta,

@@ -16,7 +16,16 @@
 struct kernel;
 struct host;
 
-int cluster_begin(struct gw *gw, struct err *e) WARN_UNUSED;
+/* Serve requests that other nodes forward, as in struct http_conf. `arg` is the struct gw. */
+struct cluster_handlers {
+    void (*handle)(void *arg, struct http_req *r);
+    int (*upgrade)(void *arg, struct http_req *r, const struct ws_ops **ops, void **ws_arg);
+    void (*done)(void *arg, struct http_req *r, int status, double seconds);
+};
+
+/* Call after kernels_new(). `handlers` is copied. */
+int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers,
+                  struct err *e) WARN_UNUSED;
 void cluster_end(struct gw *gw); /* before meta_close() */
 /* 1: another node answers this request. */
 int cluster_forward(struct gw *gw, struct http_req *r);
