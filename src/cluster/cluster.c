@@ -686,6 +686,11 @@ const struct route cluster_routes[] = {
 
 /* ---- begin and end ---- */
 
+static void on_files_changed(struct gw *gw)
+{
+    home_soon(gw->cluster->home);
+}
+
 static int open_door(struct cluster *c, struct err *e)
 {
     autofree char *listen = xasprintf("unix:%s/run/http.sock", c->gw->data);
@@ -730,6 +735,7 @@ int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct
     room_begin(c->room);
     c->copies = copies_new(gw);
     c->balance = balance_new(gw);
+    gw->files_changed = on_files_changed;
     lineages_at(gw->lineages, node_name(c->node));
     return conf->copy_files ? home_open(c->node, gw->root.path, conf->hidden, &c->home, e) : 0;
 }
@@ -762,4 +768,5 @@ void cluster_end(struct gw *gw)
     json_decref(c->seen[1]);
     free(c);
     gw->cluster = NULL;
+    gw->files_changed = NULL;
 }

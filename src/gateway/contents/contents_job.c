@@ -6,13 +6,11 @@
 
 #include "base/alloc.h"
 #include "base/loop.h"
-#include "cluster/cluster.h"
 #include "gateway/contents/contents_int.h"
 #include "gateway/notebooks/merge.h"
 #include "gateway/notebooks/trust.h"
 #include "history/lineage.h"
 #include "http/urltext.h"
-#include "node/home.h"
 
 #define REPLY_MAX ((size_t)3 << 30)
 
@@ -147,8 +145,8 @@ static void answer(void *arg)
     struct contents *c = j->gw->contents;
     if (j->rc == 0 && j->action)
         emit(j);
-    if (http_method(j->req) != HTTP_GET)
-        home_soon(cluster_home(j->gw));
+    if (http_method(j->req) != HTTP_GET && j->gw->files_changed)
+        j->gw->files_changed(j->gw);
     reply(j);
     while (j->nheld)
         pathlock_drop(c->locks, j->lock[--j->nheld]);

@@ -67,6 +67,8 @@ struct gw {
     struct statechan *statechan; /* NULL without a store */
     int64_t started_us;          /* wall clock */
     int64_t last_activity_us;
+    /* Called after a request that may have changed files under `root`. May be NULL. */
+    void (*files_changed)(struct gw *gw);
 };
 
 #define METHOD(m) (1u << HTTP_##m)
