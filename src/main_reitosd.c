@@ -19,6 +19,7 @@
 #include "daemon/grid.h"
 #include "gateway/auth/auth.h"
 #include "gateway/auth/hub.h"
+#include "gateway/contents/contents.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/quotas.h"
 #include "gateway/notebooks/merge.h"
@@ -230,8 +231,10 @@ static int start_modules(struct daemon *d, struct err *e)
     if (gw->auth && *d->conf.nodes)
         auth_agree(gw->auth);
     gw->contents = gw->auth ? contents_new(gw, e) : NULL;
-    gw->merge = gw->contents ? merge_new(gw, e) : NULL;
-    gw->kernels = gw->merge ? kernels_new(gw, e) : NULL;
+    if (!gw->contents)
+        return e->code;
+    gw->merge = merge_new(gw, contents_env(gw->contents), contents_locks(gw->contents));
+    gw->kernels = kernels_new(gw, e);
     return gw->kernels ? cluster_begin(gw, &handlers, e) : e->code;
 }
 

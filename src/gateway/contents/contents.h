@@ -10,28 +10,17 @@
 #include "base/fs.h"
 #include "base/json.h"
 #include "gateway/core/gw.h"
+#include "gateway/notebooks/cenv.h"
+#include "gateway/notebooks/notebook.h"
 #include "gateway/notebooks/pathlock.h"
 #include "gateway/notebooks/pins.h"
 
-#define CONTENTS_FILE_MAX ((size_t)1 << 30)
-
-struct trust;
 struct merge_hold;
-
-/* What pool work needs. Everything in it is safe to use from any thread. */
-struct cenv {
-    const struct fs_root *root;
-    int hidden; /* names that begin with a dot are served */
-    struct pins *pins;
-    struct trust *trust;
-};
 
 const struct cenv *contents_env(const struct contents *c);
 /* Writers of one path take turns. Loop thread. */
 struct pathlocks *contents_locks(struct contents *c);
 
-/* Paths. "/a//b/" becomes "a/b"; "." parts vanish; a ".." part is ERR_NOT_FOUND. Heap. */
-int cpath_clean(const char *path, char **ret, struct err *e) WARN_UNUSED;
 int cpath_hidden(const char *path); /* some part begins with a dot */
 const char *cpath_name(const char *path);
 char *cpath_parent(const char *path);                /* heap */
@@ -49,12 +38,6 @@ int model_get(const struct cenv *env, const char *path, const struct cget *g, js
               const char **reason, struct err *e) WARN_UNUSED;
 /* The times are nanoseconds since 1970. */
 json_t *model_time(int64_t ns);
-int64_t stat_mtime_ns(const struct stat *st);
-
-/* Notebooks (notebook.c): between the form of clients and the form on disk. */
-void notebook_mark(json_t *nb, int trusted); /* sets metadata.trusted of code cells */
-int notebook_strip_trust(json_t *nb);        /* removes it; 1 when all output may be trusted */
-json_t *notebook_cell(const json_t *nb, const char *id); /* borrowed; NULL when there is none */
 
 /* Saving (contents_save.c). `model` is the parsed body; it is changed. `hold` may be NULL. */
 int contents_save(const struct cenv *env, const char *path, json_t *model, struct merge_hold *hold,

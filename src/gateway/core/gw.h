@@ -134,8 +134,6 @@ int kernels_connections(const struct gw *gw);
 void state_begin(struct gw *gw);
 void state_stop(struct gw *gw); /* no save or collection is under way afterwards */
 void state_free(struct gw *gw); /* after meta_close() */
-struct merge *merge_new(struct gw *gw, struct err *e);
-void merge_free(struct merge *m);
 
 void gw_activity(struct gw *gw); /* user work happened now */
 

@@ -25,6 +25,8 @@
 
 struct merge {
     struct gw *gw;
+    const struct cenv *env;
+    struct pathlocks *locks;
     struct list trackers;
     struct list holds; /* that wait for a tracker */
     size_t active;     /* jobs, holds and record operations under way */
@@ -67,11 +69,12 @@ struct job {
 static void tracker_run(struct tracker *tk);
 static void serve_holds(struct merge *m);
 
-struct merge *merge_new(struct gw *gw, struct err *e)
+struct merge *merge_new(struct gw *gw, const struct cenv *env, struct pathlocks *locks)
 {
-    (void)e;
     struct merge *m = xcalloc(1, sizeof *m);
     m->gw = gw;
+    m->env = env;
+    m->locks = locks;
     list_init(&m->trackers);
     list_init(&m->holds);
     return m;
@@ -203,7 +206,7 @@ static void job_work(void *arg)
     int full = track_bytes(t) > MERGE_MEMORY;
     if ((j->flush && !j->more) || full) {
         j->flushed = track_dirty(t);
-        rc = merge_tracks_flush(contents_env(j->tk->m->gw->contents), j->path, &t, 1, &j->err);
+        rc = merge_tracks_flush(j->tk->m->env, j->path, &t, 1, &j->err);
         j->rc = rc < 0 ? rc : j->rc;
     }
     j->position = track_position(t);
@@ -259,7 +262,7 @@ static void job_done(void *arg)
     struct job *j = arg;
     struct tracker *tk = j->tk;
     struct merge *m = tk->m;
-    const struct cenv *env = contents_env(m->gw->contents);
+    const struct cenv *env = m->env;
     if (j->flushed && j->rc == 0) {
         pins_store(env->pins, j->path);
         trust_store(env->trust);
@@ -275,7 +278,7 @@ static void job_done(void *arg)
     tracker_done(tk, j->more);
     serve_holds(m);
     /* Last: whoever is next at the path finds the tracker free. */
-    pathlock_drop(contents_locks(m->gw->contents), j->path);
+    pathlock_drop(m->locks, j->path);
     job_free(j);
 }
 
@@ -286,15 +289,15 @@ static void job_locked(void *arg)
     if (strcmp(j->path, tk->path) != 0) { /* renamed while this waited */
         autofree char *old = j->path;
         j->path = xstrdup(tk->path);
-        pathlock_take(contents_locks(tk->m->gw->contents), j->path, job_locked, j);
-        pathlock_drop(contents_locks(tk->m->gw->contents), old);
+        pathlock_take(tk->m->locks, j->path, job_locked, j);
+        pathlock_drop(tk->m->locks, old);
         return;
     }
     tk->queued = 0;
     if (tk->busy) { /* with one who began before a folder above it was renamed, and will kick it */
         tk->again = 1;
         tk->m->active--;
-        pathlock_drop(contents_locks(tk->m->gw->contents), j->path);
+        pathlock_drop(tk->m->locks, j->path);
         job_free(j);
         return;
     }
@@ -316,7 +319,7 @@ static void tracker_run(struct tracker *tk)
     j->path = xstrdup(tk->path);
     tk->queued = 1;
     tk->m->active++;
-    pathlock_take(contents_locks(tk->m->gw->contents), j->path, job_locked, j);
+    pathlock_take(tk->m->locks, j->path, job_locked, j);
 }
 
 /* ---- what the kernels module reports ---- */
@@ -471,7 +474,7 @@ void merge_flush_all(struct gw *gw)
     list_foreach(it, &gw->merge->trackers)
     {
         struct tracker *tk = container_of(it, struct tracker, link);
-        struct pathlocks *locks = contents_locks(gw->contents);
+        struct pathlocks *locks = gw->merge->locks;
         if (tk->busy || !tk->t || !tk->loaded || pathlock_busy(locks, tk->path)) {
             tk->again = tk->busy;
             continue;

@@ -19,8 +19,15 @@
 #ifndef REITOS_GATEWAY_MERGE_H
 #define REITOS_GATEWAY_MERGE_H
 
-#include "gateway/contents/contents.h"
 #include "gateway/core/gw.h"
+#include "gateway/notebooks/cenv.h"
+#include "gateway/notebooks/pathlock.h"
+
+struct merge_hold;
+
+/* `env` and `locks` are borrowed until merge_free(). */
+struct merge *merge_new(struct gw *gw, const struct cenv *env, struct pathlocks *locks);
+void merge_free(struct merge *m); /* NULL-safe; runs the loop until its jobs have finished */
 
 /* What the kernels module reports. Unknown kernels are ignored. */
 void merge_kernel_path(struct gw *gw, const char *kid, const char *path); /* NULL: none (now) */

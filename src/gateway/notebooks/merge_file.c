@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "gateway/notebooks/merge_int.h"
+#include "gateway/notebooks/notebook.h"
 #include "gateway/notebooks/trust.h"
 
 /* A notebook as it is on disk. */

@@ -1,7 +1,7 @@
 /* Trust marks in notebooks, and their cells. Pure. */
 #include <string.h>
 
-#include "gateway/contents/contents.h"
+#include "gateway/notebooks/notebook.h"
 
 static int is_code(const json_t *cell)
 {
