@@ -91,6 +91,14 @@ json_t *kernel_rest_model(const struct kernel *k)
     return m;
 }
 
+static void merge_outputs_into(const struct kernel *k, const char *path)
+{
+    struct merge_progress progress = {.acked = (uint64_t)json_get_int(k->model, "acked", 0),
+                                      .head = k->head,
+                                      .clients = k->nclients};
+    merge_kernel_path(k->gw, k->id, path, progress);
+}
+
 static void touch(struct kernel *k)
 {
     k->last_activity_us = sys.wall_us();
@@ -170,7 +178,7 @@ static void apply_model(struct kernel *k, json_t *model)
         kernel_forget_heard(k, json_get_str(model, "heard", ""));
     if (k->found)
         return;
-    merge_kernel_path(k->gw, k->id, notebook_path(kernel_sessions(k)));
+    merge_outputs_into(k, notebook_path(kernel_sessions(k)));
     cells_grown(k);
     cluster_grown(k); /* `grown` may say nothing new after this */
 }
@@ -593,7 +601,7 @@ void kernel_set_sessions(struct kernel *k, json_t *sessions)
     json_object_set(k->model, "annotation", annotation);
     const char *path = notebook_path(sessions);
     if (!k->host->name) {
-        merge_kernel_path(k->gw, k->id, path);
+        merge_outputs_into(k, path);
         if (path)
             head_bind(k->gw->lineages, k->id, path);
     }

@@ -9,7 +9,6 @@
 #include "base/log.h"
 #include "base/loop.h"
 #include "base/sys.h"
-#include "gateway/kernels/kernels.h"
 #include "gateway/notebooks/merge_int.h"
 #include "gateway/notebooks/trust.h"
 #include "meta/meta.h"
@@ -354,15 +353,14 @@ static void load_record(struct tracker *tk)
     meta_get(tk->m->gw->meta, key, 0, on_record, a);
 }
 
-static struct tracker *tracker_new(struct gw *gw, const char *kid)
+static struct tracker *tracker_new(struct gw *gw, const char *kid, struct merge_progress progress)
 {
     struct tracker *tk = xcalloc(1, sizeof *tk);
-    const struct kernel *k = kernels_find(gw, kid);
     tk->m = gw->merge;
     tk->kid = xstrdup(kid);
-    tk->acked = k ? (uint64_t)json_get_int(k->model, "acked", 0) : 0;
-    tk->head = k ? k->head : 0;
-    tk->clients = k ? k->nclients : 0;
+    tk->acked = progress.acked;
+    tk->head = progress.head;
+    tk->clients = progress.clients;
     tk->pause_ms = PAUSE_MS;
     list_append(&gw->merge->trackers, &tk->link);
     return tk;
@@ -378,7 +376,8 @@ static void begin(struct tracker *tk, char *path)
         load_record(tk);
 }
 
-void merge_kernel_path(struct gw *gw, const char *kid, const char *path)
+void merge_kernel_path(struct gw *gw, const char *kid, const char *path,
+                       struct merge_progress progress)
 {
     if (!gw->merge || gw->merge->closing)
         return;
@@ -387,10 +386,8 @@ void merge_kernel_path(struct gw *gw, const char *kid, const char *path)
     if (path && (cpath_clean(path, &clean, NULL) < 0 || !*clean))
         path = NULL;
     if (!tk)
-        tk = tracker_new(gw, kid);
-    const struct kernel *k = kernels_find(gw, kid);
-    if (k)
-        merge_kernel_grown(gw, kid, k->head);
+        tk = tracker_new(gw, kid, progress);
+    merge_kernel_grown(gw, kid, progress.head);
     if (tk->reported ? path && strcmp(tk->reported, clean) == 0 : !path)
         return;
     free(tk->reported);

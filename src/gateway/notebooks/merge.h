@@ -29,8 +29,15 @@ struct merge_hold;
 struct merge *merge_new(struct gw *gw, const struct cenv *env, struct pathlocks *locks);
 void merge_free(struct merge *m); /* NULL-safe; runs the loop until its jobs have finished */
 
+struct merge_progress {
+    uint64_t acked; /* last journal position that was acknowledged to the shim */
+    uint64_t head;  /* last journal position that was written */
+    size_t clients; /* connected now */
+};
+
 /* What the kernels module reports. Unknown kernels are ignored. */
-void merge_kernel_path(struct gw *gw, const char *kid, const char *path); /* NULL: none (now) */
+void merge_kernel_path(struct gw *gw, const char *kid, const char *path /* NULL: none (now) */,
+                       struct merge_progress progress);
 void merge_kernel_grown(struct gw *gw, const char *kid, uint64_t head);
 void merge_kernel_clients(struct gw *gw, const char *kid, size_t connected);
 /* The kernel is about to be stopped, and its journal removed: what it has said is read now
