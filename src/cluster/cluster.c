@@ -686,6 +686,46 @@ const struct route cluster_routes[] = {
 
 /* ---- begin and end ---- */
 
+static void verify_owner(struct kernel *k)
+{
+    takeover_found(k->gw->cluster->takeover, k);
+}
+
+static void check_failover(struct gw *gw)
+{
+    takeover_look(gw->cluster->takeover);
+}
+
+static void on_capacity_needed(struct gw *gw)
+{
+    room_wait(gw->cluster->room);
+}
+
+static void on_capacity_changed(struct gw *gw, json_t *capacity)
+{
+    room_told(gw->cluster->room, capacity);
+}
+
+static void check_stall(struct gw *gw)
+{
+    node_wake(gw->cluster->node);
+}
+
+static const struct cluster_ops multi_host_ops = {
+    .follow_journal = cluster_listen,
+    .kernel_leaving = cluster_leave,
+    .journal_grown = cluster_grown,
+    .client_acked = cluster_seen,
+    .may_move = cluster_may_move,
+    .verify_owner = verify_owner,
+    .host_lost = cluster_lost,
+    .shim_started = cluster_shim_begun,
+    .check_failover = check_failover,
+    .capacity_needed = on_capacity_needed,
+    .capacity_changed = on_capacity_changed,
+    .check_stall = check_stall,
+};
+
 static void on_files_changed(struct gw *gw)
 {
     home_soon(gw->cluster->home);
@@ -735,6 +775,7 @@ int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct
     room_begin(c->room);
     c->copies = copies_new(gw);
     c->balance = balance_new(gw);
+    gw->cluster_ops = &multi_host_ops;
     gw->files_changed = on_files_changed;
     lineages_at(gw->lineages, node_name(c->node));
     return conf->copy_files ? home_open(c->node, gw->root.path, conf->hidden, &c->home, e) : 0;
@@ -768,5 +809,6 @@ void cluster_end(struct gw *gw)
     json_decref(c->seen[1]);
     free(c);
     gw->cluster = NULL;
+    gw->cluster_ops = &single_host_ops;
     gw->files_changed = NULL;
 }

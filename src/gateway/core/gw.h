@@ -30,6 +30,7 @@ struct lineages;
 struct statechan;
 struct state;
 struct cluster;
+struct cluster_ops;
 
 struct gw {
     uv_loop_t *loop;
@@ -67,6 +68,7 @@ struct gw {
     struct statechan *statechan; /* NULL without a store */
     int64_t started_us;          /* wall clock */
     int64_t last_activity_us;
+    const struct cluster_ops *cluster_ops; /* set by kernels_new() */
     /* Called after a request that may have changed files under `root`. May be NULL. */
     void (*files_changed)(struct gw *gw);
 };

@@ -18,7 +18,6 @@
 #include "base/fs.h"
 #include "base/log.h"
 #include "base/loop.h"
-#include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/resume.h"
 #include "gateway/notebooks/merge.h"
@@ -316,7 +315,7 @@ static void on_open(struct ws *w, void *arg)
     }
     take_over(c);
     c->k->nclients++;
-    cluster_listen(c->k);
+    c->k->gw->cluster_ops->follow_journal(c->k);
     set_start(c);
     c->replay = c->k->head;
     merge_kernel_clients(c->k->gw, c->k->id, c->k->nclients);
@@ -349,7 +348,7 @@ static void on_pong(struct ws *w, void *arg, uint64_t mark)
         return;
     if (*c->session && c->k->resume) {
         resume_set(c->k->resume, c->session, mark);
-        cluster_seen(c->k, c->session, mark);
+        c->k->gw->cluster_ops->client_acked(c->k, c->session, mark);
     }
     ping(c);
 }
@@ -371,7 +370,7 @@ static void on_closed(struct ws *w, void *arg)
         list_remove(&c->link);
     if (c->k && was_open) {
         c->k->nclients--;
-        cluster_listen(c->k);
+        c->k->gw->cluster_ops->follow_journal(c->k);
         merge_kernel_clients(c->k->gw, c->k->id, c->k->nclients);
     }
     jreader_close(c->reader);

@@ -5,8 +5,6 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/loop.h"
-#include "cluster/cluster.h"
-#include "cluster/takeover.h"
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/notebooks/merge.h"
@@ -81,8 +79,7 @@ void kernel_forget_heard(struct kernel *k, const char *heard)
  * takes it. */
 void kernel_send(struct kernel *k, struct jmsg *m)
 {
-    if (cluster_node(k->gw))
-        node_wake(cluster_node(k->gw)); /* the kernel may be another node's by now */
+    k->gw->cluster_ops->check_stall(k->gw); /* the kernel may be another node's by now */
     int away = k->leaving || (k->lost_us && !k->host->name); /* kernel_found() sends all in order */
     struct shimc *shim = away ? NULL : k->host->shim;
     if (shim)
@@ -202,7 +199,7 @@ static void on_list(void *arg, const struct err *e, json_t *reply)
         log_warn("a kernel is not where it was said to be", "kernel", k->id, "node", h->name, NULL);
         k->absent = 1;
         k->lost_us = sys.mono_us();
-        takeover_look(cluster_takeover(h->gw));
+        h->gw->cluster_ops->check_failover(h->gw);
     }
 }
 
@@ -225,7 +222,7 @@ static void arrive(struct kernel *k, struct host *to)
 {
     if (!k->host->name)
         leave_here(k);
-    cluster_leave(k, to);
+    k->gw->cluster_ops->kernel_leaving(k, to);
     k->host = to;
     k->taken = k->leaving = k->left = k->found = 0;
     k->lost_us = to->name && !to->shim ? sys.mono_us() : 0;
@@ -234,7 +231,7 @@ static void arrive(struct kernel *k, struct host *to)
     loop_timer_stop(k->confirm);
     k->confirm = to->name ? loop_timer_start(k->gw->loop, CONFIRM_MS, 0, confirm, k) : NULL;
     channels_moved(k);
-    cluster_listen(k);
+    k->gw->cluster_ops->follow_journal(k);
     send_anew(k);
 }
 
@@ -265,7 +262,7 @@ void kernels_left(struct kernel *k)
     }
     k->left = 1;
     k->lost_us = sys.mono_us(); /* nobody waits forever for the other one */
-    takeover_look(cluster_takeover(k->gw));
+    k->gw->cluster_ops->check_failover(k->gw);
 }
 
 int kernels_gone_here(struct kernel *k)

@@ -8,8 +8,6 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/loop.h"
-#include "cluster/cluster.h"
-#include "cluster/takeover.h"
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/quotas.h"
 #include "gateway/kernels/resume.h"
@@ -160,12 +158,12 @@ static void apply_model(struct kernel *k, json_t *model)
     if (work_ended)
         touch(k); /* the idle clock starts when the cell ends */
     if (*json_get_str(model, "lacks", ""))
-        room_wait(cluster_room(k->gw));
+        k->gw->cluster_ops->capacity_needed(k->gw);
     if (k->host->name) { /* its node looks after it */
         int lost = k->lost_us != 0;
         k->lost_us = 0;
         k->absent = 0;
-        cluster_listen(k);
+        k->gw->cluster_ops->follow_journal(k);
         if (lost) /* what was on its way when the connection broke may not have arrived */
             kernel_found(k);
         else
@@ -180,7 +178,7 @@ static void apply_model(struct kernel *k, json_t *model)
         return;
     merge_outputs_into(k, notebook_path(kernel_sessions(k)));
     cells_grown(k);
-    cluster_grown(k); /* `grown` may say nothing new after this */
+    k->gw->cluster_ops->journal_grown(k); /* `grown` may say nothing new after this */
 }
 
 void kernels_keep(struct kernel *k)
@@ -211,7 +209,7 @@ static struct kernel *add_kernel(struct host *h, const char *id, json_t *model)
 static void remove_kernel(struct kernel *k)
 {
     channels_drop(k);
-    cluster_leave(k, NULL);
+    k->gw->cluster_ops->kernel_leaving(k, NULL);
     kernel_drop_sent(k);
     if (!k->host->name) {
         merge_kernel_gone(k->gw, k->id);
@@ -245,7 +243,7 @@ static void on_grown(void *arg, const char *kid, uint64_t head)
         return;
     merge_kernel_grown(h->gw, kid, head);
     cells_grown(k);
-    cluster_grown(k);
+    k->gw->cluster_ops->journal_grown(k);
 }
 
 static void emit_state(struct gw *gw, const struct kernel *k)
@@ -267,10 +265,10 @@ static void on_changed(void *arg, const char *kid, json_t *model)
         k = add_kernel(h, kid, model);
         emit_state(gw, k);
         if (k->found)
-            takeover_found(cluster_takeover(gw), k);
+            gw->cluster_ops->verify_owner(k);
         return;
     }
-    if (k->host != h && !cluster_may_move(k, h))
+    if (k->host != h && !k->gw->cluster_ops->may_move(k, h))
         return;
     kernels_move(k, h);
     const char *new_state = json_get_str(model, "state", "");
@@ -326,7 +324,7 @@ static void on_down(void *arg, const struct err *why)
     struct gw *gw = h->gw;
     if (gw->kernels && h->name) {
         kernels_lost(h);
-        cluster_lost(gw);
+        gw->cluster_ops->host_lost(gw);
         return;
     }
     if (!gw->kernels) /* the daemon is ending, and the shim was faster */
@@ -358,7 +356,7 @@ static void on_waits(void *arg, const char *kid, struct jmsg *m)
 static void on_room(void *arg, json_t *room)
 {
     const struct host *h = arg;
-    room_told(cluster_room(h->gw), room);
+    h->gw->cluster_ops->capacity_changed(h->gw, room);
 }
 
 const struct shimc_ops kernels_shim_ops = {on_grown, on_changed, on_gone,
@@ -402,7 +400,7 @@ static void shim_connect(void *arg)
     }
     if (fresh) {
         kernels_prepare(gw);
-        cluster_shim_begun(gw);
+        gw->cluster_ops->shim_started(gw);
     }
     if (!shimc_ready(gw->shim))
         return;
@@ -830,6 +828,7 @@ static void cull(void *arg)
 
 struct kernels *kernels_new(struct gw *gw, struct err *e)
 {
+    gw->cluster_ops = &single_host_ops;
     struct kernels *ks = xcalloc(1, sizeof *ks);
     list_init(&ks->all);
     list_init(&ks->hosts);

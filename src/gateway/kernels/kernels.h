@@ -10,6 +10,7 @@
 #include "base/list.h"
 #include "base/sys.h"
 #include "gateway/core/gw.h"
+#include "gateway/kernels/cluster_ops.h"
 #include "node/rules.h"
 
 /* A reitos-shim that kernels are known from. */
