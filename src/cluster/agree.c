@@ -7,6 +7,7 @@
 #include "base/alloc.h"
 #include "base/crypto.h"
 #include "base/log.h"
+#include "cluster/agree.h"
 #include "gateway/auth/auth.h"
 #include "meta/meta.h"
 #include "wire/link_keys.h"

@@ -10,6 +10,16 @@
 #include "base/log.h"
 #include "cluster/cluster.h"
 #include "daemon/dispatch.h"
+#include "daemon/metrics.h"
+#include "daemon/state.h"
+#include "daemon/status.h"
+#include "gateway/auth/auth.h"
+#include "gateway/contents/contents.h"
+#include "gateway/core/events.h"
+#include "gateway/kernels/kernels.h"
+#include "gateway/kernels/kspecs.h"
+#include "gateway/lab/lab.h"
+#include "gateway/terminals/terminals.h"
 
 static const struct route *const tables[] = {
     kernels_routes,   sessions_routes, channels_routes,  contents_routes, files_routes,

@@ -8,8 +8,10 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/sys.h"
+#include "daemon/metrics.h"
 #include "gateway/core/events.h"
 #include "gateway/kernels/kernels.h"
+#include "gateway/terminals/terminals.h"
 
 #define SERIES_MAX 2048 /* methods, handlers and statuses are few; more are not counted apart */
 

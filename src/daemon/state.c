@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/loop.h"
 #include "cluster/cluster.h"
+#include "daemon/state.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/kernels.h"
 #include "history/forget.h"

@@ -8,7 +8,9 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "daemon/openapi.h"
+#include "daemon/status.h"
 #include "gateway/core/gw.h"
+#include "gateway/kernels/kernels.h"
 
 /* The release of Jupyter Server whose API this is; clients compare it. */
 #define API_VERSION "2.17.0"

@@ -22,10 +22,6 @@ struct auth {
     struct hub *hub; /* NULL unless JupyterHub started this server */
 };
 
-/* Takes the secrets of the cluster's logins, or gives it ours; runs the loop meanwhile. Before
- * requests are served. */
-void auth_agree(struct auth *a);
-
 /* Runs `fn` after `ms` unless the gateway ends first. */
 void auth_delay(struct auth *a, struct http_req *r, int ms,
                 void (*fn)(struct auth *a, struct http_req *r));
@@ -44,5 +40,13 @@ int auth_xsrf_ok(struct auth *a, struct http_req *r, const char *given, const ch
 void auth_no_xsrf(struct http_req *r); /* the 403 that clients know */
 int auth_token_ok(const struct auth *a, const char *given);
 void auth_principal(struct http_req *r, const char *user, const char *display, int by_cookie);
+
+struct auth *auth_new(struct gw *gw, struct err *e); /* NULL on error */
+void auth_free(struct auth *a);
+/* http_conf.filter; the matched route's flags. 1: pass, principal set; 0: answered; HTTP_HOLD. */
+int auth_filter(struct gw *gw, struct http_req *r, unsigned flags);
+const char *auth_token(const struct auth *a);
+
+extern const struct route auth_routes[];
 
 #endif

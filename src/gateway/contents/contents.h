@@ -69,4 +69,9 @@ int checkpoint_delete(const struct cenv *env, const char *path, const char *id,
                       struct err *e) WARN_UNUSED;
 void checkpoint_rename(const struct cenv *env, const char *from, const char *to);
 
+struct contents *contents_new(struct gw *gw, struct err *e); /* NULL on error */
+void contents_free(struct contents *c);
+
+extern const struct route contents_routes[], files_routes[], nbconvert_routes[];
+
 #endif

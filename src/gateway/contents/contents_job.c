@@ -7,6 +7,7 @@
 #include "base/alloc.h"
 #include "base/loop.h"
 #include "gateway/contents/contents_int.h"
+#include "gateway/core/events.h"
 #include "gateway/notebooks/merge.h"
 #include "gateway/notebooks/trust.h"
 #include "history/lineage.h"

@@ -87,6 +87,7 @@ typedef void (*route_fn)(struct gw *gw, struct http_req *r, const char *const *p
 typedef int (*ws_route_fn)(struct gw *gw, struct http_req *r, const char *const *p,
                            const struct ws_ops **ops, void **ws_arg);
 
+/* Tables end with a NULL pattern. Known path, other method: 405. Unknown path: 404. */
 struct route {
     unsigned methods; /* HEAD goes to GET handlers by itself */
     const char
@@ -95,47 +96,6 @@ struct route {
     ws_route_fn ws; /* for WebSocket routes; fn is then NULL */
     unsigned flags;
 };
-
-/* Tables end with a NULL pattern. Known path, other method: 405. Unknown path: 404. */
-extern const struct route kernels_routes[], sessions_routes[], channels_routes[], reitos_routes[],
-    state_routes[], replay_routes[];                         /* kernels */
-extern const struct route contents_routes[], files_routes[]; /* files */
-extern const struct route auth_routes[], lab_routes[], config_routes[], terminals_routes[],
-    events_routes[], metrics_routes[], kspecs_routes[], status_routes[],
-    nbconvert_routes[]; /* the rest */
-
-/* module lifecycles; *_new may return NULL with e */
-struct auth *auth_new(struct gw *gw, struct err *e);
-void auth_free(struct auth *a);
-/* http_conf.filter; the matched route's flags. 1: pass, principal set; 0: answered; HTTP_HOLD. */
-int auth_filter(struct gw *gw, struct http_req *r, unsigned flags);
-const char *auth_token(const struct auth *a);
-
-struct contents *contents_new(struct gw *gw, struct err *e);
-void contents_free(struct contents *c);
-struct events *events_new(struct gw *gw);
-void events_free(struct events *v);
-/* Publishes on /api/events; `data` is taken. */
-void events_emit(struct gw *gw, const char *schema_id, const char *version, json_t *data);
-struct terminals *terminals_new(struct gw *gw);
-void terminals_free(struct terminals *t);
-int terminals_count(const struct gw *gw);
-struct metrics *metrics_new(void);
-void metrics_free(struct metrics *m);
-void metrics_request(struct gw *gw, const char *method, const char *handler, int status,
-                     double seconds);
-struct kspecs *kspecs_new(struct gw *gw);
-void kspecs_free(struct kspecs *k);
-struct lab *lab_new(struct gw *gw);
-void lab_free(struct lab *l);
-struct kernels *kernels_new(struct gw *gw, struct err *e);
-void kernels_free(struct kernels *k);
-int kernels_count(const struct gw *gw);
-int kernels_connections(const struct gw *gw);
-/* Fills gw->lineages, and gw->store and gw->statechan where state is kept. */
-void state_begin(struct gw *gw);
-void state_stop(struct gw *gw); /* no save or collection is under way afterwards */
-void state_free(struct gw *gw); /* after meta_close() */
 
 void gw_activity(struct gw *gw); /* user work happened now */
 

@@ -8,6 +8,7 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/loop.h"
+#include "gateway/core/events.h"
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/quotas.h"
 #include "gateway/kernels/resume.h"

@@ -120,4 +120,12 @@ void channels_status(struct kernel *k, const char *state); /* a status message o
 void channels_drop(struct kernel *k);                      /* closes every client */
 void channels_moved(struct kernel *k);                     /* its journal is in another folder */
 
+struct kernels *kernels_new(struct gw *gw, struct err *e); /* NULL on error */
+void kernels_free(struct kernels *k);
+int kernels_count(const struct gw *gw);
+int kernels_connections(const struct gw *gw);
+
+extern const struct route kernels_routes[], sessions_routes[], channels_routes[], reitos_routes[],
+    replay_routes[];
+
 #endif

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/loop.h"
 #include "gateway/core/gw.h"
+#include "gateway/kernels/kspecs.h"
 #include "http/static.h"
 #include "http/urltext.h"
 #include "shimc/kspec.h"

@@ -8,6 +8,7 @@
 #include "base/fs.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/core/job.h"
+#include "gateway/lab/lab.h"
 
 #define SECTION_MAX ((size_t)4 << 20)
 #define SUBFOLDER "serverconfig"

@@ -53,4 +53,9 @@ void lab_favicon(struct gw *gw, struct http_req *r, const char *const *p);
  * server makes it for ASCII names; heap. */
 char *lab_workspace_slug(const char *name);
 
+struct lab *lab_new(struct gw *gw);
+void lab_free(struct lab *l);
+
+extern const struct route lab_routes[], config_routes[];
+
 #endif

@@ -60,4 +60,10 @@ size_t terminal_whole(const char *s, size_t n);
 /* JSON ["stdout", text]; bytes that are not UTF-8 become U+FFFD. */
 void terminal_frame(const char *text, size_t len, struct buf *out);
 
+struct terminals *terminals_new(struct gw *gw);
+void terminals_free(struct terminals *t);
+int terminals_count(const struct gw *gw);
+
+extern const struct route terminals_routes[];
+
 #endif
