@@ -1,19 +1,5 @@
-gateway_deps = [http, shimc, meta, node, sched, history, device]
+gateway_deps = [http, shimc, meta, sched, history]
 gateway_lib = static_library('gateway',
-  '../cluster/agree.c',
-  '../cluster/balance.c',
-  '../cluster/cluster.c',
-  '../cluster/copies.c',
-  '../cluster/drain.c',
-  '../cluster/move.c',
-  '../cluster/room.c',
-  '../cluster/takeover.c',
-  '../daemon/dispatch.c',
-  '../daemon/grid.c',
-  '../daemon/metrics.c',
-  '../daemon/openapi.c',
-  '../daemon/state.c',
-  '../daemon/status.c',
   'auth/auth.c',
   'auth/cookie.c',
   'auth/hub.c',
@@ -61,6 +47,5 @@ gateway_lib = static_library('gateway',
   'terminals/terminal.c',
   'terminals/terminal_text.c',
   'terminals/terminals.c',
-  c_args: '-DREITOS_OPENAPI="' + meson.project_source_root() / 'docs/openapi.yaml' + '"',
   dependencies: gateway_deps)
 gateway = declare_dependency(link_with: gateway_lib, dependencies: gateway_deps)

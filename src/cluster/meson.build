@@ -1,0 +1,12 @@
+cluster_deps = [gateway, node]
+cluster_lib = static_library('cluster',
+  'agree.c',
+  'balance.c',
+  'cluster.c',
+  'copies.c',
+  'drain.c',
+  'move.c',
+  'room.c',
+  'takeover.c',
+  dependencies: cluster_deps)
+cluster = declare_dependency(link_with: cluster_lib, dependencies: cluster_deps)

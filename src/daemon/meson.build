@@ -1,0 +1,11 @@
+daemon_deps = [cluster, device]
+daemon_lib = static_library('daemon',
+  'dispatch.c',
+  'grid.c',
+  'metrics.c',
+  'openapi.c',
+  'state.c',
+  'status.c',
+  c_args: '-DREITOS_OPENAPI="' + meson.project_source_root() / 'docs/openapi.yaml' + '"',
+  dependencies: daemon_deps)
+daemon = declare_dependency(link_with: daemon_lib, dependencies: daemon_deps)
