@@ -32,7 +32,7 @@ def main():
         for number, line in enumerate(code_of(path).splitlines(), 1):
             for m in call.finditer(line):
                 where, why = table[m.group(1)]
-                if where == "-" or not str(path).startswith(where):
+                if where == "-" or not str(path).startswith(tuple(where.split(","))):
                     print(f"{path}:{number}: {m.group(1)}() is banned: {why}")
                     bad += 1
     return 1 if bad else 0

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Documentation in step: every command of the CLI is in the user guide, docs/openapi.yaml has the
+"""Documentation in step: every command of the CLI is in docs/cli.md, docs/openapi.yaml has the
 routes of the gateway, tests named in Markdown exist, links lead somewhere, and no file names a
 folder of the machine it was written on."""
 import re
@@ -62,13 +62,36 @@ def api():
     return bad
 
 
+def prose_of(path):
+    return re.sub(r"^ *```.*?^ *```", "", path.read_text(), flags=re.M | re.S)
+
+
+def anchors_of(path):
+    """The anchors that GitHub derives from the headings of a page."""
+    slugs = [re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-")
+             for heading in re.findall(r"^#+ (.*)$", prose_of(path), re.M)]
+    return {f"{slug}-{n}" if n else slug for slug in slugs for n in range(slugs.count(slug))}
+
+
+def broken_links(path):
+    for link in re.findall(r"\]\(([^)\s]+)[^)]*\)", prose_of(path)):
+        if "://" in link:
+            continue
+        name, _, anchor = link.partition("#")
+        target = path.parent / name if name else path
+        if not target.exists():
+            yield f"{path}: link to {name} leads nowhere"
+        elif anchor and target.suffix == ".md" and anchor not in anchors_of(target):
+            yield f"{path}: link to {link} matches no heading"
+
+
 def main():
     bad = api()
-    guide = Path("docs/user-guide.md")
+    guide = Path("docs/cli.md")
     text = guide.read_text() if guide.exists() else ""
     for name in commands():
         if f"`reitos {name}" not in text:
-            bad.append(f"docs/user-guide.md: command reitos {name} is missing")
+            bad.append(f"docs/cli.md: command reitos {name} is missing")
     for path in tracked():
         if path.suffix in (".png", ".ipynb", ".ico", ".woff2"):
             continue
@@ -77,11 +100,9 @@ def main():
             if PRIVATE and PRIVATE.search(line):
                 bad.append(f"{path}:{number}: names a private folder: {HERE}")
         if path.suffix == ".md":
-            for target in re.findall(r"\]\(([^)#\s]+)[^)]*\)", content):
-                if "://" not in target and not (path.parent / target).exists():
-                    bad.append(f"{path}: link to {target} leads nowhere")
+            bad += broken_links(path)
             for name, test in re.findall(r"`(\w+\.py)::(\w+)`", content):
-                file = next(Path("tests/integration").rglob(name), Path(name))
+                file = next(Path("tests").rglob(name), Path(name))
                 if not file.exists() or f"def {test}(" not in file.read_text():
                     bad.append(f"{path}: there is no test {name}::{test}")
     print("\n".join(bad), end="\n" if bad else "")

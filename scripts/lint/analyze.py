@@ -1,0 +1,136 @@
+#!/usr/bin/env python3
+"""Run linters and type checkers on the files that exempt.txt does not list.
+
+Linters (clang-tidy, ruff, ESLint) cover source and tests; type checkers (mypy, tsc) cover source.
+Run from the repository root, after `make build` and `scripts/check.sh setup`.
+"""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+LINT = Path(__file__).resolve().parent
+PYTHON_TOOLS = LINT.parents[1] / "build/venv-test/bin"
+NODE_TOOLS = LINT / "typescript/node_modules/.bin"
+EXEMPT_LIST = Path("scripts/lint/exempt.txt")
+MYPY_TREE = Path("build/lint/python")
+
+
+def run_tool(*command: str | Path) -> str:
+    """Return the output of a command that fails, or "" if it succeeds. All checks below do likewise."""
+    try:
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    except FileNotFoundError:
+        return f"{command[0]} is not installed; run scripts/check.sh setup\n"
+    return "" if done.returncode == 0 else done.stdout or f"{command[0]}: exit status {done.returncode}\n"
+
+
+def list_files(*paths: str) -> list[Path]:
+    listing = subprocess.check_output(["git", "ls-files", "-zco", "--exclude-standard", *paths], text=True)
+    return [path for path in map(Path, listing.split("\0")) if path.is_file()]
+
+
+def is_test(path: Path) -> bool:
+    return "tests" in path.parts or ".test" in path.suffixes
+
+
+def check_c(path: Path) -> str:
+    # Compiler warnings are the build's job. For a file that build/ does not compile (a header or a
+    # fuzz target), clang-tidy borrows the flags of a neighbour.
+    flags = ["-w", f"-I{Path('src').resolve()}"]
+    options = []
+    if is_test(path):
+        # The analyzer does not know that a failed cmocka assertion ends the test.
+        options.append("--checks=-clang-analyzer-*")
+    else:
+        flags += ["-Xclang", "-analyzer-config", "-Xclang", "max-nodes=20000"]  # bounds the run time
+    options += [f"--extra-arg={flag}" for flag in flags]
+    return run_tool("clang-tidy-14", "--quiet", "-p", "build", *options, path)
+
+
+def lint_python(files: list[Path]) -> str:
+    return run_tool(PYTHON_TOOLS / "ruff", "check", "--quiet", "--no-cache", "--output-format=concise",
+                    "--config", LINT / "ruff-strict.toml", *files)
+
+
+def stage_package() -> dict[Path, Path]:
+    """Copy the package as Python imports it, and map each source to its copy.
+
+    reitos.state adds libraries/ to its __path__ at run time, which mypy cannot follow.
+    """
+    shutil.rmtree(MYPY_TREE, ignore_errors=True)
+    (MYPY_TREE / "reitos").mkdir(parents=True)
+    copies = {}
+    for source in list_files("python/*.py", "python/*.pyi"):
+        copy = MYPY_TREE / str(source.relative_to("python")).replace("state/libraries/", "state/")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copies[source] = Path(shutil.copy2(source, copy))
+    extension_stub = "from typing import Any\ndef __getattr__(name: str) -> Any: ...\n"
+    (MYPY_TREE / "reitos/_state.pyi").write_text(extension_stub)
+    return copies
+
+
+def check_python_types(files: list[Path]) -> str:
+    copies = stage_package()
+    output = run_tool(PYTHON_TOOLS / "mypy", "--config-file", LINT / "mypy.ini",
+                      "--cache-dir=build/lint/mypy", *(copies.get(path, path) for path in files))
+    for source, copy in copies.items():
+        output = output.replace(str(copy), str(source))
+    return output
+
+
+def check_typescript_project(folder: Path) -> str:
+    if (folder / "package-lock.json").exists() and (failure := run_tool(LINT.parent / "npm.sh", folder)):
+        return failure
+    return run_tool(NODE_TOOLS / "tsc", "--noEmit", "--strict", "--project", folder)
+
+
+def check_typescript(files: list[Path]) -> str:
+    output = run_tool(NODE_TOOLS / "eslint", "--max-warnings=0",
+                      "--config", LINT / "typescript/eslint.config.mjs", *files)
+    projects = set()
+    for path in files:
+        if is_test(path):
+            continue
+        if project := next((folder for folder in path.parents if (folder / "tsconfig.json").exists()), None):
+            projects.add(project)
+        else:
+            output += f"{path}: cannot check types; add a tsconfig.json to its folder or a parent\n"
+    return output + "".join(map(check_typescript_project, sorted(projects)))
+
+
+def check_files(files: list[Path]) -> str:
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        jobs = []
+        if python := [path for path in files if path.suffix == ".py"]:
+            jobs.append(pool.submit(lint_python, python))
+        if source := [path for path in python if not is_test(path)]:
+            jobs.append(pool.submit(check_python_types, source))
+        if typescript := [path for path in files if path.suffix in (".ts", ".tsx", ".mts", ".cts")]:
+            jobs.append(pool.submit(check_typescript, typescript))
+        jobs += [pool.submit(check_c, path) for path in files if path.suffix in (".c", ".h")]
+        return "".join(job.result() for job in jobs)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("paths", nargs="*", help="files or folders to check (default: all)")
+    paths = parser.parse_args().paths
+    for path in paths:
+        if not os.path.exists(path):
+            parser.error(f"{path} does not exist")
+    exempt = {Path(line) for line in EXEMPT_LIST.read_text().splitlines() if not line.startswith("#")}
+    output = check_files([path for path in list_files(*paths) if path not in exempt])
+    if not paths:
+        output += "".join(f"{EXEMPT_LIST}: {path} does not exist; update or remove its line\n"
+                          for path in sorted(exempt) if not path.exists())
+    print(output, end="")
+    return 1 if output else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

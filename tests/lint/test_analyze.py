@@ -1,0 +1,69 @@
+"""scripts/lint/analyze.py reports planted faults in new files, and leaves exempt files alone."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+REPO = Path(__file__).resolve().parents[2]
+NULL_DEREFERENCE = "int f(void)\n{\n    int *p = 0;\n    return *p;\n}\n"
+UNTYPED = "def f(x):\n    return x\n"
+WRONG_TYPE = 'export const n: number = "text";\n'
+ACCEPTED = {
+    "src/exempt.c": NULL_DEREFERENCE,
+    "src/clean.c": "int clean;\n",
+    "python/reitos/exempt.py": "import os\n" + UNTYPED,
+    "python/reitos/__init__.py": "",
+    "python/reitos/state/__init__.py": "",
+    "python/reitos/state/libraries/counter.py": "def count() -> int:\n    return 1\n",
+    "tests/untyped.py": UNTYPED,
+    "tests/untyped.ts": WRONG_TYPE,
+    "web/app/clean.ts": "export const n = 1;\n",
+}
+REJECTED = {
+    "src/null.c": (NULL_DEREFERENCE, "NullDereference"),
+    "src/macro.h": ("#define TWICE(x) x * 2\n", "bugprone-macro-parentheses"),
+    "tests/same.c": ("int f(int a)\n{\n    return a == a;\n}\n", "misc-redundant-expression"),
+    "tests/swallow.py": ("try:\n    print()\nexcept Exception:\n    pass\n", "S110"),
+    "python/reitos/state/libraries/bare.py": (UNTYPED, "no-untyped-def"),
+    "python/reitos/caller.py": ("from reitos.state.counter import count\nn: str = count()\n", "assignment"),
+    "web/app/wrong.ts": (WRONG_TYPE, "TS2322"),
+    "web/loose.ts": ("export const n = 1;\n", "add a tsconfig.json"),
+    "tests/any.ts": ("export const n: any = 1;\n", "no-explicit-any"),
+}
+
+
+@pytest.fixture(scope="module")
+def report(tmp_path_factory):
+    tree = tmp_path_factory.mktemp("tree")
+    database = [{"directory": str(tree), "file": "src/clean.c", "command": "cc -c src/clean.c"}]
+    files = {
+        **ACCEPTED,
+        **{name: text for name, (text, _) in REJECTED.items()},
+        ".clang-tidy": (REPO / ".clang-tidy").read_text(),
+        ".gitignore": "/build/\n",
+        "build/compile_commands.json": json.dumps(database),
+        "scripts/lint/exempt.txt": "src/exempt.c\npython/reitos/exempt.py\nsrc/moved.c\n",
+        "web/app/tsconfig.json": json.dumps({"compilerOptions": {"lib": ["es5"]}}),
+    }
+    for name, text in files.items():
+        (tree / name).parent.mkdir(parents=True, exist_ok=True)
+        (tree / name).write_text(text)
+    subprocess.run(["git", "init", "-q"], cwd=tree, check=True)
+    done = subprocess.run([REPO / "scripts/lint/analyze.py"], cwd=tree, capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (1, "")
+    return done.stdout.replace(".ts\n", ".ts ")  # ESLint puts the file name on a line of its own
+
+
+@pytest.mark.parametrize("name", REJECTED)
+def test_fault_is_reported(report, name):
+    assert any(name in line and REJECTED[name][1] in line for line in report.splitlines()), report
+
+
+def test_clean_and_exempt_files_pass(report):
+    assert [name for name in ACCEPTED if name in report] == [], report
+
+
+def test_stale_exemption_is_reported(report):
+    assert "src/moved.c does not exist" in report
