@@ -8,7 +8,14 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import functools
-from collections.abc import Iterator
+import os
+import sys
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import reitos
+
+VISIBLE = "CUDA_VISIBLE_DEVICES"
 
 
 @functools.cache
@@ -52,3 +59,41 @@ def copying_state() -> Iterator[None]:
     finally:
         if gate is not None:
             gate.reitos_gate_set_copying(0)
+
+
+def comparison_needs_lease() -> bool:
+    """Whether comparing variables may have to wait for the GPU. Only PyTorch's data is mirrored."""
+    return released() and any(name in sys.modules for name in ("cupy", "jax", "tensorflow"))
+
+
+def placeholder(count: int) -> str:
+    """CUDA_VISIBLE_DEVICES for `count` GPUs of the gate's choice; see src/gate/visible.h."""
+    return ",".join(f"0{index}" for index in range(max(count, 1)))
+
+
+def follow_leases(shell: Any, set_unsaved: Callable[[str, str], None]) -> None:
+    """Names the leased GPUs in CUDA_VISIBLE_DEVICES during each cell that requests some.
+
+    PyTorch counts devices from os.environ. Between cells the variable holds only their number, which is
+    saved, so that a restored process asks for as many. set_unsaved() sets a variable that is not saved.
+    """
+    if VISIBLE not in os.environ:  # the shim sets it whenever GPUs are shared
+        return
+    leased = ""
+
+    def before_cell() -> None:
+        nonlocal leased
+        ids = ",".join(device for device in reitos.lent().get("devices", ()) if not device.startswith("sim:"))
+        if ids:
+            leased = ids
+            set_unsaved(VISIBLE, ids)
+
+    def after_cell() -> None:
+        nonlocal leased
+        if leased and os.environ.get(VISIBLE) == leased and (gate := _library()) is not None:
+            set_unsaved(VISIBLE, placeholder(1))
+            os.environ[VISIBLE] = placeholder(gate.reitos_gate_device_count())
+        leased = ""
+
+    shell.events.register("pre_execute", before_cell)
+    shell.events.register("post_execute", after_cell)
