@@ -74,7 +74,7 @@ static int recover_last(struct journal *j, struct err *e)
     if ((rc = open_last(j, last->first, 0, e)) < 0)
         return rc;
     if (end < last->bytes && ftruncate(j->fd, (off_t)end) < 0)
-        return err_errno(e, errno, "cutting the torn end of the journal %s", j->dir);
+        return err_errno(e, errno, "truncating the incomplete end of journal %s", j->dir);
     j->total -= last->bytes - end;
     last->bytes = end;
     j->foldable = 1; /* not known: look when it is sealed */
@@ -221,7 +221,7 @@ static int write_record(struct journal *j, const struct jmsg *m, size_t len, str
         return 0;
     int why = done < 0 ? errno : ENOSPC; /* a short write to a file: the disk is full */
     if (done > 0 && ftruncate(j->fd, (off_t)p->bytes) < 0)
-        return err_errno(e, errno, "taking back a record of the journal %s", j->dir);
+        return err_errno(e, errno, "rolling back a record of journal %s", j->dir);
     return err_errno(e, why, "writing the journal %s", j->dir);
 }
 

@@ -362,8 +362,7 @@ static void remember(struct lend *l, const struct sched_limit *limit, const stru
     struct usage_query q = {.by = USAGE_USER,
                             .from_us = wall - (wall - MONDAY_US) % limit->period_us};
     if (usage_sum(l->conf.data, &q, &sum, &e) < 0) {
-        log_warn("it is not known what users have had before; their limits begin anew", "reason",
-                 e.msg, NULL);
+        log_warn("cannot read usage log; GPU-hour counters reset to zero", "reason", e.msg, NULL);
         return;
     }
     for (size_t i = 0; i < sum.n; i++)
@@ -397,9 +396,9 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
     if (l->sched && is_same(&l->conf, conf))
         return 0;
     if (l->nopen)
-        return err_set(e, ERR_BUSY,
-                       "cells have had devices: they are lent as before until the "
-                       "last of their kernels has ended");
+        return err_set(
+            e, ERR_BUSY,
+            "the previous settings apply until all kernels that have held a lease are stopped");
     struct devices *devices;
     struct groups *groups;
     int rc = groups_parse(conf->groups, &groups, e);
@@ -477,8 +476,9 @@ static void note(struct lend *l, struct loan *loan)
 
 int lend_check(const struct lend *l, const struct sched_need *need, struct err *e)
 {
-    return l->sched ? sched_check(l->sched, need, e)
-                    : err_set(e, ERR_UNAVAILABLE, "nobody has said what there is to lend");
+    return l->sched
+               ? sched_check(l->sched, need, e)
+               : err_set(e, ERR_UNAVAILABLE, "the scheduler is not configured; see the shim's log");
 }
 
 int lend_ask(struct lend *l, struct loan *loan, struct err *e)

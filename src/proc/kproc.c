@@ -206,7 +206,7 @@ static void raise_files(void)
 int kproc_setup(uv_loop_t *loop, struct err *e)
 {
     if (prctl(PR_SET_CHILD_SUBREAPER, 1) < 0)
-        return err_errno(e, errno, "becoming the parent of orphans");
+        return err_errno(e, errno, "becoming a child subreaper");
     memset(&st, 0, sizeof st);
     list_init(&st.watches);
     find_oom_file();
@@ -337,7 +337,7 @@ const char *kproc_cause(int status, int oom, char out[KPROC_CAUSE_MAX])
     if (oom)
         snprintf(out, KPROC_CAUSE_MAX, "out of memory");
     else if (status == KPROC_UNSEEN)
-        snprintf(out, KPROC_CAUSE_MAX, "nobody knows how");
+        snprintf(out, KPROC_CAUSE_MAX, "unknown cause");
     else if (WIFSIGNALED(status)) {
         const char *name = sigabbrev_np(WTERMSIG(status));
         snprintf(out, KPROC_CAUSE_MAX, name ? "killed by signal %d (SIG%s)" : "killed by signal %d",

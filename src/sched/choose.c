@@ -75,8 +75,8 @@ static int set_time(const char *name, const char *text, int64_t *ret, struct err
 {
     int64_t us;
     if (number_time(text, &us) < 0 || us < SCHED_SECOND || us > 30 * DAY)
-        return err_set(e, ERR_INVALID, "%s:%.40s: wanted is a time from 1s to 30d, as %s:30m", name,
-                       text, name);
+        return err_set(e, ERR_INVALID, "%s:%.40s: expected a time from 1s to 30d, such as %s:30m",
+                       name, text, name);
     *ret = us;
     return 0;
 }
@@ -85,7 +85,7 @@ static int set_replicas(const char *name, const char *text, uint32_t *ret, struc
 {
     int64_t n;
     if (number_decimal(text, strlen(text), 1, REPLICAS_MAX, &n) < 0 || n < 1)
-        return err_set(e, ERR_INVALID, "%s:%.40s: wanted is a number of nodes from 1 to %d", name,
+        return err_set(e, ERR_INVALID, "%s:%.40s: expected a number of nodes from 1 to %d", name,
                        text, REPLICAS_MAX);
     *ret = (uint32_t)n;
     return 0;

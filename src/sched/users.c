@@ -271,8 +271,8 @@ static int check_hours(const struct users *u, const struct user *w, const struct
     if (!l->hours_us || spent < (double)l->hours_us)
         return 0;
     return err_set(e, ERR_LIMIT,
-                   "the GPU-hours are used up: %.1f of the %.1f that %s may have in %.1f "
-                   "hours (%s). There are new ones in %.1f hours; cells without GPUs run as before",
+                   "the GPU-hours are used up: %.1f of the %.1f that %s may have in %.1f hours "
+                   "(%s). The quota resets in %.1f hours; CPU cells still run",
                    spent / HOUR, (double)l->hours_us / HOUR, whose->who,
                    (double)l->period_us / HOUR, whose->option,
                    (double)(w->here.period + l->period_us - u->now) / HOUR);

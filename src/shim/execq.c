@@ -156,10 +156,9 @@ int execq_push(struct execq *q, struct jmsg *m, struct err *e)
         return 0;
     }
     if (q->count >= EXECQ_MAX)
-        return err_set(e, ERR_BUSY, "%d requests wait for this kernel already", EXECQ_MAX);
+        return err_set(e, ERR_BUSY, "the kernel's queue is full (%d requests)", EXECQ_MAX);
     if (q->count && q->bytes + jmsg_bytes(m) > EXECQ_BYTES_MAX)
-        return err_set(e, ERR_BUSY, "requests of %zu MiB wait for this kernel already",
-                       q->bytes >> 20);
+        return err_set(e, ERR_BUSY, "the kernel's queue is full (%zu MiB)", q->bytes >> 20);
     add(q, m, !*h->subshell_id && strcmp(h->msg_type, "execute_request") == 0);
     pump(q);
     return 0;

@@ -131,6 +131,6 @@ char *kenv_hash_seed(const char *data)
     char *seed = xasprintf("%u", r);
     struct err e = {0};
     if (fs_write_path(path, seed, strlen(seed), 0600, &e) < 0)
-        log_warn("hash seed not kept", "reason", e.msg, NULL);
+        log_warn("cannot save the hash seed", "reason", e.msg, NULL);
     return seed;
 }

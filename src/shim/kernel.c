@@ -17,8 +17,8 @@ struct waiter {
 void kernel_move(struct kernel *k, enum kstate to)
 {
     if (!kstate_allowed(k->state, to))
-        log_error("move of a kernel that should not happen", "kernel", k->id, "from",
-                  kstate_name(k->state), "to", kstate_name(to), NULL);
+        log_error("invalid kernel state transition", "kernel", k->id, "from", kstate_name(k->state),
+                  "to", kstate_name(to), NULL);
     k->state = to;
     k->host->changed(k->host->arg, k, 1);
 }

@@ -23,11 +23,10 @@ static void look_at_clock(void *arg)
     if (sys.wall_us() < d->plan.start_us)
         return; /* timers do not know when the clock is set, or the machine was suspended */
     d->timer = loop_timer_stop(d->timer);
-    autofree char *text = xasprintf(
-        "Was deferred for %.1f hours: by the forecast a kWh emits %.0f g CO2e now, and would have "
-        "emitted %.0f then (%.0f %% less).",
-        (double)(d->plan.start_us - d->asked_us) / 3.6e9, d->plan.then, d->plan.now,
-        100 * (1 - d->plan.then / d->plan.now));
+    autofree char *text = xasprintf("Deferred for %.1f hours: forecast carbon intensity is now "
+                                    "%.0f g CO2e/kWh instead of %.0f (%.0f %% less).",
+                                    (double)(d->plan.start_us - d->asked_us) / 3.6e9, d->plan.then,
+                                    d->plan.now, 100 * (1 - d->plan.then / d->plan.now));
     show(k, text);
     k->host->changed(k->host->arg, k, 0);
     execq_ready(k->queue, k->state == KSTATE_READY);
@@ -39,7 +38,7 @@ static int begin(struct kernel *k, int64_t within_us, struct err *e)
     struct carbon *c;
     char start[SYS_TIME_MAX];
     if (!k->host->carbon || !*k->host->carbon)
-        return err_set(e, ERR_CONFIG, "nobody has said what the grid emits (carbon)");
+        return err_set(e, ERR_CONFIG, "no carbon intensity source; set --carbon");
     int rc = carbon_open(k->host->carbon, &c, e);
     if (rc < 0)
         return rc;
@@ -49,15 +48,14 @@ static int begin(struct kernel *k, int64_t within_us, struct err *e)
     if (d->plan.start_us <= d->asked_us)
         return err_set(
             e, ERR_NOT_FOUND,
-            "no hour until then is expected to be much better than this one, with %.0f g "
-            "CO2e for a kWh",
+            "carbon intensity (%.0f g CO2e/kWh) is not forecast to fall by 5%% before the deadline",
             d->plan.now);
     d->timer = loop_timer_start(k->host->loop, LOOK_MS, LOOK_MS, look_at_clock, k);
     sys_time_iso(d->plan.start_us, start);
-    autofree char *text = xasprintf("Waits until %.10s %.5s UTC for cleaner energy: %.0f g CO2e "
-                                    "for a kWh instead of %.0f, by the "
-                                    "forecast. Interrupt takes it out of the queue.",
-                                    start, start + 11, d->plan.then, d->plan.now);
+    autofree char *text =
+        xasprintf("Waiting until %.10s %.5s UTC for lower carbon intensity (forecast: %.0f g "
+                  "CO2e/kWh instead of %.0f). Interrupt the kernel to cancel.",
+                  start, start + 11, d->plan.then, d->plan.now);
     show(k, text);
     k->host->changed(k->host->arg, k, 0);
     return 0;
@@ -71,7 +69,7 @@ int kernel_defer(struct kernel *k, struct jmsg *m, int64_t within_us)
     kernel_defer_end(k, k->defer.cell);
     k->defer.cell = jmsg_ref(m);
     if (begin(k, within_us, &e) < 0) {
-        autofree char *text = xasprintf("Starts at once: %s.", e.msg);
+        autofree char *text = xasprintf("Not deferred: %s.", e.msg);
         show(k, text);
     }
     return k->defer.timer != NULL;

@@ -71,14 +71,13 @@ static void tell_place(void *arg)
     need_text(&k->loan.need, need);
     autofree char *text =
         limit == SCHED_USERS
-            ? xasprintf("Waits for %s until another cell of %s has ended: that is the most that "
-                        "one user may have at once here (user-limit).",
+            ? xasprintf("Waiting for %s until another cell of %s finishes (user-limit reached).",
                         need, k->loan.user)
         : limit == SCHED_GROUPS
-            ? xasprintf("Waits for %s until another cell of the group %s has ended: it has the "
-                        "most that it may have at once here (group-limit).",
+            ? xasprintf("Waiting for %s until another cell of the group %s finishes (group-limit "
+                        "reached).",
                         need, lend_group(k->host->lend, &k->loan))
-            : xasprintf("Waits for %s: number %u in the queue.", need, place);
+            : xasprintf("Waiting for %s (position %u in the queue).", need, place);
     show(k, "queue", text, k->place > 0);
     set_place(k, place);
 }
@@ -94,8 +93,8 @@ static void tell_no_more(struct kernel *k)
 void kernel_lease_abort(struct kernel *k)
 {
     char need[NEED_TEXT_MAX];
-    autofree char *text = xasprintf("Has not run: it was stopped while it waited for %s.",
-                                    need_text(&k->loan.need, need));
+    autofree char *text =
+        xasprintf("Not run: cancelled while waiting for %s.", need_text(&k->loan.need, need));
     if (k->place)
         show(k, "queue", text, 1);
     set_place(k, 0);
@@ -155,8 +154,8 @@ static void tell_pause(struct kernel *k, int begins)
     int64_t now = sys.mono_us();
     k->paused_us += begins ? -now : now;
     autofree char *text =
-        begins ? xstrdup("Paused, so that shorter cells can run. It goes on by itself.")
-               : xasprintf("Was paused for %.1f s, so that shorter cells could run.",
+        begins ? xstrdup("Paused so that shorter cells can run. It resumes automatically.")
+               : xasprintf("Paused for %.1f s so that shorter cells could run.",
                            (double)k->paused_us / 1e6);
     show(k, "pause", text, k->pauses++ > 0);
 }
@@ -219,7 +218,7 @@ static void note_use(struct kernel *k, const struct loan *l)
                             .joules = l->use.joules,
                             .measured = l->use.measured};
     if (usage_add(k->host->data, &u, &e) < 0)
-        log_warn("what a cell has used is not noted", "kernel", k->id, "reason", e.msg, NULL);
+        log_warn("cannot write the usage log", "kernel", k->id, "reason", e.msg, NULL);
 }
 
 static void give_back(struct kernel *k)
@@ -271,8 +270,8 @@ static int has_process(struct kernel *k, struct err *e)
     give_back(k);
     k->wanted = jmsg_unref(k->wanted);
     return err_set(e, ERR_CONFLICT,
-                   "the devices that this kernel has used before are taken. Others need another "
-                   "process, and this one has to stay: %s",
+                   "using different devices requires a new kernel process, and this one cannot be "
+                   "replaced: %s",
                    why);
 }
 

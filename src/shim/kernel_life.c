@@ -138,7 +138,7 @@ static void on_forked(void *arg, pid_t pid, const struct err *e)
     struct kernel *k = arg;
     k->forking = 0;
     if (e && k->state == KSTATE_LAUNCHING) {
-        log_warn("kernel is spawned plainly", "kernel", k->id, "reason", e->msg, NULL);
+        log_warn("starting kernel without a zygote", "kernel", k->id, "reason", e->msg, NULL);
         autojson json_t *env = kernel_environment(k);
         spawn(k, env);
     } else if (e) {
@@ -196,7 +196,7 @@ void kernel_launch(struct kernel *k)
         if (zygotes_fork(k->host->zygotes, zygote_of(k), &f, on_forked, k, &e) == 0)
             return;
         k->forking = 0;
-        log_info("kernel is spawned plainly", "kernel", k->id, "reason", e.msg, NULL);
+        log_info("starting kernel without a zygote", "kernel", k->id, "reason", e.msg, NULL);
     }
     spawn(k, env);
 }

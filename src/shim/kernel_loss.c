@@ -15,9 +15,9 @@ void kernel_notice(struct kernel *k, const char *text)
 static void tell(struct kernel *k, const struct jmsg *request)
 {
     autofree char *cause = STEAL(k->lost);
-    autofree char *text = xasprintf("The process of this kernel had ended (%s). A new one runs "
-                                    "now: ALL VARIABLES ARE GONE.%s%s",
-                                    cause, k->notice ? " " : "", k->notice ? k->notice : "");
+    autofree char *text =
+        xasprintf("The kernel crashed (%s) and was restarted: ALL VARIABLES ARE GONE.%s%s", cause,
+                  k->notice ? " " : "", k->notice ? k->notice : "");
     kernel_say(
         k, JCHAN_IOPUB, "display_data", request,
         json_pack("{s:{s:s},s:{},s:{}}", "data", "text/plain", text, "metadata", "transient"));

@@ -23,11 +23,10 @@ static void end_greedy(struct kernel *k, uint64_t used)
     uint32_t mib = k->loan.need.memory;
     free(k->greed);
     k->greed =
-        xasprintf("out of memory: the kernel's processes had %.1f GiB, and this cell has asked for "
-                  "mem=%uM, the variables of earlier cells included. It can ask for more, as "
-                  "%%%%reitos mem=%uM%s",
+        xasprintf("out of memory: the kernel used %.1f GiB, including variables of earlier cells, "
+                  "but this cell requested mem=%uM. Request more, for example %%%%reitos mem=%uM%s",
                   (double)used / (1 << 30), mib, 2 * mib,
-                  kernel_keeps_state(k) ? "; what earlier cells have left is kept" : "");
+                  kernel_keeps_state(k) ? "; saved variables are kept" : "");
     kproc_sweep(k->pid, k->id, SIGKILL);
 }
 

@@ -154,8 +154,8 @@ static json_t *error_content(const char *ename, const char *evalue, int64_t coun
 void kernel_say_failed(struct kernel *k, struct jmsg *request, const char *cause)
 {
     int goes_on = !k->quiet && kernel_keeps_state(k);
-    autofree char *text = xasprintf(
-        "%s%s", cause, goes_on ? "; what earlier cells left is kept for the next one" : "");
+    autofree char *text =
+        xasprintf("%s%s", cause, goes_on ? "; saved variables are restored for the next cell" : "");
     if (!k->quiet)
         kernel_say(k, JCHAN_IOPUB, "error", request, error_content("KernelDied", text, -1));
     kernel_say(k, JCHAN_SHELL, "execute_reply", request,

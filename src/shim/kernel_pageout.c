@@ -52,7 +52,7 @@ static void done(void *arg)
         return;
     }
     if (o->rc < 0)
-        log_warn("a paused cell keeps its memory", "kernel", o->k->id, "reason", o->e.msg, NULL);
+        log_warn("cannot page out a paused cell", "kernel", o->k->id, "reason", o->e.msg, NULL);
     if (o->rc == 0)
         o->timer = loop_timer_start(o->loop, LOOK_MS + (uint64_t)o->took_us * PART / 1000, LOOK_MS,
                                     on_time, o);

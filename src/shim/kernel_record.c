@@ -62,7 +62,7 @@ static void on_retry(void *arg)
     }
     k->retry = loop_timer_stop(k->retry);
     k->backlog_lost = 0;
-    log_info("journal of a kernel is written again", "kernel", k->id, NULL);
+    log_info("kernel journal is writable again", "kernel", k->id, NULL);
     set_error(k, NULL);
 }
 

@@ -74,7 +74,7 @@ static void stays_here(struct kernel *k, const char *why)
 {
     struct err e;
     k->leaves = k->renews = 0;
-    err_set(&e, ERR_BUSY, "kernel %s cannot leave: %s", k->id, why);
+    err_set(&e, ERR_BUSY, "kernel %s cannot migrate: %s", k->id, why);
     kernel_tell(k, KERNEL_LEFT, &e);
     execq_ready(k->queue, k->state == KSTATE_READY);
 }
@@ -108,7 +108,7 @@ static void on_doze(void *arg)
     if (k->state != KSTATE_READY || (k->host->sleep_s <= 0 && !k->renews))
         return;
     if (k->renews && !kernel_keeps_state(k)) {
-        refuse(k, "it does not keep its state");
+        refuse(k, "it does not save its state");
     } else if (k->renews) {
         kernel_renew(k);
         return;
@@ -146,9 +146,9 @@ void kernel_leave(struct kernel *k)
     if (k->state == KSTATE_ASLEEP)
         kernel_tell(k, KERNEL_LEFT, NULL);
     else if (k->state == KSTATE_STOPPING || k->state == KSTATE_DEAD)
-        stays_here(k, "it has ended");
+        stays_here(k, "it has stopped");
     else if (k->info && !kernel_keeps_state(k))
-        stays_here(k, "it does not keep its state");
+        stays_here(k, "it does not save its state");
     else
         kernel_renew(k);
 }

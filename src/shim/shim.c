@@ -192,7 +192,7 @@ static void on_grace(void *arg)
         return;
     }
     if (!s->idle)
-        log_info("nobody came back: kernels are ended", NULL);
+        log_info("grace period expired; stopping kernels", NULL);
     shim_end(s, 0, 1);
 }
 

@@ -139,7 +139,7 @@ static void set_lend(struct shim *s, const json_t *r)
     free(s->host.carbon);
     s->host.carbon = carbon_file(json_get_str(r, "carbon", ""), s->host.data);
     if (rc < 0)
-        log_warn("devices are not lent as configured", "reason", e.msg, NULL);
+        log_warn("cannot apply the scheduling options", "reason", e.msg, NULL);
 }
 
 /* What an earlier daemon had begun with other nodes: the new one knows nothing of it, and nobody
@@ -178,7 +178,7 @@ static int op_hello(struct op_call *o, struct err *e)
 {
     struct shim *s = o->shim;
     if (json_get_int(o->r, "version", 0) != SHIM_PROTOCOL)
-        return err_set(e, ERR_UNSUPPORTED, "reitos-shim speaks protocol %d; end it, then try again",
+        return err_set(e, ERR_UNSUPPORTED, "reitos-shim uses protocol %d; stop it, then try again",
                        SHIM_PROTOCOL);
     if (!o->client->hello) {
         o->client->hello = 1;
@@ -212,7 +212,7 @@ static int op_start(struct op_call *o, struct err *e)
     struct kernel *k;
     const char *id = json_get_str(o->r, "k", "");
     if (o->shim->ending)
-        return err_set(e, ERR_UNAVAILABLE, "reitos-shim is ending");
+        return err_set(e, ERR_UNAVAILABLE, "reitos-shim is shutting down");
     if (shim_find(o->shim, id))
         return err_set(e, ERR_EXISTS, "kernel %s exists already", id);
     int rc = kernel_start(&o->shim->host, o->r, &k, e);

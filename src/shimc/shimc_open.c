@@ -122,7 +122,7 @@ static char *last_line(const char *log, size_t before)
 {
     autobuf struct buf b = BUF_INIT(2 * LOG_MAX);
     if (fs_read_path(log, b.max, &b, NULL) < 0 || b.len <= before)
-        return xstrdup("it said nothing");
+        return xstrdup("no error output");
     while (b.len && b.data[b.len - 1] == '\n')
         b.data[--b.len] = '\0';
     const char *nl = strrchr(b.data, '\n');
