@@ -1,5 +1,5 @@
 /* reitos: the command line. */
-#include "cli/core/cli.h"
+#include "cli/commands/table.h"
 
 int main(int argc, char **argv)
 {

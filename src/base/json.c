@@ -22,7 +22,8 @@ static json_t *load(const char *text, size_t len, json_error_t *je)
 int json_parse(const void *text, size_t len, json_t **ret, struct err *e)
 {
     if (len > JSON_TEXT_MAX)
-        return err_set(e, ERR_TOO_LARGE, "JSON text of %zu bytes", len);
+        return err_set(e, ERR_TOO_LARGE, "JSON text of %zu bytes is larger than the limit of 1 GiB",
+                       len);
     json_error_t je;
     json_t *v = load(len ? text : "", len, &je);
     if (!v) {

@@ -60,7 +60,7 @@ static int skip(struct reader *r)
         } else if (starts(r, "/*")) {
             const char *close = memmem(r->p + 2, (size_t)(r->end - r->p - 2), "*/", 2);
             if (!close)
-                return fail(r, "comment without end") != NULL;
+                return fail(r, "unterminated comment") != NULL;
             r->p = close + 2;
         } else {
             return 1;
@@ -104,10 +104,10 @@ static int read_unicode(struct reader *r, struct buf *out)
         if (!hex(r, 4, &low))
             return 0;
         if (low < 0xDC00 || low > 0xDFFF)
-            return fail(r, "half of a surrogate pair") != NULL;
+            return fail(r, "unpaired surrogate") != NULL;
         c = 0x10000 + ((c - 0xD800) << 10) + (low - 0xDC00);
     } else if (c >= 0xD800 && c < 0xE000) {
-        return fail(r, "half of a surrogate pair") != NULL;
+        return fail(r, "unpaired surrogate") != NULL;
     }
     if (!c)
         return fail(r, "NUL in a string") != NULL;
@@ -122,7 +122,7 @@ static int read_escape(struct reader *r, struct buf *out)
     int c = peek(r);
     unsigned code;
     if (c < 0)
-        return fail(r, "string without end") != NULL;
+        return fail(r, "unterminated string") != NULL;
     r->p++;
     if (c == 'u')
         return read_unicode(r, out);
@@ -153,7 +153,7 @@ static int read_string(struct reader *r, struct buf *out)
     for (;;) {
         int c = peek(r);
         if (c < 0 || c == '\n' || c == '\r')
-            return fail(r, "string without end") != NULL;
+            return fail(r, "unterminated string") != NULL;
         r->p++;
         if (c == quote)
             return 1;
@@ -188,7 +188,7 @@ static int read_key(struct reader *r, struct buf *out)
         }
         r->p++;
         if (peek(r) != 'u')
-            return fail(r, "only \\u may stand in a name") != NULL;
+            return fail(r, "only \\u escapes are allowed in a name") != NULL;
         r->p++;
         if (!read_unicode(r, out))
             return 0;

@@ -62,7 +62,7 @@ static int split(const char *body, size_t len, struct slice *parts, size_t n, st
         at += part;
     }
     if (at != len)
-        return err_set(e, ERR_PROTOCOL, "malformed frame: %zu bytes left over", len - at);
+        return err_set(e, ERR_PROTOCOL, "malformed frame: %zu trailing bytes", len - at);
     return 0;
 }
 
@@ -77,7 +77,7 @@ static int deliver(const char *body, size_t len, frame_cb cb, void *arg, struct 
         return rc;
     autojson json_t *head = NULL;
     if (json_parse(parts[0].data, parts[0].len, &head, NULL) < 0 || !json_is_object(head))
-        return err_set(e, ERR_PROTOCOL, "malformed frame: its head is not a JSON object");
+        return err_set(e, ERR_PROTOCOL, "malformed frame: the header is not a JSON object");
     struct frame f = {head, parts + 1, n - 1};
     rc = cb(arg, &f, e);
     return rc < 0 ? rc : 0;

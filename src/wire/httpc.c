@@ -36,7 +36,8 @@ static void load_curl(void)
 int curl_load(struct err *e)
 {
     pthread_once(&once, load_curl);
-    return *missing ? err_set(e, ERR_UNSUPPORTED, "no HTTP requests: %s", missing) : 0;
+    return *missing ? err_set(e, ERR_UNSUPPORTED, "cannot initialize the HTTP client: %s", missing)
+                    : 0;
 }
 
 static size_t on_body(char *data, size_t size, size_t n, void *arg)
@@ -143,7 +144,7 @@ int httpc_prepare(struct httpc_easy *h, const struct httpc_request *q, int copy,
     h->curl = curl.easy_init();
     if (!h->curl || add_headers(&h->headers, q->headers) < 0) {
         httpc_done(h);
-        return err_set(e, ERR_MEMORY, "no memory for a request");
+        return err_set(e, ERR_MEMORY, "out of memory for an HTTP request");
     }
     set_options(h, q, copy);
     return 0;

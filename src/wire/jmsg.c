@@ -48,17 +48,19 @@ int jmsg_new(enum jchan ch, const struct slice *parts, size_t nparts, struct jms
              struct err *e)
 {
     if (nparts < JPART_BUFFERS || nparts > JMSG_MAX_PARTS)
-        return err_set(e, ERR_PROTOCOL, "Jupyter message of %zu parts", nparts);
+        return err_set(e, ERR_PROTOCOL, "Jupyter message has an invalid number of parts (%zu)",
+                       nparts);
     size_t bytes = 0;
     for (size_t i = 0; i < nparts; i++) {
         if (parts[i].len > JMSG_MAX_BYTES - bytes)
-            return err_set(e, ERR_PROTOCOL, "Jupyter message over %zu bytes", JMSG_MAX_BYTES);
+            return err_set(e, ERR_PROTOCOL, "Jupyter message is larger than %zu bytes",
+                           JMSG_MAX_BYTES);
         bytes += parts[i].len;
     }
     size_t table = sizeof(struct jmsg_full) + nparts * sizeof(struct slice);
     struct jmsg_full *m = malloc(table + bytes + nparts);
     if (!m)
-        return err_set(e, ERR_MEMORY, "no memory for a message of %zu bytes", bytes);
+        return err_set(e, ERR_MEMORY, "out of memory for a message of %zu bytes", bytes);
     *m = (struct jmsg_full){.pub = {.refs = 1, .channel = ch, .nparts = nparts, .parts = m->parts},
                             .bytes = bytes};
     char *p = (char *)m + table;
@@ -158,7 +160,8 @@ size_t jmsg_bytes(const struct jmsg *m)
 int jmsg_json(const struct jmsg *m, int part, json_t **ret, struct err *e)
 {
     if (part < 0 || (size_t)part >= m->nparts)
-        return err_set(e, ERR_INVALID, "no part %d in a message of %zu", part, m->nparts);
+        return err_set(e, ERR_INVALID, "part %d is missing from a message with %zu parts", part,
+                       m->nparts);
     return json_parse(m->parts[part].data, m->parts[part].len, ret, e);
 }
 
@@ -261,7 +264,7 @@ static int repaired(enum jchan ch, const struct slice *parts, size_t n, struct j
     for (size_t i = 0; i < JPART_BUFFERS; i++) {
         buf_init(&texts[i], JMSG_MAX_BYTES);
         if (rc == 0 && (rc = utf8_repair(parts[i].data, parts[i].len, &texts[i])) < 0)
-            err_set(e, rc, "a message that is not UTF-8 and too large");
+            err_set(e, rc, "message contains invalid UTF-8 and is too large to repair");
         copy[i] = (struct slice){buf_str(&texts[i]), texts[i].len};
     }
     if (rc == 0)
@@ -283,13 +286,14 @@ int jmsg_from_zmq(enum jchan ch, const struct slice *frames, size_t n, const cha
     while (i < n && !is_delimiter(&frames[i]))
         i++;
     if (n < 2 + JPART_BUFFERS || i > n - 2 - JPART_BUFFERS)
-        return err_set(e, ERR_PROTOCOL, "ZeroMQ message of %zu frames is no Jupyter message", n);
+        return err_set(e, ERR_PROTOCOL, "ZeroMQ message with %zu frames is not a Jupyter message",
+                       n);
     const struct slice *sig = &frames[i + 1], *parts = &frames[i + 2];
     if (*key) {
         char want[65];
         sign(parts, key, want);
         if (sig->len != 64 || !crypto_equal(sig->data, want, 64))
-            return err_set(e, ERR_DENIED, "Jupyter message with a wrong signature");
+            return err_set(e, ERR_DENIED, "Jupyter message has an invalid signature");
     }
     for (size_t k = 0; k < JPART_BUFFERS; k++)
         if (!utf8_valid(parts[k].data, parts[k].len))

@@ -76,7 +76,7 @@ int jmsg_decode_v1(const void *data, size_t len, struct jmsg **ret, struct err *
     const char *p = data;
     uint64_t n = len >= 8 ? get_le64(p) : 0;
     if (n < V1_FIXED || n > JMSG_MAX_PARTS + 2 || len < 8 * (n + 1))
-        return err_set(e, ERR_PROTOCOL, "malformed message frame: table of offsets");
+        return err_set(e, ERR_PROTOCOL, "malformed message frame: invalid offset table");
     autofree struct slice *parts = xcalloc(n, sizeof *parts);
     uint64_t at = get_le64(p + 8);
     if (at < 8 * (n + 1))
@@ -158,7 +158,7 @@ static int legacy_parts(const void *data, size_t len, int binary, struct slice *
     const char *p = data;
     size_t n = binary ? (len >= 4 ? get_be32(p) : 0) : 1;
     if (n < 1 || n > JMSG_MAX_PARTS || (binary && len < 4 * (n + 1)))
-        return err_set(e, ERR_PROTOCOL, "malformed message frame: table of offsets");
+        return err_set(e, ERR_PROTOCOL, "malformed message frame: invalid offset table");
     autofree struct slice *parts = xcalloc(n, sizeof *parts);
     parts[0] = (struct slice){p, len};
     for (size_t i = 0; binary && i < n; i++) {
@@ -192,7 +192,7 @@ static int legacy_object(const json_t *o, struct slice *parts, size_t n, struct 
     if (rc < 0)
         return rc;
     if (!json_is_object(json_object_get(o, "header")))
-        return err_set(e, ERR_PROTOCOL, "a message without header");
+        return err_set(e, ERR_PROTOCOL, "message has no header");
     static const char *const names[] = {"header", "parent_header", "metadata", "content"};
     char *texts[JPART_BUFFERS] = {NULL};
     for (int i = 0; i < JPART_BUFFERS && rc == 0; i++)
@@ -217,7 +217,7 @@ int jmsg_decode_legacy(const void *data, size_t len, int binary, struct jmsg **r
     if ((rc = json_parse(in[0].data, in[0].len, &o, e)) < 0)
         return rc;
     if (!json_is_object(o))
-        return err_set(e, ERR_PROTOCOL, "a message that is not a JSON object");
+        return err_set(e, ERR_PROTOCOL, "message is not a JSON object");
     size_t nbuf = n - 1;
     autofree struct slice *parts = xcalloc(JPART_BUFFERS + nbuf, sizeof *parts);
     if (nbuf)

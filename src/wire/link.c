@@ -85,10 +85,10 @@ static int use_keys(struct link_keys *k, const char *path, BIO *file, struct err
              X509_STORE_add_cert(SSL_CTX_get_cert_store(k->ctx), authority) != 1)
         rc = tls_error(e, ERR_CONFIG, path);
     else if (!common_name(own, k->name))
-        rc = err_set(e, ERR_CONFIG, "%s: its certificate names no node", path);
+        rc = err_set(e, ERR_CONFIG, "%s: the certificate has no node name", path);
     else if (X509_cmp_current_time(X509_get0_notAfter(own)) < 0)
-        log_error("the certificate of this node has expired, and no other trusts it: `reitos "
-                  "cluster init` makes a new one",
+        log_error("this node's certificate has expired and other nodes will reject it; create a "
+                  "new one with `reitos cluster init`",
                   "file", path, NULL);
     EVP_PKEY_free(key);
     X509_free(own);
@@ -178,7 +178,7 @@ static void tell_closed(void *arg)
     int64_t now = sys.mono_us();
     if (!ops && (!told_us || now - told_us > TELL_US)) { /* it never came so far as to be owned */
         told_us = now;
-        log_warn("connection of a node refused", "peer", l->address, "reason", why.msg, NULL);
+        log_warn("rejected a node connection", "peer", l->address, "reason", why.msg, NULL);
     }
     destroy(l);
     if (ops)
@@ -201,7 +201,7 @@ static void on_net_failed(void *arg, int status)
 
 static void on_deadline(void *arg)
 {
-    lose(arg, ERR_TIMEOUT, "does not answer");
+    lose(arg, ERR_TIMEOUT, "peer is not responding");
 }
 
 /* ---- encryption ---- */
@@ -212,7 +212,7 @@ static void flush_net(struct link *l)
     int n;
     while ((n = BIO_read(l->to_net, piece, sizeof piece)) > 0) {
         if (buf_append(&l->net.out, piece, (size_t)n) < 0) {
-            lose(l, ERR_TOO_LARGE, "it takes too little");
+            lose(l, ERR_TOO_LARGE, "send queue is full; the peer reads too slowly");
             return;
         }
     }
@@ -243,7 +243,9 @@ static int check_peer(struct link *l)
     int ok = common_name(cert, l->peer);
     X509_free(cert);
     if (!ok || (l->want && strcmp(l->want, l->peer) != 0)) {
-        lose(l, ERR_DENIED, ok ? "another node answers there" : "its certificate names no node");
+        lose(l, ERR_DENIED,
+             ok ? "a different node responded at this address"
+                : "peer certificate has no node name");
         return -1;
     }
     return 0;
@@ -270,9 +272,9 @@ static void distrust(struct link *l)
     struct err e;
     long verdict = SSL_get_verify_result(l->ssl);
     if (verdict == X509_V_OK)
-        tls_error(&e, ERR_DENIED, "no trust");
+        tls_error(&e, ERR_DENIED, "TLS error");
     else
-        err_set(&e, ERR_DENIED, "no trust: %s", X509_verify_cert_error_string(verdict));
+        err_set(&e, ERR_DENIED, "TLS error: %s", X509_verify_cert_error_string(verdict));
     ERR_clear_error();
     lose(l, ERR_DENIED, e.msg);
 }
@@ -299,7 +301,7 @@ static void deliver(struct link *l)
     ERR_clear_error(); /* SSL_get_error() would take what others have left there for ours */
     while (n > 0) {
         if (buf_reserve(&l->in, 16384, &room) < 0) {
-            lose(l, ERR_TOO_LARGE, "it sends too much");
+            lose(l, ERR_TOO_LARGE, "peer exceeded the receive buffer limit");
             return;
         }
         n = SSL_read(l->ssl, room, 16384);
@@ -309,7 +311,7 @@ static void deliver(struct link *l)
     if (l->in.len && l->ops && l->ops->data(l->arg, &l->in, &e) < 0 && !l->closed)
         lose(l, ERR_PROTOCOL, e.msg);
     if (!l->closed && why != SSL_ERROR_WANT_READ)
-        lose(l, ERR_UNAVAILABLE, "it has closed the connection");
+        lose(l, ERR_UNAVAILABLE, "connection closed by peer");
 }
 
 /* ---- the network ---- */
@@ -327,8 +329,7 @@ static void on_read(uv_stream_t *st, ssize_t n, const uv_buf_t *b)
     if (n == 0 || l->closed || l->fail)
         return;
     if (n < 0) {
-        lose(l, ERR_UNAVAILABLE,
-             n == UV_EOF ? "it has closed the connection" : uv_strerror((int)n));
+        lose(l, ERR_UNAVAILABLE, n == UV_EOF ? "connection closed by peer" : uv_strerror((int)n));
         return;
     }
     BIO_write(l->from_net, b->base, (int)n);

@@ -100,7 +100,7 @@ int link_identity_new(const struct link_identity *authority, const char *name, c
     char why[256];
     ERR_error_string_n(ERR_get_error(), why, sizeof why);
     ERR_clear_error();
-    return ok ? 0 : err_set(e, ERR_INTERNAL, "no key for %s can be made: %s", name, why);
+    return ok ? 0 : err_set(e, ERR_INTERNAL, "cannot create a key for %s: %s", name, why);
 }
 
 #define SECRET "REITOS CLUSTER SECRET"

@@ -170,13 +170,13 @@ static int check_cell(const json_t *cell, size_t i, struct err *e)
     if (!type)
         return err_set(e, ERR_INVALID, "notebook: cell %zu has no cell_type", i);
     if (strcmp(type, "code") != 0 && strcmp(type, "markdown") != 0 && strcmp(type, "raw") != 0)
-        return err_set(e, ERR_INVALID, "notebook: cell %zu is of the unknown type %.40s", i, type);
+        return err_set(e, ERR_INVALID, "notebook: cell %zu has the unknown type %.40s", i, type);
     if (source && !json_is_string(source) && !json_is_array(source))
-        return err_set(e, ERR_INVALID, "notebook: the source of cell %zu is no text", i);
+        return err_set(e, ERR_INVALID, "notebook: the source of cell %zu is not text", i);
     if (outputs && !json_is_array(outputs))
-        return err_set(e, ERR_INVALID, "notebook: the outputs of cell %zu are no list", i);
+        return err_set(e, ERR_INVALID, "notebook: the outputs of cell %zu are not a list", i);
     if (metadata && !json_is_object(metadata))
-        return err_set(e, ERR_INVALID, "notebook: the metadata of cell %zu is no object", i);
+        return err_set(e, ERR_INVALID, "notebook: the metadata of cell %zu is not an object", i);
     return 0;
 }
 
@@ -190,9 +190,9 @@ int nb_check(const json_t *notebook, struct err *e)
     if (version < 4)
         return err_set(e, ERR_INVALID, "notebook: nbformat %d is older than 4", (int)version);
     if (!json_is_array(cells))
-        return err_set(e, ERR_INVALID, "notebook: cells is missing or no list");
+        return err_set(e, ERR_INVALID, "notebook: cells is missing or not a list");
     if (metadata && !json_is_object(metadata))
-        return err_set(e, ERR_INVALID, "notebook: metadata is no object");
+        return err_set(e, ERR_INVALID, "notebook: metadata is not an object");
     size_t i;
     const json_t *cell;
     json_array_foreach(cells, i, cell)

@@ -305,7 +305,7 @@ static int watch(struct zsock *z, uv_loop_t *loop, struct err *e)
     uv_os_sock_t fd;
     size_t len = sizeof fd;
     if (zmq_getsockopt(z->sock, ZMQ_FD, &fd, &len) < 0)
-        return zerr(e, "descriptor of", z->endpoint);
+        return zerr(e, "getting the descriptor of", z->endpoint);
     int rc = uv_poll_init(loop, &z->poll, fd);
     if (rc < 0)
         return err_set(e, ERR_IO, "watching %s: %s", z->endpoint, uv_strerror(rc));
@@ -325,11 +325,11 @@ int zsock_open(struct zctx *ctx, uv_loop_t *loop, const struct zsock_conf *conf,
     z->arg = arg;
     list_init(&z->queue);
     z->sock = zmq_socket(ctx->ctx, zmq_type(conf->type));
-    int rc = z->sock ? set_up(z->sock, conf, e) : zerr(e, "socket for", conf->endpoint);
+    int rc = z->sock ? set_up(z->sock, conf, e) : zerr(e, "creating a socket for", conf->endpoint);
     if (rc == 0) {
         size_t len = sizeof z->endpoint;
         if (zmq_getsockopt(z->sock, ZMQ_LAST_ENDPOINT, z->endpoint, &len) < 0)
-            rc = zerr(e, "endpoint of", conf->endpoint);
+            rc = zerr(e, "getting the endpoint of", conf->endpoint);
     }
     if (rc == 0)
         rc = watch(z, loop, e);
@@ -368,12 +368,12 @@ static int enqueue(struct zsock *z, const struct slice *frames, size_t n, struct
     for (size_t i = 0; i < n; i++)
         bytes += frames[i].len;
     if (bytes > ZSOCK_QUEUE_MAX - z->pending)
-        return err_set(e, ERR_LIMIT, "%s takes no messages: %zu bytes wait", z->endpoint,
+        return err_set(e, ERR_LIMIT, "%s is not accepting messages: %zu bytes queued", z->endpoint,
                        z->pending);
     size_t table = sizeof(struct waiting) + n * sizeof *frames;
     struct waiting *w = malloc(table + bytes);
     if (!w)
-        return err_set(e, ERR_MEMORY, "no memory for a message of %zu bytes", bytes);
+        return err_set(e, ERR_MEMORY, "out of memory for a message of %zu bytes", bytes);
     char *p = (char *)w + table;
     w->n = n;
     w->bytes = bytes;
@@ -391,7 +391,7 @@ static int enqueue(struct zsock *z, const struct slice *frames, size_t n, struct
 int zsock_send(struct zsock *z, const struct slice *frames, size_t n, struct err *e)
 {
     if (n == 0 || z->closed)
-        return err_set(e, ERR_INVALID, "nothing can be sent to %s", z->endpoint);
+        return err_set(e, ERR_INVALID, "cannot send to %s", z->endpoint);
     int rc = list_empty(&z->queue) ? send_now(z, frames, n, e) : 0;
     if (rc == 0)
         rc = enqueue(z, frames, n, e);

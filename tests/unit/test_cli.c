@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "cli/commands/table.h"
 #include "cli/core/ask.h"
-#include "cli/core/cli.h"
 #include "cli/proxy/routes.h"
 #include "cli/runner/nbprep.h"
 
@@ -53,16 +53,16 @@ static void test_texts(void **state)
 {
     (void)state;
     autobuf struct buf help = BUF_INIT(1 << 20), man = BUF_INIT(1 << 20), comp = BUF_INIT(1 << 20);
-    cli_help(&help);
+    cli_help(&help, cli_commands);
     check_width(buf_str(&help), 100);
-    cli_man(&man);
-    cli_completion(&comp);
+    cli_man(&man, cli_commands);
+    cli_completion(&comp, cli_commands);
     for (size_t i = 0; cli_commands[i]; i++) {
         assert_non_null(strstr(buf_str(&help), cli_commands[i]->name));
         assert_non_null(strstr(buf_str(&comp), cli_commands[i]->name));
     }
     assert_non_null(strstr(buf_str(&man),
-                           ".SS \"reitos kernel\\-proxy [OPTIONS] [ARGUMENTS OF THE KERNEL]\"\n"));
+                           ".SS \"reitos kernel\\-proxy [OPTIONS] [KERNEL_ARGUMENTS]\"\n"));
     assert_non_null(strstr(buf_str(&man), "\\fB\\-\\-allow\\-errors\\fR\n"));
     assert_non_null(strstr(buf_str(&man), ".SH EXIT STATUS\n"));
     assert_non_null(strstr(buf_str(&comp), "complete -o filenames -F _reitos reitos\n"));

@@ -179,7 +179,7 @@ static void test_strangers_are_refused(void **state)
     assert_int_equal(f->server.opened, 0);
     link_dial(&f->loop, f->b, f->address, "c", &ops, &f->client);
     RUN_UNTIL(f, f->client.closed == 2);
-    assert_non_null(strstr(f->client.why, "another node answers there"));
+    assert_non_null(strstr(f->client.why, "a different node responded"));
 }
 
 static void test_nobody_there(void **state)

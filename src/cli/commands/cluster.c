@@ -30,13 +30,12 @@ static int read_host(const char *text, struct host *h, struct err *e)
     const char *address = text[n] ? text + n + 1 : text;
     if (!n || n > 63 || strspn(text, "abcdefghijklmnopqrstuvwxyz0123456789-") != n || !*address)
         return err_set(e, ERR_INVALID,
-                       "%s: a host is NAME or NAME=ADDRESS; the name has small letters, digits and "
-                       "dashes",
+                       "%s: specify a host as NAME or NAME=ADDRESS; NAME may contain lowercase "
+                       "letters, digits and dashes",
                        text);
     if (strchr(address, ':'))
         return err_set(e, ERR_INVALID,
-                       "%s: an address has no port, and an IPv6 address is given by its name",
-                       text);
+                       "%s: specify the address without a port; for IPv6, use a host name", text);
     *h = (struct host){xstrndup(text, n), xstrdup(address)};
     return 0;
 }
@@ -166,7 +165,8 @@ static int run_init(struct cli *c, struct err *e)
     for (int i = 0; i < n && rc == 0; i++)
         rc = read_host(c->operands[i + 1], &h[i], e);
     if (rc == 0 && n < 1 && !cli_given(c, "meta"))
-        rc = err_set(e, ERR_INVALID, "name all hosts at once: reitos cluster init h1 h2 h3");
+        rc = err_set(e, ERR_INVALID,
+                     "specify all hosts in one command: reitos cluster init h1 h2 h3");
     if (rc == 0)
         rc = fs_mkdirs(dir, 0700, e);
     if (rc == 0)
@@ -249,7 +249,9 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
     autojson json_t *v = NULL;
     int rc = read_json(path, &v, e);
     if (rc < 0)
-        return err_wrap(e, "no cluster is here (reitos cluster init makes one, --dir names it)");
+        return err_wrap(
+            e,
+            "no cluster configuration found (create one with reitos cluster init, or set --dir)");
     rc = authority_in(dir_of(c), &authority, e);
     if (rc == 0)
         rc = link_identity_new(&authority, name, address, &own, e);
@@ -280,10 +282,11 @@ static int run_join(struct cli *c, struct err *e)
     autojson json_t *v = NULL;
     autofree char *dir = xasprintf("%s/cluster", c->conf.data);
     if (c->noperands != 2)
-        return err_set(e, ERR_INVALID, "reitos cluster join FILE");
+        return err_set(e, ERR_INVALID, "usage: reitos cluster join FILE");
     int rc = read_json(c->operands[1], &v, e);
     if (rc == 0 && !*json_get_str(v, "key", ""))
-        rc = err_set(e, ERR_INVALID, "%s is no file of `reitos cluster init`", c->operands[1]);
+        rc = err_set(e, ERR_INVALID, "%s is not a join file created by `reitos cluster init`",
+                     c->operands[1]);
     if (rc == 0)
         rc = fs_mkdirs(dir, 0700, e);
     autofree char *full = rc == 0 ? realpath(dir, NULL) : NULL;
@@ -304,11 +307,11 @@ static int run_remove(struct cli *c, struct err *e)
 {
     autojson json_t *answer = NULL;
     if (c->noperands != 2)
-        return err_set(e, ERR_INVALID, "reitos cluster remove NODE");
+        return err_set(e, ERR_INVALID, "usage: reitos cluster remove NODE");
     autofree char *path = xasprintf("reitos/api/nodes/%s", c->operands[1]);
     int rc = api_call(c, "DELETE", path, NULL, &answer, e);
     if (rc >= 0)
-        printf("%s is no part of the cluster any more\n", c->operands[1]);
+        printf("Removed %s from the cluster\n", c->operands[1]);
     return rc < 0 ? rc : 0;
 }
 
@@ -322,49 +325,48 @@ static int run_cluster(struct cli *c, struct err *e)
     for (size_t i = 0; i < COUNTOF(actions); i++)
         if (!strcmp(c->operands[0], actions[i].name))
             return actions[i].run(c, e);
-    return err_set(
-        e, ERR_INVALID,
-        "%.40s: the actions are init, join, remove, up, down and node; `reitos nodes` shows a "
-        "cluster that runs",
-        c->operands[0]);
+    return err_set(e, ERR_INVALID,
+                   "unknown action %.40s; use init, join, remove, up, down or node (`reitos nodes` "
+                   "shows a running cluster)",
+                   c->operands[0]);
 }
 
 static const struct cli_option options[] = {
-    {"dir", 'd', "DIR",
-     "where init puts its files, and the others find them (default: reitos-cluster)"},
-    {"meta", 0, "URL", "of init: an etcd that is there already (reitosd --meta)"},
-    {"slurm", 0, NULL, "of up and down: nodes are jobs of Slurm"},
-    {"time", 't', "TIME", "of up: how long each job may run, as sbatch reads it"},
-    {"partition", 'p', "NAME", "of up: Slurm's partition"},
-    {"renew", 0, NULL, "of up: a job whose time ends is followed by another"},
-    {"idle", 0, "TIME",
-     "of up and node: a node ends when no cell has run there for so long, as 30m"},
+    {"dir", 'd', "DIR", "cluster configuration folder, created by init (default: reitos-cluster)"},
+    {"meta", 0, "URL", "init: use an existing etcd cluster (see reitosd --meta)"},
+    {"slurm", 0, NULL, "up, down: run nodes as Slurm jobs"},
+    {"time", 't', "TIME", "up: time limit of each job, in sbatch format"},
+    {"partition", 'p', "NAME", "up: Slurm partition"},
+    {"renew", 0, NULL, "up: submit a replacement when a job reaches its time limit"},
+    {"idle", 0, "TIME", "up, node: stop a node that has run no cell for this long, such as 30m"},
     {"notice", 0, "TIME",
-     "of up and node: a job's kernels begin to leave so long before its time ends (default: 5m)"},
-    {"root", 0, "DIR", "of up: the folder of notebooks (default: as configured for reitosd)"},
-    {"deadline", 0, "SECONDS", "of down: give up waiting after so long (default: 600)"},
-    {"name", 0, "NAME", "of node: its name (default: slurm-JOB, or the host's)"},
-    {"address", 0, "HOST", "of node: where other nodes reach it (default: the host's name)"},
-    {"successor", 0, "SCRIPT", "of node: given to sbatch when the job's time ends"},
+     "up, node: start migrating kernels this long before the job's time limit (default: 5m)"},
+    {"root", 0, "DIR", "up: notebook folder (default: as configured for reitosd)"},
+    {"deadline", 0, "SECONDS", "down: maximum time to wait (default: 600)"},
+    {"name", 0, "NAME", "node: node name (default: slurm-JOB, or the host name)"},
+    {"address", 0, "HOST", "node: address that other nodes connect to (default: the host name)"},
+    {"successor", 0, "SCRIPT",
+     "node: script to submit with sbatch when the job reaches its time limit"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_cluster = {
     .name = "cluster",
     .operands = "init HOST... | join FILE | remove NODE | up N | down | node",
-    .summary = "make several machines one",
+    .summary = "create a cluster and add or remove nodes",
     .description =
-        "init, once and anywhere: makes an authority and, for each host (NAME or NAME=ADDRESS), a "
-        "file with its key and the configuration of its etcd; the first five are members. join, "
-        "on each host: installs that file and tells what to start. Run init again in the same "
-        "place with --meta to add hosts later: their keys are signed by the same authority. "
-        "remove: a node that is gone for good is counted no more.\n"
-        "up --slurm N [-- OPTIONS OF sbatch]: adds N nodes, each a job of Slurm. Before a job's "
-        "time ends its kernels move to other nodes. down --slurm [JOB...]: lets these jobs, or "
-        "all, end in the same way.\n"
-        "node [-- OPTIONS OF reitosd]: what such a job runs, and anything else that starts nodes "
-        "as they are needed. Makes its key, runs reitosd, and lets the kernels leave before it "
-        "ends (SIGTERM). Without --data, its data are in $TMPDIR, and go when others have them.",
+        "init: run once, on any machine. Creates a certificate authority and, for each host (NAME "
+        "or NAME=ADDRESS), a join file with its key and etcd configuration. The first five hosts "
+        "are etcd members. To add hosts later, run init again in the same folder with --meta; the "
+        "same certificate authority signs their keys.\n"
+        "join: run on each host. Installs the join file and prints the commands to start.\n"
+        "remove: removes a permanently stopped node from the cluster.\n"
+        "up --slurm N [-- SBATCH_OPTIONS]: adds N nodes as Slurm jobs. Kernels migrate to other "
+        "nodes before a job reaches its time limit.\n"
+        "down --slurm [JOB...]: drains and stops the given jobs, or all of them.\n"
+        "node [-- REITOSD_OPTIONS]: runs one node, for Slurm jobs and autoscalers. Creates a key, "
+        "starts reitosd, and migrates the kernels on SIGTERM. Without --data, the node stores its "
+        "data in $TMPDIR and deletes it on exit once it is replicated.",
     .examples = "reitos cluster init h1 h2=10.0.0.2 h3=10.0.0.3\n"
                 "reitos cluster join h1.join\n"
                 "reitos cluster remove h3\n"

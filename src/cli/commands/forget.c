@@ -31,21 +31,21 @@ static void print(const struct cli *c, const json_t *a, const char *what)
 {
     long long freed = json_get_int(a, "freed", 0);
     if (json_object_get(a, "version")) {
-        printf("version %s is erased; %lld bytes freed\n", what, freed);
+        printf("Erased version %s; %lld bytes freed\n", what, freed);
         return;
     }
-    printf("%s is erased from %lld versions; %lld bytes freed\n", what,
+    printf("Erased %s from %lld versions; %lld bytes freed\n", what,
            (long long)json_get_int(a, "versions", 0), freed);
-    print_list(a, "lost", "cannot be restored without it:");
-    print_list(a, "held", "STILL THERE are objects of it, in:");
-    print_list(a, "unreadable", "damaged, and left as they are, are versions:");
+    print_list(a, "lost", "Variables that cannot be restored without it:");
+    print_list(a, "held", "WARNING: its objects remain in these variables:");
+    print_list(a, "unreadable", "Damaged versions, left unchanged:");
     if (json_get_int(a, "elsewhere", 0))
-        printf("the same bytes are still there as part of something else: %lld chunks\n",
+        printf("Other saved data contains the same bytes: %lld chunks remain\n",
                (long long)json_get_int(a, "elsewhere", 0));
     print_list(a, "mentioned",
                cli_given(c, "sources")
-                   ? "their source is blank now, for it mentioned the name: versions"
-                   : "their source mentions it and is kept (--sources blanks it): versions");
+                   ? "Cleared cell source that mentions the variable in versions"
+                   : "Cell source still mentions the variable (--sources clears it) in versions");
 }
 
 static int run_forget(struct cli *c, struct err *e)
@@ -64,30 +64,30 @@ static int run_forget(struct cli *c, struct err *e)
     else
         print(c, answer, what);
     const char *remains = json_get_str(answer, "remains", NULL);
-    return remains
-               ? err_set(e, ERR_IO,
-                         "no version has it any more, but its bytes may still be on the disk: %s. "
-                         "reitos store gc --exact erases them then",
-                         remains)
-               : 0;
+    return remains ? err_set(e, ERR_IO,
+                             "removed from all versions, but the data may remain on disk: %s. Run "
+                             "reitos store gc --exact to erase it",
+                             remains)
+                   : 0;
 }
 
 static const struct cli_option options[] = {
-    {"sources", 0, NULL, "also blank the source of cells that mention the name"},
-    {"force", 0, NULL, "also when other names share its objects and are lost with it"},
+    {"sources", 0, NULL, "also clear the source of cells that mention the variable"},
+    {"force", 0, NULL, "erase it even if other variables share its objects and are lost too"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_forget = {
     .name = "forget",
     .operands = "NAME|VERSION NOTEBOOK|KERNEL",
-    .summary = "erase a name from all versions, or one version",
+    .summary = "erase a variable from all versions, or erase one version",
     .description =
-        "There is no way back. The versions keep their numbers; the bytes are gone from the disk "
-        "when the command ends. A version is a number, head, or one of them with ~N.\n"
-        "Not erased are: the notebook file, what cells have said and their source in the kernel's "
-        "journal (until the kernel is deleted), and IPython's own history file. A kernel that "
-        "still has the name saves it again after its next cell: use %reitos forget NAME there.",
+        "This cannot be undone. Versions keep their numbers, and the data is erased from disk "
+        "before the command exits. VERSION is a number or head, optionally followed by ~N.\n"
+        "The command does not erase the notebook file, cell source and output in the kernel's "
+        "journal (kept until the kernel is deleted), or IPython's history file. A kernel that "
+        "still has the variable saves it again after the next cell; run %reitos forget NAME in "
+        "that kernel.",
     .examples = "reitos forget api_key digits.ipynb\n"
                 "reitos forget api_key digits.ipynb --sources\n"
                 "reitos forget 12 digits.ipynb",

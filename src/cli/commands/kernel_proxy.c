@@ -286,19 +286,19 @@ static int run_proxy(struct cli *c, struct err *e)
 
 static const struct cli_option options[] = {
     {"file", 'f', "FILE", "connection file, as Jupyter writes it"},
-    {"kernel", 'k', "NAME", "kernelspec to run behind it (default: the configured one)"},
+    {"kernel", 'k', "NAME", "kernelspec to run behind the proxy (default: the configured one)"},
     CLI_OPTIONS_END,
 };
 
 const struct cli_command cli_kernel_proxy = {
     .name = "kernel-proxy",
-    .operands = "[ARGUMENTS OF THE KERNEL]",
+    .operands = "[KERNEL_ARGUMENTS]",
     .summary = "serve a kernel to any Jupyter client",
     .description =
-        "Started by Jupyter from a kernelspec that reitos kernelspec install writes: binds the "
-        "sockets of the connection file and relays to a kernel under reitos-shim, with this "
-        "process's folder and environment. Ends when the kernel or Jupyter does. SIGINT "
-        "interrupts the kernel, SIGTERM stops it.",
+        "Jupyter starts this command from a kernelspec created by reitos kernelspec install. It "
+        "binds the sockets in the connection file and relays messages to a kernel under "
+        "reitos-shim, which inherits the working directory and environment. It exits when the "
+        "kernel or Jupyter exits. SIGINT interrupts the kernel; SIGTERM stops it.",
     .examples = "reitos kernel-proxy -f /run/user/1000/kernel-1.json --kernel python3",
     .options = options,
     .max = -1,

@@ -19,7 +19,7 @@ static int spec_dir(const struct cli *c, const char *name, char **ret, struct er
     const char *prefix = cli_value(c, "prefix"), *data = sys.env("JUPYTER_DATA_DIR");
     const char *xdg = sys.env("XDG_DATA_HOME"), *home = sys.env("HOME");
     if (prefix && cli_given(c, "user"))
-        return err_set(e, ERR_INVALID, "--user and --prefix exclude each other");
+        return err_set(e, ERR_INVALID, "--user and --prefix are mutually exclusive");
     if (prefix)
         *ret = xasprintf("%s/share/jupyter/kernels/%s", prefix, name);
     else if (data && *data)
@@ -29,7 +29,7 @@ static int spec_dir(const struct cli *c, const char *name, char **ret, struct er
     else if (home && *home)
         *ret = xasprintf("%s/.local/share/jupyter/kernels/%s", home, name);
     else
-        return err_set(e, ERR_CONFIG, "HOME is not set; name a place with --prefix DIR");
+        return err_set(e, ERR_CONFIG, "HOME is not set; specify the destination with --prefix DIR");
     return 0;
 }
 
@@ -124,7 +124,7 @@ static int install(const struct cli *c, struct err *e)
 static int run_kernelspec(struct cli *c, struct err *e)
 {
     if (strcmp(c->operands[0], "install") != 0)
-        return err_set(e, ERR_INVALID, "unknown action %.40s; known: install", c->operands[0]);
+        return err_set(e, ERR_INVALID, "unknown action %.40s; use install", c->operands[0]);
     return install(c, e);
 }
 
@@ -132,18 +132,19 @@ static const struct cli_option options[] = {
     {"user", 0, NULL, "install for this user (the default)"},
     {"prefix", 0, "DIR", "install into DIR/share/jupyter, for example a Python environment"},
     {"name", 0, "NAME", "name of the new kernelspec (default: reitos-KERNEL)"},
-    {"kernel", 'k', "NAME", "kernelspec to run behind it (default: the configured one)"},
-    {"display-name", 0, "TEXT", "what Jupyter shows (default: that of the kernel, and REITOS)"},
+    {"kernel", 'k', "NAME", "kernelspec to run behind the proxy (default: the configured one)"},
+    {"display-name", 0, "TEXT",
+     "name shown in Jupyter (default: the kernel's display name followed by REITOS)"},
     CLI_OPTIONS_END,
 };
 
 const struct cli_command cli_kernelspec = {
     .name = "kernelspec",
     .operands = "install",
-    .summary = "make REITOS kernels known to every Jupyter client",
-    .description = "Writes a kernelspec whose program is reitos kernel-proxy, so that nbclient, "
-                   "papermill, nbconvert, qtconsole, VS Code and an unmodified Jupyter server "
-                   "drive REITOS kernels. Its folder is printed.",
+    .summary = "register REITOS kernels with Jupyter clients",
+    .description = "Installs a kernelspec that runs reitos kernel-proxy, so that nbclient, "
+                   "papermill, nbconvert, qtconsole, VS Code and an unmodified Jupyter server can "
+                   "use REITOS kernels. Prints the kernelspec's folder.",
     .examples = "reitos kernelspec install\n"
                 "reitos kernelspec install --prefix ~/venv --name python3",
     .options = options,

@@ -49,7 +49,7 @@ static int run_kill(struct cli *c, struct err *e)
     autojson json_t *chosen = json_array();
     int all = cli_given(c, "all");
     if (all == (c->noperands > 0))
-        return err_set(e, ERR_INVALID, "name kernels or give --all; reitos ps lists them");
+        return err_set(e, ERR_INVALID, "specify kernel IDs or --all; reitos ps lists kernels");
     int r = ask_kernels(c, &kernels, e);
     if (r >= 0 && !all)
         r = pick_all(c, kernels, chosen, e);
@@ -57,8 +57,8 @@ static int run_kill(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"all", 'a', NULL, "every kernel of the data folder"},
-    {"now", 0, NULL, "kill at once instead of asking the kernel to end"},
+    {"all", 'a', NULL, "stop all kernels that use the data folder"},
+    {"now", 0, NULL, "kill immediately, without a graceful shutdown"},
     CLI_OPTIONS_END,
 };
 
@@ -66,7 +66,8 @@ const struct cli_command cli_kill = {
     .name = "kill",
     .operands = "[KERNEL...]",
     .summary = "stop kernels",
-    .description = "KERNEL is an id or the beginning of one. Ids of stopped kernels are printed.",
+    .description =
+        "KERNEL is a kernel ID or a unique prefix. Prints the IDs of the stopped kernels.",
     .examples = "reitos kill 3f2a\nreitos kill --all",
     .options = options,
     .max = -1,

@@ -47,10 +47,10 @@ static int find_kernel(const char *data, const char *prefix, char **ret, struct 
     if (d)
         closedir(d);
     if (!*prefix || !found)
-        return err_set(e, ERR_NOT_FOUND, "%s: no such kernel; reitos ps lists all", prefix);
+        return err_set(e, ERR_NOT_FOUND, "%s: no such kernel; reitos ps lists kernels", prefix);
     if (many)
-        return err_set(e, ERR_INVALID, "%s: more than one kernel begins so; give more of the id",
-                       prefix);
+        return err_set(e, ERR_INVALID,
+                       "%s: more than one kernel ID has this prefix; use a longer one", prefix);
     *ret = xasprintf("%s/%s/journal", dir, found);
     return 0;
 }
@@ -328,7 +328,7 @@ static int run_log(struct cli *c, struct err *e)
     v->cells = json_object();
     int r = cli_number(c, "lines", 0, &v->keep, e);
     if (r >= 0 && v->outputs && v->json)
-        r = err_set(e, ERR_INVALID, "--outputs is text; leave out -o json");
+        r = err_set(e, ERR_INVALID, "--outputs cannot be combined with -o json");
     if (r >= 0)
         r = find_kernel(c->conf.data, c->operands[0], &dir, e);
     if (r >= 0) {
@@ -342,23 +342,22 @@ static int run_log(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"messages", 0, NULL, "show every message of the kernel instead"},
-    {"outputs", 0, NULL, "show cells and their text outputs as a notebook would, instead"},
-    {"follow", 'f', NULL,
-     "of messages or outputs: go on with what comes, until the kernel is gone"},
+    {"messages", 0, NULL, "show all kernel messages instead of versions"},
+    {"outputs", 0, NULL, "show cells and their text output instead of versions"},
+    {"follow", 'f', NULL, "print new messages or output until the kernel stops"},
     {"lines", 'n', "N", "only the last N versions (default 50), messages, or cells with --outputs"},
-    {"output", 'o', "json|table", "form of versions and messages; the latter one object per line"},
+    {"output", 'o', "json|table", "output format; JSON messages are printed one per line"},
     CLI_OPTIONS_END,
 };
 
 const struct cli_command cli_log = {
     .name = "log",
     .operands = "NOTEBOOK|KERNEL",
-    .summary = "list the versions of a notebook, or what its kernel has said",
+    .summary = "list a notebook's versions, or show kernel output",
     .description =
-        "KERNEL is an id or the beginning of one. Versions are listed newest first, * is "
-        "where a running kernel stands. Messages and outputs come from the kernel's journal: "
-        "also what was said while no client was connected.",
+        "KERNEL is a kernel ID or a unique prefix. Versions are listed newest first; * marks a "
+        "running kernel's current version. Messages and output come from the kernel's journal, "
+        "which includes output produced while no client was connected.",
     .examples = "reitos log digits.ipynb\nreitos log 3f2a --outputs\nreitos log 3f2a -f -o json",
     .options = options,
     .min = 1,

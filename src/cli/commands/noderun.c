@@ -154,7 +154,7 @@ static void drain(const struct noderun *n, int on)
     autojson json_t *body = json_pack("{s:b}", "on", on);
     autofree char *path = xasprintf("reitos/api/nodes/%s/drain", n->name);
     if (api_call(n->c, "POST", path, body, &answer, &e) < 0)
-        log_warn("kernels do not leave", "reason", e.msg, NULL);
+        log_warn("cannot drain the node", "reason", e.msg, NULL);
 }
 
 /* ---- leaving ---- */
@@ -186,12 +186,12 @@ static void time_is_over(struct noderun *n)
     struct err e = {0};
     autofree char *job = NULL;
     if (script && slurm_submit(script, &job, &e) < 0)
-        log_error("no other job follows this one", "reason", e.msg, NULL);
+        log_error("cannot submit a replacement job", "reason", e.msg, NULL);
     else if (script)
-        log_info("another job follows this one", "job", job, NULL);
+        log_info("submitted a replacement job", "job", job, NULL);
     /* What still runs a cell then is ended, and goes on elsewhere without that. */
     int64_t within = n->notice_us - SHUTDOWN_US;
-    leave(n, "its time is nearly over", within > 0 ? within : n->notice_us / 2);
+    leave(n, "the job is near its time limit", within > 0 ? within : n->notice_us / 2);
 }
 
 /* Nobody else could have what is here, or all others leave, too. */
@@ -211,8 +211,7 @@ static void stay(struct noderun *n)
 {
     uint32_t chance = 0;
     sys.random(&chance, sizeof chance);
-    log_info("staying", "node", n->name, "reason", "no other node could go on with its kernels",
-             NULL);
+    log_info("staying", "node", n->name, "reason", "no other node can accept its kernels", NULL);
     drain(n, 0);
     n->left_us = n->bored = 0;
     n->used_us = sys.mono_us() - n->idle_us + (AGAIN_S + chance % AGAIN_S) * 1000000LL;
@@ -267,7 +266,7 @@ static int watch(struct noderun *n, struct err *e)
             time_is_over(n);
         }
         if (asked)
-            leave(n, "it was asked to", 0);
+            leave(n, "shutdown was requested", 0);
         if (asked > 1 || (n->until_us && now > n->until_us))
             end_daemon(n);
         if (n->killed_us && now > n->killed_us)
@@ -278,7 +277,7 @@ static int watch(struct noderun *n, struct err *e)
     if (WIFEXITED(status) && WEXITSTATUS(status) == 0)
         return 0;
     return WIFEXITED(status)
-               ? err_set(e, ERR_UNAVAILABLE, "reitosd ended with status %d", WEXITSTATUS(status))
+               ? err_set(e, ERR_UNAVAILABLE, "reitosd exited with status %d", WEXITSTATUS(status))
                : err_set(e, ERR_UNAVAILABLE, "reitosd was killed by signal %d", WTERMSIG(status));
 }
 
@@ -290,7 +289,8 @@ static int read_time(const struct cli *c, const char *option, int64_t def, int64
     const char *text = cli_value(c, option);
     *ret = def;
     if (text && number_time(text, ret) < 0)
-        return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is not a time like 30m", option, text);
+        return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is not a duration such as 30m", option,
+                       text);
     return 0;
 }
 
@@ -307,7 +307,7 @@ static void remove_folder(const char *path)
         fs_root_close(&parent);
     }
     if (rc < 0)
-        log_warn("a folder is left", "reason", e.msg, NULL);
+        log_warn("cannot remove the data folder", "reason", e.msg, NULL);
 }
 
 /* Other nodes have all that was in it. */
@@ -340,7 +340,7 @@ static void inherit(struct noderun *n, const char *path)
         remove_folder(path);
         return;
     }
-    log_info("going on with the data of a node that was killed", "folder", path, NULL);
+    log_info("recovering the data folder of a killed node", "folder", path, NULL);
     n->lock = STEAL_FD(fd);
     n->folder = xstrdup(path);
     n->inherited = 1;
@@ -365,9 +365,7 @@ static int new_folder(struct noderun *n, const char *temp, struct err *e)
         free(STEAL(n->folder));
         return err_set(
             e, ERR_CONFIG,
-            "TMPDIR: %s is too long for the sockets below it; set a shorter one, or give "
-            "--data",
-            temp);
+            "TMPDIR: %s is too long for Unix socket paths; use a shorter path or set --data", temp);
     }
     if (!mkdtemp(n->folder))
         return err_errno(e, errno, "%s", n->folder);
@@ -422,7 +420,7 @@ static int begin(struct noderun *n, struct err *e)
 
 static int begin_anew(struct noderun *n, struct err *e)
 {
-    log_error("a node does not start with the data of another, which are left", "folder", n->folder,
+    log_error("cannot start with a recovered data folder; keeping the folder", "folder", n->folder,
               "reason", e->msg, NULL);
     close(n->lock);
     free(STEAL(n->folder));
@@ -442,7 +440,8 @@ int noderun_run(struct cli *c, struct err *e)
     if (n.folder && (is_given(n.folder) || (!n.daemon && !n.inherited)))
         remove_folder(n.folder);
     else if (n.folder)
-        log_warn("its data are left, for the next node here", "folder", n.folder, NULL);
+        log_warn("keeping the data folder for the next node on this host", "folder", n.folder,
+                 NULL);
     if (n.lock >= 0)
         close(n.lock);
     free(n.name);

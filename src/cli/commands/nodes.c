@@ -10,7 +10,8 @@
 #include "cli/core/cli.h"
 
 #define POLL_US 500000
-#define NOWHERE "no other node takes kernels (`reitos drain --off NODE` opens one that is drained)"
+#define NOWHERE \
+    "no other node accepts kernels (`reitos drain --off NODE` re-enables a drained node)"
 
 static char *free_text(const json_t *load)
 {
@@ -42,7 +43,8 @@ static int ask_nodes(const struct cli *c, json_t **ret, struct err *e)
 {
     int rc = api_call(c, "GET", "reitos/api/nodes", NULL, ret, e);
     return rc == 0 && !json_array_size(*ret)
-               ? err_set(e, ERR_UNAVAILABLE, "this daemon is alone; see `reitos help cluster`")
+               ? err_set(e, ERR_UNAVAILABLE,
+                         "this daemon is not part of a cluster; see `reitos help cluster`")
                : rc;
 }
 
@@ -142,7 +144,7 @@ static int run_drain(struct cli *c, struct err *e)
     until = sys.mono_us() + deadline * 1000000;
     while ((rc = kernels_at(c, node, &left, &open, e)) == 0 && left && sys.mono_us() < until) {
         if (left != shown)
-            fprintf(stderr, "%lld kernels left\n", (long long)left);
+            fprintf(stderr, "Kernels remaining on the node: %lld\n", (long long)left);
         if (!open && !said++)
             fprintf(stderr, NOWHERE "; waiting for one\n");
         shown = left;
@@ -151,23 +153,25 @@ static int run_drain(struct cli *c, struct err *e)
     if (rc < 0)
         return rc;
     if (left && !open)
-        return err_set(e, ERR_TIMEOUT, "%lld kernels are still there: " NOWHERE, (long long)left);
+        return err_set(e, ERR_TIMEOUT, "timed out (kernels remaining: %lld): " NOWHERE,
+                       (long long)left);
     if (left)
         return err_set(e, ERR_TIMEOUT,
-                       "%lld kernels are still there; `reitos ps` tells what keeps them",
+                       "timed out (kernels remaining: %lld); check their state with `reitos ps`",
                        (long long)left);
-    printf("%s is empty, and gets no kernels until `reitos drain --off %s`\n", node, node);
+    printf("%s is drained and accepts no kernels until `reitos drain --off %s`\n", node, node);
     return 0;
 }
 
 static const struct cli_option output_option[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 static const struct cli_option move_options[] = {
-    {"deadline", 0, "SECONDS", "a kernel that works is waited for (default: 60)"},
+    {"deadline", 0, "SECONDS", "maximum time to wait for a busy kernel (default: 60)"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 static const struct cli_option drain_options[] = {
-    {"deadline", 0, "SECONDS", "give up after so long (default: 600); the node stays closed"},
-    {"off", 0, NULL, "the node gets kernels again"},
+    {"deadline", 0, "SECONDS",
+     "maximum time to wait (default: 600); the node still accepts no kernels afterwards"},
+    {"off", 0, NULL, "let the node accept kernels again"},
     CLI_OPTIONS_END};
 
 const struct cli_command cli_nodes = {
@@ -181,10 +185,9 @@ const struct cli_command cli_nodes = {
 const struct cli_command cli_move = {
     .name = "move",
     .operands = "KERNEL [NODE]",
-    .summary = "move a kernel to another node",
-    .description =
-        "Its state goes along, pages stay connected, and what they send meanwhile waits. "
-        "Without NODE: where the fewest kernels are.",
+    .summary = "migrate a kernel to another node",
+    .description = "The kernel keeps its state and clients stay connected. Requests are queued "
+                   "during the migration. NODE defaults to the node with the fewest kernels.",
     .examples = "reitos move 3f2a h2",
     .options = move_options,
     .min = 1,
@@ -194,10 +197,9 @@ const struct cli_command cli_move = {
 const struct cli_command cli_drain = {
     .name = "drain",
     .operands = "[NODE]",
-    .summary = "move all kernels off a node",
-    .description =
-        "For maintenance, while people work. Kernels that run a cell leave when it has ended. "
-        "Without NODE: off this one.",
+    .summary = "migrate all kernels off a node",
+    .description = "Prepares a node for maintenance without interrupting users. A busy kernel "
+                   "migrates when its cell finishes. NODE defaults to the local node.",
     .examples = "reitos drain h2\nreitos drain --off h2",
     .options = drain_options,
     .max = 1,

@@ -72,8 +72,8 @@ const struct cli_command cli_ps = {
     .name = "ps",
     .operands = "",
     .summary = "list kernels",
-    .description = "Memory is the proportional share (PSS) of the kernel's process: what forks "
-                   "share is counted once.",
+    .description = "Memory is the proportional set size (PSS) of the kernel process: pages shared "
+                   "between processes are divided among them.",
     .examples = "reitos ps\nreitos ps -o json | jq '.[].id'",
     .options = options,
     .run = run_ps,

@@ -28,7 +28,7 @@ static int find_kernel(const struct cli *c, const char *name, char **ret, struct
         return 0;
     size_t n = strlen(name);
     if (n > 6 && !strcmp(name + n - 6, ".ipynb"))
-        return err_set(e, ERR_NOT_FOUND, "%s: no kernel runs for it; open it first", name);
+        return err_set(e, ERR_NOT_FOUND, "%s: no kernel is running; open the notebook first", name);
     rc = ask_pick(kernels, name, &k, e);
     if (rc >= 0)
         *ret = xstrdup(json_get_str(k, "id", ""));
@@ -38,7 +38,8 @@ static int find_kernel(const struct cli *c, const char *name, char **ret, struct
 static int failed(const json_t *p, struct err *e)
 {
     const char *source = json_get_str(p, "source", "");
-    return err_set(e, ERR_KERNEL, "cell %lld of %lld failed, the rest was not run: %.200s%s%.300s",
+    return err_set(e, ERR_KERNEL,
+                   "cell %lld of %lld failed and the remaining cells were skipped: %.200s%s%.300s",
                    (long long)json_get_int(p, "done", 0) + 1,
                    (long long)json_get_int(p, "cells", 0), json_get_str(p, "error", ""),
                    *source ? "\n" : "", source);
@@ -82,7 +83,7 @@ static int run_replay(struct cli *c, struct err *e)
     if (rc < 0)
         return rc;
     if (!c->json)
-        fprintf(stderr, "running again what took %.1f s at first\n",
+        fprintf(stderr, "Replaying cells that originally took %.1f s\n",
                 json_number_value(json_object_get(progress, "seconds")));
     rc = watch(c, path, &progress, e);
     if (rc >= 0 && c->json)
@@ -95,13 +96,13 @@ static const struct cli_option options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 const struct cli_command cli_replay = {
     .name = "replay",
     .operands = "NOTEBOOK|KERNEL [VERSION]",
-    .summary = "run the cells of a branch again, in a kernel that does not keep its state",
+    .summary = "rebuild a kernel's state by rerunning its cells",
     .description =
-        "For kernels of other languages, whose variables are gone with their process. The cells "
-        "that led to VERSION (where the kernel stands, or the newest) run in order in the kernel "
-        "as it is; their outputs do not go into the notebook. The first cell that fails, and did "
-        "not fail before, ends it. Cells that were interrupted are left out.\n"
-        "What cells do outside the kernel, they do again.",
+        "For kernels whose variables are not saved, such as non-Python kernels. Runs the cells "
+        "that led to VERSION (default: the kernel's current version, or the newest) in order, "
+        "without restarting the kernel. Output is not written to the notebook. Interrupted cells "
+        "are skipped. Replay stops at the first failure of a cell that originally succeeded.\n"
+        "Side effects, such as writing files, are repeated.",
     .examples = "reitos replay report.ipynb\nreitos replay report.ipynb 12",
     .options = options,
     .min = 1,

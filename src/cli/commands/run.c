@@ -130,7 +130,7 @@ static int tell_reason(struct run *r, const char *name, const json_t *version, s
     json_array_foreach(json_object_get(answer, "names"), i, n)
     {
         if (!strcmp(json_get_str(n, "name", ""), name))
-            fprintf(stderr, "Could not be kept, and is missing: %s (%s)\n", name,
+            fprintf(stderr, "Variable not restored: %s (%s)\n", name,
                     json_get_str(n, "reason", ""));
     }
     return rc;
@@ -153,7 +153,8 @@ static int tell_missing(struct run *r, uint64_t version, struct err *e)
             rc = tell_reason(r, name, at, e);
     }
     if (json_object_size(lost))
-        fprintf(stderr, "If a cell needs it: remove %s, and the run begins anew.\n", r->out);
+        fprintf(stderr, "If a later cell needs it, delete %s to restart from the first cell.\n",
+                r->out);
     return rc;
 }
 
@@ -172,15 +173,14 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     uint64_t version = nbresume_version(r->notebook, json_object_get(answer, "versions"), same,
                                         nc->allow_errors, &done);
     if (!done) {
-        fprintf(stderr, "No earlier run to go on with: beginning with the first cell.\n");
+        fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
         return 0;
     }
     nbresume_take(r->notebook, old, done);
     nc->skip = done;
     *restore = xasprintf("__import__('reitos.state.resume', fromlist=['resume']).resume(%llu)",
                          (unsigned long long)version);
-    fprintf(stderr, "Going on behind cell %zu, with the state that it left (version %llu).\n", done,
-            (unsigned long long)version);
+    fprintf(stderr, "Resuming after cell %zu (version %llu).\n", done, (unsigned long long)version);
     return tell_missing(r, version, e);
 }
 
@@ -277,7 +277,8 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
         return rc;
     autofree char *why = xstrdup(e->msg);
     return err_set(e, ERR_INVALID, "%s%s", why,
-                   spec ? "" : "; the notebook asks for it, choose another with --kernel NAME");
+                   spec ? ""
+                        : "; the notebook requests this kernel, select another with --kernel NAME");
 }
 
 static int run_notebook(struct run *r, const struct cli *c, struct err *e)

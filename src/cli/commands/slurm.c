@@ -51,11 +51,12 @@ static int ask(const char *const *argv, const char *in, char **ret, struct err *
     while (said.len && said.data[said.len - 1] == '\n')
         said.data[--said.len] = '\0';
     if (rc == 0 && WIFEXITED(status) && WEXITSTATUS(status) == 126)
-        return err_set(e, ERR_UNAVAILABLE, "%s: not found; is this a machine of a Slurm cluster?",
+        return err_set(e, ERR_UNAVAILABLE,
+                       "%s: not found; run this command on a host with the Slurm client tools",
                        argv[0]);
     if (rc == 0 && status)
         return err_set(e, ERR_UNAVAILABLE, "%s: %s", argv[0],
-                       said.len ? buf_str(&said) : "it has failed");
+                       said.len ? buf_str(&said) : "the command failed");
     if (rc == 0)
         *ret = buf_steal(&said);
     return rc;
@@ -100,9 +101,9 @@ static int read_notice(const struct cli *c, int64_t *ret_s, struct err *e)
     const char *notice = cli_value(c, "notice"), *idle = cli_value(c, "idle");
     int64_t us;
     if (idle && number_time(idle, &us) < 0)
-        return err_set(e, ERR_INVALID, "--idle: \"%.40s\" is not a time like 30m", idle);
+        return err_set(e, ERR_INVALID, "--idle: \"%.40s\" is not a duration such as 30m", idle);
     if (number_time(notice ? notice : "5m", &us) < 0 || us > 65535000000)
-        return err_set(e, ERR_INVALID, "--notice: \"%.40s\" is not a time like 5m", notice);
+        return err_set(e, ERR_INVALID, "--notice: \"%.40s\" is not a duration such as 5m", notice);
     *ret_s = us / 1000000;
     return 0;
 }
@@ -153,10 +154,12 @@ static int find_dir(const struct cli *c, char **ret, struct err *e)
     const char *dir = cli_value(c, "dir") ? cli_value(c, "dir") : "reitos-cluster";
     autofree char *records = xasprintf("%s/cluster.json", dir);
     if (!cli_given(c, "slurm"))
-        return err_set(e, ERR_INVALID, "where do nodes come from? --slurm is the one source");
+        return err_set(e, ERR_INVALID,
+                       "--slurm is required; Slurm is the only supported node provider");
     if (access(records, R_OK) < 0)
         return err_set(e, ERR_INVALID,
-                       "%s: no cluster is there; `reitos cluster init` makes one, --dir names it",
+                       "%s: no cluster configuration found; create one with `reitos cluster init`, "
+                       "or set --dir",
                        dir);
     *ret = realpath(dir, NULL);
     return *ret ? 0 : err_errno(e, errno, "%s", dir);
@@ -179,8 +182,10 @@ int slurm_up(struct cli *c, struct err *e)
         return rc;
     if (c->noperands < 2 ||
         number_decimal(c->operands[1], strlen(c->operands[1]), 1, JOBS_MAX, &n) < 0 || n < 1)
-        return err_set(e, ERR_INVALID, "how many? reitos cluster up --slurm 3; at most %d",
-                       JOBS_MAX);
+        return err_set(
+            e, ERR_INVALID,
+            "specify the number of nodes (at most %d), as in reitos cluster up --slurm 3",
+            JOBS_MAX);
     rc = write_script(c, dir, &script, e);
     autofree char *path = xasprintf("%s/slurm.sh", dir);
     if (rc == 0)
@@ -262,15 +267,16 @@ static int wait_for_end(const char *dir, const json_t *told, int64_t deadline_s,
     int rc = 0;
     while (rc == 0 && left && sys.mono_us() < until) {
         if (left != shown)
-            fprintf(stderr, "%zu jobs left\n", left);
+            fprintf(stderr, "Jobs remaining: %zu\n", left);
         shown = left;
         poll(NULL, 0, LOOK_MS);
         rc = left_of(dir, told, &left, e);
     }
     if (rc == 0 && left)
-        return err_set(e, ERR_TIMEOUT,
-                       "%zu jobs are still there; `reitos nodes` tells whose kernels have not left",
-                       left);
+        return err_set(
+            e, ERR_TIMEOUT,
+            "timed out (jobs remaining: %zu); `reitos nodes` shows which nodes still have kernels",
+            left);
     return rc;
 }
 
@@ -297,6 +303,6 @@ int slurm_down(struct cli *c, struct err *e)
     if (rc < 0)
         return rc;
     if (!json_object_size(told))
-        return err_set(e, ERR_NOT_FOUND, "no such job of this cluster is there");
+        return err_set(e, ERR_NOT_FOUND, "no such job in this cluster");
     return wait_for_end(dir, told, deadline, e);
 }

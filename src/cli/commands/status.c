@@ -23,9 +23,9 @@ static void print_files(const json_t *load)
 {
     const char *why = json_get_str(load, "files_reason", NULL);
     if (strcmp(json_get_str(load, "files", ""), "copied") != 0)
-        printf("files     one folder for all nodes\n");
+        printf("files     shared by all nodes\n");
     else
-        printf("files     copied between the nodes%s%s\n", why ? ", not now: " : "",
+        printf("files     replicated between nodes%s%s\n", why ? ", currently failing: " : "",
                why ? why : "");
 }
 
@@ -58,7 +58,7 @@ static void print_text(const struct cli *c, const json_t *info, const json_t *ap
                json_get_str(info, "root", ""), (long long)json_get_int(api, "kernels", 0),
                (long long)json_get_int(api, "connections", 0));
     else
-        printf("daemon    %s\n", info ? "does not answer" : "not running");
+        printf("daemon    %s\n", info ? "not responding" : "not running");
     print_nodes(nodes);
     printf("shim      %s\n", shim ? "running" : "not running");
     if (shim)
@@ -105,15 +105,16 @@ static int run_status(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"url", 0, NULL, "only print the address to open in a browser, with its token"},
+    {"url", 0, NULL, "print only the browser URL, including the token"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_status = {
     .name = "status",
     .operands = "",
-    .summary = "show the daemon and the keeper of its kernels",
-    .description = "Exit code 3 when no daemon answers.",
+    .summary = "show the status of the daemon and the shim",
+    .description =
+        "The shim is the process that supervises kernels. Exits with code 3 if no daemon responds.",
     .examples = "reitos status\nreitos status --url",
     .options = options,
     .run = run_status,

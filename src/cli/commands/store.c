@@ -78,9 +78,9 @@ static int verify(const struct cli *c, struct store *s, struct err *e)
     } else if (n) {
         cli_print_rows(c, faults, columns, COUNTOF(columns));
     } else {
-        printf("%" PRIu64 " chunks, all sound\n", u.chunks);
+        printf("%" PRIu64 " chunks, no errors\n", u.chunks);
     }
-    return n ? err_set(e, ERR_IO, "faults found: %" PRId64, n) : 0;
+    return n ? err_set(e, ERR_IO, "errors found: %" PRId64, n) : 0;
 }
 
 /* The daemon's store is its own to write: it is asked. */
@@ -116,8 +116,8 @@ static int run_store(struct cli *c, struct err *e)
     if (strcmp(action, "gc") == 0 && c->noperands == 1)
         return gc(c, e);
     if (!verifies && strcmp(action, "du") != 0)
-        return err_set(e, ERR_INVALID, "%.40s: the actions are du, verify and, of the daemon's, gc",
-                       action);
+        return err_set(e, ERR_INVALID,
+                       "unknown action %.40s; use du, verify or gc (gc takes no FOLDER)", action);
     autofree char *own = xasprintf("%s/store", c->conf.data);
     int r = store_open(c->noperands > 1 ? c->operands[1] : own,
                        &(struct store_options){.read_only = 1}, &s, e);
@@ -129,21 +129,22 @@ static int run_store(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"exact", 0, NULL, "of gc: leave no byte behind of what is freed"},
+    {"exact", 0, NULL, "gc: erase every byte of the freed data from disk"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_store = {
     .name = "store",
     .operands = "du|verify|gc [FOLDER]",
-    .summary = "look after a chunk store",
+    .summary = "inspect, verify or garbage-collect a chunk store",
     .description =
-        "Without FOLDER: that of the data folder, where versions are. du tells what a store takes: "
-        "its chunks, the bytes of its files, of the chunks in them, and of those before "
-        "compression, and the stretches that were found damaged. verify reads every chunk, "
-        "compares it with its name and looks for what it refers to; exit code 1 when there are "
-        "faults. Both only read, also while another process writes. gc asks the daemon to drop "
-        "the versions that its rule for old ones does not keep, and to free what only they held.",
+        "FOLDER defaults to the store in the data folder, which holds the saved versions.\n"
+        "du reports the number of chunks, the size of the files, the compressed and uncompressed "
+        "size of the chunks, and damaged regions.\n"
+        "verify checks the hash and references of every chunk, and exits with code 1 if it finds "
+        "errors. du and verify are read-only and can run while another process writes.\n"
+        "gc asks the daemon to prune versions according to its retention policy and free "
+        "unreferenced chunks.",
     .examples = "reitos store du\nreitos store verify /srv/states -o json\nreitos store gc",
     .options = options,
     .min = 1,

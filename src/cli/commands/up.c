@@ -32,8 +32,8 @@ static const struct cli_option options[] = {CLI_OPTIONS_END};
 
 const struct cli_command cli_up = {
     .name = "up",
-    .operands = "[OPTIONS OF reitosd]",
-    .summary = "start the daemon here and print its address",
+    .operands = "[REITOSD_OPTIONS]",
+    .summary = "start the daemon and print its URL",
     .description = "Runs reitosd in the foreground with the same options: see reitosd --help.",
     .examples = "reitos up\nreitos up --root ~/notebooks --listen 127.0.0.1:0",
     .options = options,

@@ -31,8 +31,8 @@ static int read_query(const struct cli *c, struct usage_query *q, struct err *e)
         const char *text = cli_value(c, times[i]);
         *at[i] = text ? sys_time_parse(text) : 0;
         if (*at[i] < 0)
-            return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is no date like 2026-01-31", times[i],
-                           text);
+            return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is not a date such as 2026-01-31",
+                           times[i], text);
     }
     autofree char *file = carbon_file(carbon, c->conf.data);
     return *file ? carbon_open(file, &q->carbon, e) : 0;
@@ -92,31 +92,29 @@ static json_t *row_of(const struct cli *c, const struct usage_query *q, const st
 static void print_notes(const struct cli *c, const struct usage_query *q, const struct usage *u)
 {
     const struct usage_row *t = &u->total;
-    const char *simulated = t->simulated < t->devices ? ", in part SIMULATED," : ", SIMULATED,";
+    const char *simulated = t->simulated < t->devices ? ", partly SIMULATED," : ", SIMULATED,";
     if (t->devices > 0)
-        printf("Devices%s were held for %.1f hours. The same kernels would have held them for "
-               "%.1f (reserved from first to last cell) or %.1f (given back after %d idle "
-               "minutes).\n",
+        printf("Devices%s were held for %.1f hours. The same kernels would have held them for %.1f "
+               "(reserved from first to last cell) or %.1f (released after %d idle minutes).\n",
                t->simulated > 0 ? simulated : "", t->devices / HOUR, u->reserved / HOUR,
                u->culled / HOUR, USAGE_CULL_S / 60);
     if (t->idle_devices + t->idle_cores > 0.01 * HOUR)
-        printf("While no cell ran, %.2f device-hours and %.2f core-hours were held: by %%reitos "
-               "hold, or by "
-               "what cells had left running.\n",
+        printf("Between cells, %.2f device-hours and %.2f core-hours were held by %%reitos hold or "
+               "background work.\n",
                t->idle_devices / HOUR, t->idle_cores / HOUR);
     if (t->joules > 0)
         printf("Energy: %.0f%% measured, the rest modelled from utilisation.\n",
                100 * t->measured / t->joules);
     if (!q->carbon)
-        printf("CO2e: not known without --carbon, for example --carbon DEU.\n");
+        printf("CO2e: unknown; set --carbon, for example --carbon DEU.\n");
     else
         printf("CO2e: %s.\n", carbon_text(q->carbon));
     if (q->carbon && carbon_guessed(q->carbon) > 0)
-        printf("%.0f%% of the energy was drawn in hours that it does not have; they count with its "
-               "mean.\n",
+        printf("%.0f%% of the energy was used in hours without carbon intensity data; the mean "
+               "intensity was applied.\n",
                100 * carbon_guessed(q->carbon) / t->joules);
     if (c->conf.price_device > 0 || c->conf.price_energy > 0)
-        printf("Cost: %g for a device-hour, %g for a kWh, as configured.\n", c->conf.price_device,
+        printf("Cost: %g per device-hour, %g per kWh, as configured.\n", c->conf.price_device,
                c->conf.price_energy);
 }
 
@@ -134,8 +132,8 @@ static void print_text(const struct cli *c, const struct usage_query *q, const s
         {"cost", "COST", 1},
     };
     if (!u->n) {
-        puts("Nothing to sum up: only cells count that ask for devices, cores or memory, with\n"
-             "%%reitos cpu=2 in their first line.");
+        puts("No usage recorded. Only cells that lease devices, cores or memory are counted, for "
+             "example with\n%%reitos cpu=2 on the first line.");
         return;
     }
     cli_print_rows(c, rows, columns, COUNTOF(columns));
@@ -174,8 +172,7 @@ static int run_usage(struct cli *c, struct err *e)
             json_array_append_new(rows, row_of(c, &q, &u.total));
         print_text(c, &q, &u, rows);
         if (u.unreadable)
-            fprintf(stderr,
-                    "reitos usage: lines of %s/usage that cannot be read, and are left out: %llu\n",
+            fprintf(stderr, "reitos usage: skipped unreadable lines in %s/usage: %llu\n",
                     c->conf.data, (unsigned long long)u.unreadable);
     }
     usage_free(&u);
@@ -184,22 +181,23 @@ static int run_usage(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"by", 0, "user|kernel|notebook|day", "what a row stands for (default: user)"},
-    {"since", 0, "DATE", "only what ended on that day or later (UTC)"},
-    {"before", 0, "DATE", "only what ended before that day"},
-    {"carbon", 0, "FILE|COUNTRY|GRAMS", "what a kWh causes: see below (default: as configured)"},
+    {"by", 0, "user|kernel|notebook|day", "group rows by this field (default: user)"},
+    {"since", 0, "DATE", "include only leases that ended on or after this date (UTC)"},
+    {"before", 0, "DATE", "include only leases that ended before this date (UTC)"},
+    {"carbon", 0, "FILE|COUNTRY|GRAMS", "source of grid carbon intensity (default: as configured)"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_usage = {
     .name = "usage",
     .operands = "",
-    .summary = "sum up devices, cores, energy and cost of cells",
+    .summary = "report device time, core time, energy and cost",
     .description =
-        "Beside it stands for how long the same kernels would have held their devices elsewhere.\n"
-        "What a kWh causes is a number of grams of CO2e, the mean of a country (DEU, Germany), or "
-        "that of each hour in a CSV file: the hour (UTC) and a column of grams; of several, one is "
-        "named as FILE:COLUMN. Prices are options of the configuration.",
+        "Also estimates how long the same kernels would have held their devices with per-session "
+        "reservations.\n"
+        "Carbon intensity is a number (g CO2e per kWh), a country (DEU, Germany), or a CSV file "
+        "with a time column (UTC) and hourly values. If the file has several value columns, select "
+        "one with FILE:COLUMN. Prices are set in the configuration.",
     .examples = "reitos usage --by notebook --since 2026-12-01\n"
                 "reitos usage --by day --carbon grid.csv:DE -o json",
     .options = options,

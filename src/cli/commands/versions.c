@@ -95,8 +95,7 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
     autofree char *url = xasprintf("sqlite:%s", db);
     autofree char *store = xasprintf("%s/store", c->conf.data);
     if (access(db, F_OK) < 0)
-        return err_set(e, ERR_NOT_FOUND, "%s: nothing has been saved there; is --data right?",
-                       c->conf.data);
+        return err_set(e, ERR_NOT_FOUND, "%s: no saved versions found; check --data", c->conf.data);
     int rc = store_open(store, &(struct store_options){.read_only = !r->erases}, &r->store, e);
     if (rc >= 0 || (r->erases && rc == ERR_BUSY))
         rc = meta_open(&r->loop, url, &r->meta, e);
@@ -152,21 +151,19 @@ static int explain(struct reader *r, const char *of, struct err *e)
 {
     int found = 0, stem = (int)strlen(of) - 6;
     if (!versions_is_notebook(of))
-        return err_set(e, ERR_NOT_FOUND,
-                       "%s: no notebook, and no kernel that has saved a version; reitos ps lists "
-                       "kernels",
-                       of);
+        return err_set(
+            e, ERR_NOT_FOUND,
+            "%s: not a notebook or a kernel with saved versions; reitos ps lists kernels", of);
     autofree char *out = xasprintf("%.*s.out.ipynb", (int)strlen(r->at.file) - 6, r->at.file);
     lineage_of_notebook(r->lineages, out, on_output, &found);
     uv_run(&r->loop, UV_RUN_DEFAULT);
     if (found)
         return err_set(e, ERR_NOT_FOUND,
-                       "%s: no version of it has been saved; those of reitos run are under "
-                       "%.*s.out.ipynb",
+                       "%s: no saved versions; reitos run stores its versions under %.*s.out.ipynb",
                        of, stem, of);
     if (r->at.root && !r->at.path)
         return err_set(e, ERR_NOT_FOUND, "%s is not in the served folder, %s", of, r->at.root);
-    return err_set(e, ERR_NOT_FOUND, "%s: no version of it has been saved", of);
+    return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", of);
 }
 
 int versions_ask(const struct cli *c, const char *of, json_t *question, int erases, json_t **ret,
@@ -282,11 +279,10 @@ static int run_show(struct cli *c, struct err *e)
            json_get_str(answer, "started", ""), json_get_str(answer, "status", ""),
            json_number_value(json_object_get(answer, "seconds")), json_get_str(cell, "source", ""));
     if (!strcmp(json_get_str(answer, "restore", ""), "replay"))
-        printf(
-            "no saved names: the kernel (%s) does not keep its state\nrestored by: reitos replay "
-            "'%s' %lld\n",
-            json_get_str(answer, "kernel", ""), c->operands[0],
-            (long long)json_get_int(answer, "version", 0));
+        printf("no saved variables: the kernel (%s) does not save its state\n"
+               "restore with: reitos replay '%s' %lld\n",
+               json_get_str(answer, "kernel", ""), c->operands[0],
+               (long long)json_get_int(answer, "version", 0));
     else
         print_names(c, json_object_get(answer, "names"));
     return 0;
@@ -371,7 +367,7 @@ static int run_verify(struct cli *c, struct err *e)
     if (c->json) {
         cli_print_json(answer);
     } else {
-        printf("version %lld: %lld names read\n", (long long)json_get_int(answer, "version", 0),
+        printf("version %lld: %lld variables read\n", (long long)json_get_int(answer, "version", 0),
                (long long)json_get_int(answer, "names", 0));
         if (json_array_size(missing))
             print_names(c, missing);
@@ -401,18 +397,18 @@ static int run_branch(struct cli *c, struct err *e)
     return name_version(c, "branch", e);
 }
 
-#define VERSION_WORDS                                                                         \
-    "A version is a number, a tag, a branch, or head; with ~N behind it, its N-th ancestor. " \
-    "Without one: head, where the kernel stands, or the newest."
+#define VERSION_WORDS                                                                  \
+    "A version is a number, a tag, a branch or head. Append ~N for its Nth ancestor. " \
+    "The default is head: the kernel's current version, or the newest."
 
 static const struct cli_option output_option[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 static const struct cli_option name_options[] = {
-    {"delete", 'd', NULL, "take the name away"}, CLI_OUTPUT, CLI_OPTIONS_END};
+    {"delete", 'd', NULL, "delete the tag or branch"}, CLI_OUTPUT, CLI_OPTIONS_END};
 
 const struct cli_command cli_show = {
     .name = "show",
     .operands = "NOTEBOOK|KERNEL [VERSION]",
-    .summary = "show a version: its cell and all names",
+    .summary = "show a version's cell and variables",
     .description = VERSION_WORDS,
     .examples = "reitos show digits.ipynb\nreitos show digits.ipynb 12",
     .options = output_option,
@@ -423,8 +419,9 @@ const struct cli_command cli_show = {
 const struct cli_command cli_diff = {
     .name = "diff",
     .operands = "NOTEBOOK|KERNEL [FROM [TO]]",
-    .summary = "list the names that differ between two versions",
-    .description = VERSION_WORDS " Without TO: up to head. Without FROM: what the last cell did.",
+    .summary = "list the variables that differ between two versions",
+    .description = VERSION_WORDS
+    " TO defaults to head. Without FROM, shows the changes made by the last cell.",
     .examples = "reitos diff digits.ipynb 11 12\nreitos diff digits.ipynb head~3 head",
     .options = output_option,
     .min = 1,
@@ -434,7 +431,7 @@ const struct cli_command cli_diff = {
 const struct cli_command cli_why = {
     .name = "why",
     .operands = "NOTEBOOK|KERNEL NAME",
-    .summary = "show the cell that changed a name last",
+    .summary = "show the cell that last changed a variable",
     .examples = "reitos why digits.ipynb model",
     .options = output_option,
     .min = 2,
@@ -444,8 +441,8 @@ const struct cli_command cli_why = {
 const struct cli_command cli_verify = {
     .name = "verify",
     .operands = "NOTEBOOK|KERNEL [VERSION]",
-    .summary = "read all of a version and check it",
-    .description = VERSION_WORDS " Exit code 1 when a name is missing or damaged.",
+    .summary = "check the integrity of a version",
+    .description = VERSION_WORDS " Exits with code 1 if a variable is missing or damaged.",
     .examples = "reitos verify digits.ipynb",
     .options = output_option,
     .min = 1,
@@ -455,7 +452,7 @@ const struct cli_command cli_verify = {
 const struct cli_command cli_tag = {
     .name = "tag",
     .operands = "NOTEBOOK|KERNEL NAME [VERSION]",
-    .summary = "give a version a name that stays",
+    .summary = "create a tag that points to a fixed version",
     .description = VERSION_WORDS,
     .examples =
         "reitos tag digits.ipynb before-tuning 12\nreitos tag digits.ipynb -d before-tuning",
@@ -467,8 +464,8 @@ const struct cli_command cli_tag = {
 const struct cli_command cli_branch = {
     .name = "branch",
     .operands = "NOTEBOOK|KERNEL NAME [VERSION]",
-    .summary = "name a version's line of work",
-    .description = VERSION_WORDS " The name moves on with versions that are saved on top of it.",
+    .summary = "create a branch that follows new versions",
+    .description = VERSION_WORDS " The branch advances when a version is saved on top of it.",
     .examples = "reitos branch digits.ipynb larger-model 12",
     .options = name_options,
     .min = 2,

@@ -15,7 +15,7 @@ int api_daemon(const struct cli *c, json_t **ret, struct err *e)
     autobuf struct buf text = BUF_INIT(INFO_MAX);
     int r = fs_read_path(path, INFO_MAX, &text, e);
     if (r == ERR_NOT_FOUND)
-        return err_set(e, ERR_UNAVAILABLE, "no daemon runs on %s; reitos up starts one",
+        return err_set(e, ERR_UNAVAILABLE, "no daemon is running for %s; start one with reitos up",
                        c->conf.data);
     if (r >= 0)
         r = json_parse(buf_str(&text), text.len, ret, e);
@@ -56,14 +56,15 @@ static int read_answer(const struct httpc_response *a, const char *url, json_t *
 {
     int rc = json_parse(buf_str(&((struct httpc_response *)a)->body), a->body.len, ret, NULL);
     if (a->status >= 200 && a->status < 300)
-        return rc < 0 ? err_set(e, ERR_PROTOCOL, "%s answers with something else than JSON", url)
+        return rc < 0 ? err_set(e, ERR_PROTOCOL, "%s returned a response that is not JSON", url)
                       : 0;
-    return err_set(e,
-                   a->status == 404   ? ERR_NOT_FOUND
-                   : a->status == 400 ? ERR_INVALID
-                   : a->status == 409 ? ERR_CONFLICT
-                                      : ERR_UNAVAILABLE,
-                   "%s", json_get_str(rc < 0 ? NULL : *ret, "message", "the daemon refuses"));
+    return err_set(
+        e,
+        a->status == 404   ? ERR_NOT_FOUND
+        : a->status == 400 ? ERR_INVALID
+        : a->status == 409 ? ERR_CONFLICT
+                           : ERR_UNAVAILABLE,
+        "%s", json_get_str(rc < 0 ? NULL : *ret, "message", "the daemon rejected the request"));
 }
 
 int api_call(const struct cli *c, const char *method, const char *path, const json_t *body,

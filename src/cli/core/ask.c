@@ -105,11 +105,11 @@ int ask_pick(const json_t *kernels, const char *prefix, const json_t **ret, stru
             continue;
         if (found)
             return err_set(e, ERR_INVALID,
-                           "%s: more than one kernel begins so; give more of the id", prefix);
+                           "%s: more than one kernel ID has this prefix; use a longer one", prefix);
         found = k;
     }
     if (!found)
-        return err_set(e, ERR_NOT_FOUND, "%s: no such kernel; reitos ps lists all", prefix);
+        return err_set(e, ERR_NOT_FOUND, "%s: no such kernel; reitos ps lists kernels", prefix);
     *ret = found;
     return 0;
 }

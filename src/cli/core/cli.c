@@ -1,58 +1,17 @@
 #include "cli/core/cli.h"
 
-#include <signal.h>
-#include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/number.h"
 
 #define NUMBER_MAX 1000000000
 
-static int run_help(struct cli *c, struct err *e);
-static int run_version(struct cli *c, struct err *e);
-static int run_completion(struct cli *c, struct err *e);
-
-static const struct cli_option no_options[] = {CLI_OPTIONS_END};
-static const struct cli_option version_options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
-
 const struct cli_option cli_globals[] = {
     {"data", 0, "DIR", "data folder (default: as configured for reitosd)"},
-    {"help", 'h', NULL, "explain the command"},
+    {"help", 'h', NULL, "show help for the command"},
     CLI_OPTIONS_END,
 };
-
-static const struct cli_command cmd_help = {
-    "help", "[COMMAND]", "explain a command", NULL, NULL, no_options, 0, 1, CLI_NO_CONF, run_help};
-static const struct cli_command cmd_version = {
-    "version", "", "print the version", NULL,       NULL, version_options,
-    0,         0,  CLI_NO_CONF,         run_version};
-static const struct cli_command cmd_completion = {"completion",
-                                                  "bash",
-                                                  "print shell completion",
-                                                  NULL,
-                                                  "eval \"$(reitos completion bash)\"",
-                                                  no_options,
-                                                  1,
-                                                  1,
-                                                  CLI_NO_CONF,
-                                                  run_completion};
-
-const struct cli_command *const cli_commands[] = {
-    &cli_up,    &cli_run,     &cli_ps,         &cli_log,    &cli_show,       &cli_diff,
-    &cli_why,   &cli_verify,  &cli_tag,        &cli_branch, &cli_forget,     &cli_replay,
-    &cli_kill,  &cli_devices, &cli_status,     &cli_usage,  &cli_kernelspec, &cli_kernel_proxy,
-    &cli_store, &cli_sim,     &cli_cluster,    &cli_nodes,  &cli_move,       &cli_drain,
-    &cmd_help,  &cmd_version, &cmd_completion, NULL};
-
-const struct cli_command *cli_find(const char *name)
-{
-    for (size_t i = 0; cli_commands[i]; i++)
-        if (!strcmp(cli_commands[i]->name, name))
-            return cli_commands[i];
-    return NULL;
-}
 
 /* --- options ------------------------------------------------------------------------------- */
 
@@ -115,8 +74,7 @@ static int add_value(struct cli *c, const struct cli_option *o, const char *valu
     return 0;
 }
 
-/* Takes argv[i], which begins with a dash. Returns the number of entries used. */
-static int parse_option(struct cli *c, int argc, char **argv, int i, struct err *e)
+int cli_parse_option(struct cli *c, int argc, char **argv, int i, struct err *e)
 {
     const char *arg = argv[i], *inline_value = NULL;
     const struct cli_option *o;
@@ -167,7 +125,7 @@ int cli_parse(struct cli *c, int argc, char **argv, struct err *e)
         } else if (only_operands || argv[i][0] != '-' || !argv[i][1]) {
             c->operands[c->noperands++] = argv[i++];
         } else {
-            int used = parse_option(c, argc, argv, i, e);
+            int used = cli_parse_option(c, argc, argv, i, e);
             if (used < 0)
                 return used;
             i += used;
@@ -212,175 +170,4 @@ int cli_number(const struct cli *c, const char *option, int64_t def, int64_t *re
         return err_set(e, ERR_INVALID, "--%s: \"%.40s\" is not a whole number up to %d", option,
                        text, NUMBER_MAX);
     return 0;
-}
-
-/* --- small commands ------------------------------------------------------------------------ */
-
-static int print_text(struct buf *b)
-{
-    fputs(buf_str(b), stdout);
-    return 0;
-}
-
-/* Of these only a notebook's own process can do something. */
-static int is_magic(const char *name)
-{
-    return conf_word("checkout|recompute|exclude|include|keep|need|hold|on|off", name);
-}
-
-static int unknown_command(const char *name, struct err *e)
-{
-    const char *names[32];
-    size_t n = 0;
-    while (cli_commands[n] && n < COUNTOF(names)) {
-        names[n] = cli_commands[n]->name;
-        n++;
-    }
-    const char *near = conf_nearest(name, names, n);
-    if (is_magic(name))
-        return err_set(e, ERR_INVALID, "%s is done in the notebook: %%reitos %s", name, name);
-    if (near)
-        return err_set(e, ERR_INVALID, "unknown command %.64s; did you mean %s?", name, near);
-    return err_set(e, ERR_INVALID, "unknown command %.64s; see reitos help", name);
-}
-
-static int run_help(struct cli *c, struct err *e)
-{
-    autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-    if (!c->noperands) {
-        cli_help(&b);
-        return print_text(&b);
-    }
-    const struct cli_command *cmd = cli_find(c->operands[0]);
-    if (!cmd)
-        return unknown_command(c->operands[0], e);
-    cli_help_command(&b, cmd);
-    return print_text(&b);
-}
-
-static int run_version(struct cli *c, struct err *e)
-{
-    (void)e;
-    if (c->json)
-        printf("{\"version\": \"%s\"}\n", REITOS_VERSION);
-    else
-        printf("reitos %s\n", REITOS_VERSION);
-    return 0;
-}
-
-static int run_completion(struct cli *c, struct err *e)
-{
-    autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-    if (strcmp(c->operands[0], "bash") != 0)
-        return err_set(e, ERR_INVALID, "no completion for %.40s; known: bash", c->operands[0]);
-    cli_completion(&b);
-    return print_text(&b);
-}
-
-/* --- entry --------------------------------------------------------------------------------- */
-
-/* The commands read the daemon's configuration, so that all agree on folders and kernels. */
-static int load_conf(struct cli *c, struct err *e)
-{
-    const char *data = cli_value(c, "data");
-    char *argv[] = {(char *)"reitos", (char *)"--data", (char *)data, NULL};
-    int used;
-    if (data && !*data)
-        return err_set(e, ERR_INVALID, "--data: the folder's name is empty");
-    return conf_load(&c->conf, data ? 3 : 1, argv, &used, e);
-}
-
-static int run_command(struct cli *c, int argc, char **argv, struct err *e)
-{
-    const struct cli_command *cmd = c->command;
-    if (cmd->flags & CLI_RAW) {
-        for (int i = 0; i < argc; i++)
-            c->operands[c->noperands++] = argv[i];
-    } else {
-        int r = cli_parse(c, argc, argv, e);
-        if (r < 0)
-            return r;
-    }
-    if (cli_given(c, "help")) {
-        autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-        cli_help_command(&b, cmd);
-        return print_text(&b);
-    }
-    if (!(cmd->flags & CLI_NO_CONF)) {
-        int r = load_conf(c, e);
-        if (r < 0)
-            return r;
-    }
-    return cmd->run(c, e);
-}
-
-/* Words before the command: --data DIR, --help, --version, --man. Returns the index of the
- * command's name, argc when there is none. */
-static int leading_options(struct cli *c, int argc, char **argv, struct err *e)
-{
-    static const struct cli_command none = {"",         "", "", NULL,        NULL,
-                                            no_options, 0,  0,  CLI_NO_CONF, NULL};
-    int i = 1;
-    c->command = &none;
-    while (i < argc && argv[i][0] == '-' && argv[i][1]) {
-        int used = parse_option(c, argc, argv, i, e);
-        if (used < 0)
-            return used;
-        i += used;
-    }
-    return i;
-}
-
-/* "--man" and "--version", alone: 1 when served. */
-static int informational(int argc, char **argv)
-{
-    autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-    if (argc == 2 && !strcmp(argv[1], "--version"))
-        return printf("reitos %s\n", REITOS_VERSION) > 0;
-    if (argc != 2 || strcmp(argv[1], "--man") != 0)
-        return 0;
-    cli_man(&b);
-    print_text(&b);
-    return 1;
-}
-
-static int dispatch(struct cli *c, int argc, char **argv, struct err *e)
-{
-    int i = leading_options(c, argc, argv, e);
-    if (i < 0)
-        return i;
-    if (i >= argc) {
-        autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-        cli_help(&b);
-        if (!cli_given(c, "help")) {
-            fputs(buf_str(&b), stderr);
-            return 2;
-        }
-        return print_text(&b);
-    }
-    c->command = cli_find(argv[i]);
-    if (!c->command)
-        return unknown_command(argv[i], e);
-    return run_command(c, argc - i - 1, argv + i + 1, e);
-}
-
-int cli_main(int argc, char **argv)
-{
-    struct err e = {0};
-    if (informational(argc, argv))
-        return 0;
-    struct cli *c = xcalloc(1, sizeof(*c));
-    c->operands = xcalloc((size_t)argc + 1, sizeof(char *));
-    json_setup();
-    signal(SIGPIPE, SIG_IGN);
-    int r = dispatch(c, argc, argv, &e);
-    const char *name = c->command ? c->command->name : "";
-    if (r < 0)
-        fprintf(stderr, "reitos%s%s: %s\n", *name ? " " : "", name, e.msg);
-    if (fflush(stdout) != 0 && r >= 0)
-        r = 1; /* the reader of our output went away, or the disk is full */
-    conf_free(&c->conf);
-    free(c->operands);
-    free(c);
-    return r < 0 ? err_exit(r) : r;
 }

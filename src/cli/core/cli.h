@@ -1,5 +1,5 @@
-/* The command line: a table of commands, from which come dispatch, help, the man page and shell
- * completion. One file per command; each exports a `struct cli_command`.
+/* What all commands share: option parsing, help text and result tables.
+ * One file per command; each exports a `struct cli_command`.
  *
  * Exit codes: 0 done, 1 the work failed, 2 wrong use, 3 a service is not available, 130 and 143
  * ended by SIGINT and SIGTERM. Results go to stdout; progress and errors to stderr, errors as one
@@ -20,9 +20,9 @@ struct cli_option {
     const char *help;
 };
 
-#define CLI_OUTPUT                                                         \
-    {                                                                      \
-        "output", 'o', "json|table", "form of the result (default: table)" \
+#define CLI_OUTPUT                                                    \
+    {                                                                 \
+        "output", 'o', "json|table", "output format (default: table)" \
     }
 #define CLI_OPTIONS_END     \
     {                       \
@@ -51,12 +51,7 @@ struct cli_command {
     cli_run_fn run;
 };
 
-extern const struct cli_command *const cli_commands[]; /* ended by NULL */
 extern const struct cli_option cli_globals[];
-extern const struct cli_command cli_up, cli_run, cli_ps, cli_kill, cli_log, cli_status,
-    cli_kernel_proxy, cli_kernelspec, cli_store, cli_show, cli_diff, cli_why, cli_verify, cli_tag,
-    cli_branch, cli_forget, cli_replay, cli_devices, cli_usage, cli_sim, cli_cluster, cli_nodes,
-    cli_move, cli_drain;
 
 #define CLI_VALUES_MAX 256
 
@@ -73,12 +68,11 @@ struct cli {
     int json; /* -o json */
 };
 
-int cli_main(int argc, char **argv);
-
 /* Takes the words after the command's name apart. `c->command` is set; operands are collected in
  * `c->operands` (room for argc pointers is made by the caller). ERR_INVALID. */
 int cli_parse(struct cli *c, int argc, char **argv, struct err *e) WARN_UNUSED;
-const struct cli_command *cli_find(const char *name); /* NULL when unknown */
+/* Parses the option at argv[i]. Returns the number of entries used, or ERR_INVALID. */
+int cli_parse_option(struct cli *c, int argc, char **argv, int i, struct err *e) WARN_UNUSED;
 int cli_given(const struct cli *c, const char *option);
 const char *cli_value(const struct cli *c, const char *option);      /* the last one, or NULL */
 const char *cli_nth(const struct cli *c, const char *option, int n); /* n-th from 0, or NULL */
@@ -86,11 +80,11 @@ const char *cli_nth(const struct cli *c, const char *option, int n); /* n-th fro
 int cli_number(const struct cli *c, const char *option, int64_t def, int64_t *ret,
                struct err *e) WARN_UNUSED;
 
-/* Texts (cli_text.c). */
-void cli_help(struct buf *out);
+/* Texts (cli_text.c). `commands` is NULL-terminated. */
+void cli_help(struct buf *out, const struct cli_command *const *commands);
 void cli_help_command(struct buf *out, const struct cli_command *cmd);
-void cli_man(struct buf *out);
-void cli_completion(struct buf *out);
+void cli_man(struct buf *out, const struct cli_command *const *commands);
+void cli_completion(struct buf *out, const struct cli_command *const *commands);
 
 /* Prints `rows` (array of objects, borrowed): as JSON, or the columns as an aligned table. */
 struct cli_column {

@@ -10,10 +10,9 @@
 #define OPTION_INDENT 26
 
 static const char exit_codes[] =
-    "0 done; 1 the work failed (a cell raised an error, a kernel died, a file could not be "
-    "written, a kernel is unknown); 2 wrong use (option, notebook, kernelspec, configuration); 3 a "
-    "service is not available "
-    "or too slow; 130 and 143 ended by SIGINT and SIGTERM.";
+    "0 success; 1 failure (cell error, kernel crash, write error, unknown kernel); 2 invalid "
+    "option, notebook, kernelspec or configuration; 3 service unavailable or timed out; 130 and "
+    "143 stopped by SIGINT and SIGTERM.";
 
 static void pad(struct buf *b, size_t from, int column)
 {
@@ -40,16 +39,18 @@ static void options_help(struct buf *b, const struct cli_option *o)
     }
 }
 
-void cli_help(struct buf *b)
+void cli_help(struct buf *b, const struct cli_command *const *commands)
 {
     buf_add(b, "Usage: reitos [--data DIR] COMMAND [ARGUMENTS]\n\nCommands:\n");
-    for (size_t i = 0; cli_commands[i]; i++) {
+    for (size_t i = 0; commands[i]; i++) {
         size_t from = b->len;
-        buf_add(b, "  %s", cli_commands[i]->name);
+        buf_add(b, "  %s", commands[i]->name);
         pad(b, from, COMMAND_INDENT);
-        buf_add(b, "%s\n", cli_commands[i]->summary);
+        buf_add(b, "%s\n", commands[i]->summary);
     }
-    buf_add(b, "\n\"reitos help COMMAND\" says more.\n\nExit codes:\n  ");
+    buf_add(b, "\n"
+               "Run \"reitos help COMMAND\" for details.\n\n"
+               "Exit codes:\n  ");
     conf_wrap(b, exit_codes, 2, 2, WIDTH);
     buf_add(b, "\n");
 }
@@ -144,15 +145,15 @@ static void man_command(struct buf *b, const struct cli_command *cmd)
     }
 }
 
-void cli_man(struct buf *b)
+void cli_man(struct buf *b, const struct cli_command *const *commands)
 {
     buf_add(b,
             ".TH REITOS 1 \"\" \"REITOS %s\" \"User commands\"\n.SH NAME\nreitos \\- run notebooks "
-            "and look after kernels\n.SH SYNOPSIS\n.B reitos\n[\\fB\\-\\-data\\fR \\fIDIR\\fR] "
+            "and manage kernels\n.SH SYNOPSIS\n.B reitos\n[\\fB\\-\\-data\\fR \\fIDIR\\fR] "
             "\\fICOMMAND\\fR [\\fIARGUMENTS\\fR]\n.SH COMMANDS\n",
             REITOS_VERSION);
-    for (size_t i = 0; cli_commands[i]; i++)
-        man_command(b, cli_commands[i]);
+    for (size_t i = 0; commands[i]; i++)
+        man_command(b, commands[i]);
     buf_add(b, ".SH COMMON OPTIONS\n");
     man_options(b, cli_globals);
     buf_add(b, ".SH EXIT STATUS\n");
@@ -192,13 +193,13 @@ static void completion_values(struct buf *b, const struct cli_option *o)
     }
 }
 
-void cli_completion(struct buf *b)
+void cli_completion(struct buf *b, const struct cli_command *const *commands)
 {
     buf_add(b, "_reitos()\n{\n    local cur=${COMP_WORDS[COMP_CWORD]} "
                "prev=${COMP_WORDS[COMP_CWORD - 1]}\n    COMPREPLY=()\n    case "
                "${COMP_WORDS[1]} in\n");
-    for (size_t i = 0; cli_commands[i]; i++) {
-        const struct cli_command *cmd = cli_commands[i];
+    for (size_t i = 0; commands[i]; i++) {
+        const struct cli_command *cmd = commands[i];
         if (cmd->flags & CLI_RAW)
             continue;
         buf_add(b, "    %s)\n        case $prev in\n", cmd->name);
@@ -214,8 +215,8 @@ void cli_completion(struct buf *b)
         buf_add(b, "        return ;;\n");
     }
     buf_add(b, "    esac\n    COMPREPLY=($(compgen -W '");
-    for (size_t i = 0; cli_commands[i]; i++)
-        buf_add(b, "%s%s", i ? " " : "", cli_commands[i]->name);
+    for (size_t i = 0; commands[i]; i++)
+        buf_add(b, "%s%s", i ? " " : "", commands[i]->name);
     buf_add(b, "' -- \"$cur\"))\n}\ncomplete -o filenames -F _reitos reitos\n");
     conf_completion(b, "reitosd");
 }

@@ -150,7 +150,7 @@ static void pump(struct kern *k)
     if (r < 0 && !k->ended) {
         k->ended = 1;
         k->why = e;
-        err_wrap(&k->why, "reading what the kernel said");
+        err_wrap(&k->why, "cannot read kernel output");
     }
     if (r > 0)
         k->again = loop_timer_start(k->loop, 0, 0, pump_again, k);
@@ -190,7 +190,7 @@ static void on_changed(void *arg, const char *kid, json_t *model)
         return;
     const char *reason = json_get_str(model, "reason", "");
     autofree char *text = xasprintf("the kernel died: %s", reason);
-    end_with(k, ERR_KERNEL, *reason ? text : "the kernel was stopped by someone else");
+    end_with(k, ERR_KERNEL, *reason ? text : "the kernel was stopped by another client");
 }
 
 static void on_gone(void *arg, const char *kid, int left)
@@ -198,7 +198,7 @@ static void on_gone(void *arg, const char *kid, int left)
     (void)left;
     struct kern *k = arg;
     if (!strcmp(kid, k->id))
-        end_with(k, ERR_KERNEL, "the kernel was stopped by someone else");
+        end_with(k, ERR_KERNEL, "the kernel was stopped by another client");
 }
 
 static void on_down(void *arg, const struct err *why)

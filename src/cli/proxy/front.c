@@ -52,7 +52,7 @@ static int sock_of(enum jchan ch)
 
 static void reject(const char *why)
 {
-    log_warn("message of a client was dropped", "reason", why, NULL);
+    log_warn("dropped a client message", "reason", why, NULL);
 }
 
 static void on_request(void *arg, const struct slice *frames, size_t n)
@@ -90,7 +90,7 @@ static void publish(struct front *f, struct jmsg *m)
         jmsg_head(m, &h, &e) < 0 ? xstrdup("kernel") : xasprintf("kernel.%s", h->msg_type);
     struct slice id = {topic, strlen(topic)};
     if (zsock_send_jmsg(f->socks[SOCK_IOPUB].z, &id, 1, m, f->key, &e) < 0)
-        log_warn("output could not be published", "reason", e.msg, NULL);
+        log_warn("cannot publish kernel output", "reason", e.msg, NULL);
 }
 
 /* A subscription: the client learns that it will miss nothing from here on. */
@@ -115,7 +115,7 @@ static void send_to(struct front *f, enum jchan ch, struct slice identity, struc
 {
     struct err e = {0};
     if (zsock_send_jmsg(f->socks[sock_of(ch)].z, &identity, 1, m, f->key, &e) < 0)
-        log_warn("a reply could not be sent", "reason", e.msg, NULL);
+        log_warn("cannot send a reply", "reason", e.msg, NULL);
 }
 
 static int ends_with(const char *s, const char *tail)
@@ -156,7 +156,7 @@ void front_deliver(struct front *f, struct jmsg *m)
     const struct jhead *h;
     struct err e = {0};
     if (jmsg_head(m, &h, &e) < 0) {
-        log_warn("message of the kernel was dropped", "reason", e.msg, NULL);
+        log_warn("dropped a kernel message", "reason", e.msg, NULL);
         return;
     }
     if (m->channel == JCHAN_IOPUB) {
@@ -214,7 +214,7 @@ static char *endpoint_of(const json_t *file, const char *port_name, struct err *
     const char *ip = json_get_str(file, "ip", "127.0.0.1");
     int64_t port = json_get_int(file, port_name, 0);
     if (port <= 0 || port > 65535) {
-        err_set(e, ERR_CONFIG, "connection file: %s is missing or no port", port_name);
+        err_set(e, ERR_CONFIG, "connection file: %s is missing or not a port number", port_name);
         return NULL;
     }
     if (!strcmp(transport, "ipc"))

@@ -146,7 +146,8 @@ static void give_up(void *arg)
 {
     struct nbrun *r = arg;
     r->deadline = loop_timer_stop(r->deadline);
-    progress_note(&r->progress, "The cell did not end after the interrupt; its kernel is killed.");
+    progress_note(&r->progress,
+                  "The cell did not respond to the interrupt; the kernel will be killed.");
     finish(r, r->ending);
 }
 
@@ -162,7 +163,7 @@ static void end_with(struct nbrun *r, int code)
 static void cell_timeout(void *arg)
 {
     struct nbrun *r = arg;
-    autofree char *text = xasprintf("Cell %zu ran longer than --timeout %lld s and is interrupted.",
+    autofree char *text = xasprintf("Cell %zu exceeded --timeout %lld s; interrupting it.",
                                     r->at + 1, (long long)r->conf.timeout_s);
     progress_note(&r->progress, text);
     end_with(r, 1);
@@ -306,8 +307,8 @@ static void step_ended(struct nbrun *r)
     if (r->step == RUN_RESTORE) {
         r->step = RUN_CELLS;
         if (r->failed) {
-            progress_note(&r->progress, "The state that the cells before have left cannot be "
-                                        "restored; without --resume the run begins anew.");
+            progress_note(&r->progress, "The saved state cannot be restored. Run without --resume "
+                                        "to start from the first cell.");
             r->ending = 1;
         }
     }
@@ -320,7 +321,8 @@ static void no_info(void *arg)
 {
     struct nbrun *r = arg;
     r->deadline = loop_timer_stop(r->deadline);
-    progress_note(&r->progress, "The kernel did not answer; see reitos ps and its stderr.log.");
+    progress_note(&r->progress,
+                  "The kernel did not respond; check reitos ps and the kernel's stderr.log.");
     finish(r, 1);
 }
 
@@ -423,7 +425,7 @@ void nbrun_stop(struct nbrun *r, int code)
         finish(r, code);
         return;
     }
-    progress_note(&r->progress, "Interrupting; once more to end at once.");
+    progress_note(&r->progress, "Interrupting the cell; press Ctrl-C again to stop immediately.");
     end_with(r, code);
 }
 

@@ -81,7 +81,7 @@ void progress_error(const struct progress *p, size_t n, const json_t *output)
     const char *clear = p->terminal ? "\r\033[K" : "",
                *name = json_get_str(output, "ename", "an error");
     if (!strcmp(name, "KernelDied")) {
-        fprintf(stderr, "%sThe kernel died while it ran cell %zu: %s\n", clear, n,
+        fprintf(stderr, "%sThe kernel died while running cell %zu: %s\n", clear, n,
                 json_get_str(output, "evalue", ""));
         return;
     }

@@ -98,7 +98,7 @@ def test_needs_of_cells(cli):
     p = cli("run", "needs.ipynb", rc=1)
     cells = cli.read("needs.out.ipynb")["cells"]
     assert [text_of(c) for c in cells[:3]] == ["1\n", "1\n", f"{len(os.sched_getaffinity(0))}\n"]
-    assert "reitos.need in the cell's metadata: must be a text" in text_of(cells[3]) + p.err
+    assert "reitos.need in the cell's metadata: must be a " in text_of(cells[3]) + p.err
 
 
 def test_timeout(cli):
@@ -305,7 +305,7 @@ def test_ps_log_kill(cli):
     follow = cli.start("log", kid, "--outputs", "--follow")
     assert cli("kill", kid[:7]).out == kid + "\n"
     assert p.wait(timeout=30) == 1
-    assert "stopped by someone else" in p.stderr.read()
+    assert "stopped by another client" in p.stderr.read()
     assert "live" in follow.communicate(timeout=20)[0]
     cli("log", kid, "--messages", rc=1)
     cli("kill", "abc", rc=1)
@@ -325,7 +325,7 @@ def test_status_without_daemon(cli):
     (cli.data / "run").mkdir(parents=True, exist_ok=True)
     (cli.data / "run/reitosd.json").write_text(json.dumps(
         {"url": "http://127.0.0.1:9/", "token": "hidden", "pid": 1, "started": "x"}))
-    assert "daemon    does not answer" in cli("status", rc=3).out
+    assert "daemon    not responding" in cli("status", rc=3).out
     p = cli("status", "-o", "json", rc=3)
     assert json.loads(p.out)["status"] is None and "hidden" not in p.out + p.err
 

@@ -77,7 +77,7 @@ def test_killed_run_goes_on(cli, whole):
     (cli.work / "wait").unlink()
     first = outputs(cli)[:3]
     said = cli("run", "long.ipynb", "--resume").err
-    assert "Going on behind cell 3, with the state that it left (version 3)" in said
+    assert "Resuming after cell 3 (version 3)" in said
     assert ran(cli) == [1, 2, 3, 4, 4, 5]
     assert outputs(cli) == whole and outputs(cli)[:3] == first
     assert cli.read("long.out.ipynb")["metadata"]["reitos"] == {"done": 5}
@@ -96,7 +96,7 @@ def test_killed_run_goes_on(cli, whole):
 def test_failed_cell_runs_again(cli, whole):
     (cli.work / "fail").touch()
     said = cli("run", "long.ipynb", "--resume", rc=1).err
-    assert "beginning with the first cell" in said and "Cell 4 raised AssertionError" in said
+    assert "starting from the first cell" in said and "Cell 4 raised AssertionError" in said
     (cli.work / "fail").unlink()
     cli("run", "long.ipynb", "--resume")
     assert ran(cli) == [1, 2, 3, 4, 4, 5] and outputs(cli) == whole
@@ -109,7 +109,7 @@ def test_kernel_killed_and_out_of_time(cli, whole):
     p.communicate(timeout=30)
     assert p.returncode == 1
     said = cli("run", "long.ipynb", "--resume", "--timeout", 1, rc=1).err
-    assert "Going on behind cell 3" in said and "ran longer" in said
+    assert "Resuming after cell 3" in said and "exceeded --timeout" in said
     (cli.work / "wait").unlink()
     cli("run", "long.ipynb", "--resume")
     assert ran(cli) == [1, 2, 3, 4, 4, 4, 5] and outputs(cli) == whole
@@ -122,7 +122,7 @@ def test_parameters_end_what_is_reused(cli):
     cli("run", "p.ipynb", "--resume", "-p", "b=2")
     assert ran(cli) == [1, 2]
     said = cli("run", "p.ipynb", "--resume", "-p", "b=5").err
-    assert "Going on behind cell 2" in said and ran(cli) == [1, 2, 2]
+    assert "Resuming after cell 2" in said and ran(cli) == [1, 2, 2]
     assert text_of(cli.read("p.out.ipynb")["cells"][-1]) == "6\n"
     cli("run", "p.ipynb", "--resume", "-p", "b=2", "-o", "other.ipynb")
     assert ran(cli) == [1, 2, 2, 1, 2]  # another output: another run
@@ -131,16 +131,16 @@ def test_parameters_end_what_is_reused(cli):
 def test_missing_names_are_told(cli):
     cli.notebook("m.ipynb", code("g = (i for i in range(3)); n = 1"), code("assert n == 2"))
     cli("run", "m.ipynb", "--resume", rc=1)
-    assert "missing: g (generator)" in cli("run", "m.ipynb", "--resume", rc=1).err
+    assert "not restored: g (generator)" in cli("run", "m.ipynb", "--resume", rc=1).err
     cli.notebook("m.ipynb", code("g = (i for i in range(3)); n = 1; h = g"), code("del h; n = 2"),
                  code("import os; assert os.path.exists('now')"), code("n = 3"), code("next(g)"))
     cli("run", "m.ipynb", "--resume", rc=1)
     (cli.work / "now").touch()
     for behind in 2, 4, 4:
         said = cli("run", "m.ipynb", "--resume", rc=1).err
-        assert f"behind cell {behind}" in said and said.count("is missing: ") == 1
-        assert "missing: g (generator)" in said and "remove m.out.ipynb" in said
-    assert "those of reitos run are under m.out.ipynb" in cli("log", "m.ipynb", rc=1).err
+        assert f"after cell {behind}" in said and said.count("not restored: ") == 1
+        assert "not restored: g (generator)" in said and "delete m.out.ipynb" in said
+    assert "stores its versions under m.out.ipynb" in cli("log", "m.ipynb", rc=1).err
     (cli.work / "m.out.ipynb").unlink()
     cli("run", "m.ipynb", "--resume")
 
@@ -165,7 +165,7 @@ def test_beside_a_daemon(cli, whole):
         cli("run", "long.ipynb", "--resume", rc=1)
         (cli.work / "fail").unlink()
         said = cli("run", "long.ipynb", "--resume").err
-        assert "Going on behind cell 3" in said
+        assert "Resuming after cell 3" in said
         assert ran(cli) == [1, 2, 3, 4, 4, 5] and outputs(cli) == whole
     finally:
         d.close()

@@ -1,0 +1,44 @@
+#include "cli/commands/table.h"
+
+#include <string.h>
+
+/* clang-format off */
+const struct cli_command *const cli_commands[] = {
+    &cli_up,
+    &cli_run,
+    &cli_ps,
+    &cli_log,
+    &cli_show,
+    &cli_diff,
+    &cli_why,
+    &cli_verify,
+    &cli_tag,
+    &cli_branch,
+    &cli_forget,
+    &cli_replay,
+    &cli_kill,
+    &cli_devices,
+    &cli_status,
+    &cli_usage,
+    &cli_kernelspec,
+    &cli_kernel_proxy,
+    &cli_store,
+    &cli_sim,
+    &cli_cluster,
+    &cli_nodes,
+    &cli_move,
+    &cli_drain,
+    &cli_builtin_help,
+    &cli_builtin_version,
+    &cli_builtin_completion,
+    NULL,
+};
+/* clang-format on */
+
+const struct cli_command *cli_find(const char *name)
+{
+    for (size_t i = 0; cli_commands[i]; i++)
+        if (!strcmp(cli_commands[i]->name, name))
+            return cli_commands[i];
+    return NULL;
+}
