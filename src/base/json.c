@@ -1,5 +1,6 @@
 #include "base/json.h"
 
+#include <errno.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -14,29 +15,46 @@ void json_setup(void)
     json_tag_setup();
 }
 
-static json_t *load(const char *text, size_t len, json_error_t *je)
+static json_t *load(const char *text, size_t len, int lenient, json_error_t *je)
 {
-    return json_loadb(text, len, JSON_REJECT_DUPLICATES | JSON_DECODE_ANY | JSON_ALLOW_NUL, je);
+    return json_loadb(
+        text, len, (lenient ? 0 : JSON_REJECT_DUPLICATES) | JSON_DECODE_ANY | JSON_ALLOW_NUL, je);
 }
 
-int json_parse(const void *text, size_t len, json_t **ret, struct err *e)
+static int parse_text(const void *text, size_t len, int lenient, json_t **ret, struct err *e)
 {
     if (len > JSON_TEXT_MAX)
         return err_set(e, ERR_TOO_LARGE, "JSON text of %zu bytes is larger than the limit of 1 GiB",
                        len);
     json_error_t je;
-    json_t *v = load(len ? text : "", len, &je);
+    errno = 0;
+    json_t *v = load(len ? text : "", len, lenient, &je);
+    if (!v && errno == ENOMEM)
+        return err_set(e, ERR_MEMORY, "out of memory while parsing %zu bytes of JSON", len);
     if (!v) {
         json_error_t again;
         autobuf struct buf b = BUF_INIT(2 * JSON_TEXT_MAX);
-        if (json_repair(text, len, &b) == 1)
-            v = load(b.data, b.len, &again);
+        if (json_repair(text, len, lenient, &b) == 1) {
+            v = load(b.data, b.len, lenient, &again);
+            if (!v && again.line > je.line)
+                je = again; /* the first error was repaired; report the remaining one */
+        }
     }
     if (!v)
         return err_set(e, ERR_PARSE, "malformed JSON: line %d column %d: %s", je.line, je.column,
                        je.text);
     *ret = v;
     return 0;
+}
+
+int json_parse(const void *text, size_t len, json_t **ret, struct err *e)
+{
+    return parse_text(text, len, 0, ret, e);
+}
+
+int json_parse_lenient(const void *text, size_t len, json_t **ret, struct err *e)
+{
+    return parse_text(text, len, 1, ret, e);
 }
 
 const char *json_number_text(const json_t *v)
@@ -62,7 +80,10 @@ static int write_chunk(const char *data, size_t len, void *arg)
         return buf_append(w->out, data, len) < 0 ? -1 : 0;
     w->skip_quote = 1;
     w->out->len--; /* the quote before it */
-    return buf_append(w->out, digits, len - (size_t)(digits - data)) < 0 ? -1 : 0;
+    len -= (size_t)(digits - data);
+    if (json_nonfinite_length(digits, len))
+        return buf_puts(w->out, "null") < 0 ? -1 : 0;
+    return buf_append(w->out, digits, len) < 0 ? -1 : 0;
 }
 
 int json_write(const json_t *v, struct buf *b)

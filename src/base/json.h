@@ -18,6 +18,9 @@ void json_setup(void); /* seeds the hash function; once, before threads */
  * json_write() and nb_write() write as the number that it was.
  * ERR_PARSE with "line L column C: reason". New reference in *ret. */
 int json_parse(const void *text, size_t len, json_t **ret, struct err *e) WARN_UNUSED;
+/* Also accepts what Python's json module does: duplicate keys (the last wins), NaN, Infinity and
+ * -Infinity. nb_write() preserves these numbers; json_write() writes null, for browsers. */
+int json_parse_lenient(const void *text, size_t len, json_t **ret, struct err *e) WARN_UNUSED;
 /* The digits of such a number, borrowed; NULL for anything else. */
 const char *json_number_text(const json_t *v);
 

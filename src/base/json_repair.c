@@ -28,11 +28,21 @@ void json_tag_setup(void)
     pthread_once(&once, draw_tag);
 }
 
+size_t json_nonfinite_length(const char *text, size_t len)
+{
+    if (!len || (*text != 'N' && *text != 'I' && *text != '-'))
+        return 0;
+    const char *word = *text == 'N' ? "NaN" : *text == 'I' ? "Infinity" : "-Infinity";
+    return len >= strlen(word) && !memcmp(text, word, strlen(word)) ? strlen(word) : 0;
+}
+
 const char *json_untag(const char *text, size_t len)
 {
     if (len <= TAG_LEN || memcmp(text, tag, TAG_LEN) != 0)
         return NULL;
     const char *digits = text + TAG_LEN;
+    if (json_nonfinite_length(digits, len - TAG_LEN) == len - TAG_LEN)
+        return digits;
     return strspn(digits, NUMBER_CHARS) >= len - TAG_LEN ? digits : NULL;
 }
 
@@ -79,6 +89,15 @@ static int is_beyond(const char *p)
     return end && !*end && isinf(strtod(p, NULL));
 }
 
+/* Tagging a number in key position would turn invalid JSON into valid JSON. */
+static int is_before_colon(const struct scan *s)
+{
+    size_t at = s->at;
+    while (at < s->len && (unsigned char)s->text[at] <= ' ')
+        at++;
+    return at < s->len && s->text[at] == ':';
+}
+
 static int scan_number(struct scan *s)
 {
     size_t from = s->at;
@@ -87,9 +106,20 @@ static int scan_number(struct scan *s)
     size_t n = s->at - from;
     autobuf struct buf b = BUF_INIT(n + TAG_LEN + 3);
     int rc = buf_append(&b, s->text + from, n);
-    if (rc < 0 || !is_beyond(buf_str(&b)))
+    if (rc < 0 || !is_beyond(buf_str(&b)) || is_before_colon(s))
         return rc;
     buf_clear(&b);
+    buf_add(&b, "\"%s%.*s\"", tag, (int)n, s->text + from);
+    return replace(s, from, b.data, b.len);
+}
+
+static int scan_nonfinite(struct scan *s)
+{
+    size_t from = s->at, n = json_nonfinite_length(s->text + from, s->len - from);
+    autobuf struct buf b = BUF_INIT(n + TAG_LEN + 3);
+    s->at += n;
+    if (is_before_colon(s))
+        return 0;
     buf_add(&b, "\"%s%.*s\"", tag, (int)n, s->text + from);
     return replace(s, from, b.data, b.len);
 }
@@ -137,7 +167,7 @@ static int scan_string(struct scan *s)
     return rc;
 }
 
-int json_repair(const char *text, size_t len, struct buf *out)
+int json_repair(const char *text, size_t len, int nonfinite, struct buf *out)
 {
     struct scan s = {.text = text, .len = len, .out = out};
     int rc = 0;
@@ -146,6 +176,8 @@ int json_repair(const char *text, size_t len, struct buf *out)
         char c = text[s.at];
         if (c == '"')
             rc = scan_string(&s);
+        else if (nonfinite && json_nonfinite_length(text + s.at, len - s.at))
+            rc = scan_nonfinite(&s);
         else if (c == '-' || (c >= '0' && c <= '9'))
             rc = scan_number(&s);
         else

@@ -10,8 +10,11 @@
 
 void json_tag_setup(void); /* draws the tag; without it the first repair does */
 /* Appends `text` with such numbers tagged and such escapes made \ufffd. 1 when anything had to be
- * changed, 0 when not (`out` is then of no use), ERR_TOO_LARGE. What is no JSON stays so. */
-int json_repair(const char *text, size_t len, struct buf *out) WARN_UNUSED;
+ * changed, 0 when not (`out` is then of no use), ERR_TOO_LARGE. What is no JSON stays so.
+ * With `nonfinite`, NaN, Infinity and -Infinity are tagged too. */
+int json_repair(const char *text, size_t len, int nonfinite, struct buf *out) WARN_UNUSED;
+/* Length of the NaN, Infinity or -Infinity at the start of `text`; 0 if there is none. */
+size_t json_nonfinite_length(const char *text, size_t len);
 /* The digits in a tagged string of `len` bytes, NULL for any other text. */
 const char *json_untag(const char *text, size_t len);
 

@@ -161,7 +161,15 @@ json_t *nb_new(void)
                      5);
 }
 
-static int check_cell(const json_t *cell, size_t i, struct err *e)
+static int is_multiline_string(const json_t *value)
+{
+    for (size_t i = 0; i < json_array_size(value); i++)
+        if (!json_is_string(json_array_get(value, i)))
+            return 0;
+    return json_is_string(value) || json_is_array(value);
+}
+
+static int check_cell(const json_t *cell, size_t i, int strict, struct err *e)
 {
     const char *type = json_get_str(cell, "cell_type", NULL);
     const json_t *source = json_object_get(cell, "source");
@@ -170,8 +178,10 @@ static int check_cell(const json_t *cell, size_t i, struct err *e)
     if (!type)
         return err_set(e, ERR_INVALID, "notebook: cell %zu has no cell_type", i);
     if (strcmp(type, "code") != 0 && strcmp(type, "markdown") != 0 && strcmp(type, "raw") != 0)
-        return err_set(e, ERR_INVALID, "notebook: cell %zu has the unknown type %.40s", i, type);
-    if (source && !json_is_string(source) && !json_is_array(source))
+        return strict ? err_set(e, ERR_INVALID, "notebook: cell %zu has the unknown type %.40s", i,
+                                type)
+                      : 0;
+    if (source && !is_multiline_string(source))
         return err_set(e, ERR_INVALID, "notebook: the source of cell %zu is not text", i);
     if (outputs && !json_is_array(outputs))
         return err_set(e, ERR_INVALID, "notebook: the outputs of cell %zu are not a list", i);
@@ -180,7 +190,7 @@ static int check_cell(const json_t *cell, size_t i, struct err *e)
     return 0;
 }
 
-int nb_check(const json_t *notebook, struct err *e)
+static int check_notebook(const json_t *notebook, int strict, struct err *e)
 {
     const json_t *cells = json_object_get(notebook, "cells");
     const json_t *metadata = json_object_get(notebook, "metadata");
@@ -197,11 +207,21 @@ int nb_check(const json_t *notebook, struct err *e)
     const json_t *cell;
     json_array_foreach(cells, i, cell)
     {
-        int rc = check_cell(cell, i, e);
+        int rc = check_cell(cell, i, strict, e);
         if (rc < 0)
             return rc;
     }
     return 0;
+}
+
+int nb_check(const json_t *notebook, struct err *e)
+{
+    return check_notebook(notebook, 1, e);
+}
+
+int nb_check_structure(const json_t *notebook, struct err *e)
+{
+    return check_notebook(notebook, 0, e);
 }
 
 static json_t *find_code_cell(const json_t *notebook, const char *id)

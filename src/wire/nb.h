@@ -31,13 +31,18 @@ int nb_set_outputs(json_t *notebook, const char *cell_id, json_t *outputs, int e
  * prefix where the last stream's text may be shorter (its unfinished last line may also differ:
  * progress bars). Lines may be split in either. */
 int nb_outputs_prefix(const json_t *saved, const json_t *full);
+/* Parses a notebook file (UTF-8, or UTF-16 with a byte-order mark) with json_parse_lenient and
+ * upgrades formats 2 and 3. Does not check the structure. New reference in *ret. */
+int nb_parse(const char *text, size_t len, json_t **ret, struct err *e) WARN_UNUSED;
+/* Like nb_check, but accepts unknown cell types, which readers must preserve. */
+int nb_check_structure(const json_t *notebook, struct err *e) WARN_UNUSED;
 /* A notebook of format 2 or 3 becomes 4.4 in place; 1 when it did, else 0. */
 int nb_upgrade(json_t *notebook);
 /* Structure check for saves: nbformat >= 4 with a cells array; ERR_INVALID naming the defect. */
 int nb_check(const json_t *notebook, struct err *e) WARN_UNUSED;
 /* Appends the notebook byte for byte as nbformat's Python writer does: lines split, transient
  * fields left out, 1 space of indentation, sorted keys, numbers as Python prints them, a line end
- * last. NaN does not exist here (base/json.h refuses it). */
+ * last. NaN and Infinity are written as they were read. */
 int nb_write(const json_t *notebook, struct buf *out) WARN_UNUSED;
 /* Any value in that form, without the notebook's rules and without the last line end. */
 int nb_write_json(const json_t *v, struct buf *out) WARN_UNUSED;

@@ -21,6 +21,24 @@ static void want(json_t *o, const char *key, json_t *value)
     json_decref(value);
 }
 
+/* Format 2 and early format 3 store lists of lines without their line ends. */
+static void rejoin_lines(json_t *o, const char *key)
+{
+    const json_t *lines = json_object_get(o, key);
+    const char *first = json_string_value(json_array_get(lines, 0));
+    if (!first)
+        return;
+    const char *separator = *first && strchr("\r\n", first[strlen(first) - 1]) ? "" : "\n";
+    autobuf struct buf b = BUF_INIT(JSON_TEXT_MAX);
+    for (size_t i = 0; i < json_array_size(lines); i++) {
+        const json_t *line = json_array_get(lines, i);
+        if (!json_is_string(line) || buf_puts(&b, i ? separator : "") < 0 ||
+            buf_append(&b, json_string_value(line), json_string_length(line)) < 0)
+            return;
+    }
+    json_object_set_new(o, key, json_stringn_nocheck(buf_str(&b), b.len));
+}
+
 /* Rich outputs had a key per kind; now they have one `data` object with MIME types. */
 static void bundle(json_t *out)
 {
@@ -29,21 +47,35 @@ static void bundle(json_t *out)
         {"svg", "image/svg+xml"},     {"png", "image/png"},
         {"jpeg", "image/jpeg"},       {"latex", "text/latex"},
         {"json", "application/json"}, {"javascript", "application/javascript"},
+        {"pdf", "application/pdf"},
     };
     json_t *data = json_object();
     for (size_t i = 0; i < COUNTOF(kinds); i++) {
-        json_t *v = json_object_get(out, kinds[i][0]);
-        if (!v)
-            continue;
-        json_object_set(data, kinds[i][1], v);
-        json_object_del(out, kinds[i][0]);
+        rename_key(out, kinds[i][0], kinds[i][1]);
+        rename_key(json_object_get(out, "metadata"), kinds[i][0], kinds[i][1]);
     }
+    const char *key;
+    json_t *value, *parsed;
+    void *next;
+    json_object_foreach_safe(out, next, key, value)
+    {
+        if (strchr(key, '/')) {
+            json_object_set(data, key, value);
+            json_object_del(out, key);
+        }
+    }
+    const char *text = json_get_str(data, "application/json", NULL);
+    if (text && json_parse_lenient(text, strlen(text), &parsed, NULL) == 0)
+        json_object_set_new(data, "application/json", parsed);
     json_object_set_new(out, "data", data);
     want(out, "metadata", json_object());
 }
 
 static void upgrade_output(json_t *out)
 {
+    static const char *const multiline[] = {"text", "html", "svg", "latex", "javascript", "json"};
+    for (size_t i = 0; i < COUNTOF(multiline); i++)
+        rejoin_lines(out, multiline[i]);
     const char *type = json_get_str(out, "output_type", "");
     if (!strcmp(type, "pyout")) {
         rename_key(out, "prompt_number", "execution_count");
@@ -95,6 +127,8 @@ static void upgrade_cell(json_t *cell)
 {
     const char *type = json_get_str(cell, "cell_type", "");
     want(cell, "metadata", json_object());
+    rejoin_lines(cell, "input");
+    rejoin_lines(cell, "source");
     if (!strcmp(type, "code"))
         upgrade_code(cell);
     else if (!strcmp(type, "heading"))

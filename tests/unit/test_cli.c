@@ -61,8 +61,8 @@ static void test_texts(void **state)
         assert_non_null(strstr(buf_str(&help), cli_commands[i]->name));
         assert_non_null(strstr(buf_str(&comp), cli_commands[i]->name));
     }
-    assert_non_null(strstr(buf_str(&man),
-                           ".SS \"reitos kernel\\-proxy [OPTIONS] [KERNEL_ARGUMENTS]\"\n"));
+    assert_non_null(
+        strstr(buf_str(&man), ".SS \"reitos kernel\\-proxy [OPTIONS] [KERNEL_ARGUMENTS]\"\n"));
     assert_non_null(strstr(buf_str(&man), "\\fB\\-\\-allow\\-errors\\fR\n"));
     assert_non_null(strstr(buf_str(&man), ".SH EXIT STATUS\n"));
     assert_non_null(strstr(buf_str(&comp), "complete -o filenames -F _reitos reitos\n"));
