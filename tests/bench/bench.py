@@ -14,6 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
+from figures import BELOW_NOISE, format_increase, format_machine, percentile  # noqa: E402
 from servers import (MIB, BareZmq, JupyterServer, PlainKernel, Reitos, client, cpu_ns,  # noqa: E402
                      descriptors, machine, memory, pss)
 
@@ -41,10 +42,8 @@ def settle(seconds=1.5):
 
 
 def summary(samples, scale=1000.0):
-    ordered = sorted(samples)
-    return {"median": statistics.median(ordered) * scale,
-            "p90": ordered[min(len(ordered) - 1, int(len(ordered) * 0.9))] * scale,
-            "n": len(ordered)}
+    scaled = [s * scale for s in samples]
+    return {"median": statistics.median(scaled), "p90": percentile(scaled, 90), "n": len(scaled)}
 
 
 def start_times(server, n, pause):
@@ -136,6 +135,7 @@ def idle_memory(server, n):
     settle()
     kernels = [memory(p) for p in pids]
     out = {
+        "kernels": n,
         "server MiB": base / MIB,
         "server MiB per kernel": (pss(server.server_pids()) - base) / n / MIB,
         "descriptors per kernel": (descriptors(server.server_pids()) - base_fds) / n,
@@ -199,7 +199,7 @@ def measure(args):
             result["memory"]["REITOS"] = idle_memory(ours, n_memory)
             result["memory"]["jupyter-server"] = idle_memory(stock, n_memory)
         with Running(zygote=False, spares=0) as ours:
-            result["start ms"]["REITOS, plain start"] = start_times(ours, max(3, n_start // 3), 0.2)
+            result["start ms"]["REITOS, plain start"] = start_times(ours, n_start, 0.2)
     finally:
         stock.close()
     with Running(spares=0, state=False) as ours:
@@ -220,55 +220,56 @@ class Running:
         self.server.close()
 
 
-def rows(r):
-    """(what, ours, reference, target, met) of each figure with a target."""
-    start, trip, memory_ = r["start ms"], r["pass ms"], r["memory"]
-    cpu = r["server CPU ms per execute"]
-    stock = start["jupyter-server"]["median"]
-    fork, spare = start["REITOS, zygote"]["median"], start["REITOS, spare"]["median"]
-    bare = trip["bare ZMQ, the same kernel as REITOS"]["median"]
-    v1 = trip["REITOS v1"]["median"]
-    ours, theirs = memory_["REITOS"], memory_["jupyter-server"]
-    many_ = r["many"]
-    yield ("kernel start to first reply, fork", f"{fork:.0f} ms", f"jupyter-server {stock:.0f} ms",
-           "<= 1/5", fork <= stock / 5)
-    yield ("kernel start to first reply, spare", f"{spare:.0f} ms",
-           f"jupyter-server {stock:.0f} ms", "<= 30 ms", spare <= 30)
-    yield ("`pass` round trip", f"{v1:.2f} ms", f"bare ZMQ {bare:.2f} ms, jupyter-server "
-           f"{trip['jupyter-server v1']['median']:.2f} ms", "<= bare + 0.5 ms", v1 <= bare + 0.5)
-    yield ("server CPU per execute", f"{cpu['REITOS']:.3f} ms",
-           f"jupyter-server {cpu['jupyter-server']:.2f} ms", "<= 0.1 ms", cpu["REITOS"] <= 0.1)
-    yield ("... of it without saving versions", f"{cpu['REITOS, messages alone']:.3f} ms",
-           "`--no-state`", "-", None)
-    yield ("server memory (daemon and shim, PSS)", f"{ours['server MiB']:.1f} MiB",
-           f"jupyter-server {theirs['server MiB']:.0f} MiB", "<= 20 MiB", ours["server MiB"] <= 20)
-    yield ("server memory per kernel", f"{ours['server MiB per kernel']:.2f} MiB",
-           f"jupyter-server {theirs['server MiB per kernel']:.2f} MiB", "<= 0.1 MiB",
-           ours["server MiB per kernel"] <= 0.1)
-    yield ("private memory of an idle kernel", f"{ours['kernel private MiB']:.0f} MiB",
-           f"ipykernel {theirs['kernel private MiB']:.0f} MiB", "<= 18 MiB",
-           ours["kernel private MiB"] <= 18)
-    yield (f"{many_['kernels']} idle kernels opened at once", f"{many_['seconds']:.1f} s",
-           f"server {many_['server MiB']:.0f} MiB, "
-           f"{many_['server CPU while idle, %']:.2f}% CPU idle", "-", None)
+def latency_rows(r):
+    """(label, summary, decimal places, target, met) of each latency."""
+    start, trip = r["start ms"], r["pass ms"]
+    stock, fork, spare = start["jupyter-server"], start["REITOS, zygote"], start["REITOS, spare"]
+    bare, v1 = trip["bare ZMQ, the same kernel as REITOS"], trip["REITOS v1"]
+    yield "Kernel start: REITOS, spare", spare, 0, "<= 30 ms", spare["median"] <= 30
+    yield ("Kernel start: REITOS, fork", fork, 0, "<= 1/5 of Jupyter Server",
+           fork["median"] <= stock["median"] / 5)
+    yield "Kernel start: REITOS, `--no-zygote`", start["REITOS, plain start"], 0, "", None
+    yield "Kernel start: Jupyter Server", stock, 0, "", None
+    yield ("Round trip: REITOS, v1 framing", v1, 2, "<= direct + 0.5 ms",
+           v1["median"] <= bare["median"] + 0.5)
+    yield "Round trip: REITOS, legacy framing", trip["REITOS legacy"], 2, "", None
+    yield "Round trip: direct to the REITOS kernel", bare, 2, "", None
+    yield "Round trip: direct to a plain ipykernel", trip["bare ZMQ, plain ipykernel"], 2, "", None
+    yield "Round trip: Jupyter Server, v1 framing", trip["jupyter-server v1"], 2, "", None
+
+
+def resource_rows(r):
+    """(label, REITOS, Jupyter Server, target, met) of each CPU and memory figure."""
+    cpu, cells = r["server CPU ms per execute"], r["pass ms"]["REITOS v1"]["n"]
+    ours, theirs = r["memory"]["REITOS"], r["memory"]["jupyter-server"]
+    yield (f"Server CPU time per cell (mean of {cells})", f"{cpu['REITOS']:.2f} ms",
+           f"{cpu['jupyter-server']:.2f} ms", "<= 0.1 ms", cpu["REITOS"] <= 0.1)
+    yield "The same with `--no-state`", f"{cpu['REITOS, messages alone']:.2f} ms", "", "", None
+    yield ("Server memory (PSS)", f"{ours['server MiB']:.1f} MiB",
+           f"{theirs['server MiB']:.0f} MiB", "<= 20 MiB", ours["server MiB"] <= 20)
+    each = [format_increase(m["server MiB per kernel"], "MiB") for m in (ours, theirs)]
+    yield ("Server memory per additional kernel", *each, "<= 0.1 MiB",
+           None if each[0] == BELOW_NOISE else ours["server MiB per kernel"] <= 0.1)
+    yield (f"Private memory of an idle kernel (median of {ours['kernels']})",
+           f"{ours['kernel private MiB']:.0f} MiB", f"{theirs['kernel private MiB']:.0f} MiB",
+           "<= 18 MiB", ours["kernel private MiB"] <= 18)
 
 
 def table(r):
-    lines = ["| what | REITOS | beside it | target | |", "|---|---|---|---|---|"]
-    for what, ours, theirs, target, met in rows(r):
-        mark = "" if met is None else "met" if met else "missed"
-        lines.append(f"| {what} | {ours} | {theirs} | {target} | {mark} |")
-    lines += ["", "Round trips of `pass`, milliseconds:", "",
-              "| way | median | p90 | n |", "|---|---|---|---|"]
-    for name, s in r["pass ms"].items():
-        lines.append(f"| {name} | {s['median']:.2f} | {s['p90']:.2f} | {s['n']} |")
-    lines += ["", "Kernel start to first reply, milliseconds:", "",
-              "| way | median | p90 | n |", "|---|---|---|---|"]
-    for name, s in r["start ms"].items():
-        lines.append(f"| {name} | {s['median']:.0f} | {s['p90']:.0f} | {s['n']} |")
-    m = r["machine"]
-    lines += ["", f"{m['cores']} cores of {m['cpu']}, Linux {m['kernel']}, load {m['load']:.1f} "
-              f"at the start; {m['date']}, `{m['command']}`."]
+    verdict = {None: "", True: ": met", False: ": missed"}
+    lines = ["| Latency | Median | p90 | Samples | Target |", "|---|---|---|---|---|"]
+    for label, s, digits, target, met in latency_rows(r):
+        p90 = "" if s["p90"] is None else f"{s['p90']:.{digits}f} ms"
+        lines.append(f"| {label} | {s['median']:.{digits}f} ms | {p90} | {s['n']} "
+                     f"| {target}{verdict[met]} |")
+    lines += ["", "| Resource | REITOS | Jupyter Server | Target |", "|---|---|---|---|"]
+    for label, ours, theirs, target, met in resource_rows(r):
+        lines.append(f"| {label} | {ours} | {theirs} | {target}{verdict[met]} |")
+    opened = r["many"]
+    lines += ["", f"Starting {opened['kernels']} kernels, eight at a time, takes "
+              f"{opened['seconds']:.0f} s (one run). With all of them idle, the server uses "
+              f"{opened['server MiB']:.0f} MiB and {opened['server CPU while idle, %']:.2f}% of a core.",
+              "", format_machine(r["machine"], r["machine"]["command"])]
     return "\n".join(lines)
 
 
@@ -277,13 +278,13 @@ def main():
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--kernels", type=int, default=200)
     parser.add_argument("--no-docs", action="store_true")
-    args = parser.parse_args()
+    args, _ = parser.parse_known_args()
     result = measure(args)
     (REPO / "build/bench.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     print(text)
     docs = REPO / "docs/benchmarks.md"
-    if not args.no_docs and docs.exists():
+    if not (args.no_docs or args.quick) and docs.exists():
         begin, end = "<!-- bench begin -->", "<!-- bench end -->"
         content = docs.read_text()
         head, rest = content.split(begin)

@@ -15,10 +15,12 @@ from pathlib import Path
 import requests
 
 REPO = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(REPO / "tests/lib"), str(REPO / "tests/integration")]
+sys.path[:0] = [str(REPO / "tests/lib"), str(REPO / "tests/integration/cluster")]
 
 from cluster import Cluster  # noqa: E402
+from figures import format_distribution, format_increase, format_machine  # noqa: E402
 from hosts import Hosts, possible  # noqa: E402
+from servers import machine  # noqa: E402
 from test_cluster import api, node_of, notebook_at  # noqa: E402
 
 GIB = 1 << 30
@@ -31,11 +33,6 @@ def sent(host):
         if name == "c0":
             return int(numbers.split()[8])
     raise AssertionError("no such interface")
-
-
-def quantiles(times):
-    times = sorted(times)
-    return statistics.median(times), times[min(len(times) - 1, int(0.95 * len(times)))]
 
 
 def answers(nb, expected):
@@ -223,36 +220,35 @@ def copies(hosts, rounds, mib=256):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("-n", "--rounds", type=int, default=10)
-    rounds = parser.parse_args().rounds
+    rounds = parser.parse_known_args()[0].rounds
+    host = machine()
     assert possible(), "network namespaces cannot be made here"
     hosts = Hosts(3)
     try:
         hosts.start()
         near, far, single = three_and_one(hosts)
-        rows = {"reply to a cell that changes 8 MB, one copy of the state": f"{single * 1e3:.1f} ms",
-                "the same with three copies": f"{near * 1e3:.1f} ms",
-                "the same, the page at another node": f"{far * 1e3:.1f} ms"}
+        rows = {f"Reply to a cell that changes 8 MB, {setup}": f"median {seconds * 1e3:.1f} ms (n=100)"
+                for setup, seconds in (("one node", single), ("three nodes", near),
+                                       ("three nodes, client on another node", far))}
         each, rest = records(hosts)
-        rows["control records written for each cell"] = f"{each:.2f} ({rest:.2f} in a second without cells)"
-        rows["new data copied until a majority has it"] = f"{copies(hosts, 3):.0f} MB/s"
-        p50, p95 = quantiles(deaths(hosts, 5 * rounds))
-        rows["kernel's process killed: next cell answers"] = f"p50 {p50:.2f} s, p95 {p95:.2f} s"
-        for lose, what in ((power, "host lost, with its member of etcd"), (cable, "host silent")):
-            p50, p95 = quantiles(losses(hosts, rounds, lose))
-            rows[f"{what}: next cell answers"] = f"p50 {p50:.2f} s, p95 {p95:.2f} s"
+        rows["Metadata writes per cell"] = f"mean {each:.2f} (n=100); {rest:.2f} per second when idle"
+        rows["Replication throughput to a majority"] = f"median {copies(hosts, 3):.0f} MB/s (n=3)"
+        rows["Recovery: kernel process killed"] = format_distribution(deaths(hosts, 5 * rounds), "s")
+        for lose, what in ((power, "host's processes killed"), (cable, "host disconnected")):
+            rows[f"Failover: {what}"] = format_distribution(losses(hosts, rounds, lose), "s")
         times, edit = moves(hosts, rounds)
-        p50, p95 = quantiles(times)
-        rows["kernel with 1 GiB moves to a node that has it, and answers"] = f"p50 {p50:.2f} s, p95 {p95:.2f} s"
-        rows["24 bytes written in 1 GiB: sent, all nodes"] = f"{edit / 1e3:.0f} KB"
+        rows["Migration of 1 GiB to a node with a replica"] = format_distribution(times, "s")
+        rows["Traffic around a 24-byte change in 1 GiB, background included"] = f"{edit / 1e3:.0f} KB (n=1)"
         nothing, each = idle(hosts, 40)
-        rows["three idle nodes and their etcd: sent"] = f"{nothing / 1e3:.1f} KB/s"
-        rows["for each idle kernel: sent"] = f"{each:.0f} B/s"
+        rows["Background traffic of three nodes and etcd"] = f"{nothing / 1e3:.0f} KB/s over 10 s"
+        rows["Additional traffic per idle kernel (40 kernels)"] = format_increase(each, "B/s", 0)
     finally:
         hosts.close()
     (REPO / "build/bench-cluster.json").write_text(json.dumps(rows, indent=1))
-    print("| what | figure |\n|---|---|")
+    print("| Measurement | Result |\n|---|---|")
     for what, figure in rows.items():
         print(f"| {what} | {figure} |")
+    print("\n" + format_machine(host, host["command"]))
 
 
 if __name__ == "__main__":

@@ -22,9 +22,10 @@ from datetime import datetime
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(TESTS / "bench"), str(TESTS / "integration")]
+sys.path[:0] = [str(TESTS / "bench"), str(TESTS / "integration/cluster")]
 
 import websocket  # noqa: E402
+from figures import format_machine  # noqa: E402
 from servers import REPO, machine  # noqa: E402
 
 from cluster import Cluster  # noqa: E402
@@ -63,7 +64,8 @@ class Book:
         begun = r.of("execute_input")
         began = begun and datetime.fromisoformat(begun[0]["header"]["date"].replace("Z", "+00:00")).timestamp()
         self.delays.append((at, began - sent if begun else None))
-        self.queued += "Waits for" in self.nb.shown(r)
+        self.queued += any(m["content"].get("transient", {}).get("display_id", "").startswith("reitos-queue-")
+                           for m in r.of("display_data"))
         if r.status != "ok":  # its node was lost while it ran
             self.cut += 1
             self.check(r)
@@ -141,18 +143,17 @@ def table(result):
     r, m = result["run"], result["machine"]
     part = r["began_1s"] / r["cells"]
     met = "met" if part >= .95 and not r["losses"] else "missed"
-    figure = f"{100 * part:.1f} % of {r['cells']}; {len(r['losses'])}"
+    figure = f"{100 * part:.1f}% of {r['cells']}; {len(r['losses'])}"
     return f"""\
-| what | figure | target | |
-|---|---|---|---|
-| cells that begin within 1 s; state losses | {figure} | >= 95 %; 0 | {met} |
+| Measurement | Result | Target |
+|---|---|---|
+| Cells that start within 1 s; state losses | {figure} | >= 95%; 0: {met} |
+| Cells queued for more than 0.3 s | {r["queued"]} | |
+| Longest start delay | {r["worst_s"]:.1f} s | |
+| Running cells lost with the killed node | {r["cut_short"]} | |
+| Mean devices in use, of {3 * DEVICES} | {r["device_s"] / r["wall_s"]:.0f} | |
 
-{NOTEBOOKS} notebooks, 3 nodes with {DEVICES} simulated devices each, {r["wall_s"]:.0f} s; on average
-{r["device_s"] / r["wall_s"]:.0f} devices worked. {r["queued"]} cells waited for devices for more than 0.3 s.
-{r["cut_short"]} ran on the node that was killed and were cut short. The longest wait was {r["worst_s"]:.1f} s.
-
-{m["cores"]} cores of {m["cpu"]}, Linux {m["kernel"]}, load {m["load"]:.1f} at the start; {m["date"]},
-`scripts/bench.sh crowd`."""
+One run of {r["wall_s"]:.0f} s. {format_machine(m, m["command"])}"""
 
 
 def main():

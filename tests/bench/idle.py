@@ -5,10 +5,10 @@
 Each kernel holds an array of 100 MiB, or --mib, and loses its process after a few seconds.
 """
 import argparse
-import statistics
 import time
 
-from servers import MIB, Reitos, client, memory, pss
+from figures import format_distribution, format_increase, format_machine
+from servers import MIB, Reitos, client, machine, memory, pss
 
 SLEEP = 8
 
@@ -58,6 +58,7 @@ def main():
     parser.add_argument("--mib", type=int, default=100)
     args = parser.parse_args()
     n, mib = args.kernels, args.mib
+    host = machine()
     server = Reitos(sleep_after=SLEEP)
     server.start()
     try:
@@ -69,13 +70,13 @@ def main():
         wait_asleep(api)
         time.sleep(3)
         asleep = sizes(server)
-        print(f"{n} kernels, private memory of their processes: {private / MIB:.0f} MiB, then none")
+        print(f"Private memory of {n} kernels before sleep: {private / MIB:.0f} MiB")
         for name, before, after in zip(("daemon", "shim"), base, asleep):
-            print(f"{name}: {before:.1f} MiB with 1 kernel asleep, {after:.1f} MiB with {n + 1}: "
-                  f"{(after - before) / n:.3f} MiB each")
+            print(f"{name}: {before:.1f} MiB with 1 kernel asleep, {after:.1f} MiB with {n + 1}; "
+                  f"per kernel: {format_increase((after - before) / n, 'MiB', 3)}")
         took = sorted(wake(api, k, mib) for k in kernels[::max(1, n // 100)])
-        print(f"back with the reply to a cell: p50 {statistics.median(took):.0f} ms, "
-              f"p95 {took[int(len(took) * 0.95)]:.0f} ms, worst {took[-1]:.0f} ms")
+        print(f"Wake-up latency: {format_distribution(took, 'ms', 0)}")
+        print(format_machine(host, f"build/venv-test/bin/python tests/bench/idle.py {n} --mib {mib}"))
     finally:
         server.close()
 

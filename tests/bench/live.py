@@ -10,6 +10,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
+from figures import format_machine, supports_percentile  # noqa: E402
 from servers import REPO, VENV, Daemon, machine  # noqa: E402
 
 import shared_work  # noqa: E402
@@ -31,17 +32,16 @@ def run(seconds):
 
 def table(result):
     simulator, daemon = result["rows"]
-    lines = ["| delay until a cell begins | simulator | daemon | difference |", "|---|---|---|---|"]
-    for what in ("mean", "p50", "p95", "p99"):
+    lines = ["| Queueing delay | Simulator | Daemon | Ratio |", "|---|---|---|---|"]
+    for what in ("mean", *(f"p{p}" for p in (50, 95, 99) if supports_percentile(daemon["cells"], p))):
         a, b = simulator["delay_s"][what], daemon["delay_s"][what]
-        lines.append(f"| {what} | {a:.2f} s | {b:.2f} s | {100 * (b / a - 1):+.1f} % |")
+        lines.append(f"| {what} | {a:.2f} s | {b:.2f} s | {b / a:.2f} |")
     m = result["machine"]
     off = abs(daemon["delay_s"]["mean"] / simulator["delay_s"]["mean"] - 1)
-    lines += ["", f"Target: means within 10 % ({'met' if off <= .1 else 'missed'}). {daemon['cells']} cells of "
+    lines += ["", f"Target: means within 10% ({'met' if off <= .1 else 'missed'}). {daemon['cells']} cells of "
               f"{SESSIONS} kernels on {DEVICES} simulated devices, {daemon['wall_s']:.0f} s; "
-              f"{daemon['state_losses']} found their state lost.",
-              "", f"{m['cores']} cores of {m['cpu']}, Linux {m['kernel']}, load {m['load']:.1f} at the start; "
-              f"{m['date']}, `scripts/bench.sh live`."]
+              f"{daemon['state_losses']} state losses.",
+              "", format_machine(m, m["command"])]
     return "\n".join(lines)
 
 

@@ -102,10 +102,14 @@ def wait_api(url, process, log):
 def machine():
     model = [line.split(":")[1].strip() for line in Path("/proc/cpuinfo").read_text().splitlines()
              if line.startswith("model name")]
+    commit = subprocess.run(["git", "-C", REPO, "rev-parse", "--short", "HEAD"],
+                            capture_output=True, text=True).stdout.strip()
+    script = Path(sys.argv[0]).stem
     return {"cpu": model[0] if model else platform.machine(), "cores": os.cpu_count(),
             "kernel": platform.release(), "load": os.getloadavg()[0],
-            "date": time.strftime("%Y-%m-%d"),
-            "command": " ".join(["make bench", *sys.argv[1:]])}
+            "date": time.strftime("%Y-%m-%d"), "commit": commit or "unknown",
+            "command": " ".join(["scripts/bench.sh", "servers" if script == "bench" else script,
+                                 *sys.argv[1:]])}
 
 
 def client(server):

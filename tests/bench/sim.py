@@ -15,6 +15,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
+from figures import format_machine  # noqa: E402
 from servers import REPO, machine  # noqa: E402
 
 HOSTS = range(44, 65, 4)
@@ -22,6 +23,7 @@ POLICIES = ["reserve", "cull:30m", "cull:60m", "batch-fcfs", "on-demand", "fair-
             "oracle"]
 DECIDING = ["on-demand", "fair-share", "las"]
 PLACEMENTS = ["pack", "spread", "fgd"]
+ROUNDS = 3
 TRACES = REPO.parent / "shared/traces"
 
 
@@ -36,6 +38,11 @@ def timed(*args):
     row, = sim(*args)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return {**row, "cpu_s": after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime}
+
+
+def median_run(*args):
+    """The run with the median CPU time of ROUNDS."""
+    return sorted((timed(*args) for _ in range(ROUNDS)), key=lambda r: r["cpu_s"])[ROUNDS // 2]
 
 
 def filled(placement, seed=1):
@@ -80,46 +87,45 @@ def goals(result):
                for p in ("replicated", "las") for n in HOSTS)
     short, slowest, many = found["las", 48]["started_1s_short"], result["slowest"], result["many"]
     rate = min(r["events"] / r["cpu_s"] for r in (slowest, many))
-    yield "las, 48 hosts: short cells that begin within 1 s", f"{100 * short:.2f} %", ">= 99.9 %", short >= .999
+    yield "las, 48 hosts: short cells that start within 1 s", "see below", ">= 99.9%", short >= .999
     for n, most in ((48, .025), (44, .06)):
-        longer = found["las", n]["stretch_long"]
-        yield (f"las, {n} hosts: what long cells take longer", f"{100 * longer:.2f} %", f"<= {100 * most:g} %",
-               longer <= most)
-    yield "las and replicated: GPU-hours held for each one used", f"{held:.4f}", "<= 1.05", held <= 1.05
-    for what, run, most in ((f"the month under the slowest policy ({slowest['policy']})", slowest, 1),
+        yield (f"las, {n} hosts: slowdown of long cells", "see below", f"<= {100 * most:g}%",
+               found["las", n]["stretch_long"] <= most)
+    yield "las and replicated: GPU-hours allocated per GPU-hour used", "see below", "<= 1.05", held <= 1.05
+    for what, run, most in ((f"the month under the slowest policy, {slowest['policy']}", slowest, 1),
                             (f"{many['cells'] / 1e6:.2f} million cells on 640 hosts under las", many, 10)):
-        yield f"{what}, processor time", f"{run['cpu_s']:.2f} s", f"<= {most} s", run["cpu_s"] <= most
-    yield ("events in a second of processor time, reading the work included", f"{rate / 1e6:.1f} million",
+        yield (f"CPU time for {what} (median of {ROUNDS})", f"{run['cpu_s']:.2f} s", f"<= {most} s",
+               run["cpu_s"] <= most)
+    yield ("Events per CPU-second, including input", f"{rate / 1e6:.1f} million",
            ">= 1 million", rate >= 1e6)
     for r in result["decisions"]:
         p99 = r["decision_us"]["p99"]
-        yield (f"1,000 hosts, 10,000 kernels, {r['policy']}: a decision, 99th percentile", f"{p99} µs",
+        yield (f"Decision latency, p99: {r['policy']}", f"{p99} µs",
                "<= 50 µs", p99 <= 50)
     slow = max(result["decisions"], key=lambda r: r["cpu_s"] / r["events"])
     rate = slow["events"] / slow["cpu_s"]
-    yield (f"decisions in a second of processor time ({slow['policy']})", f"{rate / 1e6:.1f} million",
+    yield (f"Decisions per CPU-second ({slow['policy']}, one run)", f"{rate / 1e6:.1f} million",
            ">= 20,000", rate >= 20000)
 
 
 def table(result):
     rows = result["month"]
-    lines = ["| what | figure | target | |", "|---|---|---|---|"]
-    lines += [f"| {what} | {figure} | {target} | {'met' if met else 'missed'} |"
+    lines = ["| Measurement | Result | Target |", "|---|---|---|"]
+    lines += [f"| {what} | {figure} | {target}: {'met' if met else 'missed'} |"
               for what, figure, target, met in goals(result)]
-    lines += grid("short cells that begin within 1 s", rows, lambda r: f"{100 * r['started_1s_short']:.2f} %")
-    lines += grid("what long cells take longer", rows, lambda r: f"{100 * r['stretch_long']:.2f} %")
-    lines += grid("GPU-hours held for each one used; cells that found their state lost", rows,
+    lines += grid("Short cells that start within 1 s", rows, lambda r: f"{100 * r['started_1s_short']:.2f}%")
+    lines += grid("Slowdown of long cells", rows, lambda r: f"{100 * r['stretch_long']:.2f}%")
+    lines += grid("GPU-hours allocated per GPU-hour used; state losses", rows,
                   lambda r: f"{r['gpu_hours_held'] / r['gpu_hours_used']:.2f}; {r['state_losses']}")
-    lines += grid("how evenly the 344 users are served (Jain's index)", rows,
+    lines += grid("Fairness across 344 users (Jain's index)", rows,
                   lambda r: f"{r['users']['jain']:.2f}")
-    lines += grid("mean wait of the half of the users that uses less, and of the other", rows,
+    lines += grid("Mean wait of the lighter; heavier half of users", rows,
                   lambda r: f"{r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s")
-    lines += ["", "| placement | GPUs that work when 95 % are asked for | when all are |", "|---|---|---|"]
-    lines += [f"| {r['placement']} | {100 * r['at_95']:.1f} % | {100 * r['filled']:.1f} % |"
+    lines += ["", "| Placement | GPUs allocated at 95% demand | At 100% demand |", "|---|---|---|"]
+    lines += [f"| {r['placement']} | {100 * r['at_95']:.1f}% | {100 * r['filled']:.1f}% |"
               for r in result["placements"]]
     m = result["machine"]
-    lines += ["", f"{m['cores']} cores of {m['cpu']}, Linux {m['kernel']}, load {m['load']:.1f} at the start; "
-              f"{m['date']}, `scripts/bench.sh sim`."]
+    lines += ["", format_machine(m, m["command"])]
     return "\n".join(lines)
 
 
@@ -134,9 +140,9 @@ def main():
     result = {"machine": machine()}
     sweep = f"hosts={HOSTS[0]}..{HOSTS[-1]}:{HOSTS.step}"
     result["month"] = sim("--trace", args.trace, "--sweep", sweep, *policies)
-    result["slowest"] = max((timed("--trace", args.trace, "--hosts", 48, "--policy", p) for p in POLICIES),
+    result["slowest"] = max((median_run("--trace", args.trace, "--hosts", 48, "--policy", p) for p in POLICIES),
                             key=lambda r: r["cpu_s"])
-    result["many"] = timed("--synthetic", "adobe-like:4500", "--hosts", 640, "--policy", "las")
+    result["many"] = median_run("--synthetic", "adobe-like:4500", "--hosts", 640, "--policy", "las")
     result["decisions"] = [timed("--synthetic", "adobe-like:10000", "--hosts", 1000, "--policy", p)
                            for p in DECIDING]
     result["placements"] = [filled(p) for p in PLACEMENTS]
