@@ -58,17 +58,17 @@ static void usage(FILE *out)
 {
     autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
     conf_help(&b);
-    fprintf(
-        out,
-        "Usage: reitosd [OPTIONS]\n\n"
-        "Serves JupyterLab and the Jupyter API; kernels live in reitos-shim.\n\n%s\n"
-        "Signals: TERM, INT, HUP end the daemon and its kernels, a second one at once; USR1 ends\n"
-        "only the daemon (its kernels wait --grace seconds for the next one).\n\n"
-        "Examples:\n"
-        "  reitosd --root ~/notebooks\n"
-        "  reitosd --listen unix:/run/user/1000/reitos.sock --token none\n"
-        "  reitosd --listen 0.0.0.0:8888 --tls-cert cert.pem --tls-key key.pem\n",
-        buf_str(&b));
+    fprintf(out,
+            "Usage: reitosd [OPTIONS]\n\n"
+            "Serves JupyterLab and the Jupyter API; kernels run under reitos-shim.\n\n%s\n"
+            "Signals:\n"
+            "  TERM, INT, HUP  stop the daemon and its kernels; repeat to stop immediately\n"
+            "  USR1            stop only the daemon; kernels wait --grace seconds for a restart\n\n"
+            "Examples:\n"
+            "  reitosd --root ~/notebooks\n"
+            "  reitosd --listen unix:/run/user/1000/reitos.sock --token none\n"
+            "  reitosd --listen 0.0.0.0:8888 --tls-cert cert.pem --tls-key key.pem\n",
+            buf_str(&b));
 }
 
 static int is_word(int argc, char **argv, const char *word)
@@ -124,13 +124,13 @@ static int check_conf(struct daemon *d, struct err *e)
     const struct conf *c = &d->conf;
     int tls = *c->tls_cert != '\0';
     if (tls != (*c->tls_key != '\0'))
-        return err_set(e, ERR_CONFIG, "tls-cert and tls-key belong together: give both");
+        return err_set(e, ERR_CONFIG, "tls-cert and tls-key must be set together");
     if (strncmp(c->listen, "unix:", 5) != 0 && !strchr(c->listen, ':'))
         return err_set(e, ERR_CONFIG, "listen: %s is neither ADDR:PORT nor unix:PATH", c->listen);
     if (!is_loopback(c->listen) && !tls && !c->allow_remote)
         return err_set(e, ERR_CONFIG,
-                       "listen: %s can be reached from other machines; give --tls-cert and "
-                       "--tls-key, or --allow-remote when something in front encrypts",
+                       "listen: %s is reachable from other machines; set --tls-cert and --tls-key, "
+                       "or --allow-remote if a proxy terminates TLS",
                        c->listen);
     if (*c->python && access(c->python, X_OK) < 0)
         return err_set(e, ERR_CONFIG, "python: %s: %s", c->python, strerror(errno));
@@ -203,8 +203,8 @@ static int lock_data(struct daemon *d, struct err *e)
         return 0;
     autofree char *address = address_in(run);
     return err_set(e, ERR_CONFIG,
-                   "data: another reitosd uses %s%s; go there (reitos status --url), stop it, or "
-                   "give this one --data DIR",
+                   "data: another reitosd uses %s%s; connect to it (reitos status --url), stop it, "
+                   "or choose another --data DIR",
                    data, address);
 }
 
@@ -304,10 +304,10 @@ static int announce(struct daemon *d, struct err *e)
 static void end_by_force(void *arg)
 {
     struct daemon *d = arg;
-    log_warn("kernels have not ended in time: their processes are killed", NULL);
+    log_warn("kernels did not shut down in time; killing their processes", NULL);
     d->deadline = loop_timer_stop(d->deadline);
     if (d->gw.shim && shimc_kill(d->gw.shim, KILL_MS) > 0)
-        log_error("processes of kernels do not end", NULL);
+        log_error("kernel processes are still running after SIGKILL", NULL);
     uv_stop(&d->loop);
 }
 
@@ -338,7 +338,7 @@ static void hurry(struct daemon *d, int signum)
 {
     if (d->detach || !d->gw.shim || (signum != SIGINT && sys.mono_us() - d->stopping_us < AGAIN_US))
         return;
-    log_info("kernels are ended at once", "signal", strsignal(signum), NULL);
+    log_info("terminating kernels immediately", "signal", strsignal(signum), NULL);
     end_kernels(d, 1);
 }
 

@@ -55,8 +55,8 @@ static json_t *opened(const struct agreement *g, const struct meta_kv *kv)
     if (!g->seals || base64_decode(shown, strlen(shown), &sealed) < 0 ||
         crypto_open(g->key, sealed.data, sealed.len, &text) < 0 ||
         json_parse(buf_str(&text), text.len, &inner, NULL) < 0) {
-        log_error("logins of other nodes are not known here: this one's key file is of another "
-                  "cluster, or older; join it anew",
+        log_error("cannot decrypt the cluster's login secrets: the node key is outdated or belongs "
+                  "to another cluster; run `reitos cluster join` again",
                   NULL);
         return NULL;
     }
@@ -92,7 +92,7 @@ static void on_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
     struct agreement *g = arg;
     if (rc != 0)
         log_warn("logins of other nodes are not known here", "reason",
-                 rc < 0 ? err_text(rc) : "no answer", NULL);
+                 rc < 0 ? err_text(rc) : "no response", NULL);
     else if (n)
         take(g, kv);
     if (rc != 0 || n) {

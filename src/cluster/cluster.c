@@ -249,8 +249,8 @@ void cluster_leave(struct kernel *k, const struct host *to)
         node_let_go(c->node, k->id);
         remove_folder(from);
     } else if (to->name && rename(from, there) < 0 && errno != ENOENT)
-        log_warn("the output of a kernel until now is not here", "kernel", k->id, "reason",
-                 strerror(errno), NULL);
+        log_warn("earlier output of the kernel is not available on this node", "kernel", k->id,
+                 "reason", strerror(errno), NULL);
 }
 
 int cluster_may_move(struct kernel *k, struct host *by)
@@ -552,7 +552,9 @@ int cluster_forward(struct gw *gw, struct http_req *r)
     void *file =
         spooled <= PASSED_MAX ? mmap(NULL, spooled, PROT_READ, MAP_PRIVATE, fd, 0) : MAP_FAILED;
     if (file == MAP_FAILED) {
-        http_reply_status(r, 413, "too large to be passed on to the node of its kernel");
+        http_reply_status(
+            r, 413,
+            "the request is too large to forward; send it to the node that runs the kernel");
         return 1;
     }
     pass(c, r, node, file, spooled);
@@ -652,8 +654,8 @@ static void on_removed(void *arg, int rc, const struct meta_kv *kv, size_t n)
     struct err e = {0};
     (void)kv, (void)n;
     if (rc != 0)
-        err_set(&e, ERR_UNAVAILABLE, "node %s is not removed: %s", name,
-                rc < 0 ? err_text(rc) : "no answer from the control records");
+        err_set(&e, ERR_UNAVAILABLE, "cannot remove node %s: %s", name,
+                rc < 0 ? err_text(rc) : "no response from the metadata store");
     if (rc != 0)
         http_reply_err(m->r, &e);
     else
@@ -665,16 +667,16 @@ static void remove_node(struct gw *gw, struct http_req *r, const char *const *p)
     struct err e = {0};
     int all = 0, miss = gw->cluster ? node_miss(gw->cluster->node, p[0], &all) : 0;
     if (!gw->cluster || !node_is_member(gw->cluster->node, p[0]))
-        err_set(&e, ERR_NOT_FOUND, "no node %.64s", p[0]);
+        err_set(&e, ERR_NOT_FOUND, "no node named %.64s; see `reitos nodes`", p[0]);
     else if (miss * 2 <= all)
-        err_set(&e, ERR_CONFLICT, "node %.64s is up: end it first", p[0]);
+        err_set(&e, ERR_CONFLICT, "node %.64s is up; stop it before removing it", p[0]);
     if (e.code) {
         http_reply_err(r, &e);
         return;
     }
     struct removal *m = xcalloc(1, sizeof *m);
     *m = (struct removal){r, xstrdup(p[0])};
-    log_info("a node is removed from the cluster", "node", p[0], NULL);
+    log_info("removing node from the cluster", "node", p[0], NULL);
     node_remove(gw->cluster->node, p[0], on_removed, m);
 }
 

@@ -30,7 +30,7 @@ static void copied(void *arg, const struct err *e)
 {
     struct copies *c = arg;
     if (e)
-        log_info("a kernel's state has few copies", "kernel", c->kid, "reason", e->msg, NULL);
+        log_info("kernel state is under-replicated", "kernel", c->kid, "reason", e->msg, NULL);
     next(c);
 }
 
@@ -120,7 +120,8 @@ static void giving_end(struct giving *g, const struct err *e)
     if (!e && fs_write_path(path, "", 0, 0600, &why) < 0)
         e = &why;
     if (e)
-        log_warn("versions that are here may be nowhere else", "reason", e->msg, NULL);
+        log_warn("cannot replicate local versions; this node may hold the only copy", "reason",
+                 e->msg, NULL);
     void (*done)(void *arg) = g->done;
     void *arg = g->arg;
     store_end(g->batch);
@@ -179,7 +180,7 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
         loop_work(g->gw->loop, bundle, bundled, g);
         return;
     }
-    err_set(&g->e, ERR_UNAVAILABLE, "the control records cannot be read");
+    err_set(&g->e, ERR_UNAVAILABLE, "cannot read the metadata store");
     giving_end(g, &g->e);
 }
 
@@ -189,7 +190,7 @@ void copies_give(struct gw *gw, void (*done)(void *arg), void *arg)
     *g = (struct giving){.gw = gw, .done = done, .arg = arg};
     if (!gw->store) {
         autofree char *path = xasprintf("%s/store", gw->data);
-        err_set(&g->e, ERR_BUSY, "another process uses them");
+        err_set(&g->e, ERR_BUSY, "the state store is in use by another process");
         giving_end(g, access(path, F_OK) == 0 ? &g->e : NULL);
         return;
     }

@@ -67,7 +67,7 @@ static void on_moved(void *arg, const char *kid, const struct err *e)
 {
     (void)arg;
     if (e)
-        log_info("a kernel stays for now", "kernel", kid, "reason", e->msg, NULL);
+        log_info("cannot migrate kernel yet; retrying", "kernel", kid, "reason", e->msg, NULL);
 }
 
 static void retire_end(void *arg)
@@ -136,9 +136,9 @@ static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
     struct err e = {0};
     autojson json_t *body = NULL;
     if (!gw->cluster || strcmp(p[0], node_name(cluster_node(gw))) != 0)
-        err_set(&e, ERR_NOT_FOUND, "no node %.64s is up", p[0]);
+        err_set(&e, ERR_NOT_FOUND, "node %.64s is unknown or down; see `reitos nodes`", p[0]);
     else if (gw->ending)
-        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+        err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     else if (http_body_json(r, &body, &e) == 0) {
         gw->draining = json_get_bool(body, "on", 1);
         if (gw->draining)

@@ -43,7 +43,7 @@ static void move_end(struct move *m, const struct err *e)
     if (m->cb)
         m->cb(m->arg, m->kid, e);
     else if (e)
-        log_info("a kernel stays", "kernel", m->kid, "reason", e->msg, NULL);
+        log_info("cannot migrate kernel", "kernel", m->kid, "reason", e->msg, NULL);
     free(m->kid);
     free(m->to);
     json_decref(m->refused);
@@ -93,7 +93,8 @@ static void offer(struct move *m, const struct err *refusal)
     const struct host *to =
         m->any ? cluster_roomiest(m->gw, m->refused) : cluster_host(m->gw, m->to);
     if (!k || !to || !to->shim) {
-        err_set(&e, ERR_UNAVAILABLE, "%s", k ? "no other node takes it" : "it has ended");
+        err_set(&e, ERR_UNAVAILABLE, "%s",
+                k ? "no other node accepts the kernel" : "the kernel has stopped");
         move_end(m, refusal ? refusal : &e);
         return;
     }
@@ -117,7 +118,7 @@ static void on_left(void *arg, const struct err *e, json_t *reply)
     struct err gone;
     (void)reply;
     if (e || !m->gw->cluster) {
-        err_set(&gone, ERR_GONE, "the daemon of kernel %s has ended", m->kid);
+        err_set(&gone, ERR_GONE, "the daemon of kernel %s has stopped", m->kid);
         move_end(m, e ? e : &gone);
     } else {
         home_sync(cluster_home(m->gw), on_files_published, m);
@@ -134,7 +135,7 @@ void move_kernel(struct kernel *k, const char *to, int64_t deadline_s, moved_cb 
     if (!h || !h->shim)
         err_set(&e, ERR_UNAVAILABLE, "%s", to ? "no such node is up" : "no other node is up");
     else if (k->leaving || !gw->shim)
-        err_set(&e, ERR_BUSY, "kernel %s is on its way already", k->id);
+        err_set(&e, ERR_BUSY, "kernel %s is already migrating", k->id);
     if (e.code) {
         move_end(m, &e);
         return;
@@ -245,11 +246,11 @@ static void wait_for_copy(void *arg)
     struct err e = {0};
     const struct node *n = cluster_node(t->gw); /* NULL: the daemon ends */
     if (t->gw->ending)
-        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+        err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     else if (!n || !k || !k->host->name)
-        err_set(&e, ERR_NOT_FOUND, "kernel %s is not known here", t->kid);
+        err_set(&e, ERR_NOT_FOUND, "kernel %s is unknown to this node", t->kid);
     else if (node_followed(n, t->kid) < t->head && ++t->tries > COPY_TRIES)
-        err_set(&e, ERR_TIMEOUT, "the kernel's output was not copied in time");
+        err_set(&e, ERR_TIMEOUT, "timed out replicating the kernel's output");
     else if (node_followed(n, t->kid) < t->head)
         return;
     t->timer = loop_timer_stop(t->timer);
@@ -271,7 +272,7 @@ static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
     autojson json_t *body = NULL;
     struct kernel *k = kernels_find(gw, p[0]);
     if (gw->ending)
-        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+        err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     if (e.code || http_body_json(r, &body, &e) < 0) {
         http_reply_err(r, &e);
         return;

@@ -64,7 +64,7 @@ static void consider(const struct gw *gw, struct kernel *k, const char *text, in
         to = where(gw, nodes, "has", &need);
     if (!to)
         return;
-    log_info("a cell finds what it needs at another node", "kernel", k->id, "node", to, "need",
+    log_info("migrating kernel to a node with free capacity", "kernel", k->id, "node", to, "need",
              text, NULL);
     k->tried_us = sys.mono_us();
     move_kernel(k, to, MOVE_S, NULL, NULL);

@@ -46,7 +46,7 @@ static void begin_end(struct begin *b, const struct err *e)
 {
     struct kernel *k = kernels_find(b->gw, b->kid);
     if (e) {
-        log_info("a kernel of another node does not start here", "kernel", b->kid, "reason", e->msg,
+        log_info("cannot take over kernel", "kernel", b->kid, "reason", e->msg,
                  NULL); /* as a rule a third one has it */
         if (k)
             k->taken = 0;
@@ -90,7 +90,8 @@ static void start(struct begin *b, struct kernel *k)
     log_info("taking over a kernel", "kernel", k->id, "node", k->host->name, NULL);
     node_unfollow(t->n, k->id);
     if (rename(from, to) < 0)
-        log_warn("its output until now is not here", "kernel", k->id, NULL);
+        log_warn("earlier output of the kernel is not available on this node", "kernel", k->id,
+                 NULL);
     struct kernel_start s = {.user = json_get_str(k->model, "user", ""),
                              .name = json_get_str(k->model, "name", NULL),
                              .id = k->id,
@@ -108,7 +109,7 @@ static void on_fetched(void *arg, const struct err *e)
     struct begin *b = arg;
     struct err gone;
     struct kernel *k = kernels_find(b->gw, b->kid);
-    err_set(&gone, ERR_CONFLICT, "it goes on elsewhere");
+    err_set(&gone, ERR_CONFLICT, "the kernel is running on another node");
     if (e || !b->gw->cluster || !k || !k->host->name || strcmp(k->host->name, b->from) != 0 ||
         (!b->left && !k->lost_us))
         begin_end(b, e ? e : &gone);
@@ -146,7 +147,7 @@ static void on_head(void *arg, const struct err *e, struct head *h)
     if (!e && k && !b->left &&
         !rules_may_take(head_taker(h), node_is_up(n, head_taker(h)), node_name(n),
                         sys.mono_us() - k->lost_us)) {
-        err_set(&taken, ERR_CONFLICT, "node %s goes on with it", head_taker(h));
+        err_set(&taken, ERR_CONFLICT, "node %s is taking over the kernel", head_taker(h));
         e = &taken;
     }
     if (e)
@@ -176,7 +177,7 @@ static void consider(struct takeover *t, struct kernel *k, int64_t now)
     lost.miss = node_miss(t->n, k->host->name, &lost.all);
     enum rules_turn turn = rules_turn(&lost);
     if (turn == RULES_FORGET) {
-        kernels_forget(k, "its node is gone, and no other had its state");
+        kernels_forget(k, "its node is down and no other node has a replica of its state");
     } else if (turn == RULES_TAKE) {
         takeover_begin(t, k, 0, NULL, NULL);
     }
@@ -189,12 +190,11 @@ static void obey(struct takeover *t, int todo)
     int on = todo & RULES_STOP;
     if (!(todo & (RULES_STOP | RULES_GO)) || !t->gw->shim)
         return;
-    const char *why = t->fence.stood_us
-                          ? "this node has stood still: kernels wait until it is known "
-                            "which are still its own"
-                          : "no other node and no control records: kernels are "
-                            "stopped until there are";
-    log_warn(on ? why : "kernels go on", NULL);
+    const char *why =
+        t->fence.stood_us
+            ? "this node stalled; pausing kernels until the metadata store confirms ownership"
+            : "cannot reach any other node or the metadata store; pausing kernels";
+    log_warn(on ? why : "resuming kernels", NULL);
     shimc_call(t->gw->shim, json_pack("{s:s,s:b}", "op", "freeze", "on", on), 5000, NULL, NULL);
 }
 
@@ -228,7 +228,7 @@ static int check_record(struct takeover *t, const struct meta_kv *kv)
     const char *node = json_get_str(record, "node", "");
     struct host *by = cluster_host(t->gw, node);
     if (strcmp(node, node_name(t->n)) != 0 && json_get_bool(record, "ended", 0))
-        kernels_stop(k, "a kernel was stopped while this node was away");
+        kernels_stop(k, "kernel was stopped while this node was unreachable");
     else if (by && !withdraw(t, k, record))
         kernels_move(k, by);
     else
@@ -422,7 +422,7 @@ static char *former_name(const struct gw *gw, const char *name)
     if (rc == 0 && !strcmp(buf_str(&former), name))
         return buf_steal(&former);
     if (fs_write_path(path, name, strlen(name), 0600, &e) < 0)
-        log_warn("the name of this node is not written down", "reason", e.msg, NULL);
+        log_warn("cannot save the node name", "reason", e.msg, NULL);
     return rc == 0 ? buf_steal(&former) : xstrdup("");
 }
 

@@ -48,7 +48,7 @@ static int ask(const struct grid *g, struct buf *answer, struct err *e)
     if (rc < 0)
         return rc;
     *answer = a.body;
-    return a.status == 200 ? 0 : err_set(e, ERR_UNAVAILABLE, "it answers with status %d", a.status);
+    return a.status == 200 ? 0 : err_set(e, ERR_UNAVAILABLE, "HTTP status %d", a.status);
 }
 
 static void work(void *arg)
@@ -72,10 +72,9 @@ static void done(void *arg)
     int failed = g->rc < 0;
     g->asking = 0;
     if (failed && !g->failed)
-        log_warn("what the grid emits is not known anew; what is known is used on", "reason",
-                 g->err.msg, NULL);
+        log_warn("cannot refresh carbon intensity; using cached data", "reason", g->err.msg, NULL);
     else if (!failed && g->failed)
-        log_info("what the grid emits is known again", NULL);
+        log_info("carbon intensity source is available again", NULL);
     g->failed = failed;
 }
 

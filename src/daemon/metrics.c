@@ -77,7 +77,7 @@ static void gauge(struct buf *b, const char *name, const char *help, double v)
 static void put_requests(const struct metrics *m, struct buf *b)
 {
     static const char name[] = "http_request_duration_seconds";
-    head(b, name, "histogram", "duration in seconds for all HTTP requests");
+    head(b, name, "histogram", "Duration of HTTP requests in seconds.");
     for (size_t i = 0; i < m->n; i++) {
         const struct series *s = &m->series[i];
         char labels[256];
@@ -120,9 +120,8 @@ static void put_kernels(const struct gw *gw, struct buf *b)
         const char *name, *label, *help;
         json_t *counts;
     } families[] = {
-        {"kernel_currently_running_total", "type",
-         "counter for how many kernels are running labeled by type", by_type},
-        {"reitos_kernels", "state", "kernels by execution state", by_state},
+        {"kernel_currently_running_total", "type", "Number of running kernels by type.", by_type},
+        {"reitos_kernels", "state", "Number of kernels by execution state.", by_state},
     };
     for (size_t i = 0; i < COUNTOF(families); i++) {
         const char *key;
@@ -170,7 +169,7 @@ static void get_metrics(struct gw *gw, struct http_req *r, const char *const *p)
     struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
     put_requests(gw->metrics, &b);
     put_kernels(gw, &b);
-    gauge(&b, "terminal_currently_running_total", "counter for how many terminals are running",
+    gauge(&b, "terminal_currently_running_total", "Number of running terminals.",
           terminals_count(gw));
     gauge(&b, "jupyter_server_last_activity_timestamp_seconds",
           "Timestamp of last seen activity on this Jupyter Server",
@@ -180,10 +179,11 @@ static void get_metrics(struct gw *gw, struct http_req *r, const char *const *p)
     gauge(&b, "jupyter_server_active_duration_seconds",
           "Number of seconds this Jupyter Server has been active",
           (double)(sys.wall_us() - gw->started_us) / 1e6);
-    gauge(&b, "reitos_kernel_connections", "open WebSockets of kernels", kernels_connections(gw));
-    gauge(&b, "reitos_event_subscribers", "open WebSockets of event subscribers",
+    gauge(&b, "reitos_kernel_connections", "Number of open kernel WebSocket connections.",
+          kernels_connections(gw));
+    gauge(&b, "reitos_event_subscribers", "Number of open event WebSocket connections.",
           (double)events_subscribers(gw));
-    head(&b, "reitos_info", "gauge", "version of REITOS");
+    head(&b, "reitos_info", "gauge", "REITOS version.");
     buf_add(&b, "reitos_info{version=\"" REITOS_VERSION "\"} 1\n");
     put_process(&b);
     http_reply_buf(r, 200, "text/plain; version=0.0.4; charset=utf-8", &b);

@@ -94,7 +94,7 @@ static void get_me(struct gw *gw, struct http_req *r, const char *const *p)
 static void patch_me(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)gw, (void)p;
-    http_reply_status(r, 400, "No field of the identity can be changed: it is the login account's");
+    http_reply_status(r, 400, "The identity comes from the login account and cannot be changed");
 }
 
 static void get_spec(struct gw *gw, struct http_req *r, const char *const *p)

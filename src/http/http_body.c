@@ -36,7 +36,7 @@ static int spool_begin(struct http_req *r, const char **why)
         dir = sys.env("TMPDIR");
     r->body_fd = spool_open(dir && *dir ? dir : "/var/tmp");
     if (r->body_fd < 0)
-        return refuse(507, why, "no place for the request body");
+        return refuse(507, why, "cannot create a temporary file for the request body");
     struct err e = {0};
     if (r->body.len && fs_write_all(r->body_fd, r->body.data, r->body.len, &e) < 0)
         return refuse(507, why, "no space for the request body");

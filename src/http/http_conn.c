@@ -267,9 +267,9 @@ void conn_stop(struct conn *c)
     struct http_req *r = c->req;
     c->close_after = 1;
     if (c->state == CONN_WS)
-        ws_close(c->ws, 1012, "the server stops");
+        ws_close(c->ws, 1012, "the server is shutting down");
     else if (r && !r->started)
-        reply_error(r, 503, "the server stops");
+        reply_error(r, 503, "the server is shutting down");
     else if (!r && c->state == CONN_HEAD)
         conn_doom(c);
 }
@@ -327,7 +327,7 @@ static void body_begin(struct conn *c)
         return;
     }
     if (expect && strcasecmp(expect, "100-continue") != 0) {
-        reply_error(r, 417, "only 100-continue can be expected");
+        reply_error(r, 417, "only Expect: 100-continue is supported");
         return;
     }
     if (expect && !r->body_done && c->in.len == 0 && r->head.minor == 1)
@@ -344,7 +344,7 @@ static void request_begin(struct conn *c)
     if (!r->framing.chunked && r->framing.length == 0)
         r->body_done = 1;
     if (r->outside == 404) {
-        reply_error(r, 404, "not below the base URL");
+        reply_error(r, 404, "the path is outside the base URL");
     } else if (r->outside) {
         autofree char *to =
             xasprintf("%s%s%s", c->s->conf.base_url, r->query ? "?" : "", r->query ? r->query : "");
@@ -396,7 +396,7 @@ static int take_head(struct conn *c)
     int status = 0;
     if (len == 0 || len > HTTP_HEAD_MAX) {
         status = 431;
-        why = "the request head is too large";
+        why = "the request headers are too large";
         len = 0;
     }
     char *text = NULL;
@@ -513,7 +513,7 @@ void conn_tick(struct conn *c, int64_t now)
     if (now < c->deadline)
         return;
     if (c->state == CONN_BUSY || c->state == CONN_HELD) {
-        reply_error(r, 503, "no answer within the time limit");
+        reply_error(r, 503, "the request timed out");
         r->gone_called = 1;
         if (r->gone)
             r->gone(r);

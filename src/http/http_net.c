@@ -209,7 +209,7 @@ static void adopt(struct net *n, int fd)
                           .vh_prot_name = protocols[0].name};
     /* on failure the descriptor is closed and RAW_CLOSE was called */
     if (!lws_adopt_descriptor_vhost_via_info(&d))
-        log_debug("a connection could not be taken over", NULL);
+        log_debug("cannot set up an accepted connection", NULL);
 }
 
 static void pause_accept(struct net *n)
@@ -237,7 +237,7 @@ static void on_connect(uv_poll_t *p, int status, int events)
         if (fd >= 0) {
             adopt(n, fd);
         } else if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
-            log_warn("cannot accept connections for now", "cause", strerror(errno), NULL);
+            log_warn("temporarily unable to accept connections", "cause", strerror(errno), NULL);
             pause_accept(n);
             return;
         } else if (errno != EINTR && errno != ECONNABORTED) {
@@ -280,7 +280,7 @@ static int create_context(struct net *n, struct err *e)
         log_warn("cannot restore the descriptor limit", NULL);
     if (!n->ctx)
         return err_set(e, ERR_CONFIG,
-                       "libwebsockets does not start (%s); is the package "
+                       "cannot initialize libwebsockets (%s); is the package "
                        "libwebsockets-evlib-uv installed?",
                        lws_error);
     return 0;

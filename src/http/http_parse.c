@@ -90,7 +90,7 @@ static int parse_request_line(char *line, struct http_head *h, const char **why)
     else if (strcmp(version, "HTTP/1.0") == 0)
         h->minor = 0;
     else
-        return refuse(505, why, "only HTTP/1.1 is spoken here");
+        return refuse(505, why, "unsupported HTTP version; use HTTP/1.1");
     target = origin_form(target);
     if (*target != '/')
         return refuse(400, why, "URL is not absolute");
@@ -168,7 +168,7 @@ int http_head_parse(char *text, size_t len, struct http_head *h, const char **wh
         return refuse(400, why, "malformed line ending");
     size_t hosts;
     if (!http_head_get(h, "host", &hosts) ? h->minor >= 1 : hosts != 1)
-        return refuse(400, why, "one Host header is needed");
+        return refuse(400, why, "exactly one Host header is required");
     return 0;
 }
 

@@ -160,7 +160,7 @@ void http_reply_json(struct http_req *r, int status, json_t *v)
     struct buf b;
     buf_init(&b, JSON_TEXT_MAX);
     if (v && json_write(v, &b) < 0) {
-        log_error("an answer is too large", "path", r->path, NULL);
+        log_error("the response is too large", "path", r->path, NULL);
         buf_free(&b);
         status = 500;
     }

@@ -109,7 +109,7 @@ static size_t next_member(const struct etcd *m, size_t member)
 void etcd_leave(struct etcd *m, size_t member, const char *why)
 {
     if (!m->base.trouble)
-        log_warn("etcd does not serve", "member", m->members[member], "reason", why, NULL);
+        log_warn("etcd is unavailable", "member", m->members[member], "reason", why, NULL);
     free(m->base.trouble);
     m->base.trouble = xasprintf("etcd: %s", why);
     if (m->at == member) /* else others that asked it have gone on already */
@@ -119,7 +119,7 @@ void etcd_leave(struct etcd *m, size_t member, const char *why)
 void etcd_well(struct etcd *m)
 {
     if (m->base.trouble)
-        log_info("etcd serves again", "member", m->members[m->at], NULL);
+        log_info("etcd is available again", "member", m->members[m->at], NULL);
     free(m->base.trouble);
     m->base.trouble = NULL;
 }
@@ -307,14 +307,15 @@ static int refusal(int code, const char *why)
 static void take_refusal(struct op *op, const json_t *answer, int status)
 {
     int code = (int)json_get_int(answer, "code", 14);
-    const char *why = json_get_str(
-        answer, "error",
-        status == 404 ? "it has no JSON gateway: enable-grpc-gateway is to be true" : "no answer");
+    const char *why =
+        json_get_str(answer, "error",
+                     status == 404 ? "the JSON gateway is disabled; set enable-grpc-gateway to true"
+                                   : "no response");
     if (!answer || status >= 502 || code == 14 || code == 4 || code == 1 || code == 2) {
         try_again(op, why, 1);
         return;
     }
-    log_warn("etcd refuses", "reason", why, NULL);
+    log_warn("etcd rejected a request", "reason", why, NULL);
     op_end(op, refusal(code, why));
 }
 
@@ -487,11 +488,11 @@ static int take_option(struct etcd *m, char *text, struct err *e)
             free(m->tls_files[i]);
             m->tls_files[i] = xstrdup(text + n);
             return access(text + n, R_OK) < 0
-                       ? err_set(e, ERR_CONFIG, "control records: %s cannot be read", text + n)
+                       ? err_set(e, ERR_CONFIG, "metadata store: %s cannot be read", text + n)
                        : 0;
         }
     }
-    return err_set(e, ERR_CONFIG, "control records: %s is neither ca=, cert= nor key=", text);
+    return err_set(e, ERR_CONFIG, "metadata store: %s is neither ca=, cert= nor key=", text);
 }
 
 /* Cuts the next word off the front of *text; NULL: there is none. */
@@ -515,20 +516,21 @@ static int parse(struct etcd *m, char *text, struct err *e)
             return ERR_CONFIG;
     m->tls = (struct httpc_tls){m->tls_files[0], m->tls_files[1], m->tls_files[2]};
     if (!m->tls.cert != !m->tls.key)
-        return err_set(e, ERR_CONFIG, "control records: cert= and key= belong together");
+        return err_set(e, ERR_CONFIG, "metadata store: cert= and key= must be set together");
     char *prefix = strchr(text, '/');
     if (prefix)
         *prefix++ = '\0';
     m->prefix = xasprintf("%s/", prefix && *prefix ? prefix : "reitos");
     for (char *h; (h = next_word(&text, ','));) {
         if (!strchr(h, ':'))
-            return err_set(e, ERR_CONFIG, "control records: %s has no port (etcd's is 2379)", h);
+            return err_set(e, ERR_CONFIG, "metadata store: %s has no port (etcd's default is 2379)",
+                           h);
         m->members = xrealloc(m->members, (m->nmembers + 1) * sizeof *m->members);
         m->silent_us = xrealloc(m->silent_us, (m->nmembers + 1) * sizeof *m->silent_us);
         m->silent_us[m->nmembers] = 0;
         m->members[m->nmembers++] = xasprintf("http%s://%s", m->tls.ca ? "s" : "", h);
     }
-    return m->nmembers ? 0 : err_set(e, ERR_CONFIG, "control records: etcd:// names no host");
+    return m->nmembers ? 0 : err_set(e, ERR_CONFIG, "metadata store: etcd:// has no host");
 }
 
 int etcd_open(uv_loop_t *loop, const char *rest, struct meta **ret, struct err *e)

@@ -159,7 +159,7 @@ static void on_end(void *arg, const struct err *e, struct httpc_response *r)
     struct watch *w = arg;
     (void)r;
     w->job = NULL;
-    etcd_leave(w->m, w->member, e ? e->msg : "a watch ended");
+    etcd_leave(w->m, w->member, e ? e->msg : "the watch stream closed");
     if (!w->timer)
         later(w, AGAIN_MS, w->revision ? follow : relist);
 }

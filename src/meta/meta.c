@@ -11,7 +11,7 @@ int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e
     if (!strncmp(url, "etcd://", 7))
         return etcd_open(loop, url + 7, ret, e);
     return err_set(e, ERR_CONFIG,
-                   "control records: %s is neither sqlite:PATH nor etcd://HOST:PORT,...", url);
+                   "metadata store: %s is neither sqlite:PATH nor etcd://HOST:PORT,...", url);
 }
 
 void meta_close(struct meta *m)

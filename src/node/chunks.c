@@ -137,7 +137,7 @@ static void on_got(struct fetch *f)
         store(f);
         return;
     }
-    err_set(&e, ERR_NOT_FOUND, "node %s does not have all of it", f->from->name);
+    err_set(&e, ERR_NOT_FOUND, "node %s has no complete replica", f->from->name);
     fetch_end(f, &e);
 }
 
@@ -178,7 +178,8 @@ static void spread_end(struct spread *s)
     list_remove(&s->link);
     loop_timer_stop(s->late);
     if (!enough)
-        err_set(&e, ERR_UNAVAILABLE, "only %zu of %zu other nodes have a copy", s->held, s->wanted);
+        err_set(&e, ERR_UNAVAILABLE, "only %zu of %zu other nodes have a replica", s->held,
+                s->wanted);
     else if (!s->held && !list_empty(&s->n->peers))
         err_set(&e, ERR_UNAVAILABLE, "no other node is up");
     s->cb(s->arg, e.code ? &e : NULL);
@@ -249,7 +250,7 @@ static int on_reply(void *arg, const struct frame *f, struct err *e)
     if (!strcmp(op, "held"))
         on_held(p, f->head);
     else if (!first || p->storing)
-        return err_set(e, ERR_PROTOCOL, "an answer that nobody asked for");
+        return err_set(e, ERR_PROTOCOL, "unexpected reply");
     else if (!strcmp(op, "got"))
         on_got(first);
     else
@@ -266,7 +267,7 @@ static int on_replies(void *arg, struct buf *in, struct err *e)
 void chunks_peer_down(struct peer *p)
 {
     struct err e = {0};
-    err_set(&e, ERR_UNAVAILABLE, "node %s is gone", p->name);
+    err_set(&e, ERR_UNAVAILABLE, "node %s is unreachable", p->name);
     link_close(p->chunks);
     p->chunks = NULL;
     list_foreach(it, &p->n->spreads) answered(container_of(it, struct spread, link), p, 0);
@@ -278,7 +279,7 @@ static void on_closed(void *arg, const struct err *why)
 {
     struct peer *p = arg;
     if (p->up)
-        log_warn("versions are not exchanged", "node", p->name, "reason", why->msg, NULL);
+        log_warn("state replication link closed", "node", p->name, "reason", why->msg, NULL);
     p->chunks = NULL;
     chunks_peer_down(p);
 }
@@ -363,7 +364,7 @@ static int on_get(struct server *s, const json_t *head, struct err *e)
         const char *text = json_string_value(json_array_get(ids, a->n));
         if (!text || chunk_id_parse(text, &a->ids[a->n]) < 0) {
             free(a);
-            return err_set(e, ERR_PROTOCOL, "a malformed name of a chunk");
+            return err_set(e, ERR_PROTOCOL, "malformed chunk ID");
         }
     }
     s->jobs++;
@@ -442,14 +443,14 @@ static int on_hold(struct server *s, const json_t *head, struct err *e)
     if (chunk_id_parse(json_get_str(head, "root", ""), &c->root) < 0) {
         free(c->kid);
         free(c);
-        return err_set(e, ERR_PROTOCOL, "a malformed name of a chunk");
+        return err_set(e, ERR_PROTOCOL, "malformed chunk ID");
     }
     s->jobs++;
     if (from && from->chunks && s->n->conf.store) {
         chunks_fetch(from, &c->root, 1, on_fetched, c);
         return 0;
     }
-    err_set(&why, ERR_UNAVAILABLE, "node %s cannot fetch now", node_name(s->n));
+    err_set(&why, ERR_UNAVAILABLE, "node %s cannot fetch chunks now", node_name(s->n));
     on_fetched(c, &why, NULL);
     return 0;
 }
@@ -462,7 +463,7 @@ static int on_request(void *arg, const struct frame *f, struct err *e)
         return on_hold(s, f->head, e);
     if (!strcmp(op, "get") && s->n->conf.store)
         return on_get(s, f->head, e);
-    return err_set(e, ERR_UNSUPPORTED, "it asks for %.32s, which is not to be had here", op);
+    return err_set(e, ERR_UNSUPPORTED, "unsupported or unavailable operation: %.32s", op);
 }
 
 static int on_requests(void *arg, struct buf *in, struct err *e)
@@ -538,8 +539,7 @@ static void search_failed(struct search *s)
     {
         const struct peer *p = container_of(it, struct peer, link);
         if (!p->up || !p->chunks)
-            err_set(&s->e, ERR_UNAVAILABLE,
-                    "this version is on another node, and none that has it is up");
+            err_set(&s->e, ERR_UNAVAILABLE, "no node with a replica of this version is up");
     }
     s->cb(s->arg, &s->e);
 }
@@ -569,7 +569,7 @@ void node_fetch(struct node *n, const struct chunk_id *root, node_cb cb, void *a
     }
     struct search *s = xcalloc(1, sizeof *s);
     *s = (struct search){.n = n, .root = *root, .cb = cb, .arg = arg};
-    err_set(&s->e, ERR_UNAVAILABLE, "this version is on another node, and none that has it is up");
+    err_set(&s->e, ERR_UNAVAILABLE, "no node with a replica of this version is up");
     search_on(s);
 }
 

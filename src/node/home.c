@@ -92,9 +92,9 @@ static void plan(struct home *h, int64_t ms)
 static void say_trouble(struct home *h, const struct err *e)
 {
     if (e->code && strcmp(h->trouble, e->msg) != 0)
-        log_warn("files are not copied", "reason", e->msg, NULL);
+        log_warn("cannot replicate files", "reason", e->msg, NULL);
     else if (!e->code && *h->trouble)
-        log_info("files are copied again", NULL);
+        log_info("file replication resumed", NULL);
     memcpy(h->trouble, e->msg, sizeof h->trouble);
     if (!e->code)
         *h->trouble = '\0';
@@ -191,11 +191,10 @@ static int read_mark(struct home *h, struct err *e)
     *node++ = '\0';
     node[strcspn(node, "\n")] = '\0';
     if (strcmp(node, h->name) != 0)
-        return err_set(
-            e, ERR_CONFIG,
-            "%s is the folder of node %s: --copy-files is for nodes that each have their "
-            "own (%s/%s says whose it is)",
-            h->root.path, node, h->root.path, MARK);
+        return err_set(e, ERR_CONFIG,
+                       "%s is the folder of node %s: --copy-files requires a separate --root on "
+                       "each node (the owner is recorded in %s/%s)",
+                       h->root.path, node, h->root.path, MARK);
     if (chunk_id_parse(buf_str(&text), &h->base) < 0)
         h->base = (struct chunk_id){{0}};
     return 0;
@@ -229,7 +228,7 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (rc == ERR_CONFLICT || rc == META_UNKNOWN)
         r->late = 1; /* another node was first, or it may have been us */
     else if (rc < 0)
-        err_set(&r->e, rc, "the control records cannot be written");
+        err_set(&r->e, rc, "cannot write to the metadata store");
     if (!goes_on(r))
         return;
     if (rc == 0 && n == 1 && kv->revision > h->revision)
@@ -316,10 +315,10 @@ static void wait_for_files(struct round *r, const struct err *e)
     struct home *h = r->h;
     int64_t now = sys.mono_us();
     h->lost_us = h->lost_us ? h->lost_us : now;
-    err_set(&r->e, e->code, "the last changes of files by node %s are only there: %s", h->writer,
+    err_set(&r->e, e->code, "the latest file changes on node %s are not replicated: %s", h->writer,
             e->msg);
     if (now - h->lost_us > HOME_LOST_MS * 1000LL) {
-        log_error("the last changes of files by a node are given up", "node", h->writer, NULL);
+        log_error("discarding a node's unreplicated file changes", "node", h->writer, NULL);
         h->base = h->head;
         h->lost_us = 0;
     }
@@ -400,7 +399,7 @@ static void on_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct round *r = arg;
     if (rc != 0)
-        err_set(&r->e, ERR_UNAVAILABLE, "the control records cannot be read");
+        err_set(&r->e, ERR_UNAVAILABLE, "cannot read the metadata store");
     if (rc == 0 && n == 1)
         take_record(r->h, kv);
     if (goes_on(r))

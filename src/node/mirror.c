@@ -69,7 +69,7 @@ static void pump(struct follower *f, struct stream *s)
         if (rc == 0)
             break;
         if (rc < 0 || put(f, s, m, wall_us) < 0) {
-            log_warn("a message is not copied to another node", "kernel", s->kid, "reason",
+            log_warn("cannot replicate a journal message", "kernel", s->kid, "reason",
                      rc < 0 ? e.msg : "too large", NULL);
             break; /* the next call goes on behind it */
         }
@@ -95,7 +95,7 @@ static int on_wish(void *arg, char *text, struct err *e)
         "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz-_";
     int follow = !strncmp(text, "follow ", 7);
     if (!follow && strncmp(text, "leave ", 6) != 0)
-        return err_set(e, ERR_PROTOCOL, "neither follow nor leave");
+        return err_set(e, ERR_PROTOCOL, "unknown journal replication request");
     char *kid = text + (follow ? 7 : 6), *rest = kid + strspn(kid, letters);
     uint64_t from = strtoull(rest, NULL, 10);
     *rest = '\0';
@@ -223,7 +223,7 @@ static void on_source_closed(void *arg, const struct err *why)
     struct peer *p = arg;
     p->journals = NULL;
     if (p->up)
-        log_warn("journals are not copied", "node", p->name, "reason", why->msg, NULL);
+        log_warn("journal replication link closed", "node", p->name, "reason", why->msg, NULL);
 }
 
 void mirror_dial(struct peer *p)
@@ -258,7 +258,7 @@ void node_follow(struct node *n, const char *name, const char *kid)
                          .dir = xasprintf("%s/kernels/%s/journal", folder, kid)};
     list_append(&n->followed, &m->link);
     if (journal_open(m->dir, JOURNAL_LIMIT, &m->journal, &e) < 0) {
-        log_error("a journal is not copied", "kernel", kid, "reason", e.msg, NULL);
+        log_error("cannot replicate journal", "kernel", kid, "reason", e.msg, NULL);
         mirror_free(m);
         return;
     }

@@ -14,7 +14,7 @@
 #include "shimc/keeper.h"
 
 #define SKEW_US 5000000 /* of clocks, that people should hear of */
-#define DISK_FULL "the disk of its data is full: it gets no kernels"
+#define DISK_FULL "its data disk is full; it accepts no new kernels"
 #define LINE_MAX_BYTES ((size_t)64 << 10)
 #define DIAL_US 1000000  /* until a link that has failed is opened anew */
 #define TRIES 5          /* to reach a daemon that has just ended, before the next beat */
@@ -65,7 +65,7 @@ int node_lines(struct buf *in, int (*line)(void *arg, char *text, struct err *e)
         if (rc < 0)
             return rc;
     }
-    return in->len > LINE_MAX_BYTES ? err_set(e, ERR_PROTOCOL, "a line without end") : 0;
+    return in->len > LINE_MAX_BYTES ? err_set(e, ERR_PROTOCOL, "line too long") : 0;
 }
 
 static int says_down(const struct peer *p, const char *name)
@@ -210,7 +210,7 @@ static int on_sign(void *arg, char *text, struct err *e)
     if (p->up && !p->away_us)
         return 0;
     if (p->up) {
-        log_info("the daemon of a node is back", "node", p->name, NULL);
+        log_info("reconnected to the node's daemon", "node", p->name, NULL);
         p->away_us = p->dialled_us = 0;
         dial_rest(p, p->heard_us);
         return 0;
@@ -281,7 +281,7 @@ static void beat(struct peer *p, int64_t now)
     if (now - p->heard_us > NODE_SILENT_MS * 1000) {
         link_close(p->line);
         p->line = NULL;
-        set_down(p, "it gives no sign of life");
+        set_down(p, "heartbeat timed out");
         return;
     }
     IGNORE_RESULT(buf_puts(link_out(p->line), "?\n")); /* a full buffer is a silent node */
@@ -298,7 +298,7 @@ static void forget(struct peer *p, int64_t now)
         node_miss(p->n, p->name, &all) * 2 <= all)
         return;
     p->down_us = now; /* tried again when that fails */
-    log_info("a node has gone, and is forgotten", "node", p->name, NULL);
+    log_info("removing unreachable transient node", "node", p->name, NULL);
     node_remove(p->n, p->name, NULL, NULL);
 }
 
@@ -364,8 +364,7 @@ static void open_doors(struct peer *p)
     if (rc == 0)
         rc = door_open(&c, http, &p->http, &e);
     if (rc < 0)
-        log_error("another node cannot be reached from here", "node", p->name, "reason", e.msg,
-                  NULL);
+        log_error("cannot create local endpoints for node", "node", p->name, "reason", e.msg, NULL);
 }
 
 static void add_peer(struct node *n, const char *name, const json_t *record)
@@ -378,7 +377,7 @@ static void add_peer(struct node *n, const char *name, const json_t *record)
     p->transient = json_get_bool(record, "transient", 0);
     p->down_us = sys.mono_us();
     p->zone = xstrdup(json_get_str(record, "zone", ""));
-    snprintf(p->why, sizeof p->why, "not reached yet");
+    snprintf(p->why, sizeof p->why, "not contacted yet");
     list_init(&p->fetches);
     list_append(&n->peers, &p->link);
     open_doors(p);
@@ -394,8 +393,8 @@ static void on_registered(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     (void)arg, (void)kv, (void)n;
     if (rc != 0)
-        log_error("this node is not known to the others: its record was not written", "reason",
-                  rc < 0 ? err_text(rc) : "no answer", NULL);
+        log_error("cannot register this node in the metadata store", "reason",
+                  rc < 0 ? err_text(rc) : "no response", NULL);
 }
 
 static void announce(struct node *n)
@@ -413,7 +412,7 @@ static void check_own_name(struct node *n, const struct meta_kv *kv)
 {
     autojson json_t *record = NULL;
     if (!kv->value) { /* it was given up for gone, and is not */
-        log_warn("this node had been removed from the cluster; it joins again", NULL);
+        log_warn("this node was removed from the cluster; rejoining", NULL);
         announce(n);
         return;
     }
@@ -422,10 +421,10 @@ static void check_own_name(struct node *n, const struct meta_kv *kv)
     const char *address = json_get_str(record, "address", "");
     free(n->fault);
     n->fault = strcmp(address, n->address) != 0
-                   ? xasprintf("another node is called %s, too: %s", node_name(n), address)
+                   ? xasprintf("duplicate node name %s, also used by %s", node_name(n), address)
                    : NULL;
     if (n->fault)
-        log_error("two nodes have one name", "name", node_name(n), "other", address, NULL);
+        log_error("duplicate node name", "name", node_name(n), "other", address, NULL);
 }
 
 static void on_member(struct node *n, const struct meta_kv *kv)
@@ -452,7 +451,7 @@ static void on_member(struct node *n, const struct meta_kv *kv)
         return;
     }
     if (p)
-        drop_peer(p, "it has another address now");
+        drop_peer(p, "its address changed");
     add_peer(n, name, record);
 }
 
@@ -483,7 +482,8 @@ static void on_members(void *arg, int all, const struct meta_kv *kv, size_t n)
 static char *fault_of(const struct peer *p)
 {
     if (!p->up && reaches_us(p))
-        return xasprintf("%s, but it reaches this one: is %s closed to us?", p->why, p->address);
+        return xasprintf("%s, but it can reach this node; check that no firewall blocks %s", p->why,
+                         p->address);
     if (!p->up)
         return xstrdup(p->why);
     if (p->skew_us > SKEW_US || p->skew_us < -SKEW_US)
@@ -589,7 +589,7 @@ static int on_question(void *arg, char *text, struct err *e)
     if (p)
         p->asked_us = sys.mono_us();
     int rc = give_sign(g);
-    return rc < 0 ? err_set(e, rc, "it reads no answers") : 0;
+    return rc < 0 ? err_set(e, rc, "the peer is not reading heartbeats") : 0;
 }
 
 static int on_questions(void *arg, struct buf *in, struct err *e)
@@ -620,15 +620,14 @@ static int serve(struct guest *g, const char *service, struct buf *in, struct er
         guest_free(g);
         return splice_serve(n->conf.loop, &n->splices, l, path, in, e);
     }
-    return err_set(e, ERR_UNSUPPORTED, "it asks for %.32s, which this version does not know",
-                   service);
+    return err_set(e, ERR_UNSUPPORTED, "the peer requested an unsupported service: %.32s", service);
 }
 
 static int on_first_line(void *arg, struct buf *in, struct err *e)
 {
     char *end = memchr(in->data, '\n', in->len);
     if (!end)
-        return in->len > 256 ? err_set(e, ERR_PROTOCOL, "it does not say what it wants") : 0;
+        return in->len > 256 ? err_set(e, ERR_PROTOCOL, "the peer sent no service name") : 0;
     autofree char *service = xstrndup(in->data, (size_t)(end - in->data));
     buf_consume(in, strlen(service) + 1);
     return serve(arg, service, in, e);
@@ -650,8 +649,8 @@ void node_keep_port(const struct node *n)
 {
     struct err e = {0};
     if (keeper_give(n->data, n->conf.listen, link_listener_fd(n->listener), &e) < 0)
-        log_info("other nodes will miss this one when its daemon is restarted", "reason", e.msg,
-                 NULL);
+        log_info("cannot pass the node port to the shim; a daemon restart will cause failover",
+                 "reason", e.msg, NULL);
 }
 
 static int listen_to_others(struct node *n, struct err *e)

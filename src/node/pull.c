@@ -124,7 +124,7 @@ int pull_give(struct pull *p, const struct chunk_id *id, const struct slice *ref
         return err_set(e, ERR_PROTOCOL, "a malformed chunk");
     const size_t *at = idset_at(&p->known, id, &fresh);
     if (fresh || *at)
-        return err_set(e, ERR_PROTOCOL, "chunk %s was not asked for", chunk_id_text(id, text));
+        return err_set(e, ERR_PROTOCOL, "chunk %s was not requested", chunk_id_text(id, text));
     if ((p->ngiven & (p->ngiven - 1)) == 0)
         p->given = xrealloc(p->given, (p->ngiven ? 2 * p->ngiven : 1) * sizeof *p->given);
     struct given *g = &p->given[p->ngiven++];
@@ -140,7 +140,7 @@ static int check_id(const struct given *g, const struct chunk_id *is, struct err
 {
     char text[CHUNK_ID_TEXT];
     return chunk_id_equal(is, &g->id) ? 0
-                                      : err_set(e, ERR_PROTOCOL, "chunk %s came with other bytes",
+                                      : err_set(e, ERR_PROTOCOL, "chunk %s does not match its hash",
                                                 chunk_id_text(&g->id, text));
 }
 
@@ -215,7 +215,7 @@ static int put_below(struct pull *p, const struct chunk_id *id, int depth, struc
     if (fresh || !at || p->given[at - 1].stored)
         return 0; /* it has been here */
     if (depth > DEPTH_MAX)
-        return err_set(e, ERR_PROTOCOL, "chunks refer to each other too deeply");
+        return err_set(e, ERR_PROTOCOL, "chunk references are nested too deeply");
     for (size_t i = 0; i < p->given[at - 1].nrefs && rc == 0; i++)
         rc = put_below(p, &p->given[at - 1].refs[i], depth + 1, e);
     return rc < 0 ? rc : put(p, &p->given[at - 1], e);

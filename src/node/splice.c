@@ -112,7 +112,7 @@ static int on_link_data(void *arg, struct buf *in, struct err *e)
     struct splice *s = arg;
     int rc = buf_append(&s->out.out, in->data, in->len);
     if (rc < 0)
-        return err_set(e, rc, "what is behind the socket reads too slowly");
+        return err_set(e, rc, "the local endpoint reads too slowly");
     buf_consume(in, in->len);
     if (s->joined)
         outq_flush(&s->out);

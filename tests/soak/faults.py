@@ -55,7 +55,7 @@ class Book:
         n, total, length, same = counted.split()
         n = int(n)
         assert self.durable < n <= self.last + 2, (self.durable, self.last, n, self.said, self.nb.log(8))
-        told = any("NOT in it" in str(m["content"]) for m in r.of("display_data"))
+        told = any("not saved. Run" in str(m["content"]) for m in r.of("display_data"))
         assert n == self.last + 1 or self.lost or told, (self.last, n, r.messages)
         assert (int(total), int(length), same) == (n * (n + 1) // 2, n, "True"), (n, r.text)
         self.last, self.lost = n, len(said)

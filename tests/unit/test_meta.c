@@ -577,10 +577,10 @@ static void test_bad_urls(void **state)
     struct fixture *f = *state;
     struct err e;
     struct meta *m;
-    static const char *const bad[][2] = {{"etcd://", "names no host"},
+    static const char *const bad[][2] = {{"etcd://", "has no host"},
                                          {"etcd://host", "has no port"},
                                          {"etcd://h:1?ca=/nix", "cannot be read"},
-                                         {"etcd://h:1?cert=/etc/passwd", "belong together"},
+                                         {"etcd://h:1?cert=/etc/passwd", "set together"},
                                          {"etcd://h:1?x=1", "neither"},
                                          {"mysql://x", "neither"}};
     for (size_t i = 0; i < COUNTOF(bad); i++) {

@@ -35,7 +35,7 @@ static void set_token(struct auth *a, const char *configured)
     if (!strcmp(configured, "none")) {
         a->open = 1;
         a->token = xstrdup("");
-        log_warn("authentication is off: whoever can connect can run code", NULL);
+        log_warn("authentication is disabled: anyone who can connect can run code", NULL);
     } else if (!*configured) {
         a->token = xmalloc(2 * TOKEN_RANDOM_BYTES + 1);
         sys_random_hex(a->token, TOKEN_RANDOM_BYTES);
@@ -413,7 +413,7 @@ int auth_filter(struct gw *gw, struct http_req *r, unsigned flags)
     security_headers(a, r);
     if (!a->hub &&
         !origin_host_ok(http_header(r, "host"), gw->conf->listen, gw->conf->allow_host)) {
-        http_reply_status(r, 403, "This Host name is not served here: see --allow-host");
+        http_reply_status(r, 403, "This Host header is not allowed: see --allow-host");
         return 0;
     }
     if (http_method(r) == HTTP_OPTIONS) {

@@ -47,7 +47,7 @@ int cookie_key_load(const char *path, struct cookie_key *ret, struct err *e)
         IGNORE_RESULT(buf_puts(&text, hex)); /* 65 bytes fit */
     }
     if (!key_decode(buf_str(&text), text.len, ret->bytes))
-        return err_set(e, ERR_CONFIG, "%s is damaged: delete it to make a new one", path);
+        return err_set(e, ERR_CONFIG, "%s is damaged: delete it to generate a new one", path);
     ret->binding[0] = '\0';
     return 0;
 }

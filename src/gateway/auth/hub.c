@@ -158,7 +158,7 @@ static void version_done(void *arg)
 {
     struct ask *a = arg;
     if (a->rc < 0) {
-        log_warn("the Hub does not tell its version", "why", a->err.msg, NULL);
+        log_warn("cannot get the JupyterHub version", "why", a->err.msg, NULL);
     } else {
         free(a->hub->version);
         a->hub->version = STEAL(a->version);
@@ -270,7 +270,7 @@ static void lookup_done(void *arg)
     struct ask *a = arg;
     struct hub *h = a->hub;
     if (a->rc < 0 && a->rc != ERR_DENIED) {
-        log_warn("the Hub could not be asked about a token", "why", a->err.msg, NULL);
+        log_warn("cannot verify a token with JupyterHub", "why", a->err.msg, NULL);
         h->quiet_until_us = sys.mono_us() + QUIET_US;
     } else {
         known_set(h, a->key, a->token, a->user ? a->user : "", a->rc == 0);
@@ -342,7 +342,7 @@ static void recheck_done(void *arg)
             k->good = a->rc == 0;
             k->checked_us = sys.mono_us();
         } else {
-            log_warn("the Hub could not be asked about a session", "why", a->err.msg, NULL);
+            log_warn("cannot verify a session with JupyterHub", "why", a->err.msg, NULL);
         }
     }
     ask_free(a);
@@ -407,7 +407,7 @@ static void exchange_done(void *arg)
         log_warn("login through the Hub failed", "why", a->err.msg, NULL);
         http_reply_err(a->req, &a->err);
     } else if (h->dead) {
-        http_reply_status(a->req, 503, "the server is ending");
+        http_reply_status(a->req, 503, "the server is shutting down");
     } else {
         char nonce[COOKIE_NONCE];
         auth_login(h->auth, a->req, a->user, nonce);
@@ -425,7 +425,7 @@ void hub_callback(struct hub *h, struct http_req *r)
         cookie_check(&h->auth->key, STATE_COOKIE, http_cookie(r, STATE_COOKIE), sys.wall_us(), &s);
     if (rc < 0 || !state || !crypto_streq(state, s.nonce) ||
         sys.wall_us() - s.issued_us > STATE_MAX_US) {
-        http_reply_status(r, 403, "This login was not begun here, or too long ago: try again");
+        http_reply_status(r, 403, "The OAuth state is invalid or has expired; log in again");
         return;
     }
     if (!code || !*code) {

@@ -70,9 +70,9 @@ static int call(const char *url, const char *token, const char *type, const char
     if (rc < 0)
         return rc;
     if (a.status >= 400 && a.status < 500)
-        rc = err_set(e, ERR_DENIED, "the Hub answers %d", a.status);
+        rc = err_set(e, ERR_DENIED, "JupyterHub returned HTTP status %d", a.status);
     else if (a.status < 200 || a.status > 299)
-        rc = err_set(e, ERR_UNAVAILABLE, "the Hub answers %d", a.status);
+        rc = err_set(e, ERR_UNAVAILABLE, "JupyterHub returned HTTP status %d", a.status);
     else if (ret)
         rc = json_parse(buf_str(&a.body), a.body.len, ret, e);
     buf_free(&a.body);
@@ -139,7 +139,7 @@ int hub_api_exchange(const struct hub_env *v, const char *code, char **ret_token
         return rc;
     const char *token = json_get_str(answer, "access_token", NULL);
     if (!token)
-        return err_set(e, ERR_PROTOCOL, "the Hub's answer holds no access_token");
+        return err_set(e, ERR_PROTOCOL, "the JupyterHub response has no access_token");
     *ret_token = xstrdup(token);
     return 0;
 }

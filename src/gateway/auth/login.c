@@ -89,7 +89,7 @@ static void login_try(struct auth *a, struct http_req *r)
     if (!a->open && !auth_token_ok(a, given)) {
         throttle_failed(a->throttle, http_peer(r), sys.wall_us());
         log_warn("login failed", "peer", http_peer(r), NULL);
-        login_page(a, r, 401, next, "This is not the token.");
+        login_page(a, r, 401, next, "Invalid token.");
         return;
     }
     throttle_passed(a->throttle, http_peer(r));

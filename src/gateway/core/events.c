@@ -63,7 +63,7 @@ void events_emit(struct gw *gw, const char *schema_id, const char *version, json
         {
             struct subscriber *s = container_of(it, struct subscriber, link);
             if (ws_pending(s->ws) > PENDING_MAX)
-                ws_close(s->ws, 1011, "events are not read");
+                ws_close(s->ws, 1011, "the client is not reading events");
             else
                 ws_send_text(s->ws, text, strlen(text));
         }

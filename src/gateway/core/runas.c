@@ -99,10 +99,10 @@ static int open_master(char tty[64], struct err *e)
 {
     autofd int fd = posix_openpt(O_RDWR | O_NOCTTY | O_CLOEXEC | O_NONBLOCK);
     if (fd < 0 || grantpt(fd) < 0 || unlockpt(fd) < 0 || ptsname_r(fd, tty, 64))
-        return err_errno(e, errno, "no pseudo-terminal");
+        return err_errno(e, errno, "cannot open a pseudo-terminal");
     const struct winsize size = {.ws_row = 24, .ws_col = 80};
     if (ioctl(fd, TIOCSWINSZ, &size) < 0)
-        return err_errno(e, errno, "size of a terminal");
+        return err_errno(e, errno, "cannot set the terminal size");
     return STEAL_FD(fd);
 }
 
@@ -121,7 +121,7 @@ int runas_shell(const char *user, const char *cwd, const char *programs, int *re
         add_entry(env, path);
     pid_t pid = fork();
     if (pid < 0)
-        return err_errno(e, errno, "no process for a terminal");
+        return err_errno(e, errno, "cannot start the terminal process");
     if (pid == 0)
         become(tty, cwd, shell, env);
     *ret_fd = STEAL_FD(fd);

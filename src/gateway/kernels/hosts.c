@@ -88,7 +88,8 @@ void kernel_send(struct kernel *k, struct jmsg *m)
         return;
     if (k->nunbegun >= UNBEGUN_MAX) {
         if (!shim)
-            log_warn("a message to a kernel is not kept", "kernel", k->id, NULL);
+            log_warn("dropping a message to an unreachable kernel: the queue is full", "kernel",
+                     k->id, NULL);
         return;
     }
     struct sent *s = xcalloc(1, sizeof *s);
@@ -196,7 +197,7 @@ static void on_list(void *arg, const struct err *e, json_t *reply)
             !strcmp(json_get_str(model, "id", ""), k->id);
         if (k->host != h || k->confirm || k->lost_us || listed)
             continue;
-        log_warn("a kernel is not where it was said to be", "kernel", k->id, "node", h->name, NULL);
+        log_warn("kernel not found on its assigned node", "kernel", k->id, "node", h->name, NULL);
         k->absent = 1;
         k->lost_us = sys.mono_us();
         h->gw->cluster_ops->check_failover(h->gw);
@@ -248,7 +249,8 @@ void kernels_move(struct kernel *k, struct host *to)
     }
     /* Taken over while this node was not to be reached. What was asked here since then is answered
      * by its end here, and then the pages follow. */
-    log_warn("another node runs this kernel now; its process here ends", "kernel", k->id, NULL);
+    log_warn("kernel failed over to another node; stopping the local process", "kernel", k->id,
+             NULL);
     k->leaving = 1;
     k->moves_to = to;
     stop_here(k);

@@ -298,7 +298,7 @@ static void shim_connect(void *arg);
 
 void kernels_forget(struct kernel *k, const char *why)
 {
-    log_error("a kernel is lost", "kernel", k->id, "reason", why, NULL);
+    log_error("kernel lost", "kernel", k->id, "reason", why, NULL);
     channels_status(k, "dead");
     remove_kernel(k);
 }
@@ -336,8 +336,7 @@ static void on_down(void *arg, const struct err *why)
         uv_stop(gw->loop);
         return;
     }
-    log_error("the kernels' parent process is gone; another one is started", "reason", why->msg,
-              NULL);
+    log_error("the shim exited; restarting it", "reason", why->msg, NULL);
     kernels_lost(h);
     gw->shim = NULL;
     gw->kernels->reconnect = loop_timer_stop(gw->kernels->reconnect);
@@ -386,7 +385,7 @@ static void forget_lost(struct gw *gw)
     {
         struct kernel *k = container_of(it, struct kernel, link);
         if (!k->host->name && k->lost_us)
-            kernels_forget(k, "its parent process has ended");
+            kernels_forget(k, "its shim exited");
     }
 }
 
@@ -396,7 +395,7 @@ static void shim_connect(void *arg)
     struct err e = {0};
     int fresh = !gw->shim;
     if (fresh && open_shim(gw, &e) < 0) {
-        log_error("cannot start the kernels' parent process; trying again", "reason", e.msg, NULL);
+        log_error("cannot start the shim; retrying", "reason", e.msg, NULL);
         return;
     }
     if (fresh) {
@@ -552,9 +551,9 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     if (!strcmp(name, "python")) /* the name of old notebooks for any Python */
         name = "python3";
     if (gw->ending) {
-        err_set(&e, ERR_UNAVAILABLE, "this node is being stopped");
+        err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     } else if (!gw->shim) {
-        err_set(&e, ERR_UNAVAILABLE, "the kernels' parent process is being started; try again");
+        err_set(&e, ERR_UNAVAILABLE, "the shim is starting; try again");
     } else if (kspec_find(&sc, name, &entry, &e) < 0) {
         err_set(&e, ERR_UNSUPPORTED, "No such kernel: %s", name);
     } else if (may_start(gw, s, &e) == 0) {
@@ -736,11 +735,11 @@ void kernels_op(struct gw *gw, struct http_req *r, const char *op, const char *k
         return;
     }
     if (k->host->name) { /* else the request would not be here */
-        http_reply_status(r, 503, "the kernel has just gone to another node; try again");
+        http_reply_status(r, 503, "the kernel has just migrated to another node; try again");
         return;
     }
     if (!gw->shim) {
-        http_reply_status(r, 503, "the kernels' parent process is being started; try again");
+        http_reply_status(r, 503, "the shim is starting; try again");
         return;
     }
     struct op_call *c = xcalloc(1, sizeof *c);

@@ -130,7 +130,7 @@ static void looked(void *arg)
     struct kspecs *k = a->gw->kspecs;
     const char *w = buf_str(&a->warnings);
     if (*w && (!k->warned || strcmp(w, k->warned)))
-        log_warn("kernelspecs left out", "why", w, NULL);
+        log_warn("skipping kernelspecs", "why", w, NULL);
     free(k->warned);
     k->warned = xstrdup(w);
     serve(a);

@@ -54,16 +54,16 @@ int quotas_apply(struct quotas *q, const char *user)
 
 int quotas_check(struct quotas *q, const char *user, const json_t *owners, struct err *e)
 {
-    static const char advice[] = "stop one that is not needed any more (reitos ps lists them)";
+    static const char advice[] = "stop a kernel that you no longer need (see `reitos ps`)";
     const struct group_limit *g = groups_of(q->groups, user);
     json_int_t own = json_get_int(owners, user, 0);
     if (q->user.kernels && own >= q->user.kernels)
         return err_set(e, ERR_LIMIT,
-                       "%s has %lld kernels, and one user may have %u here (user-limit): %s", user,
+                       "%s has %lld kernels; the limit per user is %u (user-limit): %s", user,
                        (long long)own, q->user.kernels, advice);
     if (g && g->limit.kernels && (own = of_group(q, g, owners)) >= g->limit.kernels)
         return err_set(e, ERR_LIMIT,
-                       "the group %s has %lld kernels, and may have %u here (group-limit): %s",
-                       g->name, (long long)own, g->limit.kernels, advice);
+                       "the group %s has %lld kernels; its limit is %u (group-limit): %s", g->name,
+                       (long long)own, g->limit.kernels, advice);
     return 0;
 }

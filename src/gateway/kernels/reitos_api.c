@@ -31,7 +31,7 @@ static int read_running(const struct kernel *k, struct jmsg **ret, struct err *e
 {
     uint64_t seq = (uint64_t)json_get_int(k->model, "running_seq", 0);
     if (!seq)
-        return err_set(e, ERR_NOT_FOUND, "no cell runs in kernel %s", k->id);
+        return err_set(e, ERR_NOT_FOUND, "no cell is running in kernel %s", k->id);
     autofree char *dir = kernel_journal_dir(k);
     struct jreader *reader = NULL;
     int rc = jreader_open(dir, seq, &reader, e);
@@ -75,7 +75,7 @@ static void ask_shim(struct gw *gw, struct http_req *r, const char *op)
     if (gw->shim)
         shimc_call(gw->shim, json_pack("{s:s}", "op", op), 5000, answered, r);
     else
-        http_reply_status(r, 503, "the kernels' parent process is being started");
+        http_reply_status(r, 503, "the shim is starting; try again");
 }
 
 static void get_stats(struct gw *gw, struct http_req *r, const char *const *p)

@@ -103,21 +103,21 @@ static int plan(const struct kernel *k, const json_t *answer, json_t *cells, str
     json_t *v;
     size_t i;
     if (*json_get_str(answer, "unread", ""))
-        return err_set(e, ERR_IO, "not all cells can be read: %s",
-                       json_get_str(answer, "unread", ""));
+        return err_set(e, ERR_IO, "cannot read all cells: %s", json_get_str(answer, "unread", ""));
     json_array_foreach(versions, i, v)
     {
         if (strcmp(json_get_str(v, "restore", ""), "replay") != 0)
             break;
         const char *of = json_get_str(v, "kernel", "");
         if (strcmp(of, name) != 0)
-            return err_set(e, ERR_INVALID, "version %lld is of a kernel %s, and this one is %s",
+            return err_set(e, ERR_INVALID,
+                           "version %lld was saved by kernel type %s, but this kernel is %s",
                            (long long)json_get_int(v, "version", 0), of, name);
         if (!replay_omits(json_get_str(json_object_get(v, "cell"), "error", NULL)))
             json_array_insert(cells, 0, v);
     }
     if (!json_array_size(cells))
-        return err_set(e, ERR_NOT_FOUND, "there are no cells to run again");
+        return err_set(e, ERR_NOT_FOUND, "there are no cells to replay");
     return 0;
 }
 
@@ -171,7 +171,7 @@ static void on_history(void *arg, const struct err *e, json_t *answer,
     else if (!k || !c->gw->shim)
         err_set(&why, ERR_NOT_FOUND, "Kernel does not exist: %.64s", c->kid);
     else if (is_running(k->replay))
-        err_set(&why, ERR_CONFLICT, "the cells of this kernel are being run again already");
+        err_set(&why, ERR_CONFLICT, "a replay is already running in this kernel");
     else if (plan(k, answer, cells, &why) == 0) {
         start(k, cells);
         cells_grown(k);
@@ -200,9 +200,9 @@ static void post_replay(struct gw *gw, struct http_req *r, const char *const *p)
     if (!k)
         err_set(&e, ERR_NOT_FOUND, "Kernel does not exist: %.64s", p[0]);
     else if (!gw->store)
-        err_set(&e, ERR_UNAVAILABLE, "no versions are kept: see the daemon's log");
+        err_set(&e, ERR_UNAVAILABLE, "version history is unavailable: see the daemon's log");
     else if (json_is_true(json_object_get(k->model, "keeps_state")))
-        err_set(&e, ERR_CONFLICT, "this kernel keeps its state: there is nothing to run again");
+        err_set(&e, ERR_CONFLICT, "this kernel saves its state, so there is nothing to replay");
     else if (http_body_json(r, &body, &e) >= 0) {
         struct call *c = xcalloc(1, sizeof *c);
         json_t *version = json_object_get(body, "version");
@@ -224,7 +224,8 @@ static void get_replay(struct gw *gw, struct http_req *r, const char *const *p)
         http_reply_json(r, 200, json_deep_copy(k->replay->progress));
         return;
     }
-    err_set(&e, ERR_NOT_FOUND, k ? "no cells were run again" : "Kernel does not exist: %.64s",
+    err_set(&e, ERR_NOT_FOUND,
+            k ? "no replay has been started for this kernel" : "Kernel does not exist: %.64s",
             p[0]);
     http_reply_err(r, &e);
 }

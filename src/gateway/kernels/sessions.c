@@ -157,7 +157,7 @@ static void answer_leaving(void *arg, const struct err *e, json_t *reply)
     if (f.k)
         reply_model(l->gw, l->r, l->status, &f);
     else
-        http_reply_status(l->r, 410, "the kernel of this session has ended");
+        http_reply_status(l->r, 410, "the kernel of this session has stopped");
     json_decref(l->record);
     free(l->kid);
     free(l);

@@ -32,7 +32,7 @@ static void add_ext(struct lab_disk *d, const char *dir, struct buf *problems)
     autofree char *path = xasprintf("%s/package.json", dir);
     if (d->n == EXTS_MAX || jdirs_read_object(path, &package, &e) < 0) {
         if (e.code && e.code != ERR_NOT_FOUND)
-            note(problems, "JupyterLab extension left out", e.msg);
+            note(problems, "skipping JupyterLab extension", e.msg);
         return;
     }
     const char *name = json_get_str(package, "name", "");
@@ -83,7 +83,7 @@ static void note_server_half(const struct lab_ext *x, const char *prefix, struct
     if (!server)
         return;
     autofree char *why =
-        xasprintf("its server half (%s, %s) is an extension of Jupyter Server and is not run here",
+        xasprintf("its server component (%s, %s) requires Jupyter Server and is not loaded",
                   base ? base : "unnamed",
                   base && prefix && has_package(prefix, base) ? "installed" : "absent");
     note(problems, x->name, why);
@@ -193,7 +193,7 @@ static void read_core(struct lab_disk *d, const char *prefix, struct buf *proble
     autojson json_t *package = NULL;
     if (fs_read_path(index, TEMPLATE_MAX, &tmpl, &e) < 0) {
         autofree char *why =
-            xasprintf("%s; --python names the environment that has JupyterLab", e.msg);
+            xasprintf("%s; set --python to an environment that has JupyterLab", e.msg);
         note(problems, "JupyterLab is not served", why);
     } else
         d->tmpl = buf_steal(&tmpl);

@@ -62,7 +62,7 @@ int lab_render(const char *tmpl, const json_t *config, struct buf *out, struct e
         }
         const char *end = strstr(p + 2, close);
         if (!end)
-            return err_set(e, ERR_PARSE, "JupyterLab's index.html: %.2s without end", p);
+            return err_set(e, ERR_PARSE, "JupyterLab's index.html: unterminated %.2s", p);
         const char *inner = p + 2 + strspn(p + 2, " -");
         autobuf struct buf name = BUF_INIT(BUF_DEFAULT_MAX);
         for (const char *c = p + 2; c < end; c++)
@@ -72,7 +72,7 @@ int lab_render(const char *tmpl, const json_t *config, struct buf *out, struct e
             return rc;
         p = *close == '%' && !strncmp(inner, "if ", 3) ? skip_condition(p) : end + 2;
         if (!p)
-            return err_set(e, ERR_PARSE, "JupyterLab's index.html: condition without end");
+            return err_set(e, ERR_PARSE, "JupyterLab's index.html: unterminated condition");
     }
     return 0;
 }

@@ -137,8 +137,8 @@ static void ack_stored(void *arg, int rc, const struct meta_kv *kv, size_t n)
     struct ack *a = arg;
     (void)kv, (void)n;
     if (rc < 0)
-        log_warn("progress of a kernel's outputs could not be stored", "kernel", a->kid, "reason",
-                 err_text(rc), NULL);
+        log_warn("cannot store the output merge position", "kernel", a->kid, "reason", err_text(rc),
+                 NULL);
     else
         ack_send(a->m, a->kid, a->seq);
     a->m->active--;
@@ -218,13 +218,13 @@ static void job_work(void *arg)
 static void report(struct tracker *tk, const struct job *j)
 {
     if (j->rc < 0 && !tk->failed && !tk->gone)
-        log_warn("outputs cannot be brought into the notebook for now", "path", j->path, "kernel",
+        log_warn("cannot write outputs to the notebook; retrying later", "path", j->path, "kernel",
                  tk->kid, "reason", j->err.msg, NULL);
     if (j->flushed || j->rc < 0)
         tk->failed = j->rc < 0;
     if (tk->t->lost && !tk->t->warned) {
-        log_warn("outputs were left out of the notebook; the journal has them", "path", j->path,
-                 "kernel", tk->kid, NULL);
+        log_warn("outputs were omitted from the notebook; they remain in the journal", "path",
+                 j->path, "kernel", tk->kid, NULL);
         tk->t->warned = 1;
     }
 }

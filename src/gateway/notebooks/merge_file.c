@@ -303,7 +303,7 @@ json_t *merge_save(const struct cenv *env, const char *path, struct merge_hold *
     struct err e;
     /* Without the journal's or the file's outputs the client's are saved as they come. */
     if (advance_all(h, &e) < 0)
-        log_warn("outputs were not looked for before a save", "path", path, "reason", e.msg, NULL);
+        log_warn("cannot read pending outputs before saving", "path", path, "reason", e.msg, NULL);
     if (needs_disk(&s, h) && disk_read(env, path, &s.disk, NULL) < 0)
         s.disk.nb = NULL;
     if (!s.disk.nb || !pins_get(env->pins, path, &s.disk.st, &pin))

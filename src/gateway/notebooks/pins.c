@@ -184,7 +184,8 @@ static void on_stored(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     (void)arg, (void)kv, (void)n;
     if (rc < 0)
-        log_warn("a pin could not be stored", "reason", err_text(rc), NULL);
+        log_warn("cannot store the notebook's client-visible hash and timestamp", "reason",
+                 err_text(rc), NULL);
 }
 
 void pins_store(struct pins *p, const char *path)
@@ -204,7 +205,8 @@ static void on_loaded(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct pins *p = arg;
     if (rc < 0)
-        log_warn("stored pins could not be read", "reason", err_text(rc), NULL);
+        log_warn("cannot read the client-visible hashes and timestamps of notebooks", "reason",
+                 err_text(rc), NULL);
     for (size_t i = 0; rc == 0 && i < n; i++) {
         autojson json_t *v = NULL;
         struct pin pin;

@@ -70,7 +70,7 @@ static void on_stored(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     (void)arg, (void)kv, (void)n;
     if (rc < 0)
-        log_warn("that a notebook is trusted could not be stored", "reason", err_text(rc), NULL);
+        log_warn("cannot store the notebook's trust status", "reason", err_text(rc), NULL);
 }
 
 void trust_store(struct trust *t)

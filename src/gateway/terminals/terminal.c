@@ -54,7 +54,7 @@ static void broadcast(struct terminal *t, const char *text, size_t len)
     {
         struct terminal_client *c = container_of(it, struct terminal_client, link);
         if (ws_pending(c->ws) > CLIENT_LOST) {
-            ws_close(c->ws, 1011, "output is not read");
+            ws_close(c->ws, 1011, "the client is not reading output");
             continue;
         }
         struct buf frame = BUF_INIT(BUF_DEFAULT_MAX);
@@ -217,7 +217,7 @@ void terminal_end(struct terminal *t)
         list_remove(&c->link);
         c->term = NULL;
         ws_send_text(c->ws, over, sizeof over - 1);
-        ws_close(c->ws, 1000, "the terminal has ended");
+        ws_close(c->ws, 1000, "the terminal has exited");
     }
     if (!t->pid) {
         finish(t);
@@ -232,7 +232,7 @@ void terminal_input(struct terminal *t, const char *text, size_t len)
 {
     t->last_activity_us = sys.wall_us();
     if (buf_append(&t->input, text, len) < 0)
-        log_warn("terminal does not read: input dropped", "name", t->name, NULL);
+        log_warn("the terminal's input buffer is full: input dropped", "name", t->name, NULL);
     else
         write_some(t);
     terminal_flow(t);

@@ -120,7 +120,7 @@ static json_t *model(const struct terminal *t)
 static int offered(const struct gw *gw, struct http_req *r)
 {
     if (!gw->conf->terminals)
-        http_reply_status(r, 404, "Terminals are switched off");
+        http_reply_status(r, 404, "Terminals are disabled");
     return gw->conf->terminals;
 }
 
@@ -142,7 +142,8 @@ static int choose_name(struct gw *gw, const json_t *body, char **ret, struct err
 {
     const char *asked = json_get_str(body, "name", "");
     if (*asked && (!jdirs_name_ok(asked, 0) || strlen(asked) > NAME_MAX_CHARS))
-        return err_set(e, ERR_INVALID, "a terminal's name is made of letters, digits, _ . and -");
+        return err_set(e, ERR_INVALID,
+                       "a terminal name may contain only letters, digits, _ . and -");
     if (*asked && find(gw, asked))
         return err_set(e, ERR_CONFLICT, "terminal %s exists", asked);
     if (gw->terminals->n >= TERMINALS_MAX)

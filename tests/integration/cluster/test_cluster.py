@@ -50,7 +50,7 @@ def move(d, nb, node):
     def moved():
         r = requests.post(d.url + f"reitos/api/kernels/{nb.kid}/move", json={"node": node}, timeout=90,
                           headers={"Authorization": f"token {d.token}"})
-        assert r.ok or "on its way already" in r.text or "no kernel" in r.text, r.text
+        assert r.ok or "already migrating" in r.text or "no kernel" in r.text, r.text
         return r.ok
     Cluster.until(moved)
 
@@ -262,7 +262,7 @@ def test_running_cell_is_reported_and_the_rest_waits_or_is_aborted(cluster):
     assert r.status == "error" and "its node n1 is gone" in str(r.messages), r.messages
     assert nb.collect(queued).status == "aborted"
     r = nb.run("print(x)")
-    assert r.text == "5\n" and "NOT in it is what cell" in nb.shown(r) and "time.sleep(60)" in nb.shown(r)
+    assert r.text == "5\n" and "not saved. Run" in nb.shown(r) and "time.sleep(60)" in nb.shown(r)
 
 
 def test_silent_node_comes_back(cluster):
@@ -343,7 +343,7 @@ def test_power_cut(cluster):
                                         if k["id"] == nb.kid] == ["idle"])
         nb.c = nb.server.connect(nb.kid)
         r = nb.run("x.append(2); print(y)")
-        assert r.text == "[1, 2]\n" and ("NOT in it" in nb.shown(r)) == (nb is busy)
+        assert r.text == "[1, 2]\n" and ("not saved. Run" in nb.shown(r)) == (nb is busy)
 
 
 def test_cell_at_a_node_that_stood_still(cluster):
@@ -487,7 +487,7 @@ def test_without_etcd_cells_go_on(cluster):
     nb.calm()
     c.etcd.kill(0)
     assert nb.text("x += 1\nprint(x)") == "2"
-    assert "records" in nb.refused()
+    assert "metadata store" in nb.refused()
     [here] = [n for n in api(c.nodes[0], "GET", "reitos/api/nodes") if n["name"] == "n0"]
     assert here["reason"].startswith("etcd: ")
     c.etcd.members[0] = c.etcd.start(0)
@@ -711,7 +711,7 @@ def test_a_version_that_no_other_node_has_is_told(cluster):
     nb = Notebook(c.nodes[0])
     node = node_of(c, nb)
     other = next(d for d in c.nodes if d is not node)
-    said = "No other node had a copy"
+    said = "No other node had a replica"
     nb.run("x = 1")
     nb.calm()
     assert said not in nb.text("%reitos status")

@@ -65,12 +65,12 @@ def test_host_that_reaches_nobody_takes_nothing(hosts):
     deaf.silence()
     Cluster.until(lambda: Cluster.up(deaf.daemon) == 1)
     said = api(deaf.daemon, "GET", "reitos/api/nodes")[1]["reason"]
-    assert "closed to us?" in said, said
+    assert "no firewall blocks" in said, said
     for nb, msg_id in zip(books, running):
         assert nb.collect(msg_id).text == "1\n"
     deaf.silence(False)
     Cluster.until(lambda: Cluster.up(deaf.daemon) == 3)
-    assert not any("taking over" in d.log.partition("gives no sign")[2] for d in hosts.nodes)
+    assert not any("taking over" in d.log.partition("heartbeat timed out")[2] for d in hosts.nodes)
     assert [nb.text("print(n)") for nb in books] == ["1"] * 3
 
 
