@@ -1,13 +1,56 @@
 #!/usr/bin/env python3
-"""A file includes only from its own layer and the layers before it, and each library is known to
-one module only. The order is that of ARCHITECTURE.md."""
+"""Check the dependencies between source folders, and which files include each external library.
+
+A file may include headers from its own folder and from the folders that ALLOWED lists for it. An
+entry may list only earlier entries, so no cycle can cross a folder."""
 import re
 import subprocess
 import sys
 from pathlib import Path
 
-LAYERS = ["base", "store", "state", "wire", "meta", "device", "sched", "http", "journal", "proc",
-          "history", "shimc", "lease", "shim", "node", "gateway", "cluster", "daemon", "sim", "cli"]
+GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/contents "
+           "gateway/terminals gateway/lab")
+# folder or main program in src/ -> folders that it may include
+ALLOWED = {
+    "gate": "",  # loaded into users' processes: libc only
+    "base": "",
+    "store": "base",
+    "state": "base store",
+    "wire": "base",
+    "meta": "base wire",
+    "device": "base",
+    "sched": "base",
+    "http": "base",
+    "journal": "base wire",
+    "proc": "base device",
+    "history": "base store state meta",
+    "shimc": "base wire proc",
+    "lease": "gate base device sched proc",
+    "shim": "gate base wire device sched journal proc shimc lease",
+    "node": "base store wire meta journal shimc",
+    "gateway/core": "base http shimc",
+    "gateway/auth": "base wire http gateway/core",
+    "gateway/notebooks": "base wire meta journal gateway/core",
+    "gateway/kernels": "base state sched http journal history shimc node gateway/core gateway/notebooks",
+    "gateway/contents": "base wire http history gateway/core gateway/notebooks",
+    "gateway/terminals": "base gateway/core",
+    "gateway/lab": "base http gateway/core gateway/auth",
+    "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",
+    "daemon": f"base store wire device history node {GATEWAY} cluster",
+    "sim": "base device sched",
+    "doctor": "gate base wire device proc shimc",
+    "cli/core": "base wire device journal shimc",
+    "cli/runner": "base wire history cli/core",
+    "cli/proxy": "base wire",
+    "cli/commands": "gate base store wire device sched journal history shimc sim doctor "
+                    "cli/core cli/runner cli/proxy",
+    # The shim and the gateway both define struct kernel, so no other program may include shim/.
+    "main_shim.c": "base shim",
+    "main_reitosd.c": f"base meta {GATEWAY} cluster daemon",
+    "main_reitos.c": "cli/core cli/commands",
+}
+# subfolder -> the layer that it is a part of
+PART_OF = {"sched/policies": "sched"}
 # library header -> files that may include it
 LIBRARIES = {
     r"jansson\.h": r"src/base/json\.h",
@@ -30,23 +73,38 @@ def files():
     return [p for p in map(Path, out.splitlines()) if p.suffix in (".c", ".h") and p.exists()]
 
 
+def layer_of(path):
+    """The key in ALLOWED for a path relative to src/."""
+    folder = path.rpartition("/")[0] or path
+    return PART_OF.get(folder, folder)
+
+
+def check_table():
+    earlier = set()
+    for layer, allowed in ALLOWED.items():
+        for target in sorted(set(allowed.split()) - earlier):
+            yield f"{layer} may not depend on {target}, which is not listed before it"
+        earlier.add(layer)
+
+
 def check(path):
     parts = path.parts
-    layer = parts[1] if parts[0] == "src" and len(parts) > 2 else None
-    if layer is not None and layer not in LAYERS:
-        yield 1, f"folder src/{layer} is no layer (scripts/lint/layers.py knows them)"
+    layer = layer_of("/".join(parts[1:])) if parts[0] == "src" else None
+    if layer is not None and layer not in ALLOWED:
+        yield 1, f"src/{layer} is not a known layer; add it to scripts/lint/layers.py"
         return
     for number, line in enumerate(path.read_text().splitlines(), 1):
         m = INCLUDE.match(line)
         if not m:
             continue
         quote, name = m.groups()
-        if quote == '"':
-            target = name.split("/")[0]
-            if "/" not in name and layer is not None:
+        if layer and (quote == '"' or Path("src", name).is_file()):
+            if "/" not in name:
                 yield number, f'include "{name}" by its folder: "{layer}/{name}"'
-            elif layer and target in LAYERS and LAYERS.index(target) > LAYERS.index(layer):
-                yield number, f"{layer} may not include {name}: {target} comes after it"
+            elif layer_of(name) not in (layer, *ALLOWED[layer].split()):
+                yield number, f"{layer} may not include {name}; see scripts/lint/layers.py"
+        elif layer == "gate" and name == "uv.h":  # LIBRARIES excludes the other libraries
+            yield number, "gate may use only libc"
         for library, allowed in LIBRARIES.items():
             if parts[0] in ("src", "python") and re.fullmatch(library, name) \
                     and not re.fullmatch(allowed, str(path)):
@@ -55,6 +113,9 @@ def check(path):
 
 def main():
     bad = 0
+    for message in check_table():
+        print(f"scripts/lint/layers.py: {message}")
+        bad += 1
     for path in files():
         for number, message in check(path):
             print(f"{path}:{number}: {message}")

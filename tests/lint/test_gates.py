@@ -19,10 +19,10 @@ def tree(tmp_path):
     (tmp_path / "scripts/lint/excused.txt").write_text("")
     write(tmp_path, "src/base/conf.h", HEADER + 'X(listen, "listen", STR, "", "", "")\n', fmt=False)
     write(tmp_path, "src/base/clean.c", '#include "base/conf.h"\n')
-    write(tmp_path, "src/cli/cli.c", 'const struct cli_command cli_ps = {"ps", "", "list"};\n')
+    write(tmp_path, "src/cli/commands/cli.c", 'const struct cli_command cli_ps = {"ps", "", "list"};\n')
     write(tmp_path, "docs/configuration.md", "<!-- options begin -->\n<!-- options end -->\n")
     subprocess.run([tmp_path / "scripts/lint/config_docs.py", "--write"], cwd=tmp_path, check=True)
-    write(tmp_path, "docs/user-guide.md", "`reitos ps` lists kernels. [more](configuration.md)\n")
+    write(tmp_path, "docs/cli.md", "`reitos ps` lists kernels. [more](configuration.md)\n")
     write(tmp_path, "tests/clean.py", "print(1)\n")
     subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
     return tmp_path
@@ -44,16 +44,27 @@ def gate(tree, name):
 
 PLANTED = [
     ("format.sh", "src/base/ugly.c", "int  x ;\n", "ugly.c: not formatted"),
-    ("layers.py", "src/base/up.c", '#include "gateway/gw.h"\n', "base may not include gateway"),
-    ("layers.py", "src/wire/side.c", '#include "kernel/execq.h"\n', "wire may not include kernel"),
-    ("layers.py", "src/kernel/bare.c", '#include "execq.h"\n', "by its folder"),
-    ("layers.py", "src/gateway/json.c", "#include <jansson.h>\n", "jansson.h> may be included"),
-    ("layers.py", "src/gateway/gw.c", "#include <libwebsockets.h>\n", "libwebsockets.h> may be"),
-    ("layers.py", "src/kernel/z.c", "#include <zmq.h>\n", "zmq.h> may be included"),
+    ("layers.py", "src/base/up.c", '#include "gateway/core/gw.h"\n', "base may not include gateway"),
+    ("layers.py", "src/wire/side.c", '#include "shim/execq.h"\n', "wire may not include shim"),
+    ("layers.py", "src/shim/bare.c", '#include "execq.h"\n', "by its folder"),
+    ("layers.py", "src/gateway/core/json.c", "#include <jansson.h>\n", "jansson.h> may be included"),
+    ("layers.py", "src/gateway/core/gw.c", "#include <libwebsockets.h>\n", "libwebsockets.h> may be"),
+    ("layers.py", "src/shim/z.c", "#include <zmq.h>\n", "zmq.h> may be included"),
     ("layers.py", "src/meta/etcd.c", "#include <curl/curl.h>\n", "curl.h> may be included"),
-    ("layers.py", "src/gateway/db.c", "#include <sqlite3.h>\n", "sqlite3.h> may be included"),
+    ("layers.py", "src/gateway/core/db.c", "#include <sqlite3.h>\n", "sqlite3.h> may be included"),
     ("layers.py", "src/wire/sign.c", "#include <openssl/hmac.h>\n", "hmac.h> may be included"),
-    ("layers.py", "src/other/x.c", "int x;\n", "src/other is no layer"),
+    ("layers.py", "src/other/x.c", "int x;\n", "src/other is not a known layer"),
+    ("layers.py", "src/gateway/flat.c", "int x;\n", "src/gateway is not a known layer"),
+    ("layers.py", "src/cli/core/sub/x.c", "int x;\n", "src/cli/core/sub is not a known layer"),
+    ("layers.py", "src/gateway/notebooks/x.c", '#include "gateway/kernels/kernels.h"\n',
+     "gateway/notebooks may not include"),
+    ("layers.py", "src/gateway/kernels/x.c", '#include "cluster/cluster.h"\n',
+     "gateway/kernels may not include"),
+    ("layers.py", "src/cli/core/x.c", '#include "cli/commands/x.h"\n', "cli/core may not include"),
+    ("layers.py", "src/main_reitosd.c", '#include "shim/kernel.h"\n', "main_reitosd.c may not include"),
+    ("layers.py", "src/http/x.c", '#include "base/../daemon/state.h"\n', "http may not include"),
+    ("layers.py", "src/gate/x.c", "#include <base/conf.h>\n", "gate may not include base"),
+    ("layers.py", "src/gate/x.c", "#include <uv.h>\n", "only libc"),
     ("banned.py", "src/base/a.c", "void f(char *d)\n{\n    strcpy(d, d);\n}\n", "strcpy() is banned"),
     ("banned.py", "src/wire/a.c", "long f(void)\n{\n    return time(0);\n}\n", "time() is banned"),
     ("size.py", "src/base/long.c", "int f(int n)\n{\n" + LONG + "    return n;\n}\n", "lines, at"),
@@ -64,8 +75,8 @@ PLANTED = [
     ("size.py", "scripts/lint/excused.txt", "src/base/clean.c gone() reason\n", "does not exist"),
     ("config_docs.py", "src/base/conf.h", HEADER + 'X(a, "new-one", INT, "", "", "")\n',
      "options differ"),
-    ("docs.py", "src/cli/new.c", 'struct cli_command n = {\n    "new", ""};\n', "command reitos new"),
-    ("docs.py", "src/gateway/new.c", 'const struct route new_routes[] = {\n    {METHOD(PUT), "api/new/{}"'
+    ("docs.py", "src/cli/commands/new.c", 'struct cli_command n = {\n    "new", ""};\n', "command reitos new"),
+    ("docs.py", "src/gateway/core/new.c", 'const struct route new_routes[] = {\n    {METHOD(PUT), "api/new/{}"'
      ", put, NULL, 0},\n};\n", "PUT /api/new/{} is missing"),
     ("docs.py", "docs/openapi.yaml", "paths:\n  /api/old:\n    get:\n", "serves GET /api/old"),
     ("docs.py", "docs/x.md", "[gone](gone.md)\n", "leads nowhere"),
@@ -84,6 +95,20 @@ def test_planted(tree, script, path, text, message):
     status, output = gate(tree, script)
     assert status == 1, output
     assert message in output
+
+
+def test_allowed_includes(tree):
+    write(tree, "src/gateway/kernels/x.c", '#include "gateway/kernels/x.h"\n#include "gateway/core/gw.h"\n')
+    write(tree, "src/cli/commands/x.c", '#include "gate/x.h"\n#include "doctor/x.h"\n')
+    write(tree, "src/sched/policies/x.c", '#include "sched/sched.h"\n')
+    assert gate(tree, "layers.py") == (0, "")
+
+
+def test_allow_list_cannot_permit_a_cycle(tree):
+    script = tree / "scripts/lint/layers.py"
+    script.write_text(script.read_text().replace('"base": ""', '"base": "store"'))
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and "base may not depend on store" in output
 
 
 def test_harmless_lookalikes(tree):
