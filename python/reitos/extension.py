@@ -34,14 +34,14 @@ def cache():
         version = zlib.crc32(f.read())
     home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     if not os.path.isabs(home):
-        sys.exit("there is no home folder. Set XDG_CACHE_HOME to one that can be written")
+        sys.exit("no home directory found. Set XDG_CACHE_HOME to a writable directory")
     return os.path.join(home, "reitos", f"state-{version:08x}")
 
 
 def run(*words):
     done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
     if done.returncode:
-        sys.exit(f"{words[0]} fails: {done.stderr[:1000]}")
+        sys.exit(f"{words[0]} failed: {done.stderr[:1000]}")
 
 
 def find_compiler():
@@ -55,9 +55,9 @@ def build(folder):
     include = sysconfig.get_paths()["include"]
     compiler = find_compiler()
     if not os.path.exists(os.path.join(include, "Python.h")):
-        sys.exit(f"{include} has no headers of this Python. Install them (python3-dev) and restart the kernel")
+        sys.exit(f"no Python headers in {include}. Install them (python3-dev) and restart the kernel")
     if compiler is None:
-        sys.exit("there is no C compiler. Install one (conda install gcc) and restart the kernel")
+        sys.exit("no C compiler found. Install one (conda install gcc) and restart the kernel")
     with tempfile.TemporaryDirectory(dir=folder, prefix=BUILDING) as place:
         shutil.unpack_archive(SOURCES, place)
         files = [os.path.join(at, f) for at, _, found in os.walk(place) for f in found if f.endswith(".c")]
@@ -95,12 +95,12 @@ def provide(folder):
 
 def main():
     if not (3, 10) <= sys.version_info < (3, 15) or sysconfig.get_config_var("Py_GIL_DISABLED"):
-        sys.exit("REITOS knows Python 3.10 to 3.14, none of them free-threaded")
+        sys.exit("REITOS supports Python 3.10 to 3.14, except free-threaded builds")
     folder = sys.argv[1] if sys.argv[1:] else cache()
     try:
         build(folder) if sys.argv[1:] else provide(folder)
     except OSError as e:
-        sys.exit(f"{e}. Set XDG_CACHE_HOME to a folder that can be written and has room")
+        sys.exit(f"{e}. Set XDG_CACHE_HOME to a writable directory with free space")
     print(folder)
 
 

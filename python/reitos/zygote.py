@@ -115,9 +115,9 @@ class State:
                 return self.attach(app, path, restore, log)
             except Exception:
                 why = traceback.format_exc()
-        os.write(log, ("reitos: no state is kept: %s\n" % why).encode("utf-8", "backslashreplace"))
+        os.write(log, ("reitos: state is not saved: %s\n" % why).encode("utf-8", "backslashreplace"))
         app.shell.register_magic_function(
-            lambda line: print("No state is kept in this kernel: %s" % why), magic_name="reitos")
+            lambda line: print("State is not saved in this kernel: %s" % why), magic_name="reitos")
         return False
 
 
@@ -125,7 +125,7 @@ def build_extension(folder):
     """For a Python that REITOS has brought none for, in another process. Returns the folder where it is."""
     path = os.environ.get("REITOS_STATE")
     if path and not os.path.exists(path):  # `reitos run` without a daemon: it would be built for nothing
-        raise ImportError("nobody listens at %s" % path)
+        raise ImportError("no daemon is listening at %s" % path)
     r, w = os.pipe()
     words = [sys.executable, "-E", os.path.join(folder, "extension.py")]
     actions = [(os.POSIX_SPAWN_DUP2, w, 1), (os.POSIX_SPAWN_DUP2, w, 2), (os.POSIX_SPAWN_CLOSE, r)]
@@ -135,8 +135,8 @@ def build_extension(folder):
         said = f.read().strip()
     status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     if status:
-        raise ImportError("there is no extension for Python %s, and none can be built: %s" % (
-            sys.version.split()[0], said or "the attempt ended with %d" % status))
+        raise ImportError("cannot build the state extension for Python %s: %s" % (
+            sys.version.split()[0], said or "the build exited with status %d" % status))
     return said.splitlines()[-1]  # after warnings
 
 
@@ -153,7 +153,7 @@ def thread_count():
         for line in f:
             if line.startswith("Threads:"):
                 return int(line.split()[1])
-    raise RuntimeError("/proc/self/status tells no thread count")
+    raise RuntimeError("/proc/self/status has no thread count")
 
 
 def settle():
@@ -421,7 +421,7 @@ class Stash:
         late = differing(self.basis, fixed_library_variables(os.environ))
         if late:
             warnings.warn("%s: set too late, numeric libraries are loaded when the kernel starts. "
-                          "Set it in the kernelspec or before the start." % ", ".join(late))
+                          "Set it in the kernelspec or in the daemon's environment." % ", ".join(late))
         for native in group.natives:
             native.apply()
 
@@ -645,7 +645,7 @@ class Zygote:
             raise Refused("the installed packages have changed", True)
         names = self.misfits(request["env"])
         if names:
-            raise Refused("needs an interpreter of its own: %s" % ", ".join(names), False)
+            raise Refused("requires a separate interpreter: %s" % ", ".join(names), False)
 
     def misfits(self, env):
         """Variables of `env` that this process has been started without."""

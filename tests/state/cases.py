@@ -97,7 +97,7 @@ from sklearn.neighbors import KNeighborsClassifier
 X = np.arange(40.).reshape(20, 2); near = KNeighborsClassifier(3).fit(X, [0, 1] * 10)
 """, "result = near.predict(X).tolist()")
 case("memory_in_columns", "import numpy as np\nm = memoryview(np.asfortranarray(np.ones((2, 3)))); ok = memoryview(b'abcd')[1:]",
-     "result = bytes(ok).decode()", m="separate pieces")
+     "result = bytes(ok).decode()", m="non-contiguous")
 case("windows", """
 import numpy as np
 x = np.arange(20.); w = np.lib.stride_tricks.sliding_window_view(x, 5); s = np.lib.stride_tricks.as_strided(x, (4, 5), (40, 8))

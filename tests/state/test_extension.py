@@ -42,19 +42,19 @@ def test_extension_is_built_once(package, tmp_path):
 
 
 @pytest.mark.parametrize("variables, what", [
-    ({"PATH": "/nowhere"}, "there is no C compiler. Install one"),
+    ({"PATH": "/nowhere"}, "no C compiler found. Install one"),
     ({"XDG_CACHE_HOME": "/proc"}, "Set XDG_CACHE_HOME to a folder that can be written"),
-    ({"HOME": "here"}, "there is no home folder. Set XDG_CACHE_HOME")])
+    ({"HOME": "here"}, "no home directory found. Set XDG_CACHE_HOME")])
 def test_what_is_missing_is_said(package, tmp_path, variables, what):
     said = python("-c", LOAD, package, cwd=tmp_path, **{"HOME": str(tmp_path), **variables}).stdout
-    assert "none can be built: " in said and what in said and said.endswith(" None\n")
+    assert "cannot build the state extension" in said and what in said and said.endswith(" None\n")
     assert not (tmp_path / "here").exists()
 
 
 def test_nothing_is_built_for_nobody(package, tmp_path):
     """`reitos run` without a daemon."""
     said = python("-c", LOAD, package, HOME=str(tmp_path / "home"), REITOS_STATE="/nowhere").stdout
-    assert said == "nobody listens at /nowhere None\n" and not (tmp_path / "home").exists()
+    assert said == "no daemon is listening at /nowhere None\n" and not (tmp_path / "home").exists()
 
 
 def test_free_threaded_python_stays_so(package):

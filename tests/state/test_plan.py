@@ -69,9 +69,9 @@ def test_versions_of_one_cell():
 
 
 def test_unknown():
-    with pytest.raises(NoPlan, match="no version tells which cell made nix"):
+    with pytest.raises(NoPlan, match="no version records the cell that created nix"):
         chosen("nix", DATA, MADE)
-    with pytest.raises(NoPlan, match="not kept any more"):
+    with pytest.raises(NoPlan, match="was pruned"):
         chosen("g", DATA, cell(5, parent=1, writes="x", missing="g"))
 
 

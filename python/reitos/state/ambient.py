@@ -218,7 +218,7 @@ def restore_environment(state):
         os.environ.pop(name, None)
     gone = [name for name in state["secret"] if name not in os.environ]
     if gone:
-        return "variables that look like secrets are not kept: " + ", ".join(gone)
+        return "Environment variables that look like secrets are not saved; set them again: " + ", ".join(gone)
 
 
 def capture_path():
@@ -279,8 +279,8 @@ def capture_running():
 def restore_running(then):
     ended = ", ".join(dict.fromkeys(f for f in then if f not in running()))
     if ended:
-        return (f"Ended with the process, and not begun again: {ended}. What it was changing may be of "
-                "different moments")
+        return (f"Background work was not restarted: {ended}. Variables that it was modifying may be "
+                "inconsistent.")
 
 
 def capture_own_modules():
@@ -290,7 +290,7 @@ def capture_own_modules():
 def restore_own_modules(sums):
     changed = ", ".join(sorted(modules.others(sums)))
     if changed:
-        return f"Modules that are not as they were, since their files have changed: {changed}"
+        return f"Modules reloaded from files that changed after the save: {changed}"
 
 
 @while_same(lambda: warnings.filters)
@@ -632,10 +632,10 @@ def capture_settings():
 
 def restore_settings(unkept):
     lost = {name: cell for name, cell in unkept.items() if name not in settings.start.unkept}
-    gone = ", ".join(f"{name} of cell [{cell}]" for name, cell in settings.said(lost))
+    gone = ", ".join(f"{name} in cell [{cell}]" for name, cell in settings.said(lost))
     settings.start.gone.update(unkept)
     if gone:
-        return f"Settings that may be missing until these run again: {gone}"
+        return f"Library state may be missing; run these calls again: {gone}"
 
 
 def capture_excluded():
@@ -711,7 +711,7 @@ def explain_debug(shell):
 
     def debugger(force=False):
         if force and not hasattr(sys, "last_traceback"):
-            print("The frames of the last error ended with their process: run the cell that failed again.")
+            print("Stack frames are not restored. Run the failed cell again to debug it.")
         else:
             plain(force)
 

@@ -39,13 +39,13 @@ def woken(seconds):
     """How a kernel's state comes back after sleep, for the next cell to say. `seconds`: as text; "renewed"
     when it was to use other devices."""
     if seconds == "renewed":
-        return "A new process, which may use other devices. The state is here again"
+        return "The kernel restarted its process to release or change devices and was restored"
     seconds = int(seconds)
     size, unit = next((u for u in ((86400, "day"), (3600, "hour"), (60, "minute")) if seconds >= u[0]),
                       (1, "second"))
     n = seconds // size
-    return (f"Idle for {n} {unit}{'s' * (n != 1)}, this kernel gave its memory back (%reitos keep prevents "
-            "that). Its state is here again")
+    return (f"Idle for {n} {unit}{'s' * (n != 1)}, this kernel slept to free memory (%reitos keep prevents "
+            "this). It was restored")
 
 
 def descriptors():
@@ -59,7 +59,7 @@ def few(found, what):
     """Sentences: `what` with each, or with their number when there are many."""
     found = list(dict.fromkeys(found))
     if len(found) > SHOWN_MAX:
-        return [f"{len(found)} {what}s"]
+        return [f"{len(found)} {what}{'es' if what.endswith('s') else 's'}"]
     return [f"{what} {f}" for f in found]
 
 
@@ -87,7 +87,7 @@ class Idle:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
             copying = device_memory.lifted_limit
-            said = {"reason": "", "saving": True} if copying else {"reason": "its loop is held up"}
+            said = {"reason": "", "saving": True} if copying else {"reason": "the kernel's event loop is blocked"}
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
@@ -101,9 +101,9 @@ class Idle:
             if self.keeper.waiting:
                 return {"reason": "", "saving": True}
         except BlockingIOError:
-            reasons = ["a request has come"]
+            reasons = ["a request arrived"]
         except Exception as e:
-            self.keeper.log_error("it is not known whether this kernel may sleep")
+            self.keeper.log_error("cannot determine whether the kernel may sleep")
             reasons = [f"{type(e).__name__}: {e}"]
         if reasons:
             device_memory.reset_limits()
@@ -116,7 +116,7 @@ class Idle:
         """Others wait for them, and too much is there for a save after each cell."""
         why = device_memory.lift_limits()
         if why:
-            said = f"Others wait for this kernel's devices, and it keeps them: {why}."
+            said = f"Other kernels are waiting for this kernel's GPU, but it cannot be released: {why}."
             if (said, False) not in self.keeper.notices:
                 self.keeper.tell(said)
             return [why]
@@ -141,7 +141,7 @@ class Idle:
         """Sentences; none when the process can be dropped at any time."""
         return [*self.wishes(), *self.unsaved(), *self.children(), *self.files(),
                 *few(self.threads(), "thread"), *few(self.tasks(), "task"),
-                *few(self.hooks(), "function in IPython"), *self.conversations()]
+                *few(self.hooks(), "IPython hook"), *self.conversations()]
 
     def wishes(self):
         if ambient.kept:
@@ -152,23 +152,23 @@ class Idle:
     def unsaved(self):
         keeper = self.keeper
         if not keeper.link.welcomed:
-            yield "the daemon is away"
+            yield "the daemon is unreachable"
         if keeper.mark.memory is None:
-            yield "the kernel's folder cannot be written"
+            yield "the kernel's runtime directory is not writable"
         if keeper.complaint:
             yield f"the last save failed: {keeper.complaint}"
         if keeper.last is None and (keeper.silent or None in keeper.ran):
-            yield "code has run that was no cell, and is saved with the next one"
+            yield "code ran outside a cell and is not saved yet; run any cell to save it"
         for name, why in list(keeper.status()["missing"].items())[:SHOWN_MAX]:
             yield f"{name} is not saved: {why}"
         for name in sorted(ambient.excluded & user_names(self.shell.user_ns, self.shell).keys()):
-            yield f"{name} is not saved, at your wish"
+            yield f"{name} is not saved: excluded by %reitos exclude"
         for name in ambient.capture_environment()["secret"]:
             yield f"environment variable {name} is not saved: it looks like a secret"
         for name, cell in settings.said(settings.start.unkept):
-            yield f"what {name} of cell [{cell}] has set is not saved"
+            yield f"library state set by {name} in cell [{cell}] is not saved"
         for name in modules.outdated():
-            yield f"module {name} is no longer what its file says"
+            yield f"module {name} changed on disk after it was imported"
 
     def children(self):
         """Also those whose parent has ended: the shim is theirs then, and ends them with the kernel."""
@@ -224,7 +224,7 @@ class Idle:
                 return None
             listens = s.type == socket.SOCK_STREAM and s.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
             if listens:
-                return f"socket that listens: {ends[0]}"
+                return f"listening socket: {ends[0]}"
             if s.type == socket.SOCK_STREAM:
                 if s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] in TCP_CLOSED:
                     return None
@@ -316,6 +316,6 @@ class Idle:
             yield f"{len(comms)} widget{'s' * (len(comms) > 1)} or other comms open"
         manager = getattr(getattr(self.kernel, "shell_channel_thread", None), "manager", None)
         if manager is not None and manager.list_subshell():
-            yield "a subshell open"
+            yield "a subshell is open"
         if getattr(getattr(self.kernel, "debugger", None), "is_started", False):
-            yield "a debugger attached"
+            yield "a debugger is attached"

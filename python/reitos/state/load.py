@@ -74,10 +74,10 @@ class Context:
 
     def make_code(self, tag, data):
         if tag != CODE_TAG:
-            raise ValueError(f"code of {tag} in {CODE_TAG}")
+            raise ValueError(f"code compiled for {tag} cannot run on {CODE_TAG}")
         code = marshal.loads(data)
         if not isinstance(code, types.CodeType):
-            raise ValueError("no code")
+            raise ValueError("invalid code object")
         return code
 
     def make_cell(self):
@@ -168,7 +168,7 @@ class Context:
         if slots is not None:
             attributes["__slots__"] = slots
         if not issubclass(meta, type):
-            raise TypeError("class of what is no metaclass")
+            raise TypeError("invalid metaclass")
         hooks = {t: vars(t)["__init_subclass__"] for b in bases for t in b.__mro__
                  if t is not object and "__init_subclass__" in vars(t)}
         own = {t: hook for t, hook in hooks.items() if find(*class_name(t)) is not t}

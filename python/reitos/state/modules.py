@@ -423,7 +423,7 @@ def owner_at(path):
         with contextlib.suppress(ModuleNotFoundError):
             import_module(module)
             return module, ".".join(parts[n:])
-    raise ImportError(f"{path} is not there")
+    raise ImportError(f"{path} cannot be imported")
 
 
 def namespace_of(shell):
@@ -528,7 +528,7 @@ def reset(known, libraries, namespace, shell):
             undo(name, known, libraries, shell)
         except Exception:
             stays.append(name)
-    return ["set by later cells, and stays as it is: " + ", ".join(stays)] if stays else []
+    return ["Changes by later cells that could not be reverted: " + ", ".join(stays)] if stays else []
 
 
 def put_back(left, namespace, shell):

@@ -111,10 +111,10 @@ class Planner:
             if name in c.writes:
                 return i
             if c.gap and name in c.missing and i > 0 and name not in self.cells[i - 1].missing:
-                raise NoPlan(f"the version of the cell that made {name} is not kept any more")
+                raise NoPlan(f"the version of the cell that created {name} was pruned")
         if not self.whole:
             raise Earlier
-        raise NoPlan(f"no version tells which cell made {name}")
+        raise NoPlan(f"no version records the cell that created {name}")
 
     def concerns(self, i, objects, later):
         """Whether a cell changed or used one of the objects, or bound what cells after it use."""
@@ -183,7 +183,7 @@ def check(plan, shell):
     """Cells that use the result of the one before would take another one."""
     for c in plan.cells:
         if c.kind == "savepoint":
-            raise NoPlan(f"the process ended in the middle of cell [{c.count}]")
+            raise NoPlan(f"the kernel process exited during cell [{c.count}]")
         code = compiled(shell.transform_cell(c.source))
         if code is not None and RESULTS & used(code)[0].keys():
             raise NoPlan(f"cell [{c.count}] uses the result of the cell before it")
@@ -273,7 +273,7 @@ def run(plan, keeper):
         there = dict(ns)
     lost = [n for n in plan.names if n not in there]
     if lost:
-        raise NoPlan(f"the cells have run, but made no {', '.join(lost)}; nothing has changed")
+        raise NoPlan(f"the cells ran but did not create {', '.join(lost)}; nothing has changed")
     verdicts = compared(plan, there, kept, ns, sizes)
     for name in plan.names:
         if verdicts.setdefault(name, "unknown") != "equal":

@@ -45,9 +45,9 @@ REFUSED_NAMED = {
     ("mmap", "mmap"): "memory map",
     ("sqlite3", "Cursor"): "database cursor",
     ("zmq.sugar.socket", "Socket"): "socket", ("zmq.sugar.context", "Context"): "ZeroMQ context",
-    ("selectors", "BaseSelector"): "selector", ("_ctypes", "_SimpleCData"): "memory of ctypes",
-    ("_ctypes", "Structure"): "memory of ctypes", ("_ctypes", "Array"): "memory of ctypes",
-    ("_ctypes", "_Pointer"): "memory of ctypes", ("_ctypes", "CFuncPtr"): "function of a library",
+    ("selectors", "BaseSelector"): "selector", ("_ctypes", "_SimpleCData"): "ctypes object",
+    ("_ctypes", "Structure"): "ctypes object", ("_ctypes", "Array"): "ctypes object",
+    ("_ctypes", "_Pointer"): "ctypes object", ("_ctypes", "CFuncPtr"): "ctypes function",
     ("psutil", "Process"): "process",
     ("unittest.mock", "Base"): "mock",
 }
@@ -307,7 +307,7 @@ class Handlers:
     def parts(self, v, reduced):
         """What a reducer gave: (flags, items, pairs, (function, arguments), all that follows)."""
         if not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6 or not isinstance(reduced[1], tuple):
-            raise Unsaveable("its reducer gives no function with arguments")
+            raise Unsaveable("__reduce__() did not return a callable and its arguments")
         function, args, state, items, pairs, setter = reduced + (None,) * (6 - len(reduced))
         self.may_call(function)
         extra = self.left_out(v, state)
@@ -368,7 +368,7 @@ class Handlers:
             for name, x in list(vars(m).items()) if isinstance(m, types.ModuleType) else ():
                 if x is v and find(module, name) is v:
                     return AS_GLOBAL, module, name
-        raise Unsaveable("memory of a library")
+        raise Unsaveable("native pointer (PyCapsule)")
 
     def libraries(self, modules):
         """[(top-level module, version)] of what is saved by reference, sorted."""
@@ -599,7 +599,7 @@ class Handlers:
     def memoryview(self, v):
         owner = owner_of(v)
         if owner is None or not v.c_contiguous or not (whole := memoryview(owner)).c_contiguous:
-            raise Unsaveable("memoryview of separate pieces of memory")
+            raise Unsaveable("non-contiguous memoryview")
         if hasattr(type(owner), "memview"):  # Cython's array, which has no reducer
             owner = self.memories.setdefault(id(owner), Memory(address(whole), whole.nbytes, owner, True))
         return make("memoryview", (owner, address(v) - address(whole), v.nbytes, v.format, v.shape,
@@ -655,7 +655,7 @@ class Handlers:
     @staticmethod
     def weak_method(r):
         if r() is None:
-            raise Unsaveable("weak reference to a method that is gone")
+            raise Unsaveable("dead weak reference to a method")
         return AS_REDUCE, (weakref.WeakMethod, (r(),))
 
     def settings(self, v):

@@ -102,7 +102,7 @@ def test_request_after_a_lost_cell(nb):
     nb.run("import os")
     nb.run("os.kill(os.getpid(), 9)", status="error")
     nb.run("a = 1", silent=True)
-    assert "no cell" in nb.stays()
+    assert "outside a cell" in nb.stays()
     assert "NOT in it" in nb.shown(nb.run("a"))
     nb.sleeps()
 
@@ -113,7 +113,7 @@ REASONS = {
                "subprocess.run('setsid sleep 100 >/dev/null 2>&1 & echo $! >pid.txt', shell=True); None",
                "process ", "os.kill(int(open('pid.txt').read()), 9)"),
     "listener": ("import socket, builtins; builtins.s = socket.create_server(('127.0.0.1', 0)); None",
-                 "socket that listens: 127.0.0.1:", "builtins.s.close(); del builtins.s"),
+                 "listening socket: 127.0.0.1:", "builtins.s.close(); del builtins.s"),
     "connection": ("import socket, builtins; t = builtins.t = socket.create_server(('127.0.0.1', 0))\n"
                    "s = builtins.s = socket.create_connection(t.getsockname()); c = builtins.c = t.accept()\n"
                    "t.close(); del s, t, c", "connection open: 127.0.0.1:",
@@ -134,12 +134,12 @@ REASONS = {
     "file": ("import builtins; builtins.f = open('out.txt', 'w'); None", "file open for writing: ",
              "builtins.f.close(); del builtins.f"),
     "name": ("g = (i for i in [1])", "g is not saved: generator", "del g"),
-    "excluded": ("mine = 1\n%reitos exclude mine", "mine is not saved, at your wish", "%reitos include mine"),
+    "excluded": ("mine = 1\n%reitos exclude mine", "mine is not saved: excluded", "%reitos include mine"),
     "secret": ("import os; os.environ['MY_API_KEY'] = 'x'", "MY_API_KEY is not saved",
                "del os.environ['MY_API_KEY']"),
     "off": ("%reitos off", "saving is off", "%reitos on"),
     "keep": ("%reitos keep on", "%reitos keep is on", "%reitos keep off"),
-    "magic": ("@get_ipython().register_magic_function\ndef mine(line): pass", "function in IPython mine",
+    "magic": ("@get_ipython().register_magic_function\ndef mine(line): pass", "IPython hook mine",
               "get_ipython().magics_manager.magics['line'].pop('mine'); None"),
     "comm": ("from comm import create_comm; import builtins; builtins.c = create_comm(target_name='x')",
              "comms open", "builtins.c.close(); del builtins.c"),
@@ -171,7 +171,7 @@ def test_modules_of_the_users_own(nb):
     nb.sleeps()
     assert nb.text("print(mod.n)") == "1"
     nb.run("open('mod.py', 'a').write('\\nm = 1'); None")
-    assert nb.stays() == "module mod is no longer what its file says"
+    assert nb.stays() == "module mod changed on disk after it was imported"
     nb.run("importlib.reload(mod); None")
     nb.sleeps()
     assert nb.text("print(mod.n, mod.m)") == "0 1"
@@ -187,10 +187,10 @@ def control(nb, what, content):
 def test_debugger_and_subshells_prevent_it(nb):
     debug = {"type": "request", "command": "initialize", "seq": 1, "arguments": {"adapterID": ""}}
     assert control(nb, "debug_request", debug)["success"]
-    assert "a debugger attached" in nb.stays()
+    assert "a debugger is attached" in nb.stays()
     shell = control(nb, "create_subshell_request", {})
     if shell["status"] == "ok":  # ipykernel 7
-        assert "a subshell open" in nb.text("%reitos status")
+        assert "a subshell is open" in nb.text("%reitos status")
 
 
 def test_input_and_long_cells_prevent_it(nb):

@@ -48,9 +48,9 @@ def reading(v, raw, text):
     except OSError:
         there = None
     if there is None or not os.path.samestat(there, found):
-        raise Unsaveable("open file that is no longer at its path")
+        raise Unsaveable("open file that was moved or deleted")
     if text and (found.st_size > TEXT_MAX or b"\r" in os.pread(raw.fileno(), TEXT_MAX, 0)):
-        raise Unsaveable("open text file, of which it is not known how line ends are read")
+        raise Unsaveable("open text file with an unknown newline mode")
     try:
         return path, found.st_dev, found.st_ino, v.tell()
     except OSError:
@@ -65,7 +65,7 @@ def make_file(name, mode, buffer, text, place):
         found = os.fstat(raw.fileno())
         if (found.st_dev, found.st_ino) != tuple(place[1:3]):
             raw.close()
-            raise ValueError(f"{place[0]} is another file now")
+            raise ValueError(f"{place[0]} was replaced by another file")
     raw.name = name
     made = BUFFERS[buffer](raw) if buffer else raw
     if text:
@@ -93,7 +93,7 @@ def map_parts(v):
     found, path = os.stat(v.filename), os.path.abspath(v.filename)
     major, minor = (int(x, 16) for x in device.split(":"))
     if (found.st_ino, found.st_dev) != (int(inode), os.makedev(major, minor)):
-        raise Unsaveable("memory map of a file that is no longer at its path")
+        raise Unsaveable("memory map of a file that was moved or deleted")
     place = at - low + int(begin, 16)
     return path, found.st_dev, found.st_ino, place, v.dtype, v.shape, v.strides, v.filename, v.offset
 
@@ -105,7 +105,7 @@ def make_map(path, device, inode, place, dtype, shape, strides, name, offset):
     with io.open(path, "rb") as f:
         found = os.fstat(f.fileno())
         if (found.st_dev, found.st_ino) != (device, inode):
-            raise ValueError(f"{path} is another file now")
+            raise ValueError(f"{path} was replaced by another file")
         memory = mmap.mmap(f.fileno(), 0, access=mmap.ACCESS_READ)
     v = numpy.ndarray(shape, dtype, memory, place, strides).view(numpy.memmap)
     v._mmap, v.mode, v.filename, v.offset = memory, "r", name, offset
@@ -130,14 +130,14 @@ def database_parts(db):
         cursor = db.cursor()
         cursor.row_factory = None
         if any(path for _, _, path in cursor.execute("PRAGMA database_list")):
-            raise Unsaveable("database connection: the file is kept as it is, connect again")
+            raise Unsaveable("database connection: the file is unchanged; connect again")
         if db.in_transaction:
             raise Unsaveable("database connection in a transaction: commit() first")
         fresh = sqlite3.connect(":memory:")
         own = functions(db) - functions(fresh)
         fresh.close()
         if own or len(cursor.execute("PRAGMA database_list").fetchall()) > 1:
-            raise Unsaveable("database connection with functions or databases of its own")
+            raise Unsaveable("database connection with custom functions or attached databases")
         return db.serialize(), db.isolation_level
     except sqlite3.ProgrammingError as e:
         raise Unsaveable(f"database connection: {e}") from None

@@ -65,14 +65,14 @@ class Matches:
             found = getattr(m.re, how)(*place)
             if found is not None and self.looks(found) == wanted:
                 return m.re, *place, how, 0
-        raise Unsaveable("match in a text that has changed, or of a search that cannot be done again")
+        raise Unsaveable("regular expression match that cannot be reproduced")
 
 
 def compares(key):
     """The function that functools.cmp_to_key() was given."""
     found = [x for x in gc.get_referents(key) if x is not type(key)]
     if len(found) != 1:
-        raise Unsaveable("key of a sorted object")
+        raise Unsaveable("cmp_to_key() key bound to an object")
     return tuple(found)
 
 
@@ -109,7 +109,7 @@ def executor(v):
     idle ones stays too low when work is handed over while one of them finishes."""
     at = sys._current_frames()
     if v._work_queue.qsize() or not all(waits_for_work(at[t.ident]) for t in v._threads if t.ident in at):
-        raise Unsaveable("executor whose threads are at work")
+        raise Unsaveable("executor with unfinished tasks")
     idle = {"_threads": set(), "_idle_semaphore": threading.Semaphore(0)}
     return copyreg.__newobj__, (type(v),), {**vars(v), **idle}
 
@@ -242,7 +242,7 @@ def known_to(cls):
 def response(v):
     """A reducer that reads from a connection would take what the notebook is going to read."""
     if v._content is False and not v._content_consumed:
-        raise Unsaveable("response that is not read to its end")
+        raise Unsaveable("streaming response with unread content")
 
 
 @contextlib.contextmanager
@@ -264,7 +264,7 @@ def image(v):
     if not several:
         return type(v), state, {n: x for n, x in vars(v).items() if n not in PIXELS}, None, 0
     if file is None or file.closed:
-        raise Unsaveable("image with several pictures, whose file is not at hand")
+        raise Unsaveable("multi-frame image whose file is closed")
     return type(v), state, {}, file, v.tell()
 
 
@@ -279,7 +279,7 @@ def make_image(cls, state, attributes, file, place):
         v = Image.open(file)
         v.seek(place)
         if v.mode != state[1] or v.size != state[2]:
-            raise ValueError("the file has another picture now")
+            raise ValueError("the image file has changed")
         if v.tobytes() != state[4]:
             v.frombytes(state[4])
     v.info, v.filename = state[0], state[5] if len(state) > 5 else v.filename

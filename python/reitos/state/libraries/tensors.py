@@ -150,7 +150,7 @@ class Tensors:
     def unusual(self, v):
         """Sparse, quantized, nested: made of others, as torch itself says."""
         if type(v) is not self.torch.Tensor:
-            raise Unsaveable(f"{type(v).__name__} with a layout of its own")
+            raise Unsaveable(f"{type(v).__name__} with a sparse, quantized, nested or meta layout")
         function, args = v._reduce_ex_internal(4)
         args = tuple(map(self.part, args))
         state = self.state(v) or {}
