@@ -171,6 +171,15 @@ void buffers_begin(struct buffers *t)
         t->list[i].used = false;
 }
 
+size_t buffers_changed_bytes(const struct buffers *t)
+{
+    size_t pieces = 0;
+    for (size_t i = 0; i < t->n; i++)
+        if (t->list[i].used)
+            pieces += count_changed(&t->list[i]);
+    return pieces * STATE_PIECE;
+}
+
 static void drop(struct buffers *t, size_t i)
 {
     buffer_free(&t->list[i]);

@@ -54,6 +54,8 @@ struct buffer *buffers_look(struct buffers *t, const void *key, const void *p, s
                             bool foreign);
 struct buffer *buffers_find(struct buffers *t, const void *key, size_t len);
 bool buffer_differs(const struct buffer *b);
+/* Bytes that the current image has to copy, rounded up to whole pieces. */
+size_t buffers_changed_bytes(const struct buffers *t);
 /* A state was written. Buffers of names that are gone, or were written without them, are forgotten:
  * `names` is a dict of all, `written` one of those that are new in it. */
 int buffers_saved(struct buffers *t, PyObject *names, PyObject *written);

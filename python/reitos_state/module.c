@@ -515,7 +515,52 @@ static PyObject *state_order(PyObject *self, PyObject *args)
     return rc < 0 ? NULL : Py_NewRef(Py_None);
 }
 
+static bool is_numbered_input(PyObject *key, PyObject *value)
+{
+    if (!PyUnicode_CheckExact(key) || !PyUnicode_IS_COMPACT_ASCII(key))
+        return false;
+    const char *name = PyUnicode_DATA(key);
+    Py_ssize_t len = PyUnicode_GET_LENGTH(key), at = 2;
+    if (len < 3 || name[0] != '_' || name[1] != 'i')
+        return false;
+    while (name[at] >= '0' && name[at] <= '9')
+        at++;
+    return at == len && PyUnicode_CheckExact(value);
+}
+
+/* IPython adds one _iN per cell, so Python loops over a namespace slow down with its age. */
+static PyObject *state_without_inputs(PyObject *self, PyObject *names)
+{
+    PyObject *key, *value;
+    (void)self;
+    if (!PyDict_Check(names))
+        return PyErr_Format(PyExc_TypeError, "the namespace must be a dict");
+    PyObject *rest = PyDict_New();
+    for (Py_ssize_t at = 0; rest && PyDict_Next(names, &at, &key, &value);) {
+        if (is_numbered_input(key, value))
+            continue;
+        Py_INCREF(key); /* its __hash__ may change the namespace */
+        Py_INCREF(value);
+        if (PyDict_SetItem(rest, key, value) < 0)
+            Py_CLEAR(rest);
+        Py_DECREF(key);
+        Py_DECREF(value);
+    }
+    return rest;
+}
+
+static PyObject *state_changed_bytes(PyObject *self, PyObject *buffers)
+{
+    const struct buffers *t = buffers_of(buffers);
+    (void)self;
+    return t ? PyLong_FromSize_t(buffers_changed_bytes(t)) : NULL;
+}
+
 static PyMethodDef methods[] = {
+    {"without_inputs", state_without_inputs, METH_O,
+     "without_inputs(namespace): a copy without IPython's numbered inputs (_i1, _i2, ...)."},
+    {"changed_bytes", state_changed_bytes, METH_O,
+     "changed_bytes(buffers): within encode()'s check(), the buffer bytes that it would write."},
     {"encode", state_encode, METH_VARARGS,
      "encode(names, fd, options=None) -> {name: ('exact', None) or ('missing', reason)}\n\n"
      "Writes an image of the values of `names` into the file fd, from its start.\n"
