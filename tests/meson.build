@@ -1,5 +1,6 @@
 # Stands in for NVIDIA's library where LD_LIBRARY_PATH has this folder.
-nvml_double = shared_module('libnvidia-ml', 'lib/nvml_double.c', name_prefix: '', name_suffix: 'so.1',
+nvml_double = shared_module('libnvidia-ml', 'doubles/nvml.c', 'doubles/machine.c',
+  name_prefix: '', name_suffix: 'so.1', dependencies: dependency('threads'),
   c_args: ['-Wno-conversion'])
 # Sets the wall clock of what runs with it in LD_PRELOAD.
 shared_module('clock_shift', 'lib/clock_shift.c', name_prefix: '', c_args: ['-Wno-conversion'])

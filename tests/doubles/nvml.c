@@ -1,4 +1,4 @@
-/* A stand-in for libnvidia-ml.so.1: GPUs whose figures and faults are written in the file that the
+/* TEST DOUBLE of libnvidia-ml.so.1: GPUs whose figures and faults are written in the file that the
  * environment variable NVML_DOUBLE names. It is read at each call, so that a test can change them
  * while others use the library. Lines, with their defaults:
  *
@@ -16,17 +16,22 @@
  *     celsius:0 0       temperature
  *     nvlink 0          so many GPUs each are linked: 2 links 0 with 1 and 2 with 3
  *     sockets 1         the same for processors, by their number: 2 has the first half at one
+ *
+ * With CUDA_DOUBLE_STATE set, it also reports the memory, processes and lost GPUs of machine.h.
  */
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#define EXPORT __attribute__((visibility("default")))
-#define TOTAL (80ULL << 30)
-#define RESERVED (1ULL << 30)
+#include "machine.h"
 
-enum { OK = 0, INVALID = 2, UNSUPPORTED = 3, NOT_FOUND = 6, TOO_SMALL = 7 };
+#define EXPORT __attribute__((visibility("default")))
+#define TOTAL (machine_get() ? (unsigned long long)machine_get()->memory : 80ULL << 30)
+#define RESERVED (machine_get() ? 0 : 1ULL << 30)
+
+enum { OK = 0, INVALID = 2, UNSUPPORTED = 3, NOT_FOUND = 6, TOO_SMALL = 7, GPU_LOST = 15 };
 
 struct gpu {
     int index, slice; /* the latter -1: the whole */
@@ -67,6 +72,23 @@ static long long knob(const char *key, int gpu, long long def)
     return knob_text(key, gpu, text, sizeof text) ? strtoll(text, NULL, 10) : def;
 }
 
+static unsigned long long used_bytes(const struct gpu *g)
+{
+    return (unsigned long long)(knob("used", g->index, 0) + machine_used(g->index));
+}
+
+static bool is_lost(const struct gpu *g)
+{
+    return machine_get() && machine_get()->lost[g->index];
+}
+
+EXPORT int nvmlInit(void);
+EXPORT int nvmlSystemGetCudaDriverVersion_v2(int *version);
+EXPORT int nvmlDeviceGetHandleByPciBusId_v2(const char *id, void **ret);
+EXPORT int nvmlDeviceGetComputeRunningProcesses(struct gpu *g, unsigned *n, void *ret);
+EXPORT int nvmlDeviceGetComputeRunningProcesses_v3(struct gpu *g, unsigned *n, void *ret);
+EXPORT int nvmlDeviceGetNvLinkRemoteDeviceType(struct gpu *g, unsigned link, int *type);
+EXPORT int nvmlDeviceGetNvLinkRemotePciInfo_v2(struct gpu *g, unsigned link, void *pci);
 EXPORT int nvmlInit_v2(void);
 EXPORT int nvmlShutdown(void);
 EXPORT const char *nvmlErrorString(int code);
@@ -139,8 +161,7 @@ int nvmlDeviceGetMemoryInfo_v2(struct gpu *g, void *ret)
         unsigned version;
         unsigned long long total, reserved, free, used;
     } *m = ret;
-    unsigned long long part = g->slice < 0 ? 1 : 4,
-                       used = (unsigned long long)knob("used", g->index, 0);
+    unsigned long long part = g->slice < 0 ? 1 : 4, used = used_bytes(g);
     if (knob("old", -1, 0))
         return 13; /* function not found */
     if (m->version != 0x2000028)
@@ -151,16 +172,16 @@ int nvmlDeviceGetMemoryInfo_v2(struct gpu *g, void *ret)
     m->reserved = RESERVED / part;
     m->used = used;
     m->free = m->total - m->reserved - used;
-    return (int)knob("code", g->index, OK);
+    return is_lost(g) ? GPU_LOST : (int)knob("code", g->index, OK);
 }
 
 int nvmlDeviceGetMemoryInfo(struct gpu *g, unsigned long long ret[3])
 {
     unsigned long long part = g->slice < 0 ? 1 : 4;
     ret[0] = TOTAL / part;
-    ret[2] = RESERVED / part + (unsigned long long)knob("used", g->index, 0);
+    ret[2] = RESERVED / part + used_bytes(g);
     ret[1] = ret[0] - ret[2];
-    return (int)knob("code", g->index, OK);
+    return is_lost(g) ? GPU_LOST : (int)knob("code", g->index, OK);
 }
 
 int nvmlDeviceGetUtilizationRates(struct gpu *g, unsigned ret[2])
@@ -170,26 +191,52 @@ int nvmlDeviceGetUtilizationRates(struct gpu *g, unsigned ret[2])
     return g->slice < 0 ? OK : UNSUPPORTED;
 }
 
-int nvmlDeviceGetComputeRunningProcesses_v2(struct gpu *g, unsigned *n, void *ret)
+struct process_info {
+    unsigned pid;
+    unsigned long long memory;
+    unsigned gpu_instance, compute_instance; /* absent in version 1 */
+};
+
+static int list_processes(struct gpu *g, unsigned *n, char *list, size_t entry_size)
 {
-    struct {
-        unsigned pid;
-        unsigned long long memory;
-        unsigned gpu_instance, compute_instance;
-    } *list = ret;
     char text[4096] = "", *at = text, *end;
     unsigned found = 0;
+    if (is_lost(g))
+        return GPU_LOST;
     knob_text("pids", g->index, text, sizeof text);
     for (;; at = end, found++) {
-        unsigned long pid = strtoul(at, &end, 10);
+        struct process_info info = {(unsigned)strtoul(at, &end, 10), ~0ULL, ~0U, ~0U};
         if (end == at)
             break;
         if (found < *n)
-            list[found].pid = (unsigned)pid;
+            memcpy(list + found * entry_size, &info, entry_size);
+    }
+    for (int i = 0; machine_get() && i < PROCESSES_MAX; i++) {
+        const struct process *p = &machine_get()->processes[i];
+        struct process_info info = {(unsigned)p->pid,
+                                    (unsigned long long)machine_used_by(p, g->index), ~0U, ~0U};
+        if (info.memory && found < *n)
+            memcpy(list + found * entry_size, &info, entry_size);
+        found += info.memory > 0;
     }
     int r = found > *n ? TOO_SMALL : OK;
     *n = found;
     return r;
+}
+
+int nvmlDeviceGetComputeRunningProcesses(struct gpu *g, unsigned *n, void *ret)
+{
+    return list_processes(g, n, ret, offsetof(struct process_info, gpu_instance));
+}
+
+int nvmlDeviceGetComputeRunningProcesses_v2(struct gpu *g, unsigned *n, void *ret)
+{
+    return list_processes(g, n, ret, sizeof(struct process_info));
+}
+
+int nvmlDeviceGetComputeRunningProcesses_v3(struct gpu *g, unsigned *n, void *ret)
+{
+    return list_processes(g, n, ret, sizeof(struct process_info));
 }
 
 int nvmlDeviceGetTotalEnergyConsumption(struct gpu *g, unsigned long long *ret)
@@ -245,4 +292,38 @@ int nvmlDeviceGetTemperature(struct gpu *g, int sensor, unsigned *ret)
 {
     *ret = (unsigned)knob("celsius", g->index, 0);
     return sensor == 0 ? OK : INVALID;
+}
+
+int nvmlInit(void)
+{
+    return nvmlInit_v2();
+}
+
+int nvmlSystemGetCudaDriverVersion_v2(int *version)
+{
+    *version = 13020;
+    return OK;
+}
+
+int nvmlDeviceGetHandleByPciBusId_v2(const char *id, void **ret)
+{
+    const char *bus = strchr(id, ':');
+    return bus ? nvmlDeviceGetHandleByIndex_v2((unsigned)strtoul(bus + 1, NULL, 16) - 1, ret)
+               : INVALID;
+}
+
+int nvmlDeviceGetNvLinkRemoteDeviceType(struct gpu *g, unsigned link, int *type)
+{
+    (void)g;
+    (void)link;
+    (void)type;
+    return UNSUPPORTED;
+}
+
+int nvmlDeviceGetNvLinkRemotePciInfo_v2(struct gpu *g, unsigned link, void *pci)
+{
+    (void)g;
+    (void)link;
+    (void)pci;
+    return UNSUPPORTED;
 }

@@ -1,0 +1,45 @@
+#!/bin/sh
+# Builds the CUDA test doubles into build/doubles from NVIDIA's headers in build/venv-ml.
+# Does nothing if they are current. Safe to run concurrently.
+set -eu
+here=$(cd "$(dirname "$0")" && pwd)
+build=$(cd "$here/../.." && pwd)/build
+set -- "$build"/venv-ml/lib/python3*/site-packages
+site=$1
+if [ ! -f "$site/nvidia/cu13/include/cuda.h" ]; then
+    echo "$0: no CUDA headers in build/venv-ml; install tests/ml-requirements.txt there" >&2
+    exit 1
+fi
+mkdir -p "$build/doubles/preload" "$build/doubles/no-checkpoint"
+cd "$build/doubles"
+exec 9> lock
+flock 9
+inputs=$(cat "$here"/*.[ch] "$here/generate.py" "$here/build.sh" "$site/nvidia/cu13/include/cuda.h" | cksum)
+if [ -f stamp ] && [ "$(cat stamp)" = "$inputs" ]; then
+    exit 0
+fi
+rm -f stamp ./*.o
+
+# Only Triton's wheel has crt/host_defines.h.
+set -- cc -D_GNU_SOURCE -I. -I"$here" -isystem "$site/nvidia/cu13/include" \
+    -idirafter "$site/triton/backends/nvidia/include"
+python3 "$here/generate.py" "$@"
+set -- "$@" -Wall -Werror -Wno-deprecated-declarations -fPIC -pthread -c
+"$@" -O2 "$here"/*.c
+"$@" -O0 ./*_generated.c
+
+link_library() {
+    output=$1
+    shift
+    cc -shared -pthread -Wl,-Bsymbolic,-z,defs,-z,nodelete,-soname,"${output##*/}" "$@" -ldl -o new.so
+    mv new.so "$output"
+}
+echo '{ local: cuCheckpoint*; };' > no-checkpoint.map
+echo 'libcudart.so.13 { global: cuda*; __cuda*; local: *; };' > runtime.map
+link_library libcuda.so.1 driver*.o machine.o
+link_library no-checkpoint/libcuda.so.1 driver*.o machine.o -Wl,--version-script=no-checkpoint.map
+link_library libnvidia-ml.so.1 nvml.o machine.o
+link_library preload/libcudart.so.13 runtime*.o -Wl,--version-script=runtime.map
+# Interposes on cuBLAS instead of replacing it, because other NVIDIA libraries link to the real one.
+link_library preload/libcublas_double.so cublas_generated.o preload/libcudart.so.13
+echo "$inputs" > stamp

@@ -1,0 +1,73 @@
+/* TEST DOUBLE of libcuda.so.1: declarations shared by its source files. See README.md. */
+#ifndef DOUBLES_DRIVER_H
+#define DOUBLES_DRIVER_H
+
+#include <string.h>
+
+#include "driver_api.h" /* generated: cuda.h with every ABI version under its exported name */
+#include "machine.h"
+#include "trace.h"
+
+struct CUctx_st {
+    CUdevice device;
+    int references;
+};
+
+struct entry_point {
+    const char *name;
+    int version;
+    bool per_thread;
+    void *function;
+};
+
+struct driver {
+    struct machine *machine;
+    struct process *process; /* NULL before cuInit and in a forked child */
+    int device_count;
+    int gpu_of[GPUS_MAX];          /* by device ordinal */
+    _Atomic int64_t busy_until_ns; /* when submitted work completes */
+    pthread_mutex_t mutex;         /* guards allocations, contexts and changes of state */
+    pthread_cond_t unlocked;
+};
+
+#pragma GCC visibility push(hidden)
+extern struct driver driver;
+extern __thread CUcontext current_context;
+extern const struct entry_point entry_points[]; /* in order of preference; ends with a NULL name */
+
+int64_t now_ns(void);
+const char *error_name(CUresult error); /* NULL if cuda.h does not define it */
+CUuuid gpu_uuid(int gpu);
+void set_device_node_open(bool wanted);
+/* Applies the fault knobs of a step: sleeps, hangs, or returns the error to report. */
+CUresult inject_fault(enum step step);
+
+/* These block while the process is locked or checkpointed. */
+CUresult enter_query(void);
+CUresult enter_context(void);
+CUresult lock_running(void); /* holds driver.mutex on success */
+CUresult submit_work(void);
+CUresult wait_for_work(void);
+
+CUresult checkpoint_start_thread(void); /* sets driver.process */
+
+/* The caller holds driver.mutex. */
+void memory_free_context(CUcontext context);
+bool memory_has_managed(void);
+void memory_copy_all(bool to_host);
+#pragma GCC visibility pop
+
+#define TRY(call)                 \
+    do {                          \
+        CUresult error_ = (call); \
+        if (error_)               \
+            return error_;        \
+    } while (0)
+#define REQUIRE(condition, error) TRY((condition) ? CUDA_SUCCESS : (error))
+#define ENTER_QUERY() TRY((trace(__func__), enter_query()))
+#define ENTER_CONTEXT() TRY((trace(__func__), enter_context()))
+#define ENTER_DEVICE(d) \
+    ENTER_QUERY();      \
+    REQUIRE((d) >= 0 && (d) < driver.device_count, CUDA_ERROR_INVALID_DEVICE)
+
+#endif

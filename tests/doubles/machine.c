@@ -1,0 +1,112 @@
+#include "machine.h"
+
+#include <fcntl.h>
+#include <linux/futex.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/file.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+static struct machine *machine;
+static char path[4096];
+
+static void map_state(void)
+{
+    const char *name = getenv("CUDA_DOUBLE_STATE");
+    int fd = name ? open(name, O_RDWR | O_CLOEXEC) : -1;
+    if (fd < 0)
+        return;
+    snprintf(path, sizeof path, "%s", name);
+    machine = mmap(NULL, sizeof *machine, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    if (machine == MAP_FAILED || lseek(fd, 0, SEEK_END) != sizeof *machine) {
+        fprintf(stderr, "CUDA double: %s does not match machine.h\n", path);
+        abort();
+    }
+    close(fd);
+}
+
+struct machine *machine_get(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, map_state);
+    return machine;
+}
+
+static bool is_alive(const struct process *p)
+{
+    return p->owner.futex & FUTEX_TID_MASK;
+}
+
+static int lock_machine(void)
+{
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    if (fd < 0) {
+        perror(path);
+        abort();
+    }
+    while (flock(fd, LOCK_EX) < 0) /* interrupted */
+        continue;
+    return fd;
+}
+
+static void unlock_machine(int fd)
+{
+    flock(fd, LOCK_UN); /* a concurrent fork may have duplicated the descriptor */
+    close(fd);
+}
+
+struct process *machine_register_process(void)
+{
+    struct process *p = NULL;
+    int fd = lock_machine();
+    for (int i = 0; i < PROCESSES_MAX && !p; i++)
+        if (!is_alive(&machine->processes[i]))
+            p = &machine->processes[i];
+    if (p) {
+        pthread_mutexattr_t attr;
+        *p = (struct process){.pid = getpid()};
+        pthread_mutexattr_init(&attr);
+        pthread_mutexattr_setpshared(&attr, PTHREAD_PROCESS_SHARED);
+        pthread_mutexattr_setrobust(&attr, PTHREAD_MUTEX_ROBUST);
+        pthread_mutex_init(&p->owner.mutex, &attr);
+        pthread_mutex_lock(&p->owner.mutex);
+    }
+    unlock_machine(fd);
+    return p;
+}
+
+struct process *machine_find_process(int pid)
+{
+    for (int i = 0; i < PROCESSES_MAX; i++)
+        if (is_alive(&machine->processes[i]) && machine->processes[i].pid == pid)
+            return &machine->processes[i];
+    return NULL;
+}
+
+int64_t machine_used_by(const struct process *p, int gpu)
+{
+    return is_alive(p) ? p->used[gpu] : 0;
+}
+
+int64_t machine_used(int gpu)
+{
+    int64_t sum = 0;
+    for (int i = 0; machine_get() && i < PROCESSES_MAX; i++)
+        sum += machine_used_by(&machine->processes[i], gpu);
+    return sum;
+}
+
+bool machine_reserve(struct process *p, int gpu, int64_t bytes)
+{
+    int fd = lock_machine(), resident = 0;
+    bool fits = bytes <= machine->memory - machine_used(gpu);
+    if (fits)
+        p->used[gpu] += bytes;
+    for (int i = 0; i < PROCESSES_MAX; i++)
+        resident += machine_used_by(&machine->processes[i], gpu) > 0;
+    if (resident > machine->peak_processes[gpu])
+        machine->peak_processes[gpu] = resident;
+    unlock_machine(fd);
+    return fits;
+}

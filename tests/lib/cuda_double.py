@@ -1,0 +1,158 @@
+"""A simulated machine with NVIDIA GPUs, backed by the test doubles in tests/doubles."""
+
+import ctypes
+import functools
+import mmap
+import os
+import subprocess
+from pathlib import Path
+
+REPO = Path(__file__).resolve().parents[2]
+DOUBLES = REPO / "build" / "doubles"
+ML_PYTHON = REPO / "build" / "venv-ml" / "bin" / "python"
+MIB = 1 << 20
+GPUS_MAX = 8
+STEPS = ("init", "context", "get_state", "lock", "checkpoint", "restore", "unlock")
+FAULTS = {None: 0, "refuse": 801, "hang": -1, "fail": -2, "crash": -3}
+STATES = ("running", "locked", "checkpointed", "failed")
+SWITCHES = ("checkpoint_api", "queries_block", "launch_ms", "corrupt_restore")
+FUTEX_TID_MASK = 0x3FFFFFFF
+
+
+def _integers(*names, count=None):
+    return [(name, ctypes.c_int64 * count if count else ctypes.c_int64) for name in names]
+
+
+class _Process(ctypes.Structure):
+    _fields_ = (("owner", ctypes.c_uint32 * 16), *_integers("pid", "state"), *_integers("used", count=GPUS_MAX))
+
+
+class _Machine(ctypes.Structure):
+    """Mirrors tests/doubles/machine.h."""
+
+    _fields_ = (*_integers("gpus", "memory", "context_memory", *SWITCHES),
+                *_integers("fault", "delay_ms", count=len(STEPS)), *_integers("lost", count=GPUS_MAX),
+                *_integers("attempts", count=len(STEPS)), *_integers("peak_processes", count=GPUS_MAX),
+                *_integers("bytes_to_host", "bytes_to_device", "checkpoints", "restores", "copy_ns"),
+                ("processes", _Process * 256))
+
+
+@functools.cache
+def build_doubles():
+    subprocess.run([REPO / "tests" / "doubles" / "build.sh"], check=True)
+
+
+class CudaDouble:
+    """Pass `env` to Daemon(env=), or `environ()` to subprocess. Each context takes `context_mib`."""
+
+    def __init__(self, folder, gpus=1, memory_mib=1024, context_mib=8, trace=False, **knobs):
+        assert 0 <= gpus <= GPUS_MAX and context_mib > 0
+        build_doubles()
+        self.folder = Path(folder).resolve() / "cuda-double"
+        self.folder.mkdir(parents=True)
+        with open(self.folder / "state", "w+b") as file:
+            file.truncate(ctypes.sizeof(_Machine))
+            self._machine = _Machine.from_buffer(mmap.mmap(file.fileno(), 0))
+        self._machine.gpus = gpus
+        self._machine.memory = memory_mib * MIB
+        self._machine.context_memory = context_mib * MIB
+        self._nvml = {}
+        (self.folder / "libnvidia-ml.so.1").symlink_to(DOUBLES / "libnvidia-ml.so.1")
+        (self.folder / "trace").touch()
+        self.env = {
+            "CUDA_DOUBLE_STATE": str(self.folder / "state"),
+            "CUDA_DOUBLE_TRACE": str(self.folder / "trace") if trace else None,
+            "NVML_DOUBLE": str(self.folder / "nvml"),
+            "CUDA_VISIBLE_DEVICES": None,
+            "LD_LIBRARY_PATH": str(self.folder),
+            "LD_PRELOAD": f"{DOUBLES}/preload/libcudart.so.13:{DOUBLES}/preload/libcublas_double.so",
+            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+        }
+        self.set(**{"checkpoint_api": True, "queries_block": True, "nvml": {"gpus": gpus}})
+        self.set(**knobs)
+
+    def environ(self, **extra):
+        return {name: value for name, value in {**os.environ, **self.env, **extra}.items() if value is not None}
+
+    def set(self, **knobs):
+        """Changes knobs, also for running processes. STEP is one of STEPS.
+
+        STEP=FAULT            None, a CUresult, "refuse" (801), "hang" (until the knob changes),
+                              "fail" (leaves the state FAILED) or "crash" (kills the target)
+        STEP_ms=N             the step takes N ms longer
+        checkpoint_api=False  new processes find no such symbols; running ones get 801
+        queries_block=False   device and context queries answer while locked or checkpointed
+        launch_ms=N           a launch keeps the GPU busy; synchronisation and Lock wait for it
+        corrupt_restore=True  Restore flips one bit of every allocation
+        lost=[GPU, ...]       these GPUs have fallen off the bus
+        nvml={"busy:0": 50}   knobs of tests/doubles/nvml.c
+        """
+        for name, value in knobs.items():
+            if name in STEPS:
+                self._machine.fault[STEPS.index(name)] = FAULTS.get(value, value)
+            elif name.removesuffix("_ms") in STEPS:
+                self._machine.delay_ms[STEPS.index(name.removesuffix("_ms"))] = value
+            elif name in SWITCHES:
+                setattr(self._machine, name, value)
+            elif name == "lost":
+                self._machine.lost[:] = [gpu in value for gpu in range(GPUS_MAX)]
+            elif name == "nvml":
+                self._nvml.update(value)
+                (self.folder / "new").write_text("".join(f"{k} {v}\n" for k, v in self._nvml.items()))
+                (self.folder / "new").replace(self.folder / "nvml")
+            else:
+                raise TypeError(f"unknown knob: {name}")
+        if "checkpoint_api" in knobs:
+            variant = DOUBLES if knobs["checkpoint_api"] else DOUBLES / "no-checkpoint"
+            (self.folder / "new").symlink_to(variant / "libcuda.so.1")
+            (self.folder / "new").replace(self.folder / "libcuda.so.1")
+
+    @staticmethod
+    def uuid(gpu=0):
+        return f"GPU-{gpu + 1}0000000-1111-2222-3333-444444444444"
+
+    def _live_processes(self):
+        return [p for p in self._machine.processes if p.owner[0] & FUTEX_TID_MASK]
+
+    def processes(self, gpu=0):
+        """The sorted pids that are resident on the GPU: they have a context and are not checkpointed."""
+        return sorted(p.pid for p in self._live_processes() if p.used[gpu])
+
+    def peak_processes(self, gpu=0):
+        """The most processes that were ever resident at once."""
+        return self._machine.peak_processes[gpu]
+
+    def used(self, gpu=0):
+        """Bytes of device memory, contexts included."""
+        return sum(p.used[gpu] for p in self._live_processes())
+
+    def state(self, pid):
+        """One of STATES, or None unless the process is alive and has called cuInit."""
+        return next((STATES[p.state] for p in self._live_processes() if p.pid == pid), None)
+
+    def attempts(self, step):
+        """How often the step has started, including attempts that failed or still hang."""
+        return self._machine.attempts[STEPS.index(step)]
+
+    def bytes_to_host(self):
+        """Bytes that applications copied from a device; checkpoints do not count."""
+        return self._machine.bytes_to_host
+
+    def bytes_to_device(self):
+        return self._machine.bytes_to_device
+
+    def checkpoints(self):
+        return self._machine.checkpoints
+
+    def restores(self):
+        return self._machine.restores
+
+    def copy_seconds(self):
+        """Time that checkpoints and restores spent copying."""
+        return self._machine.copy_ns / 1e9
+
+    def calls(self, pid=None):
+        """The names of the functions called so far. Needs trace=True."""
+        assert self.env["CUDA_DOUBLE_TRACE"], "create the CudaDouble with trace=True"
+        lines = map(str.split, (self.folder / "trace").read_text().splitlines())
+        return [name for caller, name in lines if pid in (None, int(caller))]
