@@ -1,0 +1,168 @@
+"""The CUDA test doubles behave as tests/doubles/README.md says."""
+
+import ast
+import os
+import select
+import signal
+import subprocess
+import sys
+
+import pytest
+from cuda_double import MIB, ML_PYTHON, CudaDouble
+from waiting import wait_until
+
+INVALID_VALUE, OUT_OF_MEMORY, ILLEGAL_STATE, NOT_READY, NOT_SUPPORTED, UNKNOWN = 1, 2, 401, 600, 801, 999
+LAUNCH = "cu.cuLaunchKernel(None, 1, 1, 1, 1, 1, 1, 0, None, None, None)"
+CLIENT = """
+import sys
+from ctypes import *
+cu, nvml = CDLL("libcuda.so.1"), CDLL("libnvidia-ml.so.1")
+context, p, out = c_void_p(), c_void_p(), create_string_buffer(4)
+
+def lookup(name, version, flags=0):
+    f = c_void_p()
+    assert cu.cuGetProcAddress_v2(name.encode(), byref(f), version, c_uint64(flags), None) == 0
+    return f.value
+
+def nvml_view():
+    gpu, count, rows, memory = c_void_p(), c_uint(4), (c_uint * 6 * 4)(), (c_uint64 * 3)()
+    nvml.nvmlDeviceGetHandleByIndex_v2(0, byref(gpu))
+    return (nvml.nvmlDeviceGetMemoryInfo(gpu, memory)
+            or nvml.nvmlDeviceGetComputeRunningProcesses_v2(gpu, byref(count), rows)
+            or ([row[0] for row in rows[:count.value]], memory[2]))
+
+for line in sys.stdin:
+    print(repr(eval(line)), flush=True)
+"""
+
+
+class Client(subprocess.Popen):
+    """A process that evaluates expressions against the driver."""
+
+    def send(self, expression):
+        print(expression, file=self.stdin, flush=True)
+
+    def receive(self):
+        return ast.literal_eval(self.stdout.readline())
+
+    def __call__(self, expression):
+        self.send(expression)
+        return self.receive()
+
+    def is_blocked(self):
+        return not select.select([self.stdout], [], [], 0.1)[0]
+
+    def steps(self, target, *names):
+        return [self(f"cu.cuCheckpointProcess{name}({target.pid}, None)") for name in names]
+
+
+@pytest.fixture
+def cuda(tmp_path):
+    return CudaDouble(tmp_path, memory_mib=100)
+
+
+@pytest.fixture
+def start(cuda):
+    clients = []
+
+    def start_client(mib=0):
+        client = Client([sys.executable, "-Sc", CLIENT], env=cuda.environ(), text=True,
+                        stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        clients.append(client)
+        assert client("cu.cuInit(0)") == 0
+        if mib:
+            assert client("cu.cuCtxCreate_v4(byref(context), None, 0, 0)") == 0
+            assert client(f"cu.cuMemAlloc_v2(byref(p), {mib * MIB})") == 0
+        return client
+
+    yield start_client
+    for client in clients:
+        client.kill()
+        client.communicate()
+
+
+def test_memory_is_finite_and_reclaimed(cuda, start):
+    first, second = start(60), start(1)
+    assert second("nvml_view()") == ([first.pid, second.pid], 77 * MIB)
+    assert second("cu.cuMemAlloc_v2(byref(p), 60 << 20)") == OUT_OF_MEMORY
+    first.kill()
+    wait_until(lambda: cuda.processes() == [second.pid], "the killed process to leave the GPU")
+    assert second("cu.cuMemAlloc_v2(byref(p), 60 << 20), cu.cuCtxDestroy_v2(context)") == (0, 0)
+    assert (cuda.used(), cuda.peak_processes()) == (0, 2)
+
+
+def test_checkpoint_frees_the_gpu_and_blocks_the_target(cuda, start):
+    target, helper = start(60), start()
+    assert target("cu.cuMemcpyHtoD_v2_ptds(p, b'data', 4)") == 0
+    assert helper.steps(target, "Checkpoint", "Lock", "Checkpoint", "Unlock") == [ILLEGAL_STATE, 0, 0, ILLEGAL_STATE]
+    assert (cuda.used(), cuda.state(target.pid)) == (0, "checkpointed")
+    target.send("cu.cuMemcpyDtoH_v2(out, p, 4), out.raw")
+    other = start(60)
+    assert helper.steps(target, "Restore") == [OUT_OF_MEMORY]
+    assert other("cu.cuCtxDestroy_v2(context)") == 0
+    assert helper.steps(target, "Restore") == [0] and target.is_blocked()
+    assert helper.steps(target, "Unlock") == [0]
+    assert target.receive() == (0, b"data")
+    assert (cuda.checkpoints(), cuda.restores(), cuda.bytes_to_host(), cuda.peak_processes()) == (1, 1, 4, 1)
+
+
+def test_stopped_target_does_not_answer(start):
+    target, helper = start(1), start()
+    target.send_signal(signal.SIGSTOP)
+    os.waitpid(target.pid, os.WUNTRACED)
+    helper.send(f"cu.cuCheckpointProcessLock({target.pid}, None)")
+    assert helper.is_blocked()
+    target.send_signal(signal.SIGCONT)
+    assert helper.receive() == 0
+
+
+def test_managed_memory_and_running_work_prevent_a_checkpoint(cuda, start):
+    target, helper = start(1), start()
+    assert target("cu.cuMemAllocManaged(byref(p), 1, 1)") == 0
+    assert helper.steps(target, "Lock", "Checkpoint", "Unlock") == [0, NOT_SUPPORTED, 0]
+    cuda.set(launch_ms=600_000)
+    assert target(LAUNCH) == 0
+    assert helper(f"cu.cuCheckpointProcessLock({target.pid}, (c_uint * 16)(10, 1))") == INVALID_VALUE
+    assert helper(f"cu.cuCheckpointProcessLock({target.pid}, (c_uint * 16)(10))") == NOT_READY
+    assert cuda.state(target.pid) == "running"
+
+
+def test_faults_apply_to_running_processes(cuda, start):
+    target, helper = start(1), start()
+    cuda.set(lost=[0])
+    assert target(LAUNCH + ", nvml_view()") == (UNKNOWN, 15)
+    cuda.set(lost=[], lock="hang")
+    helper.send(f"cu.cuCheckpointProcessLock({target.pid}, None)")
+    assert helper.is_blocked()
+    cuda.set(lock="refuse")
+    assert helper.receive() == NOT_SUPPORTED
+    cuda.set(lock=None, checkpoint="fail")
+    assert helper.steps(target, "Lock", "Checkpoint", "Unlock") == [0, UNKNOWN, ILLEGAL_STATE]
+    assert (cuda.state(target.pid), target(LAUNCH), cuda.processes()) == ("failed", UNKNOWN, [target.pid])
+    cuda.set(checkpoint_api=False)
+    assert start()("hasattr(cu, 'cuCheckpointProcessLock'), lookup('cuCheckpointProcessLock', 13000)") == (False, None)
+
+
+def test_lookup_selects_by_version_and_stream_flag(start):
+    client = start()
+    for symbol, version, flags in [("cuCtxCreate_v2", 11030, 0), ("cuCtxCreate_v4", 13000, 2),
+                                   ("cuLaunchKernel", 13000, 0), ("cuLaunchKernel_ptsz", 13000, 2)]:
+        found = client(f"lookup({symbol.split('_')[0]!r}, {version}, {flags})")
+        assert found == client(f"cast(cu.{symbol}, c_void_p).value")
+
+
+@pytest.mark.extended  # the GPU sharing tests also train on the doubles
+def test_pytorch_training_loop_runs(tmp_path):
+    cuda = CudaDouble(tmp_path, trace=True)
+    subprocess.run([ML_PYTHON, "-c", """
+import torch
+from torch import nn
+model = nn.Sequential(nn.Linear(8, 16), nn.ReLU(), nn.Linear(16, 4)).cuda()
+loss = nn.functional.cross_entropy(model(torch.ones(5, 8).cuda()), torch.zeros(5).long().cuda())
+loss.backward()
+torch.optim.AdamW(model.parameters()).step()
+loss.item()
+assert torch.arange(4).cuda().tolist() == [0, 1, 2, 3]
+"""], env=cuda.environ(), check=True)
+    assert "cuLaunchKernel" in cuda.calls()
+    assert (cuda.used(), cuda.peak_processes()) == (0, 1)
