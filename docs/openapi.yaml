@@ -3,8 +3,8 @@ info:
   title: REITOS
   version: 0.1.0
   description: >-
-    The API of reitosd: Jupyter's, and what is REITOS's own under /reitos/api. Errors are JSON
-    objects {message, reason}. Paths are below the base URL.
+    The HTTP API of reitosd: the Jupyter Server API, and REITOS extensions under /reitos/api.
+    Errors are JSON objects {message, reason}. Paths are relative to the base URL.
 security:
   - token: []
   - cookie: []
@@ -15,51 +15,51 @@ components:
 paths:
   /api:
     get:
-      summary: "Version; needs no authentication"
+      summary: "Get the API version (no authentication)"
       security: []
       responses:
         "200": {description: "version"}
   /api/status:
     get:
-      summary: "Activity of the server"
+      summary: "Get server activity"
       responses:
         "200": {description: "started, last_activity, connections, kernels"}
   /api/me:
     get:
-      summary: "Identity and permissions"
+      summary: "Get the user's identity and permissions"
       responses:
         "200": {description: "identity, permissions"}
         "400": {description: "malformed permissions"}
     patch:
-      summary: "Refused: the identity is the login account's"
+      summary: "Not supported: the identity comes from the login"
       responses:
-        "400": {description: "nothing can be changed"}
+        "400": {description: "the identity is read-only"}
   /api/spec.yaml:
     get:
-      summary: "This document"
+      summary: "Get this document"
       responses:
         "200": {description: "OpenAPI document"}
   /api/shutdown:
     post:
-      summary: "Ends the server and its kernels"
+      summary: "Shut down the server and its kernels"
       responses:
-        "200": {description: "it is ending"}
+        "200": {description: "shutdown started"}
   /api/security/csp-report:
     post:
-      summary: "A browser's report about the content security policy; needs no authentication"
+      summary: "Report a content security policy violation (no authentication)"
       security: []
       responses:
         "204": {description: "logged"}
   /api/kernelspecs:
     get:
-      summary: "Installed kernelspecs"
+      summary: "List kernelspecs"
       responses:
         "200": {description: "default, kernelspecs"}
   /api/kernelspecs/{name}:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
     get:
-      summary: "One kernelspec"
+      summary: "Get a kernelspec"
       responses:
         "200": {description: "kernelspec"}
         "404": {description: "no such kernelspec"}
@@ -68,17 +68,17 @@ paths:
       - {name: name, in: path, required: true, schema: {type: string}}
       - {name: file, in: path, required: true, schema: {type: string}}
     get:
-      summary: "A file of a kernelspec (logo, kernel.js)"
+      summary: "Get a kernelspec resource, such as a logo or kernel.js"
       responses:
         "200": {description: "bytes"}
         "404": {description: "no such file"}
   /api/kernels:
     get:
-      summary: "Running kernels"
+      summary: "List kernels"
       responses:
         "200": {description: "list of kernels"}
     post:
-      summary: "Starts a kernel: {name, path, env}"
+      summary: "Start a kernel: {name, path, env}"
       responses:
         "201": {description: "kernel"}
         "403": {description: "limit reached"}
@@ -87,12 +87,12 @@ paths:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "One kernel"
+      summary: "Get a kernel"
       responses:
         "200": {description: "kernel"}
         "404": {description: "no such kernel"}
     delete:
-      summary: "Stops a kernel"
+      summary: "Stop a kernel"
       responses:
         "204": {description: "stopped"}
         "404": {description: "no such kernel"}
@@ -100,31 +100,31 @@ paths:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Interrupts the running cell"
+      summary: "Interrupt the running cell"
       responses:
         "204": {description: "interrupted"}
   /api/kernels/{id}/restart:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Restarts a kernel; its id stays"
+      summary: "Restart a kernel, keeping its ID"
       responses:
         "200": {description: "kernel"}
   /api/kernels/{id}/channels:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "WebSocket: Jupyter messages, in the framing v1.kernel.websocket.jupyter.org or, without a subprotocol, the legacy one"
+      summary: "WebSocket for Jupyter messages: subprotocol v1.kernel.websocket.jupyter.org, or the legacy framing if none is requested"
       responses:
         "101": {description: "WebSocket"}
         "404": {description: "no such kernel"}
   /api/sessions:
     get:
-      summary: "Sessions"
+      summary: "List sessions"
       responses:
         "200": {description: "list of sessions"}
     post:
-      summary: "Opens a session: {path, name, type, kernel}"
+      summary: "Open a session: {path, name, type, kernel}"
       responses:
         "201": {description: "session"}
         "400": {description: "path or type missing"}
@@ -132,44 +132,44 @@ paths:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "One session"
+      summary: "Get a session"
       responses:
         "200": {description: "session"}
         "404": {description: "no such session"}
     patch:
-      summary: "Renames a session or changes its kernel"
+      summary: "Rename a session or change its kernel"
       responses:
         "200": {description: "session"}
         "404": {description: "no such session"}
     delete:
-      summary: "Ends a session and its kernel"
+      summary: "Delete a session and stop its kernel"
       responses:
-        "204": {description: "ended"}
+        "204": {description: "deleted"}
         "404": {description: "no such session"}
   /api/contents/{path}:
     parameters:
       - {name: path, in: path, required: true, schema: {type: string}}
     get:
-      summary: "A file, notebook or folder; query: type, format, content, hash"
+      summary: "Get a file, notebook or folder; query: type, format, content, hash"
       responses:
         "200": {description: "contents model"}
         "404": {description: "no such file"}
     put:
-      summary: "Saves; query-free, chunk in the body for large files"
+      summary: "Save a file; upload large files in parts with the body field chunk"
       responses:
         "200": {description: "replaced"}
         "201": {description: "created"}
     post:
-      summary: "A new file in a folder, or a copy"
+      summary: "Create or copy a file in a folder"
       responses:
         "201": {description: "contents model"}
     patch:
-      summary: "Renames: {path}"
+      summary: "Rename a file or folder: {path}"
       responses:
         "200": {description: "contents model"}
         "409": {description: "the target exists"}
     delete:
-      summary: "Deletes"
+      summary: "Delete a file or folder"
       responses:
         "204": {description: "deleted"}
         "404": {description: "no such file"}
@@ -177,11 +177,11 @@ paths:
     parameters:
       - {name: path, in: path, required: true, schema: {type: string}}
     get:
-      summary: "Checkpoints"
+      summary: "List checkpoints"
       responses:
         "200": {description: "list"}
     post:
-      summary: "Makes a checkpoint"
+      summary: "Create a checkpoint"
       responses:
         "201": {description: "checkpoint"}
   /api/contents/{path}/checkpoints/{checkpoint}:
@@ -189,18 +189,18 @@ paths:
       - {name: path, in: path, required: true, schema: {type: string}}
       - {name: checkpoint, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Restores a checkpoint"
+      summary: "Restore a checkpoint"
       responses:
         "204": {description: "restored"}
     delete:
-      summary: "Deletes a checkpoint"
+      summary: "Delete a checkpoint"
       responses:
         "204": {description: "deleted"}
   /api/contents/{path}/trust:
     parameters:
       - {name: path, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Trusts a notebook"
+      summary: "Trust a notebook"
       responses:
         "201": {description: "trusted"}
         "400": {description: "not a notebook"}
@@ -209,16 +209,16 @@ paths:
     parameters:
       - {name: path, in: path, required: true, schema: {type: string}}
     get: &to_contents
-      summary: "The old name of /api/contents"
+      summary: "Legacy alias of /api/contents"
       responses:
-        "302": {description: "to /api/contents"}
+        "302": {description: "redirect to /api/contents"}
     put: *to_contents
     post: *to_contents
     patch: *to_contents
     delete: *to_contents
   /api/nbconvert:
     get:
-      summary: "Formats into which notebooks can be converted; none where nbconvert is not installed"
+      summary: "List export formats; empty if nbconvert is not installed"
       responses:
         "200": {description: "formats"}
   /nbconvert/{format}/{path}:
@@ -226,7 +226,7 @@ paths:
       - {name: format, in: path, required: true, schema: {type: string}}
       - {name: path, in: path, required: true, schema: {type: string}}
     get:
-      summary: "A notebook converted; ?download=1"
+      summary: "Export a notebook; ?download=1 sends it as an attachment"
       responses:
         "200": {description: "bytes"}
         "404": {description: "no such file or format"}
@@ -234,35 +234,35 @@ paths:
     parameters:
       - {name: path, in: path, required: true, schema: {type: string}}
     get:
-      summary: "The bytes of a file; ranges; ?download=1"
+      summary: "Get a file's content; supports Range and ?download=1"
       responses:
         "200": {description: "bytes"}
-        "206": {description: "part"}
+        "206": {description: "partial content"}
         "404": {description: "no such file"}
   /api/config/{section}:
     parameters:
       - {name: section, in: path, required: true, schema: {type: string}}
     get:
-      summary: "A section of front-end configuration"
+      summary: "Get a section of the front-end configuration"
       responses:
         "200": {description: "object"}
     put:
-      summary: "Replaces a section"
+      summary: "Replace a section"
       responses:
         "204": {description: "saved"}
         "400": {description: "malformed"}
     patch:
-      summary: "Merges into a section; null deletes"
+      summary: "Merge into a section; null deletes"
       responses:
         "200": {description: "object"}
         "400": {description: "malformed"}
   /api/terminals:
     get:
-      summary: "Terminals"
+      summary: "List terminals"
       responses:
         "200": {description: "list of terminals"}
     post:
-      summary: "Opens a terminal: {name, cwd}"
+      summary: "Open a terminal: {name, cwd}"
       responses:
         "200": {description: "terminal"}
         "409": {description: "the name is taken"}
@@ -270,14 +270,14 @@ paths:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
     get:
-      summary: "One terminal"
+      summary: "Get a terminal"
       responses:
         "200": {description: "terminal"}
         "404": {description: "no such terminal"}
     delete:
-      summary: "Ends a terminal and its processes"
+      summary: "Close a terminal and terminate its processes"
       responses:
-        "204": {description: "ended"}
+        "204": {description: "deleted"}
         "404": {description: "no such terminal"}
   /terminals/websocket/{name}:
     parameters:
@@ -289,7 +289,7 @@ paths:
         "404": {description: "no such terminal"}
   /api/events:
     post:
-      summary: "Publishes an event: {schema_id, version, data}"
+      summary: "Publish an event: {schema_id, version, data}"
       responses:
         "204": {description: "published"}
         "400": {description: "unknown schema"}
@@ -300,169 +300,169 @@ paths:
         "101": {description: "WebSocket"}
   /metrics:
     get:
-      summary: "Metrics in Prometheus text"
+      summary: "Get metrics in the Prometheus text format"
       responses:
         "200": {description: "text"}
   /reitos/api/kernels:
     get:
-      summary: "Kernels as the shim sees them; state may also be asleep, and awake says why an idle one is not"
+      summary: "List the shim's kernel models; state can be asleep, and awake gives the reason why an idle kernel cannot sleep"
       responses:
         "200": {description: "kernels"}
   /reitos/api/kernels/{id}/running:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "Which cell runs"
+      summary: "Get the running cell"
       responses:
         "200": {description: "msg_id, session, cell_id"}
-        "404": {description: "none runs"}
+        "404": {description: "no cell is running"}
   /reitos/api/kernels/{id}/versions:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "Asks about a kernel's versions; the question is in the query"
+      summary: "Query a kernel's versions"
       parameters:
         - {name: what, in: query, schema: {type: string, enum: [log, show, diff, why, history, verify], default: log}}
-        - {name: version, in: query, description: "number, tag, branch or head, each with ~N behind it for the N-th ancestor", schema: {type: string}}
-        - {name: from, in: query, description: "of diff", schema: {type: string}}
-        - {name: to, in: query, description: "of diff", schema: {type: string}}
-        - {name: name, in: query, description: "of why", schema: {type: string}}
-        - {name: limit, in: query, description: "of log and history", schema: {type: integer, default: 50}}
+        - {name: version, in: query, description: "number, tag, branch or head; append ~N for the Nth ancestor", schema: {type: string}}
+        - {name: from, in: query, description: "for diff", schema: {type: string}}
+        - {name: to, in: query, description: "for diff", schema: {type: string}}
+        - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
+        - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its names; diff: added, removed, changed; why: the version that changed the name last, and said, the same in words; history: a version and its ancestors, each with its cell and the names that it read, wrote, changed, removed and left missing; verify: names, missing"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing"}
         "404": {description: "no such version, or nothing saved"}
     post:
-      summary: "The same with the question as JSON body; also tag and branch, which name a version; cells: all versions with the source of their cells; sharing: which names of a version share objects with those in names; forget: erases name from all versions, or version"
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"
       requestBody:
         content:
           application/json:
-            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "of forget: also blank the source of cells that mention the name"}, force: {type: boolean, description: "of forget: also when other names are lost with it"}}}
+            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "for forget: also blank the source of cells that mention the variable"}, force: {type: boolean, description: "for forget: proceed even if other variables are lost"}}}
       responses:
-        "200": {description: "as of GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
-        "400": {description: "not a question, or a name that is none"}
-        "409": {description: "forget: other names would be lost, or a kernel stands on the version"}
+        "200": {description: "as for GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
+        "400": {description: "invalid query or name"}
+        "409": {description: "forget: other variables would be lost, or the version is a kernel's current version"}
         "404": {description: "no such version, or nothing saved"}
   /reitos/api/kernels/{id}/replay:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     get:
-      summary: "How far the last replay is"
+      summary: "Get the progress of the last replay"
       responses:
-        "200": {description: "state: running, done or failed; version, cells, done, seconds (that the cells took at first); of a failed one: error, source"}
-        "404": {description: "there was none, or no such kernel"}
+        "200": {description: "state (running, done or failed), version, cells, done, seconds (original run time); after a failure also error, source"}
+        "404": {description: "no replay, or no such kernel"}
     post:
-      summary: "Runs the cells that led to a version again, in a kernel that does not keep its state"
+      summary: "Replay the cells that led to a version, in a kernel without saved state"
       requestBody:
         content:
           application/json:
-            schema: {type: object, properties: {version: {description: "number, tag, branch or head, with ~N behind it for the N-th ancestor; default: where the kernel stands, or the newest"}}}
+            schema: {type: object, properties: {version: {description: "number, tag, branch or head; append ~N for the Nth ancestor; default: the kernel's current version, or the newest"}}}
       responses:
-        "202": {description: "they are queued; as of GET"}
-        "400": {description: "the version is of another kernelspec"}
+        "202": {description: "cells queued; body as for GET"}
+        "400": {description: "the version belongs to another kernelspec"}
         "404": {description: "no such kernel or version, or no cells"}
-        "409": {description: "the kernel keeps its state, or a replay is under way"}
-        "503": {description: "no versions are kept"}
+        "409": {description: "the kernel saves its state, or a replay is in progress"}
+        "503": {description: "version history is unavailable"}
   /reitos/api/kernels/{id}/move:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Moves a kernel to another node, when its cell has ended; pages stay connected"
+      summary: "Migrate a kernel after its current cell; clients stay connected"
       requestBody:
         content:
           application/json:
-            schema: {type: object, properties: {node: {type: string, description: "default: where the fewest kernels are"}, deadline: {type: integer, default: 60, description: "seconds to wait for a cell that runs"}}}
+            schema: {type: object, properties: {node: {type: string, description: "default: the node with the fewest kernels"}, deadline: {type: integer, default: 60, description: "seconds to wait for a running cell"}}}
       responses:
         "200": {description: "kernel, node"}
         "404": {description: "no such kernel"}
-        "503": {description: "the kernel cannot leave, for the reason given, or no such node is up"}
+        "503": {description: "the kernel cannot migrate (see message), or the target node is unavailable"}
   /reitos/api/kernels/{id}/take:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Of one node to another: go on with a kernel that has given up its process"
+      summary: "Internal, between nodes: resume a migrating kernel whose process has exited"
       requestBody:
         content:
           application/json:
-            schema: {type: object, properties: {head: {type: integer, description: "how far its journal goes"}}}
+            schema: {type: object, properties: {head: {type: integer, description: "last position of its journal"}}}
       responses:
-        "200": {description: "it runs"}
-        "404": {description: "not known here"}
+        "200": {description: "resumed"}
+        "404": {description: "the kernel is unknown to this node"}
   /reitos/api/nodes:
     get:
-      summary: "The nodes of a cluster, this one first; none without --nodes"
+      summary: "List cluster nodes, this one first; empty without --nodes"
       responses:
-        "200": {description: "name, address, up, version, zone, reason (what is wrong), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time"}
+        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time"}
   /reitos/api/nodes/{name}:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
     delete:
-      summary: "Takes a node that is gone for good out of the cluster: it is counted no more. When it comes back it joins again"
+      summary: "Remove a node that is permanently down; it rejoins if it returns"
       responses:
-        "200": {description: "removed: its name"}
+        "200": {description: "removed (the node's name)"}
         "404": {description: no such node}
-        "409": {description: "it is up, as far as most others can tell"}
+        "409": {description: "a majority of the other nodes can still reach it"}
   /reitos/api/nodes/{name}/drain:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
     post:
-      summary: "Moves all kernels off a node, and starts none there until it is called with on: false"
+      summary: "Migrate all kernels off a node and start none there; on: false returns it to service"
       requestBody:
         content:
           application/json:
             schema: {type: object, properties: {"on": {type: boolean, default: true}}}
       responses:
-        "200": {description: "node, draining; GET /reitos/api/nodes tells how many are left"}
-        "404": {description: "no such node is up"}
+        "200": {description: "node, draining; GET /reitos/api/nodes reports the remaining kernels"}
+        "404": {description: "the node is unknown or down"}
   /reitos/api/versions:
     get:
-      summary: "Asks about a notebook's versions; the question is in the query"
+      summary: "Query a notebook's versions"
       parameters:
-        - {name: notebook, in: query, description: "path below the served folder", schema: {type: string}}
-        - {name: lineage, in: query, description: "instead of notebook: the id that answers give", schema: {type: string}}
+        - {name: notebook, in: query, description: "path relative to the root folder", schema: {type: string}}
+        - {name: lineage, in: query, description: "lineage ID from an earlier response, instead of notebook", schema: {type: string}}
         - {name: what, in: query, schema: {type: string, enum: [log, show, diff, why, history, verify], default: log}}
-        - {name: version, in: query, description: "number, tag, branch or head, each with ~N behind it for the N-th ancestor", schema: {type: string}}
-        - {name: from, in: query, description: "of diff", schema: {type: string}}
-        - {name: to, in: query, description: "of diff", schema: {type: string}}
-        - {name: name, in: query, description: "of why", schema: {type: string}}
-        - {name: limit, in: query, description: "of log and history", schema: {type: integer, default: 50}}
+        - {name: version, in: query, description: "number, tag, branch or head; append ~N for the Nth ancestor", schema: {type: string}}
+        - {name: from, in: query, description: "for diff", schema: {type: string}}
+        - {name: to, in: query, description: "for diff", schema: {type: string}}
+        - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
+        - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its names; diff: added, removed, changed; why: the version that changed the name last, and said, the same in words; history: a version and its ancestors, each with its cell and the names that it read, wrote, changed, removed and left missing; verify: names, missing"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing"}
         "404": {description: "no such version, or nothing saved"}
     post:
-      summary: "The same with the question as JSON body; also tag and branch, which name a version; cells: all versions with the source of their cells; sharing: which names of a version share objects with those in names; forget: erases name from all versions, or version"
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"
       requestBody:
         content:
           application/json:
-            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "of forget: also blank the source of cells that mention the name"}, force: {type: boolean, description: "of forget: also when other names are lost with it"}}}
+            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "for forget: also blank the source of cells that mention the variable"}, force: {type: boolean, description: "for forget: proceed even if other variables are lost"}}}
       responses:
-        "200": {description: "as of GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
-        "400": {description: "not a question, or a name that is none"}
-        "409": {description: "forget: other names would be lost, or a kernel stands on the version"}
+        "200": {description: "as for GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
+        "400": {description: "invalid query or name"}
+        "409": {description: "forget: other variables would be lost, or the version is a kernel's current version"}
         "404": {description: "no such version, or nothing saved"}
   /reitos/api/store:
     get:
-      summary: "What versions take on disk"
+      summary: "Get the store's disk usage"
       responses:
         "200": {description: "chunks, packs, bytes, stored, plain, damaged, quota"}
-        "503": {description: "no state is kept"}
+        "503": {description: "the store is disabled or unavailable"}
   /reitos/api/store/gc:
     post:
-      summary: "Drops versions by the rule for old ones, frees what only they held"
+      summary: "Prune old versions and collect garbage"
       requestBody:
         content:
           application/json:
-            schema: {type: object, properties: {exact: {type: boolean, description: "leave no byte behind"}}}
+            schema: {type: object, properties: {exact: {type: boolean, description: "erase every unreferenced byte"}}}
       responses:
         "200": {description: "dropped, chunks, bytes, dead_chunks, freed, held, missing, unreadable, stuck"}
-        "503": {description: "no state is kept, or a collection runs"}
+        "503": {description: "the store is disabled or unavailable, or garbage collection is already running"}
   /reitos/api/devices:
     get:
-      summary: "What is lent to cells, and who has it or waits"
+      summary: "List devices, leases and waiting requests"
       responses:
-        "200": {description: "policy; long_s (las: from when a cell is a long one); half_life_s (fair-share); user_limit (of each user, or empty); group_limit (of groups, or empty); fault (why GPUs are missing although there is a driver, or empty); devices: [{id, name, memory and used (bytes), busy (per cent) and celsius (where known), lost (does not answer), foreign (processes of others on it)}]; cores: [number]; memory (bytes); loans: [{kernel, need, state (waits, runs, paused, idle: no cell runs), until (when %reitos hold ends, or empty), seconds, devices, cores, before (how many are before it in the queue)}]"}
-        "503": {description: "the kernels' parent process is being started"}
+        "200": {description: "policy; long_s (las preemption threshold); half_life_s (fair-share); user_limit and group_limit (empty if unset); fault (GPU discovery error, or empty); devices: [{id, name, memory and used (bytes), busy (percent) and celsius (if known), lost (unresponsive), foreign (processes outside REITOS)}]; cores: [number]; memory (bytes); loans (leases): [{kernel, need (resource request), state (waits, runs, paused or idle), until (expiry of %reitos hold, or empty), seconds, devices, cores, before (requests ahead in the queue)}]"}
+        "503": {description: "the shim is starting"}
   /reitos/api/stats:
     get:
-      summary: "Counters of the shim"
+      summary: "Get the shim's counters"
       responses:
         "200": {description: "object"}

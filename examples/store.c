@@ -1,8 +1,8 @@
-/* Keeps text files in a chunk store, with libreitos-store alone.
+/* Stores text files in a chunk store, using only libreitos-store.
  *
  *     cc store.c $(pkg-config --cflags --libs reitos-store) -o keep
- *     ./keep FOLDER put FILE     prints the name of what was stored
- *     ./keep FOLDER get NAME     prints the content
+ *     ./keep FOLDER put FILE     prints the chunk ID
+ *     ./keep FOLDER get ID       prints the content
  */
 #include <stdio.h>
 #include <string.h>
@@ -36,7 +36,7 @@ static int get(struct store *s, const char *name, struct err *e)
     struct chunk c;
     int r = chunk_id_parse(name, &id);
     if (r < 0)
-        return err_set(e, r, "%s is no name of a chunk", name);
+        return err_set(e, r, "%s is not a chunk ID", name);
     r = store_get(s, &id, &c, e);
     if (r < 0)
         return r;
@@ -50,7 +50,7 @@ int main(int argc, char **argv)
     struct store *s;
     struct err e = {0};
     if (argc != 4 || (strcmp(argv[2], "put") != 0 && strcmp(argv[2], "get") != 0)) {
-        fprintf(stderr, "usage: %s FOLDER put FILE | FOLDER get NAME\n", argv[0]);
+        fprintf(stderr, "usage: %s FOLDER put FILE | FOLDER get ID\n", argv[0]);
         return 2;
     }
     struct store_options o = {.read_only = strcmp(argv[2], "get") == 0};
