@@ -36,7 +36,7 @@ static int get(struct store *s, const char *name, struct err *e)
     struct chunk c;
     int r = chunk_id_parse(name, &id);
     if (r < 0)
-        return err_set(e, r, "%s is not a chunk ID", name);
+        return err_set(e, r, "%s is no name of a chunk", name);
     r = store_get(s, &id, &c, e);
     if (r < 0)
         return r;
