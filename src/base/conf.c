@@ -1,13 +1,17 @@
 #include "base/conf.h"
 
+#include <ctype.h>
 #include <ini.h>
 #include <string.h>
 #include <strings.h>
 
 #include "base/alloc.h"
+#include "base/conf_value.h"
 #include "base/fs.h"
+#include "base/log.h"
 #include "base/number.h"
 #include "base/sys.h"
+#include "base/text.h"
 
 enum type { TYPE_STR, TYPE_INT, TYPE_REAL, TYPE_BOOL };
 
@@ -96,6 +100,11 @@ static int set_value(struct conf *c, const struct option *o, const char *value, 
         if (number_real(value, INT_MAX_VALUE, slot) < 0)
             return err_set(e, ERR_CONFIG, "%s: \"%.40s\" is not a number like 0.25", where, value);
     } else {
+        int64_t n;
+        if (!strcmp(o->meta, "MIB|auto") && strcmp(value, "auto") != 0 &&
+            number_decimal(value, strlen(value), 1, INT_MAX_VALUE, &n) < 0)
+            return err_set(e, ERR_CONFIG, "%s: \"%.40s\" must be auto or a whole number of MiB",
+                           where, value);
         if (is_enum(o) && !conf_word(o->meta, value))
             return err_set(e, ERR_CONFIG, "%s: \"%.40s\" is not one of %s", where, value, o->meta);
         set_str(c, o, value);
@@ -133,8 +142,8 @@ static int unknown(const char *where, const char *dashes, const char *name, stru
     if (near)
         return err_set(e, ERR_CONFIG, "%sunknown option %s%.64s; did you mean %s%s?", where, dashes,
                        name, dashes, near);
-    return err_set(e, ERR_CONFIG, "%sunknown option %s%.64s; --help lists all", where, dashes,
-                   name);
+    return err_set(e, ERR_CONFIG, "%sunknown option %s%.64s; --help lists all options", where,
+                   dashes, name);
 }
 
 void conf_defaults(struct conf *c)
@@ -166,6 +175,7 @@ struct ini_source {
     int line;
     int failed; /* `e` is set */
     struct err *e;
+    bool seen[COUNTOF(options)];
 };
 
 /* Hands the library one line at a time, without its indentation (which would make the line a
@@ -175,24 +185,57 @@ static char *ini_line(char *out, int size, void *stream)
     struct ini_source *s = stream;
     if (s->pos == s->end || s->failed)
         return NULL;
-    const char *nl = memchr(s->pos, '\n', (size_t)(s->end - s->pos));
-    const char *eol = nl ? nl : s->end;
-    const char *from = s->pos;
+    struct slice line = text_trim(text_next_line(&s->pos, s->end));
+    const char *from = line.data;
+    size_t len = line.len;
     s->line++;
-    while (from < eol && (*from == ' ' || *from == '\t'))
-        from++;
-    size_t len = (size_t)(eol - from);
     if (len + 2 > (size_t)size || memchr(from, 0, len)) {
         s->failed = 1;
         err_set(s->e, ERR_CONFIG, "%s:%d: %s", s->file, s->line,
-                len + 2 > (size_t)size ? "the line is too long" : "the line holds a zero byte");
+                len + 2 > (size_t)size ? "the line is too long" : "the line contains a zero byte");
         return NULL;
     }
     memcpy(out, from, len);
     out[len] = '\n';
     out[len + 1] = 0;
-    s->pos = nl ? nl + 1 : s->end;
     return out;
+}
+
+static enum conf_syntax syntax_of(const struct option *o)
+{
+    if (is_path(o))
+        return CONF_PATH;
+    if (strstr(o->meta, "LIMIT"))
+        return CONF_LIMIT;
+    if (strstr(o->meta, ",...") || !strcmp(o->meta, "NAMES"))
+        return CONF_NAMES;
+    return conf_word("TOKEN|REGEX", o->meta) ? CONF_TEXT : CONF_WORD;
+}
+
+static const struct option *find_key(const char *name)
+{
+    autofree char *key = text_normalize_spaces(name, strlen(name));
+    for (char *p = key; *p; p++)
+        *p = (char)(*p == '_' ? '-' : tolower((unsigned char)*p));
+    return find(key, strlen(key));
+}
+
+static int set_from_file(struct ini_source *s, const struct option *o, const char *raw,
+                         const char *where)
+{
+    struct conf_value value;
+    if (conf_value_parse(raw, syntax_of(o), &value, s->e) < 0)
+        return err_wrap(s->e, "%s", where);
+    autofree char *text = value.text;
+    if (value.ambiguous)
+        log_warn(
+            "text after ' ;' is read as a comment; quote the value or start the comment with #",
+            "option", where, NULL);
+    if (s->seen[o - options])
+        log_warn("option is set more than once; only the last value applies", "option", where,
+                 NULL);
+    s->seen[o - options] = true;
+    return set_value(s->c, o, text, where, s->e);
 }
 
 /* The library wants 1 for success. */
@@ -200,27 +243,31 @@ static int ini_pair(void *user, const char *section, const char *name, const cha
 {
     struct ini_source *s = user;
     autofree char *where = xasprintf("%s:%d: ", s->file, s->line);
-    if (strcmp(section, "reitos") != 0) {
+    if (strcasecmp(section, "reitos") != 0) {
         s->failed = 1;
         if (*section)
-            err_set(s->e, ERR_CONFIG, "%sunknown section [%.64s]; options stand in [reitos]", where,
-                    section);
+            err_set(s->e, ERR_CONFIG, "%sunknown section [%.64s]; options belong in [reitos]",
+                    where, section);
         else
             err_set(s->e, ERR_CONFIG, "%soption outside a section; put [reitos] above it", where);
         return 0;
     }
-    const struct option *o = find(name, strlen(name));
+    const struct option *o = find_key(name);
     autofree char *full = xasprintf("%s%.64s", where, name);
-    s->failed = o ? set_value(s->c, o, value, full, s->e) < 0 : unknown(where, "", name, s->e) < 0;
+    s->failed = o ? set_from_file(s, o, value, full) < 0 : unknown(where, "", name, s->e) < 0;
     return !s->failed;
 }
 
 int conf_parse_ini(struct conf *c, const char *file, const char *text, size_t len, struct err *e)
 {
     struct err own = {0};
-    struct ini_source s = {c, file, text, text + len, 0, 0, e ? e : &own};
-    if (len >= 3 && !memcmp(text, "\xef\xbb\xbf", 3))
-        s.pos += 3;
+    autobuf struct buf storage = BUF_INIT(2 * CONF_FILE_MAX);
+    struct slice decoded;
+    if (text_decode(text, len, &storage, &decoded, &own) < 0)
+        return err_set(e, ERR_CONFIG, "%s: %s", file, own.msg);
+    struct ini_source s = {.c = c, .file = file, .pos = decoded.data, .e = e ? e : &own};
+    s.end = s.pos + decoded.len;
+    ini_allow_inline_comments = 0; /* the library ignores quotes; see conf_value_parse() */
     ini_use_stack = 0; /* the stack buffer has a length fixed when the library was built */
     ini_max_line = CONF_LINE_MAX;
     ini_initial_alloc = CONF_LINE_MAX;
@@ -231,7 +278,7 @@ int conf_parse_ini(struct conf *c, const char *file, const char *text, size_t le
     if (r < 0)
         return err_set(e, ERR_MEMORY, "%s: out of memory", file);
     if (r > 0)
-        return err_set(e, ERR_CONFIG, "%s:%d: neither \"name = value\" nor \"[section]\"", file, r);
+        return err_set(e, ERR_CONFIG, "%s:%d: expected \"name = value\" or \"[section]\"", file, r);
     return 0;
 }
 
@@ -248,8 +295,7 @@ int conf_default_data(char **ret, struct err *e)
 {
     char *dir = home_path("XDG_DATA_HOME", ".local/share", "reitos");
     if (!dir)
-        return err_set(e, ERR_CONFIG,
-                       "no data folder: HOME is not set; name one with --data or REITOS_DATA");
+        return err_set(e, ERR_CONFIG, "no data folder: HOME is not set; set --data or REITOS_DATA");
     *ret = dir;
     return 0;
 }

@@ -24,8 +24,9 @@ static const struct option {
 static const struct {
     const char *first, *title;
 } groups[] = {
-    {"config", "Service"},     {"token", "Access"}, {"python", "Kernels"},
-    {"terminals", "Features"}, {"carbon", "Usage"}, {"log", "Logging"},
+    {"config", "Service"},     {"token", "Access"},           {"python", "Kernels"},
+    {"terminals", "Features"}, {"lend-policy", "Scheduling"}, {"allow-hidden", "Files"},
+    {"carbon", "Usage"},       {"meta", "Cluster"},           {"log", "Logging"},
 };
 
 static const char *group_title(const char *name)
@@ -173,12 +174,13 @@ static void man_option(struct buf *out, const struct option *o)
 
 void conf_man(struct buf *out)
 {
-    buf_add(out,
-            ".TH REITOSD 8 \"\" \"REITOS %s\" \"System administration\"\n.SH NAME\nreitosd \\- "
-            "serve notebooks\n.SH SYNOPSIS\n.B reitosd\n[\\fIOPTIONS\\fR]\n.SH DESCRIPTION\nServes "
-            "JupyterLab and the Jupyter API. Kernels live in \\fBreitos\\-shim\\fR and survive the "
-            "daemon.\n.SH OPTIONS\n",
-            REITOS_VERSION);
+    buf_add(
+        out,
+        ".TH REITOSD 8 \"\" \"REITOS %s\" \"System administration\"\n.SH NAME\nreitosd \\- "
+        "serve notebooks\n.SH SYNOPSIS\n.B reitosd\n[\\fIOPTIONS\\fR]\n.SH DESCRIPTION\nServes "
+        "JupyterLab and the Jupyter API. Kernels run under \\fBreitos\\-shim\\fR and survive the "
+        "daemon.\n.SH OPTIONS\n",
+        REITOS_VERSION);
     for (size_t i = 0; i < COUNTOF(options); i++) {
         const char *title = group_title(options[i].name);
         if (title)
@@ -189,10 +191,11 @@ void conf_man(struct buf *out)
         out,
         ".SH CONFIGURATION\nEach option can be set in the file (section \\fB[reitos]\\fR, "
         "\\fIname = value\\fR) and as environment variable \\fBREITOS_\\fINAME\\fR (in capitals, "
-        "dashes as underscores). Flags win over the environment, the environment over the "
-        "file.\n.SH SIGNALS\nTERM, INT and HUP end the daemon and its kernels. USR1 ends only the "
+        "dashes as underscores). Flags override the environment, which overrides the "
+        "file.\n.SH SIGNALS\nTERM, INT and HUP stop the daemon and its kernels. USR1 stops only "
+        "the "
         "daemon; its kernels wait \\fB\\-\\-grace\\fR seconds for the next one.\n.SH EXIT STATUS\n"
-        "0 ended by a signal; 1 it failed; 2 wrong use or configuration.\n.SH FILES\n.TP\n"
+        "0 stopped by a signal; 1 failure; 2 usage or configuration error.\n.SH FILES\n.TP\n"
         "\\fI~/.config/reitos/reitos.ini\\fR\nConfiguration.\n.TP\n\\fI~/.local/share/reitos\\fR\n"
         "Data folder: kernels, journals, state.\n.SH SEE ALSO\n\\fBreitos\\fR(1)\n");
 }

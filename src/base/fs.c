@@ -11,6 +11,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/sys.h"
+#include "base/text.h"
 
 #define FS_DEPTH_MAX 200
 #define FS_RACES_MAX 16
@@ -23,8 +25,7 @@ int fs_root_open(const char *path, struct fs_root *ret, struct err *e)
     int fd = open(resolved, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0)
         return err_errno(e, errno, "%s", path);
-    ret->fd = fd;
-    ret->path = STEAL(resolved);
+    *ret = (struct fs_root){.fd = fd, .path = STEAL(resolved)};
     return 0;
 }
 
@@ -34,6 +35,30 @@ void fs_root_close(struct fs_root *r)
         close(r->fd);
     r->fd = -1;
     free(STEAL(r->path));
+    free(STEAL(r->recovery_dir));
+    while (r->link_target_count)
+        fs_root_close(&r->link_targets[--r->link_target_count]);
+    free(STEAL(r->link_targets));
+}
+
+int fs_root_allow_links(struct fs_root *r, const char *folders, struct err *e)
+{
+    for (const char *p = folders; *p; p += *p == ',') {
+        size_t len = strcspn(p, ",");
+        struct slice entry = text_trim((struct slice){p, len});
+        p += len;
+        if (!entry.len)
+            continue;
+        autofree char *name = xstrndup(entry.data, entry.len);
+        const char *home = strncmp(name, "~/", 2) ? NULL : sys.env("HOME");
+        autofree char *path = home ? xasprintf("%s%s", home, name + 1) : xstrdup(name);
+        r->link_targets = xrealloc(r->link_targets, (r->link_target_count + 1) * sizeof *r);
+        int rc = fs_root_open(path, &r->link_targets[r->link_target_count], e);
+        if (rc < 0)
+            return rc;
+        r->link_target_count++;
+    }
+    return 0;
 }
 
 /* One message for all ways in which a path is not there, so that it tells nothing about what lies
@@ -98,8 +123,22 @@ static const char *below(const struct fs_root *r, const char *abs)
     return abs[n] == '/' ? abs + n + 1 : abs[n] == '\0' ? abs + n : NULL;
 }
 
-/* A symbolic link with an absolute target inside the root is refused by RESOLVE_BENEATH. Gives the
- * path without links; the caller opens it beneath the root again, so a race cannot escape. The
+const struct fs_root *fs_root_containing(const struct fs_root *r, const char *absolute,
+                                         const char **ret_rel)
+{
+    for (size_t i = 0; i <= r->link_target_count; i++) {
+        const struct fs_root *candidate = i ? &r->link_targets[i - 1] : r;
+        const char *rel = below(candidate, absolute);
+        if (rel) {
+            *ret_rel = rel;
+            return candidate;
+        }
+    }
+    return NULL;
+}
+
+/* RESOLVE_BENEATH refuses links that are absolute or leave the root. Returns the absolute path
+ * without links; the caller opens it beneath an allowed folder again, so a race cannot escape. The
  * last component need not exist. */
 static char *without_links(const struct fs_root *r, const char *rel)
 {
@@ -115,9 +154,7 @@ static char *without_links(const struct fs_root *r, const char *rel)
         if (dir)
             joined = xasprintf("%s/%s", dir, slash + 1);
     }
-    const char *found = real ? real : joined;
-    const char *inside = found ? below(r, found) : NULL;
-    return inside ? xstrdup(inside) : NULL;
+    return real ? STEAL(real) : STEAL(joined);
 }
 
 int fs_open(const struct fs_root *r, const char *rel, int flags, mode_t mode, struct err *e)
@@ -125,8 +162,10 @@ int fs_open(const struct fs_root *r, const char *rel, int flags, mode_t mode, st
     int fd = open_beneath(r->fd, rel, flags, mode);
     if (fd == -EXDEV) {
         autofree char *real = without_links(r, rel);
-        if (real)
-            fd = open_beneath(r->fd, real, flags, mode);
+        const char *inside = NULL;
+        const struct fs_root *allowed = real ? fs_root_containing(r, real, &inside) : NULL;
+        if (allowed)
+            fd = open_beneath(allowed->fd, inside, flags, mode);
     }
     return fd >= 0 ? fd : path_error(e, -fd, rel);
 }
@@ -275,13 +314,26 @@ int fs_remove_tree(const struct fs_root *r, const char *rel, struct err *e)
     return rc < 0 ? path_error(e, -rc, rel) : 0;
 }
 
+static int too_large(size_t max, struct err *e)
+{
+    if (max && max % (1 << 20) == 0)
+        return err_set(e, ERR_TOO_LARGE, "larger than the limit of %zu MiB", max >> 20);
+    return err_set(e, ERR_TOO_LARGE, "larger than the limit of %zu bytes", max);
+}
+
 int fs_read_fd(int fd, size_t max, struct buf *out, struct err *e)
 {
     struct buf b = BUF_INIT(max);
     struct stat st;
     size_t chunk = 65536;
-    if (fstat(fd, &st) == 0 && S_ISREG(st.st_mode) && st.st_size > 0)
+    if (fstat(fd, &st) == 0 && S_ISREG(st.st_mode) && st.st_size > 0) {
+        char byte;
+        /* The probe is for sysfs, whose files report a size that they do not have. */
+        if ((uint64_t)st.st_size > max &&
+            pread(fd, &byte, 1, lseek(fd, 0, SEEK_CUR) + (off_t)max) == 1)
+            return too_large(max, e);
         chunk = (size_t)st.st_size + 1; /* one byte more, to see the end at once */
+    }
     for (;;) {
         size_t left = max - b.len;
         size_t want = chunk < left + 1 ? chunk : left + 1;
@@ -304,11 +356,11 @@ int fs_read_fd(int fd, size_t max, struct buf *out, struct err *e)
         b.data[b.len] = '\0';
         if (b.len > max) {
             buf_free(&b);
-            return err_set(e, ERR_TOO_LARGE, "larger than %zu bytes", max);
+            return too_large(max, e);
         }
         if (n == 0)
             break;
-        chunk = 65536;
+        chunk = (size_t)n < want ? want - (size_t)n : 65536; /* use up what is reserved first */
     }
     b.max = max;
     buf_free(out);

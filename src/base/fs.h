@@ -3,7 +3,7 @@
  * A `struct fs_root` is an open directory. Every path below it is relative, resolved by
  * openat2(RESOLVE_BENEATH): "..", absolute paths and symbolic links that lead outside give
  * ERR_NOT_FOUND, without saying whether the target exists. A symbolic link that stays inside the
- * root is followed. "" names the root itself.
+ * root, or leads into one of its link targets, is followed. "" names the root itself.
  * Blocking calls: daemon code runs those that may take long on the thread pool.
  * Any thread; fds are opened close-on-exec.
  */
@@ -20,10 +20,19 @@
 struct fs_root {
     int fd;
     char *path; /* absolute, resolved */
+    struct fs_root *link_targets;
+    size_t link_target_count;
+    char *recovery_dir; /* heap; for in-place saves. NULL: $TMPDIR, or /var/tmp */
 };
 
 int fs_root_open(const char *path, struct fs_root *ret, struct err *e) WARN_UNUSED;
 void fs_root_close(struct fs_root *r);
+/* Lets symbolic links lead into the comma-separated `folders`. Call before other threads use r. */
+int fs_root_allow_links(struct fs_root *r, const char *folders, struct err *e) WARN_UNUSED;
+/* Returns `r` or its link target that contains the resolved path `absolute`, and sets *ret_rel to
+ * the rest of that path. NULL if none contains it. */
+const struct fs_root *fs_root_containing(const struct fs_root *r, const char *absolute,
+                                         const char **ret_rel);
 
 int fs_open(const struct fs_root *r, const char *rel, int flags, mode_t mode,
             struct err *e) WARN_UNUSED; /* returns the fd */
@@ -47,7 +56,12 @@ int fs_read(const struct fs_root *r, const char *rel, size_t max, struct buf *ou
 /* Atomic replacement: a temporary file in the same directory is filled, fsynced, given the mode of
  * the file that it replaces (else 0666 & ~umask, or `mode` if not 0) and renamed over it. A
  * symbolic link is followed to the file it names, which must exist. Nothing is left behind on
- * failure. */
+ * failure.
+ *
+ * With `mode` 0 an existing file also keeps its owner, ACL, extended attributes and hard links. If
+ * a rename cannot preserve these, or the folder is read-only, the new content is made durable in a
+ * recovery copy and then written in place. That is not atomic: if it fails midway, the recovery
+ * copy remains and the error names it. */
 struct fs_writer;
 int fs_writer_open(const struct fs_root *r, const char *rel, mode_t mode, struct fs_writer **ret,
                    struct err *e) WARN_UNUSED;

@@ -11,6 +11,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/fs_preserve.h"
 #include "base/sys.h"
 
 struct fs_writer {
@@ -19,6 +20,8 @@ struct fs_writer {
     char temp[48]; /* in dir */
     int exists;    /* st is that of the file replaced */
     struct stat st;
+    const char *recovery_dir; /* borrowed from the root; may be NULL */
+    char *recovery;           /* path of fd if the file is saved in place, else NULL */
 };
 
 static void writer_free(struct fs_writer *w)
@@ -28,6 +31,7 @@ static void writer_free(struct fs_writer *w)
     if (w->dir >= 0)
         close(w->dir);
     free(w->name);
+    free(w->recovery);
     free(w);
 }
 
@@ -37,6 +41,8 @@ void fs_writer_abort(struct fs_writer *w)
         return;
     if (w->temp[0])
         unlinkat(w->dir, w->temp, 0);
+    if (w->recovery)
+        unlink(w->recovery);
     writer_free(w);
 }
 
@@ -55,10 +61,12 @@ static int locate(const struct fs_root *r, int fd, const char *rel, struct fs_wr
     root[m] = '\0';
     if (m == 1)
         m = 0; /* the root is "/" */
+    const char *name, *inside = target + m + 1;
     if (strncmp(target, root, (size_t)m) != 0 || target[m] != '/')
+        r = fs_root_containing(r, target, &inside);
+    if (!r)
         return err_set(e, ERR_NOT_FOUND, "%s: no such file or folder", rel);
-    const char *name;
-    w->dir = fs_parent(r, target + m + 1, &name, e);
+    w->dir = fs_parent(r, inside, &name, e);
     if (w->dir < 0)
         return w->dir;
     w->name = xstrdup(name);
@@ -108,17 +116,39 @@ static int open_temp(struct fs_writer *w, mode_t mode, const char *what, struct 
     char hex[25];
     sys_random_hex(hex, 12);
     snprintf(w->temp, sizeof w->temp, ".reitos-%s.tmp", hex);
-    mode_t perm = mode ? mode : w->exists ? w->st.st_mode & 07777 : 0666;
+    mode_t perm = mode ? mode : w->exists ? 0600 : 0666; /* private until it has the ACL */
     w->fd = openat(w->dir, w->temp, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, perm);
     if (w->fd < 0) {
         w->temp[0] = '\0';
         return err_errno(e, errno, "%s", what);
     }
-    if (w->exists && (w->st.st_uid != geteuid() || w->st.st_gid != getegid()))
+    if (mode && w->exists && (w->st.st_uid != geteuid() || w->st.st_gid != getegid()))
         IGNORE_RESULT(fchown(w->fd, w->st.st_uid, w->st.st_gid)); /* only root may; else ours */
-    if ((mode || w->exists) && fchmod(w->fd, perm) < 0)
+    if (mode && fchmod(w->fd, perm) < 0)
         return err_errno(e, errno, "%s", what);
     return 0;
+}
+
+/* Opens the file that receives the new content of an existing file: a replacement if one can be
+ * made that is equal in all other respects, otherwise a recovery copy. */
+static int open_preserving(struct fs_writer *w, const char *what, struct err *e)
+{
+    autofd int old = openat(w->dir, w->name, O_RDONLY | O_NONBLOCK | O_NOFOLLOW | O_CLOEXEC);
+    if (old >= 0 && w->st.st_nlink <= 1 && !fs_is_mount_point(old)) {
+        struct err why = {0};
+        int rc = open_temp(w, 0, what, &why);
+        if (rc < 0 && rc != ERR_DENIED)
+            return err_set(e, rc, "%s", why.msg);
+        if (rc == 0 && fs_copy_metadata(old, w->fd))
+            return 0;
+        if (rc == 0) {
+            close(STEAL_FD(w->fd));
+            unlinkat(w->dir, w->temp, 0);
+            w->temp[0] = '\0';
+        }
+    }
+    w->fd = fs_recovery_create(w->recovery_dir, w->name, &w->recovery, e);
+    return w->fd < 0 ? w->fd : 0;
 }
 
 static int writer_start(struct fs_writer *w, mode_t mode, const char *what, struct fs_writer **ret,
@@ -126,7 +156,7 @@ static int writer_start(struct fs_writer *w, mode_t mode, const char *what, stru
 {
     int rc = check_target(w, what, e);
     if (rc == 0)
-        rc = open_temp(w, mode, what, e);
+        rc = w->exists && !mode ? open_preserving(w, what, e) : open_temp(w, mode, what, e);
     if (rc < 0) {
         fs_writer_abort(w);
         return rc;
@@ -140,6 +170,7 @@ int fs_writer_open(const struct fs_root *r, const char *rel, mode_t mode, struct
 {
     struct fs_writer *w = xcalloc(1, sizeof *w);
     w->fd = w->dir = -1;
+    w->recovery_dir = r->recovery_dir;
     int rc = find_target(r, rel, w, e);
     if (rc < 0) {
         fs_writer_abort(w);
@@ -160,6 +191,11 @@ int fs_writer_fd(const struct fs_writer *w)
 
 int fs_writer_commit(struct fs_writer *w, struct err *e)
 {
+    if (w->recovery) {
+        int rc = fs_recovery_apply(w->fd, w->recovery, w->dir, w->name, e);
+        writer_free(w);
+        return rc;
+    }
     if (fsync(w->fd) < 0 || renameat(w->dir, w->temp, w->dir, w->name) < 0) {
         int rc = err_errno(e, errno, "saving %s", w->name);
         fs_writer_abort(w);

@@ -27,7 +27,8 @@ static int open_unix(const char *path, struct listener *ret, struct err *e)
         if (!S_ISSOCK(st.st_mode))
             return err_set(e, ERR_CONFIG, "listen unix:%s: a file of that name exists", path);
         if (connect(fd, (struct sockaddr *)&sa, sizeof sa) == 0 || errno == EAGAIN)
-            return err_set(e, ERR_CONFIG, "listen unix:%s: another server answers there", path);
+            return err_set(e, ERR_CONFIG,
+                           "listen unix:%s: another server is listening on this socket", path);
         if (errno != ECONNREFUSED)
             return err_set(e, ERR_CONFIG, "listen unix:%s: %s", path, strerror(errno));
         unlink(path); /* left behind by a server that was killed */
@@ -108,7 +109,7 @@ static int open_tcp(const char *spec, struct listener *ret, struct err *e)
     if (cause == EADDRINUSE)
         return err_set(e, ERR_CONFIG,
                        "listen %s: the port is in use; choose another with --listen ADDR:PORT or "
-                       "REITOS_LISTEN=ADDR:PORT (port 0: any that is free)",
+                       "REITOS_LISTEN=ADDR:PORT (port 0 selects a free port)",
                        spec);
     if (cause != 0)
         return err_set(e, ERR_CONFIG, "listen %s: %s", spec, strerror(cause));

@@ -144,6 +144,7 @@ static void test_bad_flags(void **state)
         {"--grace=99999999999999999999", NULL, "not a whole number"},
         {"--zygote=maybe", NULL, "--zygote: \"maybe\" is neither true nor false"},
         {"--log=xml", NULL, "--log: \"xml\" is not one of text|json"},
+        {"--history-limit=lots", NULL, "must be auto or a whole number"},
         {"--log=tex", NULL, "not one of"},
         {"--lend-policy=fifo", NULL, "\"fifo\" is not one of on-demand|fair-share|las"},
         {"--no-grace", NULL, "--no-grace is not an option; --grace SECONDS is"},
@@ -249,6 +250,44 @@ static void test_ini(void **state)
     conf_free(&c);
 }
 
+static void test_ini_values(void **state)
+{
+    (void)state;
+#define FIELD(name) offsetof(struct conf, name)
+    static const struct {
+        const char *line;
+        size_t field;
+        const char *value;
+    } cases[] = {
+        {"group-limit = a: gpu=1 ; b: gpu=1", FIELD(group_limit), "a: gpu=1 ; b: gpu=1"},
+        {"group-limit = a: gpu=1 ;b : cpu = 2 ; for now", FIELD(group_limit),
+         "a: gpu=1 ;b : cpu = 2"},
+        {"group-limit = a: gpu=1 # b: gpu=1", FIELD(group_limit), "a: gpu=1"},
+        {"user-limit = gpu=1 ; cpu=2", FIELD(user_limit), "gpu=1 ; cpu=2"},
+        {"user-limit = gpu=1 ; was gpu=2", FIELD(user_limit), "gpu=1"},
+        {"User_Limit = 'gpu=2 cpu=8' ; it's enough", FIELD(user_limit), "gpu=2 cpu=8"},
+        {"token = \" a ; b # c\" # secret", FIELD(token), " a ; b # c"},
+        {"token = #a;b#c", FIELD(token), "#a;b#c"},
+        {"token = 'abc", FIELD(token), "'abc"},
+        {"root = /data/run #2", FIELD(root), "/data/run #2"},
+        {"root = /data/ada's # notebooks", FIELD(root), "/data/ada's"},
+        {"preload = ; no modules", FIELD(preload), ""},
+        {"log\u00a0=\u00a0\u201cjson\u201d\u00a0", FIELD(log), "json"},
+    };
+    static const char *const line_ends[] = {"\n", "\r\n", "\r"};
+    for (size_t i = 0; i < COUNTOF(cases) * COUNTOF(line_ends); i++) {
+        struct conf c;
+        const char *end = line_ends[i / COUNTOF(cases)];
+        size_t n = i % COUNTOF(cases);
+        autofree char *text = xasprintf("[reitos]%s%s%sgrace = 7 #s", end, cases[n].line, end);
+        conf_defaults(&c);
+        assert_int_equal(ini(&c, text, NULL), 0);
+        assert_string_equal(*(char **)(void *)((char *)&c + cases[n].field), cases[n].value);
+        assert_int_equal(c.grace, 7);
+        conf_free(&c);
+    }
+}
+
 static void test_bad_ini(void **state)
 {
     (void)state;
@@ -256,8 +295,10 @@ static void test_bad_ini(void **state)
         {"[reitos]\n\ngraze = 3\n", NULL, "x.ini:3: unknown option graze; did you mean grace?"},
         {"[reitos]\ngrace = x\n", NULL, "x.ini:2: grace: \"x\" is not a whole number"},
         {"[reitos]\nlog = json\nzygote = perhaps", NULL, "x.ini:3: zygote: \"perhaps\""},
-        {"[reitos]\nnonsense\n", NULL, "x.ini:2: neither"},
-        {"[reitos\n", NULL, "x.ini:1: neither"},
+        {"[reitos]\nnonsense\n", NULL, "x.ini:2: expected"},
+        {"[reitos\n", NULL, "x.ini:1: expected"},
+        {"[reitos]\r\rroot = 'a", NULL, "x.ini:3: root: unbalanced quotes"},
+        {"[reitos]\ngroup-limit = 'a: gpu=1' ; 'b: gpu=1'", NULL, "text follows the closing"},
         {"grace = 1\n", NULL, "x.ini:1: option outside a section"},
         {"[other]\ngrace = 1\n", NULL, "x.ini:2: unknown section [other]"},
     };
@@ -292,7 +333,7 @@ static void test_ini_limits(void **state)
     assert_int_equal(ini(&c, text, &e), ERR_CONFIG);
     assert_string_equal(e.msg, "x.ini:2: the line is too long");
     assert_int_equal(conf_parse_ini(&c, "x.ini", "[reitos]\nro\0ot=1", 16, &e), ERR_CONFIG);
-    assert_string_equal(e.msg, "x.ini:2: the line holds a zero byte");
+    assert_string_equal(e.msg, "x.ini:2: the line contains a zero byte");
     conf_free(&c);
 }
 
@@ -411,6 +452,7 @@ int main(void)
         cmocka_unit_test_setup(test_precedence, setup),
         cmocka_unit_test_setup(test_usual_file, setup),
         cmocka_unit_test_setup(test_ini, setup),
+        cmocka_unit_test_setup(test_ini_values, setup),
         cmocka_unit_test_setup(test_bad_ini, setup),
         cmocka_unit_test_setup(test_ini_limits, setup),
         cmocka_unit_test_setup(test_nearest, setup),
