@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/text.h"
 
 #define FRACTION_MAX 1000000 /* six digits: times a unit of a terabyte, 64 bits hold it */
 
@@ -51,7 +52,7 @@ int number_real(const char *text, int64_t max, double *ret)
 }
 
 struct unit {
-    const char *name;
+    const char *names;
     int64_t value;
 };
 
@@ -59,8 +60,9 @@ static int with_unit(const char *text, const struct unit *units, size_t n, int64
                      int64_t *ret)
 {
     size_t len = strspn(text, "0123456789.");
+    const char *name = text + len + (text[len] == ' ');
     for (size_t i = 0; i < n; i++)
-        if (!strcmp(text + len, units[i].name))
+        if (text_is_one_of(name, strlen(name), units[i].names))
             return number_decimal(text, len, units[i].value, max, ret);
     return ERR_INVALID;
 }
@@ -68,16 +70,19 @@ static int with_unit(const char *text, const struct unit *units, size_t n, int64
 int number_time(const char *text, int64_t *ret)
 {
     static const struct unit units[] = {{"ms", 1000},
-                                        {"s", 1000000},
-                                        {"m", 60 * 1000000LL},
-                                        {"h", 3600 * 1000000LL},
-                                        {"d", 86400 * 1000000LL}};
+                                        {"s|sec|secs|second|seconds", 1000000},
+                                        {"m|min|mins|minute|minutes", 60 * 1000000LL},
+                                        {"h|hr|hrs|hour|hours", 3600 * 1000000LL},
+                                        {"d|day|days", 86400 * 1000000LL}};
     return with_unit(text, units, COUNTOF(units), 3650 * 86400 * 1000000LL, ret);
 }
 
 int number_bytes(const char *text, int64_t *ret)
 {
-    static const struct unit units[] = {
-        {"", 1}, {"K", 1LL << 10}, {"M", 1LL << 20}, {"G", 1LL << 30}, {"T", 1LL << 40}};
+    static const struct unit units[] = {{"|B", 1},
+                                        {"K|KB|Ki|KiB", 1LL << 10},
+                                        {"M|MB|Mi|MiB", 1LL << 20},
+                                        {"G|GB|Gi|GiB", 1LL << 30},
+                                        {"T|TB|Ti|TiB", 1LL << 40}};
     return with_unit(text, units, COUNTOF(units), 1LL << 60, ret);
 }

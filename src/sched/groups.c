@@ -7,6 +7,8 @@
 
 #include "base/alloc.h"
 #include "base/json.h"
+#include "base/log.h"
+#include "base/text.h"
 
 #define IDS_MAX 1024 /* groups of one user */
 
@@ -17,15 +19,22 @@ struct groups {
     json_t *known; /* users: numbers of their groups, -1 for none */
 };
 
-static int take(struct groups *g, char *entry, struct err *e)
+static int take(struct groups *g, const char *text, struct err *e)
 {
-    entry += strspn(entry, " ");
+    autofree char *entry = text_normalize_spaces(text, strlen(text));
     if (!*entry)
         return 0;
     char *limit = strchr(entry, ':');
     if (!limit || limit == entry)
-        return err_set(e, ERR_INVALID, "%.60s: wanted is GROUP: LIMIT, as students: gpu=4", entry);
+        return err_set(e, ERR_INVALID, "%.60s: expected GROUP: LIMIT, for example students: gpu=4",
+                       entry);
+    if (limit[-1] == ' ')
+        limit[-1] = '\0';
     *limit++ = '\0';
+    for (size_t i = 0; i < g->n; i++)
+        if (!strcmp(g->items[i].name, entry))
+            log_warn("group-limit lists a group twice; only its first entry applies", "group",
+                     entry, NULL);
     struct group_limit found = {0};
     int rc = sched_limit_parse(limit, &found.limit, e);
     if (rc < 0)
@@ -44,7 +53,7 @@ int groups_parse(const char *text, struct groups **ret, struct err *e)
     int rc = 0;
     g->text = xstrdup(text);
     g->known = json_object();
-    while (rc == 0 && (entry = strsep(&rest, ";")))
+    while (rc == 0 && (entry = strsep(&rest, ";\n")))
         rc = take(g, entry, e);
     if (rc < 0)
         groups_free(g);

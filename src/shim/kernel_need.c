@@ -1,33 +1,24 @@
-/* What a cell needs. It stands in its first line:
+/* What a cell needs. The request precedes its code (sched/request.h):
  *     %%reitos gpu=1 cpu=4      this cell
  *     %reitos need cpu=2        this one and all that follow
  *     %reitos hold 10m cpu=2    this one, and it stays with the kernel for so long
  *     %%reitos deferrable=6h    this one, which may start so much later, when energy is clean
  * or, as the same words, in the message's metadata (reitos.need), where JupyterLab puts that of the
  * cell, or in its kernelspec's. As a rule it is nothing. */
+#include "shim/kernel_need.h"
+
+#include <ctype.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/number.h"
+#include "base/text.h"
+#include "sched/request.h"
 #include "shim/kernel_own.h"
 
-#define FOR_THIS "%%reitos"
-#define FROM_HERE "%reitos need"
-#define TO_HOLD "%reitos hold"
 #define HOLD_US (600 * SCHED_SECOND) /* when it is not said for how long */
 
 static const struct sched_need none = {.share = SCHED_WHOLE};
-
-/* The words behind `prefix` in the first line; NULL: it has another. */
-static const char *wish(const char *code, const char *prefix, size_t *len)
-{
-    size_t n = strlen(prefix);
-    code += strspn(code, " \t\r\n");
-    if (strncmp(code, prefix, n) != 0 || !strchr(" \t\r\n", code[n]))
-        return NULL;
-    *len = strcspn(code + n, "\n");
-    return code + n;
-}
 
 /* Of cells of this kernel that say nothing themselves, until one does. */
 static int need_of_spec(struct kernel *k, struct err *e)
@@ -46,12 +37,14 @@ static int need_of_metadata(struct jmsg *m, struct kernel_wish *ret, struct err 
     autojson json_t *metadata = NULL;
     if (jmsg_json(m, JPART_METADATA, &metadata, NULL) < 0)
         return 0;
-    const json_t *need = json_object_get(json_object_get(metadata, "reitos"), "need");
-    if (!need)
+    const json_t *ours = json_object_get(metadata, "reitos"), *need = json_object_get(ours, "need");
+    bool misplaced = json_is_string(ours) || json_object_get(ours, "gpu") ||
+                     json_object_get(ours, "cpu") || json_object_get(ours, "mem");
+    if (!need && !misplaced)
         return 0;
     if (!json_is_string(need))
         return err_set(e, ERR_INVALID,
-                       "reitos.need in the cell's metadata: must be a text, for example "
+                       "reitos.need in the cell's metadata: must be a string, for example "
                        "\"gpu=1 cpu=4 mem=8G\"");
     int rc = need_parse_cell(json_string_value(need), json_string_length(need), &ret->need,
                              &ret->defer_us, e);
@@ -60,45 +53,58 @@ static int need_of_metadata(struct jmsg *m, struct kernel_wish *ret, struct err 
 
 static int hold_time(const char *text, int64_t most, int64_t *ret, struct err *e)
 {
-    if (!strcmp(text, "off")) {
+    if (!strcasecmp(text, "off")) {
         *ret = HOLD_OFF;
         return 0;
     }
     if (number_time(text, ret) < 0 || !*ret)
-        return err_set(e, ERR_INVALID, "%%reitos hold: \"%s\" is no time like 10m, and not off",
-                       text);
+        return err_set(e, ERR_INVALID,
+                       "%%reitos hold: \"%.*s\" is not a duration; write 10m, 1h or off",
+                       text_excerpt_length(text, strlen(text)), text);
     if (*ret > most)
         return err_set(e, ERR_INVALID,
-                       "%%reitos hold %s: the longest that is allowed here is %lld s (lend-hold)",
-                       text, (long long)(most / SCHED_SECOND));
+                       "%%reitos hold %s: exceeds the maximum of %lld s (--lend-hold)", text,
+                       (long long)(most / SCHED_SECOND));
     return 0;
 }
 
-/* "10m cpu=2": for how long, and what; each may be left out. */
-static int hold_of(struct kernel *k, const char *words, size_t len, struct kernel_wish *ret,
-                   struct err *e)
+/* Length of the leading "10m", "10 min" or "off"; 0 if the words start with a resource. */
+static size_t hold_time_length(const char *words)
 {
-    char time[32];
-    size_t before = strspn(words, " \t\r"), n = strcspn(words + before, " \t\r\n");
+    size_t n = strcspn(words, " ,=:");
+    const char *next = words + n + (words[n] == ' ');
+    if (!isdigit((unsigned char)*words))
+        return *words == '-' || *next == '=' || *next == ':' ? 0 : n;
+    if (strspn(words, "0123456789.") == n)
+        return (size_t)(next - words) + strcspn(next, " ,");
+    return n;
+}
+
+/* "10m cpu=2": for how long, and what; each may be left out. */
+static int hold_of(struct kernel *k, const char *words, struct kernel_wish *ret, struct err *e)
+{
+    size_t n = hold_time_length(words);
     int64_t most = lend_hold_most(k->host->lend);
     ret->hold_us = HOLD_US < most ? HOLD_US : most;
-    if (n && !memchr(words + before, '=', n)) {
-        snprintf(time, sizeof time, "%.*s", (int)n, words + before);
+    if (n) {
+        autofree char *time = xstrndup(words, n);
         int rc = hold_time(time, most, &ret->hold_us, e);
+        words += n;
+        if (ret->hold_us == HOLD_OFF && *words)
+            return err_set(e, ERR_INVALID, "%%reitos hold off takes no resources");
         if (rc < 0 || ret->hold_us == HOLD_OFF)
             return rc;
-        words += before + n;
-        len -= before + n;
     }
     if (!most)
-        return err_set(e, ERR_INVALID, "%%reitos hold: it is not allowed here (lend-hold)");
-    int rc = need_parse(words, len, &ret->need, e);
+        return err_set(e, ERR_INVALID, "%%reitos hold is disabled on this server (--lend-hold 0)");
+    int rc = need_parse(words, strlen(words), &ret->need, e);
     if (rc < 0 || !need_none(&ret->need))
         return rc;
     ret->need = need_none(&k->need) ? k->loan.need : k->need; /* what the last cell had */
     return need_none(&ret->need)
-               ? err_set(e, ERR_INVALID,
-                         "%%reitos hold: say what, for example %%reitos hold 10m gpu=1")
+               ? err_set(
+                     e, ERR_INVALID,
+                     "%%reitos hold: specify the resources, for example %%reitos hold 10m gpu=1")
                : 0;
 }
 
@@ -111,7 +117,7 @@ static const struct sched_need *usual(const struct kernel *k)
 int kernel_need(struct kernel *k, struct jmsg *m, struct kernel_wish *ret, struct err *e)
 {
     autojson json_t *content = NULL;
-    size_t len;
+    struct request_line request;
     *ret = (struct kernel_wish){.need = none};
     int rc = need_of_spec(k, e);
     if (rc < 0)
@@ -119,17 +125,19 @@ int kernel_need(struct kernel *k, struct jmsg *m, struct kernel_wish *ret, struc
     k->next_need = k->need;
     if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return 0; /* the kernel will complain about it */
-    const char *code = json_get_str(content, "code", ""), *words = wish(code, FOR_THIS, &len);
-    if (words)
-        return need_parse_cell(words, len, &ret->need, &ret->defer_us, e);
-    words = wish(code, FROM_HERE, &len);
-    if (words) {
-        rc = need_parse(words, len, &ret->need, e);
+    rc = request_find(json_get_str(content, "code", ""), &request, e);
+    if (rc < 0)
+        return rc;
+    const char *words = request.arguments;
+    if (request.kind == REQUEST_CELL)
+        return need_parse_cell(words, strlen(words), &ret->need, &ret->defer_us, e);
+    if (request.kind == REQUEST_NEED) {
+        rc = need_parse(words, strlen(words), &ret->need, e);
         k->next_need = ret->need;
         return rc;
     }
-    if ((words = wish(code, TO_HOLD, &len)))
-        return hold_of(k, words, len, ret, e);
+    if (request.kind == REQUEST_HOLD)
+        return hold_of(k, words, ret, e);
     rc = need_of_metadata(m, ret, e);
     if (rc == 0 &&
         !json_get_bool(content, "silent", 0)) /* those are questions of pages and tools */
@@ -139,11 +147,27 @@ int kernel_need(struct kernel *k, struct jmsg *m, struct kernel_wish *ret, struc
 
 char *kernel_need_strip(const char *code)
 {
-    size_t len;
-    const char *words = wish(code, FOR_THIS, &len);
-    words = words ? words : wish(code, FROM_HERE, &len);
-    words = words ? words : wish(code, TO_HOLD, &len);
-    if (!words)
+    struct request_line request;
+    if (request_find(code, &request, NULL) < 0 || request.kind == REQUEST_NONE)
         return NULL;
-    return xasprintf("%.*s%s", (int)strspn(code, " \t\r\n"), code, words + len);
+    const char *line = request.line.data;
+    return xasprintf("%.*s%s", (int)(line - code), code, line + request.line.len);
+}
+
+int kernel_need_mark(const struct kernel *k, const struct jmsg *m, const json_t *content,
+                     json_t *metadata)
+{
+    struct request_line request;
+    if (m != execq_running(k->queue) ||
+        request_find(json_get_str(content, "code", ""), &request, NULL) < 0 ||
+        request.kind == REQUEST_NONE)
+        return 0;
+    const char *command = request.kind == REQUEST_NEED ? "need" : "hold";
+    const char *words = strcasecmp(request.arguments, "off") ? request.arguments : "off";
+    autofree char *magic =
+        request.kind == REQUEST_CELL ? xstrdup("") : xasprintf("%%reitos %s %s", command, words);
+    json_object_set_new(
+        metadata, "reitos_request",
+        json_pack("{s:s%,s:s}", "line", request.line.data, request.line.len, "magic", magic));
+    return 1;
 }

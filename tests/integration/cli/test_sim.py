@@ -53,8 +53,8 @@ def test_users(cli):
         f"{i},{700 * i},600,1,{'bob' if i == 8 else 'ann'}\n" for i in range(9)))
     p = cli(*run, "--policy", "on-demand", "--user-limit", "gpu-hours=0.5/1d")
     assert "5 of 9 cells are refused" in p.err and "GPU-hours are used up: 0.5 of the 0.5" in p.err
-    p = cli(*run, "--user-limit", "gpus=2", rc=2)
-    assert "--user-limit: gpus=2: there are gpu, cpu and mem" in p.err
+    p = cli(*run, "--user-limit", "tpu=2", rc=2)
+    assert "--user-limit: tpu=2: unknown resource" in p.err
 
 
 def test_table_and_sweep(cli):
