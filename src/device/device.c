@@ -7,6 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/proc.h"
+#include "device/foreign.h"
 #include "device/nvml.h"
 
 #define LEVELS_MAX 1000 /* of processes below each other */
@@ -14,9 +15,10 @@
 
 struct devices {
     bool (*ours)(void *arg, int64_t pid);
+    bool (*is_own)(void *arg, int64_t pid);
     void *arg;
     struct nvml *nvml;
-    char *visible, *fault;
+    char *visible, *ignore, *fault;
     bool gpus_known; /* they are in the list */
     size_t n;
     struct device list[DEVICE_MAX];
@@ -109,11 +111,13 @@ int devices_open(const struct devices_conf *conf, struct devices **ret, struct e
     struct err why = {0};
     int r = 0;
     if (conf->simulated > DEVICE_MAX)
-        return err_set(e, ERR_CONFIG, "%u simulated devices; there can be %d", conf->simulated,
-                       DEVICE_MAX);
+        return err_set(e, ERR_CONFIG, "%u simulated devices requested; the maximum is %d",
+                       conf->simulated, DEVICE_MAX);
     struct devices *d = xcalloc(1, sizeof *d);
     d->ours = conf->ours ? conf->ours : descends;
+    d->is_own = conf->is_own;
     d->arg = conf->arg;
+    d->ignore = xstrdup(conf->ignore);
     d->visible = xstrdup(conf->visible);
     if (!conf->nvml || *conf->nvml)
         r = nvml_open(conf->nvml, &d->nvml, &why);
@@ -136,18 +140,20 @@ void devices_close(struct devices *d)
         return;
     nvml_close(d->nvml);
     free(d->visible);
+    free(d->ignore);
     free(d->fault);
     free(d);
 }
 
 static void count_processes(const struct devices *d, const struct nvml_gpu *g, struct device *at)
 {
-    at->own = at->foreign = 0;
+    at->own = at->foreign = at->ignored = 0;
+    at->foreign_names[0] = '\0';
     for (uint32_t i = 0; i < g->npids; i++)
-        if (d->ours(d->arg, g->pids[i]))
+        if (d->ours(d->arg, g->pids[i]) || (d->is_own && d->is_own(d->arg, g->pids[i])))
             at->own++;
         else if (exists(g->pids[i]))
-            at->foreign++;
+            foreign_add_process(at, g->pids[i], d->ignore);
 }
 
 static void refresh(struct devices *d, bool all)
@@ -163,6 +169,8 @@ static void refresh(struct devices *d, bool all)
         *at = g->device;
         at->own = before.own;
         at->foreign = before.foreign;
+        at->ignored = before.ignored;
+        memcpy(at->foreign_names, before.foreign_names, sizeof at->foreign_names);
         if (all && !at->lost)
             count_processes(d, g, at);
     }

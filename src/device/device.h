@@ -33,6 +33,7 @@ struct device {
     enum device_kind kind;
     uint64_t memory; /* bytes; 0: it has none of its own */
     uint8_t island;  /* those of one are linked by NVLink or, without that, at the same processor */
+    bool mig;        /* a MIG instance: one process can use only one of them */
     /* as of the last devices_refresh() */
     uint64_t memory_used;
     uint32_t busy_permille; /* UINT32_MAX: not known (MIG instances do not say) */
@@ -42,6 +43,9 @@ struct device {
     uint64_t millijoules; /* drawn since its driver was loaded; UINT64_MAX: not known */
     uint32_t max_watts;   /* its power limit; 0: not known */
     uint32_t celsius;     /* 0: not known */
+    uint32_t ignored;     /* processes that match devices_conf.ignore; not counted as foreign */
+    /* The first three foreign processes, in printable ASCII: "python3 (pid 12), a.out (pid 7)". */
+    char foreign_names[128];
 };
 
 struct devices;
@@ -55,6 +59,13 @@ struct devices_conf {
     /* Does this process belong to a kernel? NULL: if it descends from ours. */
     bool (*ours)(void *arg, int64_t pid);
     void *arg;
+    /* Claims further processes, such as jobs that are not our descendants. May be NULL. Called with
+     * `arg` on the caller's thread, from devices_open() and devices_refresh(). */
+    bool (*is_own)(void *arg, int64_t pid);
+    /* Programs that never count as foreign, besides desktop and MPS servers: names or shell
+     * patterns, separated by commas. Only the first 15 bytes of a name are compared. May be NULL.
+     */
+    const char *ignore;
 };
 
 /* Never fails for want of devices; `e` tells of a configuration that cannot be. `conf` and its

@@ -144,7 +144,7 @@ static void errand_start(struct nvml *n, struct errand *a, void (*run)(struct er
     a->busy = false;
     n->refs--;
     uv_mutex_unlock(&n->lock);
-    snprintf(n->fault, sizeof n->fault, "no thread can be started to ask the driver");
+    snprintf(n->fault, sizeof n->fault, "cannot start a thread to query the NVIDIA driver");
 }
 
 static struct errand *errand_at(struct nvml *n, size_t i)
@@ -187,14 +187,14 @@ static int load(struct nvml *n, const char *path, struct err *e)
     };
     n->dl = dlopen(path ? path : "libnvidia-ml.so.1", RTLD_NOW | RTLD_LOCAL);
     if (!n->dl)
-        return err_set(e, ERR_NOT_FOUND, "NVIDIA's management library: %s", dlerror());
+        return err_set(e, ERR_NOT_FOUND, "cannot load NVML: %s", dlerror());
     for (size_t i = 0; i < COUNTOF(symbols); i++) {
         void *f = dlsym(n->dl, symbols[i].name);
         if (!f && symbols[i].other)
             f = dlsym(n->dl, symbols[i].other);
         if (!f && i < CALLS_NEEDED)
-            return err_set(e, ERR_UNSUPPORTED, "%s has no %s", path ? path : "libnvidia-ml.so.1",
-                           symbols[i].name);
+            return err_set(e, ERR_UNSUPPORTED, "%s has no %s; update the NVIDIA driver",
+                           path ? path : "libnvidia-ml.so.1", symbols[i].name);
         memcpy((char *)&n->f + i * sizeof f, &f, sizeof f);
     }
     return 0;
@@ -297,9 +297,10 @@ static void add(struct nvml *n, gpu_handle handle, gpu_handle whole, uint32_t in
     struct gpu *g = &n->gpus[n->found];
     struct device *d = &g->fresh.device;
     *g = (struct gpu){.handle = handle, .whole = whole, .fresh.index = index};
+    d->mig = handle != whole;
     int r = n->f.uuid(handle, d->id, sizeof d->id);
     if (r != NVML_OK) {
-        failed(n, "a GPU's name", r);
+        failed(n, "cannot read a GPU's UUID", r);
         return;
     }
     if (n->f.name(handle, d->name, sizeof d->name) != NVML_OK)
@@ -363,17 +364,17 @@ static void list_gpus(struct errand *a)
     unsigned count = 0;
     int r = n->f.init();
     if (r != NVML_OK) {
-        failed(n, "the driver", r);
+        failed(n, "cannot initialise NVML", r);
         return;
     }
     r = n->f.count(&count);
     if (r != NVML_OK)
-        failed(n, "counting GPUs", r);
+        failed(n, "cannot count GPUs", r);
     for (unsigned i = 0; i < count; i++) {
         gpu_handle h;
         r = n->f.by_index(i, &h);
         if (r != NVML_OK)
-            failed(n, "a GPU", r);
+            failed(n, "cannot open a GPU", r);
         else if (!add_instances(n, h, i))
             add(n, h, h, i);
     }
@@ -460,5 +461,5 @@ const struct nvml_gpu *nvml_at(const struct nvml *n, size_t i)
 
 const char *nvml_fault(const struct nvml *n)
 {
-    return n->listing.late ? "the driver does not answer" : n->fault;
+    return n->listing.late ? "the NVIDIA driver is not responding" : n->fault;
 }

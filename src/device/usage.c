@@ -53,7 +53,7 @@ int usage_add(const char *data, const struct usage_entry *u, struct err *e)
     autofree char *path = xasprintf("%s/%.7s.jsonl", dir, end);
     if (!text)
         return err_set(e, ERR_INVALID,
-                       "usage of kernel %.64s: a name is no UTF-8, or a figure no number",
+                       "cannot record usage of kernel %.64s: invalid UTF-8 or non-finite number",
                        u->kernel ? u->kernel : "");
     int r = fs_mkdirs(dir, 0700, e);
     if (r < 0)

@@ -21,8 +21,9 @@ fi
 rm -f stamp ./*.o
 
 # Only Triton's wheel has crt/host_defines.h.
-set -- cc -D_GNU_SOURCE -I. -I"$here" -isystem "$site/nvidia/cu13/include" \
-    -idirafter "$site/triton/backends/nvidia/include"
+ln -sfn "$site/triton/backends/nvidia/include/crt" crt
+ln -sfn "$site/nvidia/cu13/include" include
+set -- cc -D_GNU_SOURCE -I"$here" -isystem . -isystem include
 python3 "$here/generate.py" "$@"
 set -- "$@" -Wall -Werror -Wno-deprecated-declarations -fPIC -pthread -c
 "$@" -O2 "$here"/*.c

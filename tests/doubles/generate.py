@@ -13,7 +13,8 @@ from pathlib import Path
 DRIVER = {
     "cuLaunch(Kernel|KernelEx|CooperativeKernel)|cuGraphLaunch": "trace(__func__); return submit_work();",
     "cu(Ctx|Stream|Event)Synchronize(_v2)?": "trace(__func__); return wait_for_work();",
-    "cu(Stream|Event)Query": "ENTER_CONTEXT(); REQUIRE(now_ns() >= driver.busy_until_ns, CUDA_ERROR_NOT_READY);",
+    "cu(Stream|Event)Query":
+        "ENTER_CONTEXT(); REQUIRE(now_ns() >= driver.busy_until_ns, CUDA_ERROR_NOT_READY);",
     "cu(Stream|Event)Create(WithPriority)?|cuModule(LoadData|LoadDataEx|GetFunction)":
         "ENTER_CONTEXT(); *$0 = malloc(1);",
     "cu(Stream|Event)Destroy_v2|cuModuleUnload": "ENTER_CONTEXT(); free($0);",
@@ -124,7 +125,8 @@ def write(path, *lines):
 
 
 def main():
-    source = "#define __CUDA_API_VERSION_INTERNAL\n#define __CUDA_API_VERSION_INTERNAL_ODR\n#include <cudaTypedefs.h>"
+    source = ("#define __CUDA_API_VERSION_INTERNAL\n#define __CUDA_API_VERSION_INTERNAL_ODR\n"
+              "#include <cudaTypedefs.h>")
     header = preprocess(source)
     prototypes = find_prototypes(header, "CUresult")
     write("driver_api.h", source, *(f"#undef {name}" for name in prototypes))

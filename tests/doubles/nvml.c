@@ -4,6 +4,7 @@
  *
  *     gpus 2            how many
  *     init 0            what nvmlInit answers
+ *     init_hang 0       1: nvmlInit does not return until it is 0 again
  *     init_ms 0         how long it takes
  *     slices:0 0        GPU 0 is split into so many MIG instances
  *     hang:0 0          1: calls about GPU 0's memory do not come back until it is 0 again
@@ -113,6 +114,8 @@ EXPORT int nvmlDeviceGetTopologyCommonAncestor(struct gpu *a, struct gpu *b, int
 int nvmlInit_v2(void)
 {
     usleep((useconds_t)knob("init_ms", -1, 0) * 1000);
+    while (knob("init_hang", -1, 0))
+        usleep(5000);
     return (int)knob("init", -1, OK);
 }
 

@@ -68,7 +68,7 @@ class CudaDouble:
             "LD_PRELOAD": f"{DOUBLES}/preload/libcudart.so.13:{DOUBLES}/preload/libcublas_double.so",
             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
         }
-        self.set(**{"checkpoint_api": True, "queries_block": True, "nvml": {"gpus": gpus}})
+        self.set(checkpoint_api=True, queries_block=True, nvml={"gpus": gpus})
         self.set(**knobs)
 
     def environ(self, **extra):

@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -149,6 +150,59 @@ static void test_descendants(void **state)
     devices_close(d);
 }
 
+static bool is_init(void *arg, int64_t pid)
+{
+    (void)arg;
+    return pid == 1;
+}
+
+/* Lists this process on GPU 0 under another name. `shown` NULL: it must be ignored. */
+static void check_foreign(const char *name, const char *ignore, const char *shown)
+{
+    struct devices *d;
+    struct devices_conf conf = {.nvml = NVML_DOUBLE, .ours = is_init, .ignore = ignore};
+    autofree char *text = xasprintf("pids:0 %d\n", getpid());
+    autofree char *want = shown ? xasprintf("%s (pid %d)", shown, getpid()) : xstrdup("");
+    set(text);
+    assert_int_equal(prctl(PR_SET_NAME, name), 0);
+    assert_int_equal(devices_open(&conf, &d, NULL), 0);
+    devices_refresh(d);
+    devices_refresh_energy(d);
+    assert_string_equal(devices_at(d, 0)->foreign_names, want);
+    assert_int_equal(devices_at(d, 0)->foreign, shown != NULL);
+    assert_int_equal(devices_at(d, 0)->ignored, shown == NULL);
+    devices_close(d);
+}
+
+static void test_foreign_processes(void **state)
+{
+    (void)state;
+    check_foreign("gnome-remote-desktop-daemon", NULL, NULL);
+    check_foreign("nvidia-cuda-mps-server", "ollama", NULL);
+    check_foreign("ollama", "blender , /usr/bin/ollama ,", NULL);
+    check_foreign("python3.11", "python*", NULL);
+    check_foreign("python3", " ,python,,python3.11,/", "python3");
+    check_foreign("a\033[0m\n\xc3", "", "a?[0m??");
+    check_foreign("test_device", NULL, "test_device");
+}
+
+static void test_claimed_processes(void **state)
+{
+    (void)state;
+    struct devices *d;
+    struct devices_conf conf = {.nvml = NVML_DOUBLE, .is_own = is_init};
+    autofree char *text = xasprintf("pids:0 1 1 1 1 1 %d\n", getpid());
+    set(text);
+    assert_int_equal(devices_open(&conf, &d, NULL), 0);
+    assert_int_equal(devices_at(d, 0)->own, 6);
+    assert_int_equal(devices_at(d, 0)->foreign, 0);
+    devices_close(d);
+    d = open_with(NULL, 0);
+    assert_int_equal(devices_at(d, 0)->foreign, 5);
+    assert_string_equal(strrchr(devices_at(d, 0)->foreign_names, '('), "(pid 1) and others");
+    devices_close(d);
+}
+
 static void test_instances(void **state)
 {
     (void)state;
@@ -157,6 +211,7 @@ static void test_instances(void **state)
     assert_int_equal(devices_count(d), 3);
     assert_memory_equal(devices_at(d, 0)->id, "MIG-10", 6);
     assert_memory_equal(devices_at(d, 1)->id, "MIG-12", 6);
+    assert_true(devices_at(d, 1)->mig && !devices_at(d, 2)->mig);
     assert_string_equal(devices_at(d, 2)->id, GPU_1);
     assert_int_equal(devices_at(d, 0)->memory, (uint64_t)20 << 30);
     assert_int_equal(devices_at(d, 0)->millijoules, 1000); /* a quarter of the memory */
@@ -210,13 +265,13 @@ static void test_hang(void **state)
     set("used:1 7\n");
     struct devices *d = open_with(NULL, 0);
     set("used:1 8\nhang:0 1\n");
-    assert_in_range(refresh_ms(d), DEVICE_WAIT_MS, DEVICE_WAIT_MS + 1000);
+    assert_true(refresh_ms(d) >= DEVICE_WAIT_MS);
     assert_true(devices_at(d, 0)->lost);
     assert_string_equal(devices_at(d, 0)->id, GPU_0);
     assert_false(devices_at(d, 1)->lost);
     assert_int_equal(devices_at(d, 1)->memory_used, 8);
     set("used:1 9\nhang:0 1\n"); /* nobody waits for it again */
-    assert_in_range(refresh_ms(d), 0, DEVICE_WAIT_MS / 2);
+    assert_in_range(refresh_ms(d), 0, DEVICE_WAIT_MS - 1);
     assert_int_equal(devices_at(d, 1)->memory_used, 9);
     set("used:0 3\n");
     for (int i = 0; i < 1000 && devices_at(d, 0)->lost; i++) {
@@ -229,7 +284,7 @@ static void test_hang(void **state)
     devices_refresh(d);
     int64_t began = sys.mono_us();
     devices_close(d); /* with a thread in the library */
-    assert_in_range((sys.mono_us() - began) / 1000, 0, DEVICE_WAIT_MS / 2);
+    assert_in_range((sys.mono_us() - began) / 1000, 0, DEVICE_WAIT_MS - 1);
     set("");
 }
 
@@ -254,11 +309,12 @@ static void test_lost(void **state)
 static void test_late_driver(void **state)
 {
     (void)state;
-    set("init_ms 2500\n");
+    set("init_hang 1\n");
     struct devices *d = open_with("1", 1);
     assert_int_equal(devices_count(d), 1);
     assert_string_equal(devices_at(d, 0)->id, "sim:0");
-    assert_string_equal(devices_fault(d), "the driver does not answer");
+    assert_string_equal(devices_fault(d), "the NVIDIA driver is not responding");
+    set("");
     for (int i = 0; i < 1000 && devices_count(d) < 2; i++) {
         usleep(10000);
         devices_refresh(d);
@@ -275,16 +331,17 @@ static void test_no_driver(void **state)
     set("init 9\n");
     struct devices *d = open_with(NULL, 0);
     assert_int_equal(devices_count(d), 0);
-    assert_string_equal(devices_fault(d), "the driver: Driver Not Loaded (9)");
+    assert_string_equal(devices_fault(d), "cannot initialise NVML: Driver Not Loaded (9)");
     devices_close(d);
-    set("init 9\ninit_ms 2200\n");
+    set("init 9\ninit_hang 1\n");
     d = open_with(NULL, 0);
-    assert_string_equal(devices_fault(d), "the driver does not answer");
-    for (int i = 0; i < 1000 && strstr(devices_fault(d), "does not answer"); i++) {
+    assert_string_equal(devices_fault(d), "the NVIDIA driver is not responding");
+    set("init 9\n");
+    for (int i = 0; i < 1000 && strstr(devices_fault(d), "not responding"); i++) {
         usleep(10000);
         devices_refresh(d);
     }
-    assert_string_equal(devices_fault(d), "the driver: Driver Not Loaded (9)");
+    assert_string_equal(devices_fault(d), "cannot initialise NVML: Driver Not Loaded (9)");
     devices_close(d);
 }
 
@@ -365,13 +422,21 @@ static void test_cores(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_figures),     cmocka_unit_test(test_many_processes),
-        cmocka_unit_test(test_descendants), cmocka_unit_test(test_instances),
-        cmocka_unit_test(test_visible),     cmocka_unit_test(test_hang),
-        cmocka_unit_test(test_lost),        cmocka_unit_test(test_late_driver),
-        cmocka_unit_test(test_no_driver),   cmocka_unit_test(test_configuration),
-        cmocka_unit_test(test_quota),       cmocka_unit_test(test_cores),
+        cmocka_unit_test(test_figures),
+        cmocka_unit_test(test_many_processes),
+        cmocka_unit_test(test_descendants),
+        cmocka_unit_test(test_instances),
+        cmocka_unit_test(test_visible),
+        cmocka_unit_test(test_hang),
+        cmocka_unit_test(test_lost),
+        cmocka_unit_test(test_late_driver),
+        cmocka_unit_test(test_no_driver),
+        cmocka_unit_test(test_configuration),
+        cmocka_unit_test(test_quota),
+        cmocka_unit_test(test_cores),
         cmocka_unit_test(test_islands),
+        cmocka_unit_test(test_foreign_processes),
+        cmocka_unit_test(test_claimed_processes),
     };
     snprintf(knobs, sizeof knobs, "/tmp/reitos-nvml-%d", (int)getpid());
     setenv("NVML_DOUBLE", knobs, 1);

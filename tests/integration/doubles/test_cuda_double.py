@@ -94,7 +94,8 @@ def test_memory_is_finite_and_reclaimed(cuda, start):
 def test_checkpoint_frees_the_gpu_and_blocks_the_target(cuda, start):
     target, helper = start(60), start()
     assert target("cu.cuMemcpyHtoD_v2_ptds(p, b'data', 4)") == 0
-    assert helper.steps(target, "Checkpoint", "Lock", "Checkpoint", "Unlock") == [ILLEGAL_STATE, 0, 0, ILLEGAL_STATE]
+    assert helper.steps(target, "Checkpoint") == [ILLEGAL_STATE]
+    assert helper.steps(target, "Lock", "Checkpoint", "Unlock") == [0, 0, ILLEGAL_STATE]
     assert (cuda.used(), cuda.state(target.pid)) == (0, "checkpointed")
     target.send("cu.cuMemcpyDtoH_v2(out, p, 4), out.raw")
     other = start(60)
@@ -140,7 +141,7 @@ def test_faults_apply_to_running_processes(cuda, start):
     assert helper.steps(target, "Lock", "Checkpoint", "Unlock") == [0, UNKNOWN, ILLEGAL_STATE]
     assert (cuda.state(target.pid), target(LAUNCH), cuda.processes()) == ("failed", UNKNOWN, [target.pid])
     cuda.set(checkpoint_api=False)
-    assert start()("hasattr(cu, 'cuCheckpointProcessLock'), lookup('cuCheckpointProcessLock', 13000)") == (False, None)
+    assert not start()("hasattr(cu, 'cuCheckpointProcessLock') or lookup('cuCheckpointProcessLock', 13000)")
 
 
 def test_lookup_selects_by_version_and_stream_flag(start):
