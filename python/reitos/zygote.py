@@ -392,7 +392,8 @@ class Stash:
             sys.modules.setdefault(n, self.hidden[n])
         for n in names:
             parent, _, child = n.rpartition(".")
-            if parent in sys.modules:
+            # A package may have rebound the name: torch.autograd.gradcheck is a function.
+            if parent in sys.modules and child not in vars(sys.modules[parent]):
                 setattr(sys.modules[parent], child, self.hidden[n])
         for n in names:
             del self.hidden[n]

@@ -169,6 +169,27 @@ class B(A): y = 2
 class C: __slots__ = 's'
 va = vars(A); vb = vars(B); vc = vars(C); table = {'p': p}; d['me'] = p
 """, "d['b'] = 2; od['b'] = 3; A.z = B.z = 4; result = [p['b'], po['b'], list(keys), list(items), va['z'], vb['z'], 's' in vc, table['p'] is p is d['me']]")
+case("defaults_of_context_variables", """
+from contextvars import Context, ContextVar
+made = []; variables = [ContextVar('a', default=made), ContextVar('b', default=None), ContextVar('c', default='c')]; bare = ContextVar('d'); variables[1].set(1)
+""", """
+result = [variables[0].get() is made, [(v.name, v.get(), Context().run(v.get)) for v in variables]]
+try: bare.get()
+except LookupError: result.append('no default')
+""")
+case("contents_that_resemble_internals", """
+import functools, numpy, queue, threading, types
+q = queue.SimpleQueue(); [q.put(x) for x in (0, [1], queue.SimpleQueue, None)]; q.get()
+class Local(threading.local):
+    def __init__(self, *args, **named): self.given = [args, named]
+positional, named = Local({'a': 1}, ()), Local(a={})
+first = numpy.frompyfunc(lambda a, b: a, 2, 1, identity=int)
+cached = functools.lru_cache(4)(lambda n: {n: {}}); results = [cached(1), cached(2)]
+table = {'__module__': 'm'}; proxy = types.MappingProxyType(table); items = table.items()
+""", """
+found = []; t = threading.Thread(target=lambda: found.extend([positional.given, named.given])); t.start(); t.join(); table['new'] = 1
+result = [repr([q.get() for _ in range(q.qsize())]), found, first(1, 2), first.identity is int, cached(2) is results[1], dict(proxy), list(items)]
+""")
 case("kept_for_each_thread", """
 import contextvars, threading, concurrent.futures, queue, functools
 class Local(threading.local):

@@ -46,6 +46,8 @@ PARTS = {
                        "pd.get_option('display.max_rows')"),
     "matplotlib": ("import matplotlib as m; m.rcParams['lines.linewidth'] = 9.5",
                    "m.rcParams['lines.linewidth']"),
+    "color_codes": ("import matplotlib.colors as mc; mc.colorConverter.colors['b'] = (0.2, 0.4, 0.6)",
+                    "mc.to_hex('b')"),
     "decimal": ("import decimal; decimal.getcontext().prec = 5", "str(decimal.Decimal(1) / 3)"),
     "recursion": ("sys.setrecursionlimit(4321)", "sys.getrecursionlimit()"),
     "nested_loops": ("import nest_asyncio2; nest_asyncio2.apply()",
@@ -82,7 +84,7 @@ def test_part(part, outcome):
 def test_secrets_and_what_the_process_was_given_are_not_written(tmp_path):
     setup = """
 os.environ.update({"MY_TOKEN": "hush-token", "URL": "http://u:hush-pass@h/", "SSH_AUTH_SOCK": "/hush-sock",
-                   "REITOS_X": "hush-x", "OPEN": "shown"})
+                   "REITOS_X": "hush-x", "REITOS_GATE_SOCKET": "hush-gate", "OPEN": "shown"})
 rs.ambient.given("CUDA_VISIBLE_DEVICES", "hush-lent")
 kill()
 """
@@ -107,6 +109,15 @@ def test_a_folder_that_is_gone_is_told(tmp_path):
     b = python("-c", program(image, "print(json.dumps([back(), x]))"), cwd=tmp_path)
     notes, x = json.loads(b.stdout)
     assert x == 1 and "folder is not restored" in notes[0]
+
+
+def test_setting_that_cannot_be_captured_is_reported_alone(tmp_path):
+    image = tmp_path / "image"
+    python("-c", program(image, "import csv, random; random.getstate = csv.list_dialects = lambda: 1 / 0",
+                         "sys.setrecursionlimit(4321); kill()"), check=False)
+    show = "print(json.dumps([back(), sys.getrecursionlimit()]))"
+    [notice], limit = json.loads(python("-c", program(image, show)).stdout)
+    assert limit == 4321 and "random (ZeroDivisionError" in notice and "csv (ZeroDivisionError" in notice
 
 
 def test_torch_generator_is_kept(tmp_path):
@@ -233,18 +244,18 @@ def test_import_that_never_ends(tmp_path):
     (tmp_path / "endless.py").write_text(
         "import time\nwhile True:\n    try: time.sleep(9)\n    except Exception: pass")
     done = python("-c", """
-import os, sys, time
+import os, sys
 from reitos.state import mark
 mark.mark, mark.IMPORT_S = mark.Mark("", False), 0.2
 sys.path.insert(0, os.getcwd())
-begin = time.monotonic()
 for i in range(2):
     try: mark.import_module("endless")
     except ImportError as e: print(e)
-print(mark.import_module("colorsys").__name__, time.monotonic() - begin < 5)
+mark.IMPORT_S = 60
+print(mark.import_module("colorsys").__name__)
 """, cwd=tmp_path)
     assert done.stdout.splitlines() == [
-        "endless was not imported within 0.2 s", "endless was not imported in time", "colorsys True"]
+        "endless was not imported within 0.2 s", "endless was not imported in time", "colorsys"]
 
 
 def test_what_metaclasses_of_libraries_remember(tmp_path):

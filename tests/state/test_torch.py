@@ -1,29 +1,47 @@
-"""torch_cases.py, as test_cases.py does it, in each Python that has PyTorch: Debian's (1.13) of
-scripts/torch.sh, and the one that REITOS_TORCH_PYTHON names, for a newer one.
+"""Saving and restoring PyTorch's objects and settings, with its CUDA build on the doubles of tests/doubles.
 
-There is no device here: what happens to tensors on one is tested with a double (torch_process.py)."""
+REITOS_TORCH_PYTHON names another Python with PyTorch in which to run torch_cases.py as well."""
 
 import json
 import os
+import subprocess
+import textwrap
 
 import pytest
 
-from lib_state import HERE, REPO, python, run_cases
+from cuda_double import ML_PYTHON, CudaDouble
+from lib_state import BUILD, HERE, python, run_cases
 from torch_cases import CASES
 
-PYTHONS = [REPO / "build/torch/python", *filter(None, [os.environ.get("REITOS_TORCH_PYTHON")])]
-
-
-@pytest.fixture(scope="module", params=PYTHONS)
-def interpreter(request):
-    if not os.path.exists(request.param):
-        pytest.skip(f"there is no {request.param}: see scripts/torch.sh")
-    return request.param
+OTHER_PYTHON = os.environ.get("REITOS_TORCH_PYTHON")
 
 
 @pytest.fixture(scope="module")
-def outcome(interpreter, tmp_path_factory):
-    return run_cases(HERE / "torch_cases.py", tmp_path_factory.mktemp("torch"), interpreter)
+def run(tmp_path_factory):
+    """Runs a script in a new process (torch_process.py) and returns its `result`."""
+    folder = tmp_path_factory.mktemp("torch")
+    env = CudaDouble(folder, gpus=2, memory_mib=256, trace=True).environ(
+        PYTHONPATH=str(BUILD / "python"), PYTHONHASHSEED="7", OPENBLAS_NUM_THREADS="1", OMP_NUM_THREADS="1")
+    with subprocess.Popen([ML_PYTHON, HERE / "torch_process.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                          text=True, env=env, cwd=folder) as server:
+        def run_script(*parts, error=None):
+            print(json.dumps("\n".join(map(textwrap.dedent, parts))), file=server.stdin, flush=True)
+            answer = json.loads(server.stdout.readline())
+            assert answer.get("error") == error, answer.get("error")
+            return answer.get("result")
+
+        yield run_script
+
+
+@pytest.fixture(scope="module", params=["pinned", *filter(None, [OTHER_PYTHON])])
+def outcome(request, run, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("cases")
+    if request.param == OTHER_PYTHON:
+        return run_cases(HERE / "torch_cases.py", folder, OTHER_PYTHON)
+    script = f"import worker, torch_cases; os.chdir('{folder}'); result = worker.%s(torch_cases.CASES, '.')"
+    run(script % "save", error="exit status -9")
+    saved = {case.name: json.loads((folder / f"{case.name}.json").read_text()) for case in CASES}
+    return saved, run(script % "load"), run(script % "plain")
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.name)
@@ -38,58 +56,198 @@ def test_restores(case, outcome):
     assert loaded["result"] == plain
 
 
-def play(interpreter, tmp_path, what, *args, **env):
-    done = python(HERE / "torch_process.py", what, tmp_path / "image", *args, interpreter=interpreter, **env)
-    return json.loads(done.stdout.splitlines()[-1])
-
-
-def test_settings_and_random_numbers_go_on(interpreter, tmp_path):
-    expected = play(interpreter, tmp_path, "save")
-    assert play(interpreter, tmp_path, "load") == expected
-
-
-def test_only_changed_pieces_are_written(interpreter, tmp_path):
+def test_only_changed_pieces_are_written(tmp_path):
     """Of a tensor of 64 MB: after it was read, after three numbers were written, and both once more when it was
-    restored."""
-    sizes = play(interpreter, tmp_path, "pieces")
+    restored. Without the doubles, because pages are not watched once the CUDA driver is loaded."""
+    done = python("-c", f"import runpy; print(runpy.run_path('{HERE}/torch_process.py')['pieces']('cpu'))",
+                  interpreter=ML_PYTHON, cwd=tmp_path)
+    sizes = json.loads(done.stdout)
     assert all(n < 200_000 for n in sizes), sizes
 
 
-def test_torch_is_not_loaded_for_others(tmp_path):
+def test_torch_is_not_loaded_for_others():
     done = python("-c", "import sys, reitos.state.kernel; from reitos.state import ambient; ambient.capture()\n"
-                  "print('torch' in sys.modules)")
+                  "print('torch' in sys.modules)", interpreter=ML_PYTHON)
     assert done.stdout.strip() == "False"
 
 
-# ---- a double of a device: memory of the host that says it is on cuda:0 ----
+# ---- autograd ----
 
 
-def test_device(interpreter, tmp_path):
+def test_backward_through_a_lost_graph_raises(run):
+    assert run("""
+        w = torch.ones(3, requires_grad=True)
+        used = (w * w).sum(); used.backward()
+        result = save(w=w, used=used, derived=used + 1, out=(w * w).sum(), nested={'a': [w.exp()]})""") == {}
+    [notice] = run("result = load(); save()")
+    assert notice.startswith("Restored without an autograd graph: nested, out. ")
+    errors = run("""
+        load(); result = []
+        for loss in ns['used'], ns['out'], ns['out'] + ns['w'].sum():
+            try: loss.backward()
+            except RuntimeError as e: result.append(str(e))""")
+    assert len(errors) == 3 and all("Run the forward pass again" in error for error in errors)
+
+
+def test_saving_leaves_a_graph_usable_and_runs_no_forward_pass(run):
+    assert run("""
+        from torch.utils.checkpoint import checkpoint
+        w, passes = torch.ones(2, requires_grad=True), []
+        out = checkpoint(lambda x: passes.append(1) or x * x, w, use_reentrant=False).sum()
+        result = [save(out=out), len(passes)]
+        out.backward(); result.append(w.grad.tolist())""") == [{}, 1, [2, 2]]
+
+
+# ---- settings ----
+
+SETTINGS = {  # statement, then an expression whose value it changes
+    "process": ("""
+        torch.manual_seed(3), torch.rand(5)
+        torch.set_default_dtype(torch.float64), torch.set_grad_enabled(False), torch.set_num_threads(3)
+        torch.set_deterministic_debug_mode(2), torch.set_printoptions(precision=2)
+        b.cudnn.benchmark = True
+        torch.nn.Linear(1, 1).register_forward_hook(print)""", """
+        torch.get_default_dtype(), torch.is_grad_enabled(), torch.get_deterministic_debug_mode(),
+        torch.get_num_threads(), b.cudnn.benchmark, torch.tensor(1 / 3), torch.rand(3).tolist(),
+        torch.nn.Linear(1, 1).register_forward_hook(print).id"""),
+    "fp32_precision": ("b.cuda.matmul.fp32_precision = 'tf32'; b.cudnn.conv.fp32_precision = 'ieee'\n"
+                       "torch.set_default_dtype(torch.float64)",
+                       "b.cuda.matmul.fp32_precision, b.cudnn.conv.fp32_precision, torch.get_default_dtype()"),
+    "inherited_precision": ("b.fp32_precision = 'tf32'", "b.cuda.matmul.fp32_precision,"
+                            "setattr(b, 'fp32_precision', 'ieee'), b.cuda.matmul.fp32_precision"),
+    "allow_tf32": ("b.cuda.matmul.allow_tf32 = True; b.cudnn.allow_tf32 = False",
+                   "b.cuda.matmul.allow_tf32, b.cudnn.allow_tf32, b.mkldnn.matmul.fp32_precision"),
+    "attention": ("b.cuda.enable_flash_sdp(False); b.cuda.enable_math_sdp(False)",
+                  "b.cuda.flash_sdp_enabled(), b.cuda.math_sdp_enabled(), b.cuda.mem_efficient_sdp_enabled()"),
+    "reduction": ("b.cuda.matmul.allow_bf16_reduced_precision_reduction = False",
+                  "b.cuda.matmul.allow_bf16_reduced_precision_reduction"),
+    "default_device": ("torch.set_default_device('cuda')", "torch.empty(1).device"),
+    "pending_seed": ("torch.manual_seed(7)", "torch.cuda.get_rng_state_all()"),
+    "pending_seeds": ("torch.manual_seed(7); torch.cuda.manual_seed(8)", "torch.cuda.get_rng_state_all()"),
+    "pending_state": ("torch.cuda.set_rng_state(torch.tensor([9, 4]).view(torch.uint8), 1)",
+                      "torch.cuda.get_rng_state(1)"),
+    "cuda_random": ("torch.manual_seed(7); torch.rand(9, device='cuda')", "torch.cuda.get_rng_state_all()"),
+}
+
+
+@pytest.mark.parametrize("name", SETTINGS)
+def test_setting_survives_two_restores_without_initializing_cuda(run, name):
+    statement, expression = SETTINGS[name]
+    show = f"b = torch.backends; result = repr([{expression}])"
+    expected = run("b = torch.backends", statement, "assert not save()", show)
+    assert run(show) != expected
+    assert run("result = [load(), save(), torch.cuda.is_initialized(), cuda_calls()]") == [[], {}, False, []]
+    assert run("load()", show) == expected
+
+
+def test_checkout_replaces_a_pending_seed(run):
+    run("torch.manual_seed(7); torch.cuda.init(); save()")
+    assert run("torch.manual_seed(8); load(); result = torch.cuda.initial_seed()") == 7
+    assert run("load(); torch.manual_seed(8); result = torch.cuda.initial_seed()") == 8
+
+
+def test_every_option_exists_in_the_pinned_version(run):
+    assert run("from reitos.state.torch_options import OPTIONS, capture\n"
+               "result = sorted(OPTIONS.keys() - capture(torch).keys())") == []
+
+
+def test_option_that_cannot_be_read_is_reported_alone(run):
+    run("torch.is_anomaly_enabled = lambda: 1 / 0; torch.backends.cudnn.benchmark = True; save()")
+    [notice], benchmark = run("result = load(), torch.backends.cudnn.benchmark")
+    assert benchmark and notice.endswith(": torch anomalies (ZeroDivisionError: division by zero)")
+
+
+def test_current_device(run):
+    run("torch.manual_seed(5); torch.cuda.set_device(1); torch.backends.cudnn.benchmark = True; save()")
+    show = "result = [load(), torch.cuda.current_device(), torch.backends.cudnn.benchmark]"
+    assert run(show) == [[], 1, True]
+    [notice], *rest = run("os.environ['CUDA_VISIBLE_DEVICES'] = '0'; state.ambient.begin()", show)
+    assert "could not be restored: current device = 1 (" in notice and rest == [0, True]
+
+
+def test_save_makes_no_cuda_call_while_the_gpu_is_released(run):
+    assert run("""
+        from reitos import gate
+        gate.epoch = lambda: 1
+        torch.cuda.set_device(1); torch.manual_seed(11)
+        w = torch.ones(3).cuda().requires_grad_()
+        assert not save(w=w, out=w * w, pinned=torch.ones(3).pin_memory(), own=torch.Generator('cuda'))
+        gate.released = lambda: True
+        before = len(cuda_calls())
+        result = save(new=torch.ones(2)), cuda_calls()[before:]""") == [{}, []]
+    assert run("load(); result = ns['pinned'].is_pinned(), torch.cuda.current_device(),"
+               " torch.cuda.initial_seed()") == [True, 1, 11]
+
+
+# ---- device memory ----
+
+NO_GPU = "os.environ['CUDA_VISIBLE_DEVICES'] = ''; state.ambient.begin()"
+SAVE_ON_GPU = "x = torch.ones(3_000_000).cuda(); result = save(x=x, v=x[5:], small=torch.ones(3).cuda())"
+
+
+def test_pinned_memory(run):
+    run("p = torch.arange(4.).pin_memory(); save(p=p, v=p[1:], plain=torch.ones(2))")
+    show = ("notes = load(); ns['v'][0] = 9\n"
+            "result = notes, ns['p'].tolist(), [ns[n].is_pinned() for n in ('p', 'v', 'plain')]")
+    assert run(show) == [[], [0, 9, 2, 3], [True, True, False]]
+    [notice], *rest = run(NO_GPU, show)
+    assert "restored unpinned" in notice and rest == [[0, 9, 2, 3], [False] * 3]
+
+
+def test_pinned_memory_stays_shared_with_an_array(run):
+    run("p = torch.zeros(2, pin_memory=True); save(p=p, a=p.numpy()); save()")
+    [notice], values = run("notes = load(); ns['a'][0] = 9; result = notes, ns['p'].tolist()")
+    assert "share memory with NumPy" in notice and values == [9, 0]
+
+
+def test_device(run):
     """Restored to the device, and to the host where there is none, which is said."""
-    assert play(interpreter, tmp_path, "device-save")["missing"] == {}
-    there = play(interpreter, tmp_path, "device-load", "there")
-    assert there == {"asked": ["cuda:0"], "notes": [], "sum": 3e6, "shared": True}
-    gone = play(interpreter, tmp_path, "device-load", "gone")
-    assert gone["sum"] == 3e6 and gone["shared"]
-    assert gone["notes"] == ["what was on cuda:0 is in the host's memory: there is no such device here"]
+    assert run(SAVE_ON_GPU) == {}
+    show = ("notes = load(); x = ns['x']\n"
+            "result = notes, str(x.device), x.cpu().sum().item(), x[5:].data_ptr() == ns['v'].data_ptr()")
+    assert run(show) == [[], "cuda:0", 3e6, True]
+    [notice], *rest = run(NO_GPU, show)
+    assert notice.startswith("Tensors from cuda:0 were restored to the CPU") and rest == ["cpu", 3e6, True]
 
 
-def test_device_budgets(interpreter, tmp_path):
-    missing = play(interpreter, tmp_path, "device-save", REITOS_DEVICE_MIB="8")["missing"]
+def test_full_device_is_reported_as_out_of_memory(run):
+    run(SAVE_ON_GPU)
+    reasons, restored = run("full = torch.empty(240 << 20, dtype=torch.uint8, device='cuda')\n"
+                            "result = load(), [n for n in ('x', 'v', 'small') if n in ns]")
+    assert "cuda:0 is out of memory" in reasons[0] and restored == ["small"]
+
+
+def test_storage_that_grows_in_place(run):
+    assert run("x = torch.ones(3).cuda(); save(x=x)\n"
+               "x.resize_(6).copy_(torch.arange(6.)); result = save()") == {}
+    assert run("load(); result = ns['x'].cpu().tolist()") == [0, 1, 2, 3, 4, 5]
+
+
+def test_device_budgets(run):
+    missing = run("os.environ['REITOS_DEVICE_MIB'] = '8'", SAVE_ON_GPU)
     assert missing.keys() == {"x", "v"} and "REITOS_DEVICE_MIB" in missing["x"]
-    missing = play(interpreter, tmp_path, "device-save", REITOS_DEVICE_SECONDS="0")["missing"]
+    missing = run("os.environ['REITOS_DEVICE_SECONDS'] = '0'", SAVE_ON_GPU)
     assert missing.keys() == {"x", "v", "small"} and "REITOS_DEVICE_SECONDS" in missing["x"]
+    missing = run("state.host_memory.available = lambda: 1 << 20", SAVE_ON_GPU)
+    assert missing.keys() == {"x", "v"} and "free host memory" in missing["x"]
 
 
-def test_device_that_others_wait_for(interpreter, tmp_path):
-    too_much, limited, fits, all_saved, limited_again = play(interpreter, tmp_path, "device-leaves",
-                                                             REITOS_DEVICE_MIB="8")
-    assert "MiB are on its devices, and the host has memory for no more than" in too_much
+def test_device_that_others_wait_for(run):
+    """The limits of each save do not hold, but the host's memory does."""
+    too_much, limited, fits, all_saved, limited_again = run("""
+        os.environ['REITOS_DEVICE_MIB'] = '8'
+        ns['x'], result = torch.ones(3_000_000).cuda(), []
+        for free in 10 << 20, 1 << 30:
+            state.host_memory.available = lambda: free
+            result += state.device_memory.lift_limits(), save()
+        state.device_memory.reset_limits()
+        result.append(save())""")
+    assert "free host memory allows saving only" in too_much
     assert limited == limited_again and "REITOS_DEVICE_MIB" in limited["x"]
     assert fits is None and all_saved == {}
 
 
-def test_device_memory_is_compared(interpreter, tmp_path):
+def test_device_memory_is_compared(run):
     """What is copied each time is not written each time, but once more after it was restored."""
-    read, edited, restored, edited_again = play(interpreter, tmp_path, "device-pieces")
+    read, edited, restored, edited_again = run("result = pieces('cuda')")
     assert max(read, edited, edited_again) < 200_000 < restored

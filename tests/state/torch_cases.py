@@ -84,7 +84,15 @@ case("memory_map", "open('t.bin', 'wb').write(bytes(80)); t = torch.from_file('t
 case("gradients", "x = torch.ones(3, requires_grad=True); (x * 2).sum().backward(); g = x.grad; y = torch.ones(2)",
      "(x * 3).sum().backward(); result = [x.grad.tolist(), g is x.grad, x.is_leaf, x.requires_grad, y.requires_grad, y.grad]")
 case("graph", "x = torch.ones(3, requires_grad=True); y = x * 2; loss = y.sum(); value = loss.item(); kept = loss.detach(); losses = [loss]; v = x[:2]",
-     "result = [value, kept.item(), x.tolist()]", y="MulBackward0 in an autograd graph", loss="detach()", losses="losses[0]", v="autograd graph")
+     "x.data[0] = 5; result = [value, kept.item(), losses[0] is loss, [(t.tolist(), t.requires_grad, t.is_leaf) for t in (x, y, loss, v)]]")
+case("graphs_of_unusual_tensors", """
+class T(torch.Tensor): pass
+x = torch.ones(2, 2, requires_grad=True); own = (x * x).as_subclass(T); sparse = x.to_sparse(); wide = x.sum().expand(3); z = (x * 1j).conj()
+kept = x * x; kept.retain_grad(); kept.register_hook(abs); kept.sum().backward(); a, b = x.unbind()
+with torch.no_grad(): row = kept[0]; stale = x[0]; x.add_(1)
+""", "result = [type(own) is T, kept.grad.tolist(), row._base is kept, [(repr(t.detach()), t.requires_grad) for t in (own, sparse, wide, z, kept, a, row, stale)]]")
+case("normalized_weights", "torch.manual_seed(1); net = torch.nn.utils.spectral_norm(torch.nn.Linear(2, 2)); net(torch.ones(2))",
+     "net(torch.ones(2)).sum().backward(); result = net.weight_orig.grad.tolist()")
 case("hooks_of_tensors", "got = []; x = torch.ones(2, requires_grad=True); h = x.register_hook(lambda g: got.append(g.tolist())); x.note = [1]",
      "(x * 3).sum().backward(); h.remove(); (x * 3).sum().backward(); result = [got, x.note]")
 case("inference", "with torch.inference_mode(): i = torch.ones(3)", "result = [i.tolist(), i.is_inference()]")

@@ -68,4 +68,5 @@ def main():
     print(json.dumps(globals()[mode](cases.CASES, folder)))
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -60,7 +60,7 @@ def load(source, namespace, shell=None, notes=None, into=None, packs=(), changes
     report = _state.decode(source, target, options)
     if changes is not None:
         changes.restored(target, report, options["info"], stay)
-    said += tensors.take_notes() + ambient.restore(state, parts=ambient.OPTIONS)
+    said += tensors.take_notes(target) + ambient.restore(state, parts=ambient.OPTIONS)
     live = shell or traits.shell_now()
     if into is not None:  # what other cells have left in this process
         said += modules.reset({*report, *(stay or ())}, ambient.libraries(state), namespace, live)

@@ -29,13 +29,14 @@ import threading
 import time
 import warnings
 
-from reitos.state import jax_parts, modules, names, settings, tensors, traits
+from reitos.state import cuda_random, jax_parts, modules, names, settings, tensors, torch_options, traits
+from reitos.state.errors import capture_errors, capture_setting
 from reitos.state.mark import import_module
 from reitos.state.save import class_name, find
 
 SECRET_NAME = re.compile(
-    "TOKEN|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH|COOKIE|_PAT$|_KEY$|_PWD$"
-    "|DSN|CONNECTION_?STRING|DATABASE_URL|WEBHOOK", re.I)
+    "TOKEN(?!I[SZ])|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH|COOKIE|_PAT$"
+    "|_KEY$|_PWD$|DSN|CONNECTION_?STRING|DATABASE_URL|WEBHOOK", re.I)
 SECRET_VALUE = re.compile(
     r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY|^eyJ"
     r"|\b(gh[pousr]_|github_pat_|sk-|xox[abprs]-|AKIA|ASIA|hf_|glpat-)\w{8}")
@@ -153,15 +154,20 @@ def restore_torch_random(state):
 
 def capture_cuda_random():
     torch = loaded("torch")
-    if torch and torch.cuda.is_initialized():
-        return [tensors.raw(s) for s in torch.cuda.get_rng_state_all()]
-    return None
+    return torch and cuda_random.capture_states(torch.cuda)
 
 
 def restore_cuda_random(states):
-    cuda = importlib.import_module("torch").cuda
-    for i, state in enumerate(states[:cuda.device_count()]):
-        cuda.set_rng_state(tensors.from_raw(state), i)
+    cuda_random.restore_states(importlib.import_module("torch").cuda, states)
+
+
+def capture_cuda_seeds():
+    torch = loaded("torch")
+    return torch and cuda_random.capture_pending(torch.cuda) or None
+
+
+def restore_cuda_seeds(calls):
+    cuda_random.restore_pending(importlib.import_module("torch").cuda, calls)
 
 
 def capture_tensorflow_random():
@@ -484,11 +490,11 @@ def restore_keras_precision(name):
 
 def capture_torch_options():
     torch = loaded("torch")
-    return torch and tensors.options(torch)
+    return torch and torch_options.capture(torch)
 
 
 def restore_torch_options(values):
-    tensors.set_options(importlib.import_module("torch"), values)
+    return torch_options.restore(importlib.import_module("torch"), values)
 
 
 def capture_sklearn():
@@ -510,10 +516,10 @@ def restore_jax(values):
 def object_options():
     """((library, name), value) of options that are no plain data, like functions that format numbers."""
     numpy = loaded("numpy")
-    found = {"numpy": numpy and {**numpy.get_printoptions(), "errcall": numpy.geterrcall()},
-             "pandas": pandas_options(), "matplotlib": matplotlib_options()}
-    for library, values in found.items():
-        for name, v in (values or {}).items():
+    found = {"numpy": lambda: numpy and {**numpy.get_printoptions(), "errcall": numpy.geterrcall()},
+             "pandas": pandas_options, "matplotlib": matplotlib_options}
+    for library, read in found.items():
+        for name, v in (capture_setting(f"{library} object options", read) or {}).items():
             if not plain(v):
                 yield (library, name), v
 
@@ -638,6 +644,15 @@ def restore_settings(unkept):
         return f"Library state may be missing; run these calls again: {gone}"
 
 
+def capture_failures():
+    return dict(capture_errors) or None
+
+
+def restore_failures(errors):
+    listing = ", ".join(f"{name.replace('_', ' ')} ({why})" for name, why in errors.items())
+    return f"Settings that could not be saved; set them again if you changed them: {listing}"
+
+
 def capture_excluded():
     return sorted(excluded) or None
 
@@ -659,9 +674,10 @@ def restore_kept(state):
 EARLY = ("path", "elsewhere", "folder", "environment", "backend")
 OPTIONS = ("ipython", "figures", "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options",
            "jax", "keras", "keras_precision")
-PARTS = ("modules", "own_modules", "running", "warnings", "logging", "decimal", "interpreter", "process",
-         "random", "numpy_random", "torch_random", "cuda_random", "tensorflow_random", "nested_loops",
-         "settings", "excluded", "kept")
+PARTS = ("failures",  # captured last
+         "modules", "own_modules", "running", "warnings", "logging", "decimal", "interpreter", "process",
+         "random", "numpy_random", "torch_random", "cuda_random", "cuda_seeds", "tensorflow_random",
+         "nested_loops", "settings", "excluded", "kept")
 CAPTURES = {part: globals()["capture_" + part]  # random numbers not beside what each cell changes
             for part in (*EARLY, *OPTIONS, *reversed(PARTS))}
 
@@ -760,10 +776,7 @@ begin()
 def capture(shell=None):
     state = {}
     for part, look in CAPTURES.items():
-        try:
-            v = look()
-        except Exception:  # a library of another version, or half imported
-            continue
+        v = capture_setting(part, look)
         if v is not None:
             state[part] = v
     if shell is not None:

@@ -196,7 +196,7 @@ class Watch:
     def begin(self, info):
         if self.active and not info.store_history:
             return  # a cell that another one runs
-        names = self.shell.user_ns.copy()  # at once: threads may change it
+        names = _state.without_inputs(self.shell.user_ns)  # at once: threads may change it
         self.info, self.before, self.notes = info, dict(zip(names, map(id, names.values()))), {}
         self.active = True
         _state.effects(self.notes)
@@ -227,7 +227,7 @@ class Watch:
         with contextlib.suppress(Exception):
             ns, before, code = self.shell.user_ns, self.before, self.code()
             reads, bound = names_of(code, ns) if code else ({ANYTHING}, ())
-            writes = {n for n, v in list(ns.items()) if before.get(n) != id(v)}
+            writes = {n for n, v in _state.without_inputs(ns).items() if before.get(n) != id(v)}
             writes.update(n for n in before if n not in ns)
             writes.update(bound)
             done = effects_of(self.notes)

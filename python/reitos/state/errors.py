@@ -4,6 +4,9 @@ import re
 
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|.)?|[\0-\x08\x0b-\x1f\x7f]")
 
+capture_errors = {}    # setting -> why its latest capture failed; saved, and reported by the restore
+restore_notes = set()  # notices about objects that were not restored exactly
+
 
 class Unsaveable(Exception):
     """Its text is the reason that the user is told."""
@@ -12,3 +15,14 @@ class Unsaveable(Exception):
 def readable(text):
     """Without colours and other control codes, which exceptions may have and some pages show as they are."""
     return ESCAPES.sub("", text)
+
+
+def capture_setting(name, read, *args):
+    """read(*args), or None if it fails. The failure is recorded and does not affect other settings."""
+    try:
+        value = read(*args)
+    except Exception as e:
+        capture_errors[name] = readable(f"{type(e).__name__}: {e}").partition("\n")[0][:200]
+        return None
+    capture_errors.pop(name, None)
+    return value

@@ -13,6 +13,7 @@ import sys
 import types
 import weakref
 
+from reitos import _state
 from reitos.state.mark import import_module
 from reitos.state.save import class_name, find, is_a
 
@@ -125,7 +126,8 @@ def tables_of(cls):
 def memories(namespace):
     """(name, {class of the notebook: what a library remembers of it})"""
     found = {}
-    for cls in [v for v in list(namespace.values()) if is_a(v, type) and class_name(v)[0] == "__main__"]:
+    values = _state.without_inputs(namespace).values()
+    for cls in [v for v in values if is_a(v, type) and class_name(v)[0] == "__main__"]:
         package = str(type(cls).__module__).partition(".")[0]
         with contextlib.suppress(Exception):  # an odd class of a library: its own code compares them
             for table in tables_of(cls) if package not in ("builtins", "abc", "__main__") else ():

@@ -20,7 +20,7 @@ import time
 import types
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import ambient, device_memory, modules, settings
+from reitos.state import ambient, autograd, device_memory, http_pools, modules, progress_bars, settings, workers
 from reitos.state.names import user_names
 from reitos.state.parts import waits_for_work
 
@@ -32,6 +32,11 @@ SHOWN_MAX = 5    # of one kind
 SERVICES = {"ipykernel", "IPython", "tornado", "zmq", "jupyter_client", "reitos", "tqdm", "debugpy",
             "_pydevd_bundle", "pydevd"}
 QUIET_DEVICES = re.compile(r"/dev/(null|zero|full|u?random|tty|ptmx|pts/.*|nvidia.*|kfd|dri/.*|dxg)")
+# Shared memory of PyTorch (saved with its tensors) and of CUDA, and the log of Hugging Face's downloader.
+QUIET_FILES = re.compile(r"/dev/shm/(torch_|cuda[._]).*|.*/xet/logs/xet_[^/]*\.log")
+# The CUDA driver opens these again in a new process. NCCL's sockets are absent on purpose: they belong to a
+# process group, which is not saved.
+DRIVER_SOCKETS = re.compile(r"@cuda-uvmfd-.*|(/var)?/run/nvidia-persistenced/socket")
 TCP_CLOSED = 7, 8  # states: not connected; ended by the peer
 
 
@@ -53,6 +58,12 @@ def descriptors():
     for name in os.listdir("/proc/self/fd"):
         with contextlib.suppress(OSError):  # the one that lists them
             yield int(name), os.fstat(int(name))
+
+
+def is_gpu_socket(address):
+    """Of the CUDA driver, its Multi-Process Service, or the gate."""
+    mps = os.path.join(os.environ.get("CUDA_MPS_PIPE_DIRECTORY") or "/tmp/nvidia-mps", "control")
+    return bool(DRIVER_SOCKETS.fullmatch(address)) or address in (mps, os.environ.get("REITOS_GATE_SOCKET"))
 
 
 def few(found, what):
@@ -92,7 +103,7 @@ class Idle:
 
     async def answer(self, content):
         try:
-            reasons = self.reasons()
+            reasons = self.reasons(content.get("wanted", False))
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()
             if not reasons and self.context is not None:
@@ -109,7 +120,10 @@ class Idle:
             device_memory.reset_limits()
         if not reasons and content.get("now") and time.monotonic() < content.get("until", 0):
             self.keeper.mark.set_request(MARK)
-            os._exit(0)  # nothing is tidied up: the state refers to what would be
+            try:
+                workers.unlink_semaphores()
+            finally:
+                os._exit(0)  # nothing else is tidied up: the state refers to what would be
         return {"reason": "; ".join(reasons)}
 
     def empty_devices(self):
@@ -137,10 +151,13 @@ class Idle:
 
     # ---- what prevents it ----
 
-    def reasons(self):
-        """Sentences; none when the process can be dropped at any time."""
-        return [*self.wishes(), *self.unsaved(), *self.children(), *self.files(),
-                *few(self.threads(), "thread"), *few(self.tasks(), "task"),
+    def reasons(self, wanted=False):
+        """Sentences; none when the process can be dropped at any time. `wanted`: to release devices or to
+        migrate, which matters more than an autograd graph that may never be used."""
+        idle = workers.find_idle()
+        return [*self.wishes(), *self.unsaved(), *(() if wanted else self.graphs()),
+                *self.children(idle.pids), *self.files(idle.paths),
+                *few(self.threads(idle.threads), "thread"), *few(self.tasks(), "task"),
                 *few(self.hooks(), "IPython hook"), *self.conversations()]
 
     def wishes(self):
@@ -170,7 +187,11 @@ class Idle:
         for name in modules.outdated():
             yield f"module {name} changed on disk after it was imported"
 
-    def children(self):
+    def graphs(self):
+        for name in autograd.variables_with_live_graphs(self.shell.user_ns)[:SHOWN_MAX]:
+            yield f"{name} has an autograd graph that backward() can still use; detach or delete it"
+
+    def children(self, ignored):
         """Also those whose parent has ended: the shim is theirs then, and ends them with the kernel."""
         found, me, shim = [], os.getpid(), os.getppid()
         mark = f"REITOS_KERNEL_ID={self.keeper.kernel}".encode()
@@ -178,7 +199,7 @@ class Idle:
             with contextlib.suppress(OSError, ValueError, IndexError), open(f"/proc/{name}/stat", "rb") as f:
                 title, _, rest = f.read().partition(b" (")[2].rpartition(b") ")
                 state, parent, _, session = rest.split()[:4]
-                if int(name) == me or state in b"ZX":
+                if int(name) == me or int(name) in ignored or state in b"ZX":
                     continue
                 ours = me in (int(parent), int(session))
                 if not ours and int(parent) == shim:
@@ -188,26 +209,29 @@ class Idle:
                     found.append(f"{name} ({title.decode(errors='replace')})")
         return few(found, "process")
 
-    def files(self):
+    def files(self, flushed):
         """Descriptors that lead out of the process."""
-        found = []
+        found, pooled = [], functools.cache(http_pools.idle_descriptors)
         for fd, st in descriptors():
             if self.own.get(fd) == (st.st_dev, st.st_ino):
                 continue
             with contextlib.suppress(OSError):
-                text = self.connection(fd) if stat.S_ISSOCK(st.st_mode) else self.written(fd, st)
-                if text:
+                is_socket = stat.S_ISSOCK(st.st_mode)
+                text = self.connection(fd) if is_socket else self.written(fd, flushed)
+                if text and not (is_socket and fd in pooled()):
                     found.append(text)
         return found[:SHOWN_MAX]
 
     @staticmethod
-    def written(fd, st):
+    def written(fd, flushed):
         path = os.readlink(f"/proc/self/fd/{fd}")
         with open(f"/proc/self/fdinfo/{fd}") as f:
             flags = int(re.search(r"flags:\s*(\d+)", f.read())[1], 8)
         if flags & os.O_ACCMODE == os.O_RDONLY or flags & os.O_PATH or not path.startswith("/"):
             return None
         if path.startswith("/memfd:") or QUIET_DEVICES.fullmatch(path):
+            return None
+        if path in flushed or QUIET_FILES.fullmatch(path):
             return None
         return f"file open for writing: {path}"
 
@@ -218,7 +242,7 @@ class Idle:
         with socket.socket(fileno=os.dup(fd)) as s:
             ends = [self.end(s.getsockname), self.end(s.getpeername)]
             if s.family == socket.AF_UNIX:
-                own = any(e.startswith(f"{self.kernel_ip()}-") for e in ends)
+                own = any(e.startswith(f"{self.kernel_ip()}-") or is_gpu_socket(e) for e in ends if e)
                 return None if own or ends == ["", ""] else f"socket open: {ends[1] or ends[0]}"
             if s.family not in (socket.AF_INET, socket.AF_INET6):
                 return None
@@ -238,19 +262,21 @@ class Idle:
             return ""
         if isinstance(address, tuple):
             return f"{address[0]}:{address[1]}"
-        return address.decode(errors="replace") if isinstance(address, bytes) else address
+        if isinstance(address, bytes):  # abstract: it starts with a NUL, and may be padded with more
+            return address.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
+        return address
 
     def kernel_ip(self):
         return self.keeper.app.ip
 
-    def threads(self):
+    def threads(self, ignored):
         """Python's, but those that serve the kernel and idle workers of a pool."""
         known, found = {t.ident: t for t in threading.enumerate()}, []
         for ident, frame in sys._current_frames().items():
             thread = known.get(ident)
             if thread is threading.main_thread() or ident == threading.get_ident():
                 continue
-            if self.is_service(thread, frame) or waits_for_work(frame):
+            if self.is_service(thread, frame) or waits_for_work(frame) or thread and thread in ignored:
                 continue
             found.append(thread.name if thread else str(ident))
         return found
@@ -311,7 +337,8 @@ class Idle:
 
     def conversations(self):
         """Of which a page holds the other end."""
-        comms = getattr(getattr(self.kernel, "comm_manager", None), "comms", None)
+        comms = getattr(getattr(self.kernel, "comm_manager", None), "comms", ())
+        comms = set(comms) - progress_bars.display_only_comms()
         if comms:
             yield f"{len(comms)} widget{'s' * (len(comms) > 1)} or other comms open"
         manager = getattr(getattr(self.kernel, "shell_channel_thread", None), "manager", None)

@@ -268,7 +268,7 @@ class Context:
         for x in waiting:
             q.put(x)
 
-    def make_context_variable(self, name, *default):
+    def make_context_variable(self, name, _name_again, *default):
         return contextvars.ContextVar(name, **dict(zip(("default",), default)))
 
     def fill_context_variable(self, v, value):

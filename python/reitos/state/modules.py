@@ -396,9 +396,8 @@ def place_comms(found):
 
 def options():
     from reitos.state import ambient
-    with contextlib.suppress(Exception):  # a library of another version, or half imported
-        for name, v in ambient.object_options():
-            yield OPTION + " ".join(name), v
+    for name, v in ambient.object_options():
+        yield OPTION + " ".join(name), v
 
 
 # ---- all ----

@@ -4,6 +4,8 @@ import functools
 import re
 import sys
 
+from reitos import _state
+
 # Bound anew by every shell. The numbered inputs are kept as IPython's state (ambient.py).
 KERNEL_NAMES = {"_ih", "_oh", "_dh", "_sh", "_i", "_ii", "_iii", "get_ipython", "__builtin__", "__builtins__",
                 "__name__", "__package__", "__loader__", "__spec__", "__session__"}
@@ -41,7 +43,7 @@ def is_name(key):
 
 def keys(namespace):
     """(name, key, value) of what code has by globals() only, like globals()["a b"] or globals()[1]."""
-    for key in [k for k in list(namespace) if not is_name(k)]:
+    for key in [k for k in _state.without_inputs(namespace) if not is_name(k)]:
         plain = type(key) in (str, int, float, bool, bytes, type(None))
         yield f"key {key!r}" if plain else f"key {object.__repr__(key)}", key, namespace.get(key)
 
@@ -53,7 +55,7 @@ def user_names(namespace, shell=None):
     results = namespace.get("_oh") if shell is not None else None
     shown = {id(v) for v in results.values()} if isinstance(results, dict) else set()
     found = {}
-    for name, value in list(namespace.items()):
+    for name, value in _state.without_inputs(namespace).items():
         if not is_name(name):
             continue
         name = str.__str__(name)  # it may be one of NumPy's

@@ -290,5 +290,7 @@ def patched(namespace):
         v = ABSENT if at is None else value_at(at, attribute)
         if v is ABSENT or (module == "sys" and attribute in OF_THE_PROCESS):
             continue
+        if (module, name) == ("torch.backends.cuda", "matmul") and attribute.startswith(("allow_", "fp32_")):
+            continue  # they overwrite each other; torch_options.py restores them in the right order
         if start.before.get(where, start) is not v or type(v) in (list, dict, set):  # `module.names += [1]`
             yield ".".join(filter(None, where)), v

@@ -20,7 +20,7 @@ import types
 import weakref
 from collections import OrderedDict
 
-from reitos.state import jax_parts, outside, parts
+from reitos.state import http_pools, jax_parts, outside, parts, progress_bars, workers
 from reitos.state.errors import Unsaveable, readable
 from reitos.state.parts import ClassDict, Globals, Memory, PandasRefs, cell_content, class_content
 
@@ -48,6 +48,7 @@ REFUSED_NAMED = {
     ("selectors", "BaseSelector"): "selector", ("_ctypes", "_SimpleCData"): "ctypes object",
     ("_ctypes", "Structure"): "ctypes object", ("_ctypes", "Array"): "ctypes object",
     ("_ctypes", "_Pointer"): "ctypes object", ("_ctypes", "CFuncPtr"): "ctypes function",
+    ("torch.utils.data.dataloader", "_BaseDataLoaderIter"): "DataLoader iterator",
     ("psutil", "Process"): "process",
     ("unittest.mock", "Base"): "mock",
 }
@@ -56,6 +57,11 @@ CYTHON_VIEWS = {"memoryview", "_memoryviewslice"}  # each library has its own
 # ModelData looks for the names in a formula where the notebook's are not.
 BY_ATTRIBUTES = {("bs4", "BeautifulSoup"), ("keras.src.saving.keras_saveable", "KerasSaveable"),
                  ("plotly.basedatatypes", "BaseFigure"), ("statsmodels.base.data", "ModelData")}
+# Saved without the resources that they recreate on demand: each function returns the attributes to save.
+TRIMMED = {("torch.utils.data.dataloader", "DataLoader"): workers.loader_attributes,
+           ("torch.utils.tensorboard.writer", "SummaryWriter"): workers.summary_writer_attributes,
+           ("tqdm.notebook", "TqdmHBox"): progress_bars.box_attributes,
+           ("urllib3.connectionpool", "HTTPConnectionPool"): http_pools.pool_attributes}
 FORMULAS = "patsy."  # whose objects refuse to be saved
 IN_MEMORY = {("_io", "StringIO"), ("_io", "BytesIO")}  # files by class only
 # Of whose instances one is the process's, and has its state there: `from random import choice` is its method.
@@ -207,6 +213,15 @@ def singletons(tp):
     return {i: where for i, where in found.items() if i not in later} or None
 
 
+def is_module_wrapper(m, name):
+    """An object that a library puts in sys.modules in place of its own module, like torch.backends.cudnn."""
+    if type(name) is not str or type(sys.modules.get(name)) is not type(m):
+        return False
+    package = name.partition(".")[0]
+    return (str(class_name(type(m))[0]).partition(".")[0] == package
+            and getattr(sys.modules.get(package), "__spec__", None) is not None)
+
+
 def make(tag, args, state=None):
     return AS_MAKE, tag, args, state
 
@@ -249,7 +264,17 @@ class Handlers:
                 break
             if name in NAMED:
                 return BY_HANDLER, self.bound(NAMED[name])
+            if name in TRIMMED and self.by_class(tp)[0] == BY_PLAIN:
+                return BY_HANDLER, functools.partial(self.trimmed, TRIMMED[name])
         return self.by_class(tp)
+
+    def trimmed(self, attributes_of, v):
+        return make("derived", (type(v), object, ()), (attributes_of(v), self.slots(v)))
+
+    def progress_bar(self, v):
+        if progress_bars.is_closed(v):  # tqdm.__new__() would reserve a line of output for it
+            return self.trimmed(progress_bars.closed_bar_attributes, v)
+        return AS_REDUCE, (copyreg.__newobj__, (type(v),), vars(v))
 
     def bound(self, handler):
         return getattr(self, handler) if type(handler) is str else functools.partial(handler, self)
@@ -486,6 +511,8 @@ class Handlers:
         name = vars(m).get("__name__")
         if m is sys.modules.get(name) and (name == "__main__" or vars(m).get("__spec__") is not None
                                            or name in sys.builtin_module_names):
+            return AS_MODULE, name
+        if is_module_wrapper(m, name):
             return AS_MODULE, name
         skip = ("__builtins__", "__loader__", "__spec__")
         state = {k: v for k, v in vars(m).items() if k not in skip}
@@ -927,7 +954,7 @@ NAMED = {
     ("logging", "FileHandler"): "log_file",
     ("_thread", "_local"): lambda self, v: make("thread_local", *parts.thread_local(v)),
     ("concurrent.futures.thread", "ThreadPoolExecutor"): lambda self, v: (AS_REDUCE, parts.executor(v)),
-    ("tqdm.std", "tqdm"): lambda self, v: (AS_REDUCE, (copyreg.__newobj__, (type(v),), vars(v))),
+    ("tqdm.std", "tqdm"): "progress_bar",
     ("weakref", "WeakMethod"): "weak_method", ("matplotlib", "RcParams"): "settings",
     ("weakref", "WeakValueDictionary"): "weak_container",
     ("weakref", "WeakKeyDictionary"): "weak_container",

@@ -108,10 +108,10 @@ story("future_statements", "from __future__ import annotations\n__file__ = 'a.ip
 story("reset", "rs1 = 1; rs2 = [2]", "%reset -f", "rs3 = 3", check="result = [n for n in ('rs1', 'rs2', 'rs3') if n in globals()]", alone=True)
 story("results", "[1, 2]", "ra = _", "_2.append(3)", "'last'", check="result = [ra, ra is Out[2], Out[2] is _2, _, In[2:5], len(Out)]", alone=True)
 story("cell_that_fails", "# raises\nfa = 1; fb = [2]\n1 / 0\nfc = 3", check="result = [fa, fb, 'fc' in globals()]")
-story("thread_goes_on", "import threading, time\nthl = []\ndef thw():\n    time.sleep(0.2); thl.append(1)\nthreading.Thread(target=thw).start()", "time.sleep(0.4)", check="result = thl")
-story("thread_between_cells", "import threading, time\nbtl = []; btt = [0]\ndef btw():\n    time.sleep(0.15); btl.append(1)\nthreading.Thread(target=btw).start()",
-      "btt_ = 1; import time; time.sleep(0.3)", "btt__ = 2", check="result = btl")
-story("task_goes_on", "import asyncio\nasl = []\nasync def asw():\n    await asyncio.sleep(0.1); asl.append(1)\nasyncio.create_task(asw()); None", "await asyncio.sleep(0.3)", check="result = asl")
+story("thread_goes_on", "import threading, time\nthl = []\ndef thw():\n    time.sleep(0.2); thl.append(1)\nthreading.Thread(target=thw).start()", "while not thl: time.sleep(0.01)", check="result = thl")
+story("thread_between_cells", "import threading, time\nbtl = []; btt = [0]\ndef btw():\n    time.sleep(0.15); btl.append(1)\nthreading.Thread(target=btw, name='btw').start()",
+      "btt_ = 1; [t.join() for t in threading.enumerate() if t.name == 'btw']; None", "btt__ = 2", check="result = btl")
+story("task_goes_on", "import asyncio\nasl = []\nasync def asw():\n    await asyncio.sleep(0.1); asl.append(1)\nasyncio.create_task(asw()); None", "while not asl: await asyncio.sleep(0.01)", check="result = asl")
 story("saving_runs_nothing", """
 svl = []
 class Sv:

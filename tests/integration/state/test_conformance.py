@@ -246,7 +246,7 @@ def compare(story, o):
     missing = {n: o["missing"][n] for n in ours & o["missing"].keys()}
     assert missing.keys() == story.missing.keys(), missing
     for name, part in story.missing.items():
-        assert part in missing[name] and name not in here and "missing: " in o["notice"]
+        assert part in missing[name] and name not in here and "Not restored: " in o["notice"]
     for name in [n for n in there if n in ours]:
         assert here.get(name, [0])[0] == there[name][0], (name, difference(here.get(name), there[name]))
     (killed, said), (plain, expected) = o["checks"][story.name]
@@ -258,9 +258,9 @@ LARGE = ("address_used_again", "write_through_a_view", "write_by_c_code", "write
          "buffer_that_moved")
 
 
-@pytest.mark.parametrize("how", [{"env": {"REITOS_STATE_PAGES": "off"}},
-                                 {"under": [sys.executable, REPO / "tests/lib/forbid.py"]}],
-                         ids=["switched off", "forbidden"])
+@pytest.mark.parametrize("how", [
+    pytest.param({"env": {"REITOS_STATE_PAGES": "off"}}, marks=pytest.mark.extended),
+    {"under": [sys.executable, REPO / "tests/lib/forbid.py"]}], ids=["switched off", "forbidden"])
 def test_without_watched_pages(how, daemon_factory):
     """Large buffers are hashed where Linux does not tell which pages were written."""
     d = daemon_factory(python=str(VENV / "bin/python"), **how)

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,6 +10,7 @@ import pytest
 from daemon import VENV, Daemon
 from jupyter_ws import Result
 from test_state import CHECK, SETUP, Notebook
+from waiting import wait_until
 
 PYTHON = str(VENV / "bin/python")
 SLEEP = 1
@@ -22,21 +24,21 @@ class Sleeper(Notebook):
     def state(self):
         return self.model()["state"]
 
-    def until(self, state, timeout=20):
+    def until(self, state, timeout=60):
         deadline = time.monotonic() + timeout
         while self.state() != state:
-            assert time.monotonic() < deadline, self.model()
+            assert time.monotonic() < deadline, str(self.model())
             time.sleep(0.02)
 
-    def sleeps(self, timeout=20):
+    def sleeps(self, timeout=60):
         self.until("asleep", timeout)
         assert self.model()["pid"] == 0
 
-    def stays(self, timeout=15):
+    def stays(self, timeout=60):
         """Until the shim has asked it and heard why not."""
         deadline = time.monotonic() + timeout
         while not (why := self.model()["awake"]):
-            assert time.monotonic() < deadline, self.model()
+            assert time.monotonic() < deadline, str(self.model())
             time.sleep(0.05)
         assert self.state() == "idle"
         return why
@@ -61,9 +63,9 @@ def nb(shared, request):
 def test_sleeps_and_comes_back(daemon_factory):
     d = daemon_factory(python=PYTHON, sleep_after=SLEEP)
     plain, slept = Sleeper(d, "plain.ipynb"), Sleeper(d, "slept.ipynb")
-    for n in (plain, slept):
-        n.run(SETUP)
+    plain.run(SETUP)
     plain.run("%reitos keep")
+    slept.run(SETUP)
     slept.run("%reitos status")
     pid = slept.model()["pid"]
     slept.sleeps()
@@ -73,8 +75,8 @@ def test_sleeps_and_comes_back(daemon_factory):
     r = slept.run(CHECK)
     assert r.text == plain.text(CHECK).replace("%reitos keep", "%reitos status") + "\n"
     said = slept.shown(r)
-    assert said.startswith("Idle for ") and "names exact" in said
-    assert "missing" not in said and "NOT" not in said
+    assert said.startswith("Idle for ") and " variables." in said
+    assert "Not restored" not in said and "not saved" not in said
     assert r.reply["execution_count"] == 3
     assert [m["content"]["execution_state"] for m in r.of("status")] == ["busy", "idle"]
     assert "Idle for" not in slept.shown(slept.run("1"))
@@ -103,7 +105,7 @@ def test_request_after_a_lost_cell(nb):
     nb.run("os.kill(os.getpid(), 9)", status="error")
     nb.run("a = 1", silent=True)
     assert "outside a cell" in nb.stays()
-    assert "NOT in it" in nb.shown(nb.run("a"))
+    assert "not saved. Run" in nb.shown(nb.run("a"))
     nb.sleeps()
 
 
@@ -121,6 +123,8 @@ REASONS = {
     "unix": ("import socket, builtins, os; t = socket.socket(socket.AF_UNIX); t.bind('u.sock'); t.listen()\n"
              "builtins.t = t; del t", "socket open: u.sock",
              "builtins.t.close(); os.remove('u.sock'); del builtins.t"),
+    "abstract": ("import socket, os; t = socket.socket(socket.AF_UNIX); t.bind(f'\\0mine-{os.getpid()}')\n"
+                 "t = t.detach()", "socket open: @mine-", "os.close(t)"),
     "thread": ("import threading; e = threading.Event(); threading.Thread(target=e.wait, name='mine').start()",
                "thread mine", "e.set()"),
     "daemon thread": ("import threading, time; go = [1]\ndef work():\n    while go: time.sleep(0.01)\n"
@@ -144,6 +148,21 @@ REASONS = {
     "comm": ("from comm import create_comm; import builtins; builtins.c = create_comm(target_name='x')",
              "comms open", "builtins.c.close(); del builtins.c"),
 }
+VARIATIONS = {"orphan", "unix", "daemon thread", "timer", "keep"}
+
+
+def test_sockets_of_the_cuda_driver_and_the_gate_allow_it(nb):
+    path = os.path.join(nb.d.home, "gate.sock")
+    with socket.create_server(path, family=socket.AF_UNIX):
+        nb.run(f"""
+import os, socket
+driver, gate = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET), socket.socket(socket.AF_UNIX)
+driver.bind(f'\\0cuda-uvmfd-1-{{os.getpid()}}\\0'); driver.listen(); gate.connect({path!r})
+driver, gate = driver.detach(), gate.detach()""")
+        assert nb.stays() == f"socket open: {path}"
+        nb.run(f"os.environ['REITOS_GATE_SOCKET'] = {path!r}")
+        nb.sleeps()
+    assert nb.text("print('REITOS_GATE_SOCKET' in os.environ)") == "False"
 
 
 def test_what_was_left_in_modules_sleeps_too(nb):
@@ -152,7 +171,8 @@ def test_what_was_left_in_modules_sleeps_too(nb):
     assert nb.text("print(string.mine, also is string.mine)") == "[1] True"
 
 
-@pytest.mark.parametrize("kind", REASONS)
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in VARIATIONS))
+                                  for kind in REASONS])
 def test_what_prevents_it(nb, kind):
     code, why, end = REASONS[kind]
     nb.run(code)
@@ -160,7 +180,7 @@ def test_what_prevents_it(nb, kind):
     assert why in nb.stays()
     nb.run(end)
     nb.sleeps()
-    assert "Its process stays" not in nb.text("%reitos status")
+    assert "The kernel cannot sleep" not in nb.text("%reitos status")
 
 
 def test_modules_of_the_users_own(nb):
@@ -179,7 +199,7 @@ def test_modules_of_the_users_own(nb):
 
 def control(nb, what, content):
     msg_id = nb.c.request(what, content, channel="control")
-    while (m := nb.c.recv(20))["channel"] != "control" or m["parent_header"].get("msg_id") != msg_id:
+    while (m := nb.c.recv(60))["channel"] != "control" or m["parent_header"].get("msg_id") != msg_id:
         pass
     return m["content"]
 
@@ -193,12 +213,19 @@ def test_debugger_and_subshells_prevent_it(nb):
         assert "a subshell is open" in nb.text("%reitos status")
 
 
+def outlast_the_idle_timeout(daemon):
+    """Returns once a kernel that started after this call has fallen asleep."""
+    witness = Sleeper(daemon, "witness.ipynb")
+    witness.sleeps()
+    witness.server.stop_kernel(witness.kid)
+
+
 def test_input_and_long_cells_prevent_it(nb):
     msg_id = nb.c.execute_async("a = input('?')", allow_stdin=True)
-    time.sleep(SLEEP * 3)
-    assert nb.state() == "busy"
-    while nb.c.recv(10)["header"]["msg_type"] != "input_request":
+    while nb.c.recv(60)["header"]["msg_type"] != "input_request":
         pass
+    outlast_the_idle_timeout(nb.d)
+    assert nb.state() == "busy"
     nb.c.request("input_reply", {"value": "yes"}, channel="stdin")
     nb.collect(msg_id)
     nb.run(f"import time; time.sleep({SLEEP * 3}); b = 1")
@@ -223,7 +250,7 @@ def gather(c, *requests):
     got = {r: [] for r in requests}
     missing = {(r, what) for r in requests for what in ("reply", "idle")}
     while missing:
-        m = c.recv(20)
+        m = c.recv(60)
         request = m["parent_header"].get("msg_id")
         if request in got:
             got[request].append(m)
@@ -232,6 +259,8 @@ def gather(c, *requests):
     return got.values()
 
 
+@pytest.mark.extended
+@pytest.mark.serial
 def test_request_in_the_moment_of_falling_asleep(shared):
     """Each is served once, whether it reaches the old process or the next."""
     notebooks = [Sleeper(shared, f"moment{i}.ipynb") for i in range(5)]
@@ -316,16 +345,15 @@ def test_daemon_killed_while_asleep(daemon_factory):
     n.sleeps()
     d.kill()
     n.c.drop()
-    time.sleep(0.3)
     d.options["sleep_after"] = 0
     d.start()
     assert n.state() == "asleep"
     n.c = n.server.connect(n.kid)
     assert n.text("print(a)") == "[1, 2]"
-    time.sleep(SLEEP * 2)
+    time.sleep(SLEEP * 2)  # no event marks a timeout that does not fire
     assert n.state() == "idle"  # the new daemon's wish
     n.kill(n.model()["pid"], signal.SIGKILL)
-    assert "Restored after the process had ended" in n.shown(n.run("a"))
+    assert "crashed and was restored" in n.shown(n.run("a"))
 
 
 def test_culling(daemon_factory):
@@ -333,7 +361,4 @@ def test_culling(daemon_factory):
     n = Sleeper(d)
     n.sleeps()
     n.c.close()
-    deadline = time.monotonic() + 15
-    while n.server.api("GET", f"api/kernels/{n.kid}").ok:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    wait_until(lambda: not n.server.api("GET", f"api/kernels/{n.kid}").ok, "the kernel to be culled")

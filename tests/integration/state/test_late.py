@@ -4,13 +4,13 @@ the kernel never makes a value because it is idle: whatever is there was needed.
 import json
 import random
 import sys
-import time
 
 import pytest
 from daemon import REPO, VENV, Daemon
 from live_notebook import Notebook
 from test_checkout import DESCRIBE, difference
 from test_conformance import NOT_SAVED
+from waiting import wait_until
 
 sys.path.insert(0, str(REPO / "tests/state"))
 
@@ -72,13 +72,13 @@ def test_only_what_a_cell_may_use_is_made(nb):
     nb.die()
     r = nb.run("1 + 1")
     assert nb.made() == ["max"], "a name that hides a builtin one cannot wait"
-    assert "in a moment: 5 names" in nb.shown(r)
+    assert "on first use: 5 variables" in nb.shown(r)
     assert nb.text("print(f())") == "b" and nb.made() == ["max", "b"]
     assert nb.text("print(e[0] is c, a.name)") == "True a" and nb.made() == ["max", "b", "a", "c"]
-    assert "in a moment: 1 name" in nb.text("%reitos status")
+    assert "on first use: 1 variable" in nb.text("%reitos status")
     names = ["Seen", *"abcd", "f", "g", "e", "max"]
     assert nb.text(f"print([n for n in globals() if n in {names}])") == str(names)
-    assert "in a moment" not in nb.text("%reitos status") and nb.made()[-1] == "d"
+    assert "on first use" not in nb.text("%reitos status") and nb.made()[-1] == "d"
 
 
 WAYS = {
@@ -118,7 +118,7 @@ def test_name_that_nobody_has_foreseen(nb):
     nb.die()
     source = "print(getattr(P, '__sub' + 'classes__')()[0]().run())"
     r = nb.c.execute(source)
-    assert r.reply["ename"] == "NameError" and "a was still to be loaded" in r.text
+    assert r.reply["ename"] == "NameError" and "a had not been loaded yet" in r.text
     assert nb.text(source) == "a"
 
 
@@ -147,7 +147,7 @@ def test_names_that_hide_commands(nb):
     nb.run("rm[0] = 2")
     nb.run("greet[0] = 2")
     assert "[2]" in str(nb.run("env").of("execute_result"))
-    assert "in a moment: 1 name." in nb.text("%reitos status")
+    assert "on first use: 1 variable." in nb.text("%reitos status")
     assert nb.text("print(rm, greet)") == "[2] [2]"
 
 
@@ -200,8 +200,7 @@ def test_interrupted_while_values_are_made(nb):
     nb.die()
     nb.run("1")
     begun = nb.c.execute_async("print(len(slow)); done = True")
-    while not nb.made():
-        time.sleep(0.02)
+    wait_until(nb.made, "the first value")
     nb.server.api("POST", f"api/kernels/{nb.kid}/interrupt")
     r = nb.collect(begun)
     assert r.status == "error" and r.reply["ename"] == "KeyboardInterrupt" and len(nb.made()) < 30
@@ -213,10 +212,10 @@ def test_missing_is_told_before_the_cell(nb):
     with open(nb.folder + "/seen.py", "a") as f:
         f.write("class Gone(Seen): pass\n")
     nb.run("import seen\na = seen.Gone('a'); b = 1")
-    nb.die()
     with open(nb.folder + "/seen.py", "w") as f:
         f.write(SEEN)
-    assert "missing" not in nb.shown(nb.run("b"))
+    nb.die()
+    assert "Not restored" not in nb.shown(nb.run("b"))
     r = nb.c.execute("a")
     assert r.reply["ename"] == "NameError" and "a is missing: AttributeError" in nb.shown(r)
     assert "a (AttributeError" in nb.text("%reitos status")
@@ -235,9 +234,10 @@ def test_restoring_is_no_change(daemon_factory):
     nb.kill(pid)
     nb.run("n = 2")
     nb.calm()
-    time.sleep(0.3)
     assert nb.log()["head"] == 3
-    nb.run("threading.Timer(0.5, lambda: a.update(k=1)).start()")
+    nb.run("os.mkfifo('go'); threading.Thread(target=lambda: a.update(k=os.close(os.open('go', 0)))).start()")
+    nb.settle(4)
+    open(nb.folder + "/go", "w").close()
     nb.settle(5)
     assert nb.log()["versions"][0]["summary"] == "(found when the kernel was idle)"
     nb.server.stop_kernel(nb.kid)
@@ -263,7 +263,7 @@ def test_printing_changes_what_was_restored(daemon_factory):
 NOT_KEPT = ("for i in ()", "memo", "each", "iter(", "next(")
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.extended) for n in (1, 2))])
 def test_random_notebook_that_dies(daemon_factory, seed):
     """Beside the same one that does not."""
     d = daemon_factory(python=str(VENV / "bin/python"), env={"REITOS_STATE_LATE": "0"})

@@ -9,6 +9,8 @@ import pytest
 from daemon import REPO, VENV, Daemon
 from live_notebook import Notebook
 
+pytestmark = pytest.mark.extended
+
 JAX = REPO / "build/venv-jax"
 TENSORFLOW = os.environ.get("REITOS_TENSORFLOW_PYTHON")
 
@@ -141,6 +143,6 @@ def test_goes_on(library, what):
     killed.kill(killed.pid())
     r = killed.run(check)
     assert r.text == plain.text(check) + "\n"
-    assert "missing" not in killed.shown(r)
+    assert "Not restored" not in killed.shown(r)
     for n in plain, killed:
         n.server.stop_kernel(n.kid)

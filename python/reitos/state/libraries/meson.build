@@ -1,13 +1,20 @@
 library_files = files(
+  'autograd.py',
+  'cuda_random.py',
   'device_memory.py',
+  'http_pools.py',
   'jax_parts.py',
   'outside.py',
   'parts.py',
+  'pinned_memory.py',
+  'progress_bars.py',
   'registries.py',
   'settings.py',
   'tensors.py',
+  'torch_options.py',
   'traits.py',
   'unseen.py',
+  'workers.py',
 )
 foreach f : library_files
   fs.copyfile(f)

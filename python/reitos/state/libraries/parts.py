@@ -78,17 +78,20 @@ def compares(key):
 
 def waiting(q):
     """What is in a SimpleQueue; what was taken out of it may still be before that."""
-    found = [x for x in gc.get_referents(q) if x is not type(q)]
+    found = gc.get_referents(q)[:-1]  # the last one is its type
     if sys.version_info < (3, 13):
         found = found[0]
     return found[len(found) - q.qsize():]
 
 
 def context_variable(v):
-    """(name and default, what it is set to)"""
-    default = [x for x in gc.get_referents(v) if x is not type(v)]
+    """(name and default, what it is set to). The image format has the name twice."""
+    try:
+        default = [contextvars.Context().run(v.get)]
+    except LookupError:
+        default = []
     context = contextvars.copy_context()
-    return (v.name, *default), [context[v]] if v in context else []
+    return (v.name, v.name, *default), [context[v]] if v in context else []
 
 
 def thread_local(v):
@@ -117,7 +120,7 @@ def executor(v):
 def vectorized(f):
     """Arguments of make_vectorized(): a function that np.frompyfunc() or np.vectorize() has made."""
     inner = [x for x in gc.get_referents(f) if callable(x)]
-    if len(inner) != 1 or not f.__name__.endswith(" (vectorized)"):
+    if len(inner) != 1 + callable(f.identity) or not f.__name__.endswith(" (vectorized)"):
         return None
     return inner[0], f.nin, f.nout, f.identity
 

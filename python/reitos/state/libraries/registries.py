@@ -6,7 +6,6 @@ What it has entered in one table is saved as one dict, under the name that the t
 """
 
 import atexit
-import contextlib
 import copyreg
 import csv
 import functools
@@ -15,6 +14,7 @@ import os
 import sys
 
 from reitos.state import jax_parts
+from reitos.state.errors import capture_setting
 
 DIALECT = ("delimiter", "doublequote", "escapechar", "lineterminator", "quotechar", "quoting",
            "skipinitialspace", "strict")
@@ -154,15 +154,11 @@ def own(name):
 def entries():
     """(name, dict) of those that there are."""
     for name in TABLES:
-        with contextlib.suppress(Exception):  # a library of another version, or an odd thing in its table
-            found = own(name)
-            if found:
-                yield name, found
+        if found := capture_setting(f"registry {name}", own, name):
+            yield name, found
     for name, (look, _, _) in OTHERS.items():
-        with contextlib.suppress(Exception):  # as above
-            found = look()
-            if found:
-                yield name, found
+        if found := capture_setting(f"registry {name}", look):
+            yield name, found
 
 
 def knows(name):
@@ -175,8 +171,9 @@ def put(name, found):
             OTHERS[name][1](key, v)
         return
     module, table, _ = TABLES[name]
-    table(importlib.import_module(module)).update(found)
+    target = table(importlib.import_module(module))
     for key, f in found.items():
+        target[key] = f  # update() would not invalidate matplotlib's colour cache
         if name == "sqlite3.adapters":
             sys.modules[module].register_adapter(key[0], f)
         elif name == "copyreg":
@@ -191,4 +188,8 @@ def take_back(name):
             take_out(key)
         return
     for key in list(own(name)):
-        del TABLES[name][1](sys.modules[TABLES[name][0]])[key]
+        m = sys.modules[TABLES[name][0]]
+        table = TABLES[name][1](m)
+        del table[key]
+        if name == "matplotlib.colors" and key in m.BASE_COLORS:  # seaborn redefines these
+            table[key] = m.BASE_COLORS[key]

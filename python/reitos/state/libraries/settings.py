@@ -19,6 +19,7 @@ import threading
 import types
 from functools import cached_property
 
+from reitos import _state
 from reitos.state import jax_parts, patches, unseen
 from reitos.state.mentions import codes
 from reitos.state.save import ABSENT, MRO, class_name, find, has_attributes, is_a, lookup, own_modules, shared
@@ -418,7 +419,7 @@ def kept(where, key, value, others, namespace):
     """Whether a value that is new at a place can be set there in another process."""
     known = start.older.get((where, key))
     if known is None or known[0] is not value:
-        named = set(map(id, namespace.values()))
+        named = set(map(id, _state.without_inputs(namespace).values()))
         box = [value]
         del value
         fine = alone(box[:], others + 1, named)

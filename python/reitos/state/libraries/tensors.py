@@ -4,19 +4,19 @@ A tensor is a window onto a storage, and storages share memory with NumPy arrays
 an array of bytes, once, and large ones are watched, compared and mapped as other arrays are. What is on a
 device is copied to the host first (device_memory.py).
 
-What an autograd graph leads to is not saved: without the graph, gradients would come out wrong unseen.
+A tensor with an autograd graph is saved by value (autograd.py).
 """
 
 import contextlib
 import ctypes
 import functools
-import os
 import re
+import sys
 import weakref
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import device_memory
-from reitos.state.errors import Unsaveable
+from reitos.state import autograd, cuda_random, device_memory, pinned_memory
+from reitos.state.errors import Unsaveable, restore_notes
 from reitos.state.save import AS_ALIAS, AS_GLOBAL, AS_REDUCE, Memory, make, slots_of
 
 FILE_MAP = re.compile(r"(\w+)-(\w+) ...s \S+ \S+ \d+ +(?!/dev/shm/torch_|/dev/zero)/")
@@ -43,55 +43,12 @@ def from_raw(data):
     return torch.frombuffer(bytearray(data), dtype=torch.uint8)
 
 
-# ---- what belongs to the process: name -> (how it is asked for, how it is set), all plain data ----
-
-CPUS = os.cpu_count()
-PRINT = "precision", "threshold", "edgeitems", "linewidth", "sci_mode"
-
-
-def set_hook(torch, number):
-    torch.utils.hooks.RemovableHandle.next_id = number
-
-
-def cudnn(name):
-    return lambda t: getattr(t.backends.cudnn, name), lambda t, v: setattr(t.backends.cudnn, name, v)
-
-
-OPTIONS = {
-    "dtype": (lambda t: str(t.get_default_dtype())[6:], lambda t, v: t.set_default_dtype(getattr(t, v))),
-    "device": (lambda t: str(t.get_default_device()), lambda t, v: t.set_default_device(v)),
-    "gradients": (lambda t: t.is_grad_enabled(), lambda t, v: t.set_grad_enabled(v)),
-    "anomalies": (lambda t: t.is_anomaly_enabled(), lambda t, v: t.autograd.set_detect_anomaly(v)),
-    "deterministic": (lambda t: t.get_deterministic_debug_mode(),
-                      lambda t, v: t.set_deterministic_debug_mode(v)),
-    "precision": (lambda t: t.get_float32_matmul_precision(), lambda t, v: t.set_float32_matmul_precision(v)),
-    "threads": (lambda t: [t.get_num_threads(), CPUS],  # another machine has others
-                lambda t, v: v[1] == CPUS and t.set_num_threads(v[0])),
-    "print": (lambda t: {k: getattr(t._tensor_str.PRINT_OPTS, k) for k in PRINT},
-              lambda t, v: t.set_printoptions(**v)),
-    "next hook": (lambda t: t.utils.hooks.RemovableHandle.next_id, set_hook),  # or it replaces an old one
-    **{f"cudnn {n}": cudnn(n) for n in ("enabled", "benchmark", "deterministic")},
-}
-
-
-def options(torch):
-    found = {}
-    for name, (ask, _) in OPTIONS.items():
-        with contextlib.suppress(AttributeError):  # another version
-            found[name] = ask(torch)
-    return found
-
-
-def set_options(torch, wanted):
-    now = options(torch)
-    for name, v in wanted.items():
-        if name in now and now[name] != v:
-            OPTIONS[name][1](torch, v)
-
-
-def take_notes():
-    """Sentences on what was restored otherwise than it was."""
-    return device_memory.take_notes()
+def take_notes(namespace=None):
+    """Sentences on what was restored otherwise than it was. `namespace`: by default the notebook's."""
+    notes = sorted(restore_notes)
+    restore_notes.clear()
+    namespace = vars(sys.modules["__main__"]) if namespace is None else namespace
+    return [*device_memory.take_notes(), *autograd.take_notes(namespace), *notes]
 
 
 # ---- saving ----
@@ -108,31 +65,36 @@ class Tensors:
         self.storages = {}  # by id: the one Python object that stands for it, and its bytes
         self.memories = {}
         self.copier = device_memory.Copier()
+        self.may_be_pinned = pinned_memory.in_use()
 
     def tensor(self, v):
         with self.torch._C.DisableTorchFunction():  # it is the notebook's, where a class has its own
-            if v.grad_fn is not None:
-                raise Unsaveable(f"result of {type(v.grad_fn).__name__} in an autograd graph, which cannot be "
-                                 "saved; detach() gives its value alone")
+            graph = autograd.graph_status(v)
+            if graph == autograd.LIVE:
+                autograd.saved_live[id(v)] = v
             if v.layout is not self.torch.strided or v.is_quantized or v.is_nested or v.is_meta:
-                return self.unusual(v)
+                return self.unusual(v, graph)
             tp = type(v)
             if tp not in self.plain and slots_of(tp):
                 raise Unsaveable(f"tensor of {tp.__qualname__}, which has slots")
-            return make("tensor", (*self.window(v), tp if tp is not self.torch.Tensor else None), self.state(v))
+            cls = tp if tp is not self.torch.Tensor else None
+            return make("tensor", (*self.window(v, graph), cls), self.state(v, graph))
 
-    def window(self, v):
+    def window(self, v, graph):
         """What it shows, and how. A view that autograd knows is made as one: writing to it later on tells
         the other."""
         parts = v.dtype, tuple(v.size()), v.stride(), v.storage_offset()
         flags = v.is_conj(), v.is_neg(), v.is_inference()
         flags = flags if any(flags) else None
-        if v._is_view():
+        if v._is_view() and not graph:
             return v._base, *parts, flags, int(self.creation(v)) if self.creation else None
         return self.canonical(storage_of(v)), *parts, flags, None
 
-    def state(self, v):
-        found = {"requires_grad": v.requires_grad or None, "grad": v.grad, "names": self.names(v),
+    def state(self, v, graph):
+        retains = graph and v.retains_grad
+        found = {"graph": graph, "retains_grad": retains or None,
+                 "requires_grad": v.requires_grad and not graph or None,
+                 "grad": v.grad if retains or not graph else None, "names": self.names(v),
                  "_backward_hooks": v._backward_hooks or None, "__dict__": vars(v) or None,
                  "_post_accumulate_grad_hooks": getattr(v, "_post_accumulate_grad_hooks", None) or None}
         return {k: x for k, x in found.items() if x is not None} or None
@@ -147,13 +109,13 @@ class Tensors:
     def names(v):
         return v.names if hasattr(v, "has_names") and v.has_names() else None
 
-    def unusual(self, v):
+    def unusual(self, v, graph):
         """Sparse, quantized, nested: made of others, as torch itself says."""
         if type(v) is not self.torch.Tensor:
             raise Unsaveable(f"{type(v).__name__} with a sparse, quantized, nested or meta layout")
-        function, args = v._reduce_ex_internal(4)
+        function, args = (v.detach() if graph else v)._reduce_ex_internal(4)
         args = tuple(map(self.part, args))
-        state = self.state(v) or {}
+        state = self.state(v, graph) or {}
         if v.layout is self.torch.sparse_coo and v.is_coalesced():
             state = {"coalesced": True, **state}
         return AS_REDUCE, (function, args, state, None, None, fill_tensor)
@@ -163,8 +125,13 @@ class Tensors:
 
     def storage(self, s):
         known, device = self.canonical(s), device_of(s)
-        how = make("storage", (self.memory(known, device), device, device is None and known.is_shared()))
+        args = self.memory(known, device), device, device is None and known.is_shared()
+        pinned = self.pinned(known)
+        how = make("storage", (*args, pinned) if pinned else args)
         return how if known is s else (AS_ALIAS, known, how)
+
+    def pinned(self, s):
+        return pinned_memory.status(s) if self.may_be_pinned and device_of(s) is None else None
 
     def typed_storage(self, s):
         return AS_REDUCE, (typed_storage, (self.canonical(s._untyped_storage if hasattr(s, "_untyped_storage")
@@ -172,6 +139,8 @@ class Tensors:
 
     def memory_of(self, v):
         s = self.canonical(storage_of(v))
+        if self.pinned(s):
+            pinned_memory.mark_aliased(s)
         return self.memory(s, device_of(s))
 
     @functools.cached_property
@@ -196,6 +165,8 @@ class Tensors:
 
     def foreign(self, s):
         """May others than this process's code write to it?"""
+        if self.pinned(s):
+            return True
         if (hasattr(s, "resizable") and s.resizable()) or s.data_ptr() in restored:
             return False
         if any(low <= s.data_ptr() < high for low, high in self.file_maps):
@@ -211,7 +182,8 @@ class Tensors:
     def generator(self, g):
         if g is self.torch.default_generator:
             return AS_GLOBAL, "torch", "default_generator"
-        return make("generator", (str(g.device), raw(g.get_state())))
+        state = cuda_random.read_state(g) if g.device.type == "cuda" else raw(g.get_state())
+        return make("generator", (str(g.device), state))
 
     def optimizer(self, v):
         """Its reducer leaves out what others have set, like schedulers."""
@@ -221,7 +193,7 @@ class Tensors:
 # ---- restoring ----
 
 
-def make_storage(memory, device, shared):
+def make_storage(memory, device, shared, pinned=None):
     import torch
     if memory is None:
         empty = torch.UntypedStorage(0)
@@ -232,6 +204,8 @@ def make_storage(memory, device, shared):
         made.share_memory_()
     else:
         restored[made.data_ptr()] = made if type(memory) is bytearray else memory
+    if pinned:
+        return pinned_memory.restore(made, pinned)
     return made if device is None else device_memory.place(made, device)
 
 
@@ -283,6 +257,10 @@ def fill_tensor(v, state):
         for name, value in state.items():
             if name == "__dict__":
                 vars(v).update(value)
+            elif name == "graph":
+                autograd.attach_lost_graph(v, value)
+            elif name == "retains_grad":
+                v.retain_grad()
             elif name == "coalesced":
                 v._coalesced_(value)
             else:

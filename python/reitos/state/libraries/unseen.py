@@ -1,7 +1,7 @@
 """What a cell has set in libraries where it can neither be seen nor kept. It is named, so that users run the
 cell again: functions of the notebook that a library holds on to (`@event.listens_for(...)`), attributes of what
 a library's function gives (`curdoc().theme = ...`), another way to show values (`rich.pretty.install()`),
-tables in duckdb's own connection.
+tables in duckdb's own connection, the random seed of polars.
 """
 
 import ast
@@ -11,6 +11,7 @@ import re
 import sys
 import types
 
+from reitos import _state
 from reitos.state import patches, traits
 
 SQL = re.compile("sql|duckdb")
@@ -29,7 +30,7 @@ def is_held(f, namespace):
     """Whether others than the notebook refer to a function."""
     if type(f) is not types.FunctionType or sys.getrefcount(f) <= 3:  # the namespace, `f` and an argument
         return False
-    ours = {id(namespace), *map(id, namespace.values())}
+    ours = {id(namespace), *map(id, _state.without_inputs(namespace).values())}
     return any(id(x) not in ours for x in gc.get_referrers(f) if type(x) is not types.FrameType)
 
 
@@ -59,6 +60,7 @@ def look(source, namespace, calls, kept):
     shell = traits.shell_now()
     for f in shell.display_formatter.formatters.values() if calls and shell else ():
         yield from (chain for chain, of in calls.items() if of == type(f).__module__.partition(".")[0])
+    yield from (chain for chain, of in calls.items() if of == "polars" and chain.endswith("set_random_seed"))
     if "duckdb" in sys.modules and SQL.search(source):
         with contextlib.suppress(Exception):
             yield from ["duckdb.sql"] if has_tables() else ()
