@@ -1,13 +1,14 @@
 # One place for the commands of a working day; the work is done by Meson, Ninja and scripts/.
-.PHONY: help build run check bench soak lint format clean distclean
+.PHONY: help build run check check-all bench soak lint format clean distclean
 
 help:
 	@echo "make build      install what is missing, build build/reitosd, build/reitos, build/venv"
 	@echo "make run        build, start the daemon here and print its URL"
-	@echo "make check      install what the tests need and run all of them"
+	@echo "make check      install what the tests need and test every feature"
+	@echo "make check-all  also run the long variations (Slurm, JAX, other Pythons, fault schedules)"
 	@echo "make bench      measure side by side with a stock Jupyter server"
 	@echo "make soak       kill kernels and daemons at random moments, for a quarter of an hour"
-	@echo "make lint       the style and layer gates alone"
+	@echo "make lint       run only the linters and type checkers"
 	@echo "make format     format the C sources"
 	@echo "make clean      remove compiled files; distclean removes build/ altogether"
 
@@ -17,20 +18,23 @@ build:
 run: build
 	@exec build/reitosd
 
-check: build
-	@scripts/check.sh
+check:
+	@scripts/check.sh $(CHECK)
+
+check-all:
+	@scripts/check.sh $(CHECK) quick extended
 
 bench: build
 	@scripts/bench.sh
 
 soak: build
-	@scripts/pyenv.sh build/venv-test tests/requirements.txt
+	@scripts/testenv.sh test tests/requirements.txt
 	@build/venv-test/bin/python tests/soak/soak.py $(SOAK)
 	@build/venv-test/bin/python tests/soak/faults.py $(FAULTS)
 	@build/venv-test/bin/python tests/soak/leases.py $(LEASES)
 
 lint:
-	@scripts/lint/all.sh
+	@scripts/check.sh setup lint
 
 format:
 	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format-14 -i

@@ -1,146 +1,230 @@
 #!/bin/sh
-# `make check`: every test, cheapest first; stops at the first stage that fails and names it.
-# `scripts/check.sh STAGE...` runs single stages.
+# Runs the stages of `make check` and `make check-all`; see docs/testing.md.
+# shellcheck disable=SC2086  # lists of words
 set -eu
 cd "$(dirname "$0")/.."
-export PYTHONDONTWRITEBYTECODE=1
-pytest="build/venv-test/bin/python -m pytest -q"
-fuzz_seconds=${FUZZ_SECONDS:-10}
 
-setup() {
-    scripts/setup.sh build check
-    scripts/pyenv.sh build/venv-test tests/requirements.txt
-    scripts/pyenv.sh build/venv-jax tests/jax-requirements.txt
-    scripts/torch.sh
-    # cmocka may have come after the first `meson setup`
-    if ! ninja -C build -t targets all 2>/dev/null | grep -q '^tests/unit/'; then
-        meson setup --reconfigure build >/dev/null
-    fi
-    have=tests/e2e/node_modules/.package-lock.json
-    if [ ! -f "$have" ] || [ tests/e2e/package-lock.json -nt "$have" ]; then
-        echo "setup: npm packages of tests/e2e"
-        (cd tests/e2e && npm ci --silent --no-audit --no-fund)
-    fi
+quick_stages="setup lint unit integration thirdparty sanitize fuzz serial e2e"
+extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
+    extended-pythons"
+other_pythons="3.10 3.12 3.14"
+results=build/check
+# Most tests spend about half of their time waiting.
+workers=${CHECK_WORKERS:-$(($(nproc) < 4 ? 2 * $(nproc) : 8))}
+
+usage() {
+    echo "Usage: scripts/check.sh [-k | --keep-going] [--from STAGE] [STAGE...]"
+    echo "Stages of the group \"quick\" (the default):" $quick_stages
+    echo "Stages of the group \"extended\":" $extended_stages
 }
 
-lint() {
-    scripts/lint/all.sh
-    $pytest tests/lint
+# run_pytest REPORT ARGUMENT...
+run_pytest() {
+    report=$results/durations-$1.tsv
+    shift
+    build/venv-test/bin/python -m pytest -q -rfEs --durations-file="$report" "$@"
 }
 
-# meson prints no line of its own that says how many passed
-run_unit() {
-    status=0
-    meson test -C "$1" --suite unit --print-errorlogs --no-rebuild --timeout-multiplier "$2" \
-        >"$1/unit.txt" 2>&1 || status=$?
-    ok=$(awk '/^Ok:/ { print $2 }' "$1/unit.txt")
-    bad=$(awk '/^(Fail|Timeout|Unexpected Pass): / { n += $NF } END { print n + 0 }' "$1/unit.txt")
+# run_unit_tests TREE SUITE...
+run_unit_tests() {
+    tree=$1 status=0
+    shift
+    log=$results/$stage-$tree.txt
+    # shellcheck disable=SC2046
+    ASAN_OPTIONS=detect_leaks=1:abort_on_error=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
+        meson test -C "$tree" $(printf -- '--suite %s ' "$@") --num-processes "$workers" \
+        --print-errorlogs --no-rebuild --timeout-multiplier 20 >"$log" 2>&1 || status=$?
+    ok=$(awk '/^Ok:/ { print $2 }' "$log")
+    bad=$(awk '/^(Fail|Timeout|Unexpected Pass): / { n += $NF } END { print n + 0 }' "$log")
     if [ "$status" != 0 ]; then
-        cat "$1/unit.txt"
-        # cmocka says which assertion failed in lines of TAP that meson keeps to its log
-        grep -B 1 -A 8 '^not ok' "$1/meson-logs/testlog.txt" || true
+        cat "$log"
+        # cmocka names the failed assertion in TAP lines, which Meson writes only to its own log.
+        grep -B 1 -A 8 '^not ok' "$tree/meson-logs/testlog.txt" || true
     fi
     echo "unit: ${ok:-0} passed, $bad failed"
     [ "$status" = 0 ] && [ "${ok:-0}" != 0 ]
 }
 
-unit() {
-    ninja -C build --quiet
-    run_unit build 4
+# One clang tree serves both sanitizers and libFuzzer.
+configure_sanitizer_tree() {
+    [ ! -d build-asan/tests/fuzz ] || [ ! -f build-asan/build.ninja ] || return 0
+    rm -rf build-asan
+    CC="ccache clang" meson setup build-asan -Dfuzz=true -Db_sanitize=address,undefined \
+        -Db_lundef=false -Doptimization=1 -Ddebug=false \
+        -Dc_args="-gline-tables-only -fdebug-prefix-map=$PWD/build-asan=. -fsanitize=fuzzer-no-link" \
+        >"$results/configure.txt" || { cat "$results/configure.txt" && return 1; }
 }
 
-# the second compiler, warnings as errors, with both sanitizers
-sanitize() {
-    [ -f build-asan/build.ninja ] || CC=clang meson setup build-asan \
-        -Db_sanitize=address,undefined -Db_lundef=false >/dev/null
+build_sanitizer_tree() {
+    configure_sanitizer_tree
     ninja -C build-asan --quiet
-    ASAN_OPTIONS=detect_leaks=1:abort_on_error=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
-        run_unit build-asan 4
-    REITOS_BUILD=build-asan $pytest tests/integration/abuse/test_abuse_leaks.py
 }
 
-fuzz() {
-    [ -f build-fuzz/build.ninja ] || CC=clang meson setup build-fuzz -Dfuzz=true \
-        -Db_sanitize=address,undefined -Db_lundef=false -Dc_args=-fsanitize=fuzzer-no-link \
-        >/dev/null
-    targets=$(ninja -C build-fuzz -t targets all | sed -n 's|^\(tests/fuzz/fuzz_[a-z0-9_]*\):.*|\1|p')
-    # shellcheck disable=SC2086  # a list of words
-    ninja -C build-fuzz --quiet $targets
-    # shellcheck disable=SC2086
-    printf '%s\n' $targets | xargs -n 1 -P "$(nproc)" sh scripts/check.sh --inner fuzz_one
-    echo "fuzz: $(echo "$targets" | wc -l) passed, 0 failed"
+# Uses the CPU time that the current stage leaves idle. The sanitize stage finishes the build and
+# reports any compiler error.
+prebuild_sanitizer_tree() {
+    case " $CHECK_STAGES " in *" sanitize "*) ;; *) return 0 ;; esac
+    configure_sanitizer_tree
+    nice -n 19 ninja -C build-asan -j 1 >"$results/prebuild.txt" 2>&1 &
+    prebuild=$!
+    trap 'kill "$prebuild" 2>/dev/null || true; wait' EXIT
+    trap 'exit 130' INT TERM
 }
 
-fuzz_one() {
-    name=${1##*/}
-    corpus=build-fuzz/corpus/$name
-    seeds=tests/fuzz/corpus/${name#fuzz_}
-    mkdir -p "$corpus"
-    [ -d "$seeds" ] || seeds=
-    if ! "build-fuzz/$1" -max_total_time="$fuzz_seconds" -timeout=20 -rss_limit_mb=2048 \
-        -artifact_prefix="build-fuzz/$name-" -print_final_stats=0 -verbosity=0 -close_fd_mask=1 \
-        "$corpus" $seeds >"build-fuzz/$name.log" 2>&1; then
-        tail -n 60 "build-fuzz/$name.log"
-        echo "fuzz: $name failed"
-        return 1
+# run_fuzzers SECONDS
+run_fuzzers() {
+    build_sanitizer_tree
+    names=$(basename -s .c tests/fuzz/fuzz_*.c | sed 's/^fuzz_//')
+    echo "$names" | xargs -n 1 -P "$(nproc)" scripts/fuzz.sh "${FUZZ_SECONDS:-$1}"
+    echo "fuzz: $(echo "$names" | wc -l) passed, 0 failed"
+}
+
+stage_setup() {
+    scripts/setup.sh build check
+    scripts/build.sh
+    # cmocka may have been installed after the first `meson setup`.
+    if ! ninja -C build -t targets all 2>/dev/null | grep -q '^tests/unit/'; then
+        meson setup --reconfigure build >/dev/null
     fi
+    scripts/testenv.sh test tests/requirements.txt
+    scripts/testenv.sh ml tests/ml-requirements.txt
+    tests/doubles/build.sh
+    scripts/npm.sh tests/e2e
+    scripts/npm.sh scripts/lint/typescript
 }
 
-# Most wait most of the time, so four run at once on two cores. Those that race, or look at all processes, run two at a
-# time, and those that compare times alone.
-integration() {
-    few=$(ls tests/integration/abuse/test_abuse*.py tests/integration/state/test_idle.py tests/integration/gateway/test_reports.py \
-        tests/integration/state/test_soak.py)
-    alone=tests/integration/shim/test_zygote.py
-    slow="--durations=10 --durations-min=10"
-    # shellcheck disable=SC2046,SC2086  # lists of words
-    $pytest $slow -n 4 --dist loadscope $(printf -- '--ignore=%s ' $few $alone) tests/integration tests/state
-    # shellcheck disable=SC2086
-    $pytest $slow -n 2 --dist loadscope $few
-    # shellcheck disable=SC2086
-    $pytest $slow $alone
+stage_lint() {
+    status=0
+    scripts/lint/all.sh &
+    scripts/lint/analyze.py || status=1
+    wait $! && [ "$status" = 0 ]
 }
 
-thirdparty() {
-    printf '%s\n' notebook kernel-test message-spec nbclient |
-        xargs -n 1 -P 2 sh scripts/check.sh --inner suite
-    $pytest tests/thirdparty
+stage_unit() {
+    ninja -C build --quiet
+    run_unit_tests build unit
 }
 
-suite() {
-    if ! /usr/bin/python3 tests/thirdparty/suites.py "$1" >"build/$1.txt" 2>&1; then
-        cat "build/$1.txt"
-        return 1
-    fi
-    tail -n 1 "build/$1.txt"
+stage_integration() {
+    prebuild_sanitizer_tree
+    run_pytest "$stage" -n "$workers" --dist loadscope -m "not serial and not extended"
 }
 
-e2e() {
-    (cd tests/e2e && node --test --test-concurrency=1 ./*.test.mjs)
+stage_thirdparty() {
+    prebuild_sanitizer_tree
+    /usr/bin/python3 tests/thirdparty/suites.py
 }
 
-if [ "${1:-}" = --inner ]; then
-    shift
-    "$@"
+stage_sanitize() {
+    build_sanitizer_tree
+    run_unit_tests build-asan unit
+    REITOS_BUILD=build-asan run_pytest "$stage" -n 2 tests/integration/abuse/test_abuse_leaks.py
+}
+
+stage_fuzz() {
+    FUZZ_SEED=${FUZZ_SEED:-1} run_fuzzers 1
+}
+
+stage_serial() {
+    run_pytest "$stage" -m "serial and not extended"
+}
+
+stage_e2e() {
+    cd tests/e2e
+    node --test cluster.test.mjs # alone, like the other cluster tests
+    # shellcheck disable=SC2046
+    node --test --test-concurrency=2 $(printf '%s\n' ./*.test.mjs | grep -v /cluster)
+}
+
+stage_extended_setup() {
+    stage_setup
+    scripts/setup.sh extended
+    scripts/testenv.sh jax tests/jax-requirements.txt
+    for version in $other_pythons; do
+        python=$(scripts/find-python.sh "$version")
+        requirements=tests/python$version-requirements.txt
+        [ -f "$requirements" ] || requirements=python/requirements.txt
+        PYTHON=$python scripts/testenv.sh "$version" "$requirements"
+    done
+}
+
+stage_extended_unit() {
+    export CHECK_EXTENDED=1
+    ninja -C build --quiet
+    run_unit_tests build unit extended
+    build_sanitizer_tree
+    run_unit_tests build-asan unit extended
+}
+
+stage_extended_fuzz() {
+    run_fuzzers 15
+}
+
+stage_extended_integration() {
+    run_pytest "$stage" -n "$workers" --dist loadscope -m "extended and not serial"
+}
+
+stage_extended_serial() {
+    run_pytest "$stage" -m "extended and serial"
+}
+
+stage_extended_pythons() {
+    # Only tests that read REITOS_STATE_PYTHON are worth repeating.
+    tests="tests/state tests/integration/state/test_state.py --ignore=tests/state/test_torch.py"
+    status=0
+    for version in $other_pythons; do
+        echo "Python $version"
+        export REITOS_STATE_PYTHON="$PWD/build/venv-$version/bin/python"
+        "$REITOS_STATE_PYTHON" build/python/reitos/extension.py build/python/reitos >/dev/null
+        run_pytest "python$version" -n "$workers" --dist loadscope -m "not serial and not extended" \
+            $tests || status=1
+    done
+    return "$status"
+}
+
+mkdir -p "$results"
+if [ "${1:-}" = --run-stage ]; then
+    stage=$2
+    "stage_$(echo "$stage" | tr - _)"
     exit 0
 fi
-[ $# != 0 ] || set -- setup lint unit sanitize fuzz integration thirdparty e2e
-begin=$(date +%s)
-for stage in "$@"; do
-    case $stage in
-    setup | lint | unit | sanitize | fuzz | integration | thirdparty | e2e) ;;
+
+keep_going='' from='' stages=''
+while [ $# != 0 ]; do
+    case $1 in
+    -h | --help) usage && exit 0 ;;
+    -k | --keep-going) keep_going=1 ;;
+    --from) from=${2:?--from needs a stage} && shift ;;
+    quick) stages="$stages $quick_stages" ;;
+    extended) stages="$stages $extended_stages" ;;
     *)
-        echo "check: no stage $stage" >&2
-        exit 2
+        printf '%s\n' $quick_stages $extended_stages | grep -qxF -- "$1" ||
+            { echo "check: unknown stage or option $1" && usage && exit 2; } >&2
+        stages="$stages $1"
         ;;
     esac
-    echo "== $stage"
-    stage_begin=$(date +%s)
-    # a process of its own: inside `if`, the shell would ignore `set -e` in a function
-    if ! sh scripts/check.sh --inner "$stage"; then
-        echo "check: stage $stage failed" >&2
-        exit 1
-    fi
-    echo "== $stage: ok, $(($(date +%s) - stage_begin)) s"
+    shift
 done
+set -- ${stages:-$quick_stages}
+while [ -n "$from" ] && [ "$1" != "$from" ]; do
+    shift
+    [ $# != 0 ] || { echo "check: $from is not among the selected stages" >&2 && exit 2; }
+done
+
+begin=$(date +%s) failed=
+for stage; do
+    echo "== $stage"
+    stage_begin=$(date +%s) outcome=ok
+    # A separate process, because the shell ignores `set -e` in a function whose status is tested.
+    CHECK_STAGES="$*" sh scripts/check.sh --run-stage "$stage" || outcome=FAILED
+    echo "== $stage: $outcome, $(($(date +%s) - stage_begin)) s"
+    shift
+    [ "$outcome" = FAILED ] || continue
+    failed="$failed $stage"
+    [ -n "$keep_going" ] || break
+done
+if [ -n "$failed" ]; then
+    echo "check: failed:$failed. To continue, run: scripts/check.sh$failed $*" >&2
+    exit 1
+fi
 echo "check: all stages passed in $(($(date +%s) - begin)) s"

@@ -1,5 +1,6 @@
 """Fixtures for whole-daemon tests: `daemon` (one per test file) and `daemon_factory`."""
 
+import collections
 import sys
 from pathlib import Path
 
@@ -11,6 +12,20 @@ from cluster import Cluster  # noqa: E402
 from daemon import Daemon  # noqa: E402
 
 CLUSTER_TESTS = Path(__file__).parent / "integration" / "cluster"
+
+
+def pytest_addoption(parser):
+    parser.addoption("--durations-file", help="write the seconds of each test to this file, slowest first")
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    if (path := config.getoption("--durations-file")) and not hasattr(config, "workerinput"):
+        seconds = collections.Counter()
+        for reports in terminalreporter.stats.values():
+            for report in reports:
+                if isinstance(report, pytest.TestReport):  # setup, call or teardown
+                    seconds[report.nodeid] += report.duration
+        Path(path).write_text("".join(f"{took:.2f}\t{test}\n" for test, took in seconds.most_common()))
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker

@@ -42,6 +42,10 @@ def check_c(path: Path) -> str:
     # Compiler warnings are the build's job. For a file that build/ does not compile (a header or a
     # fuzz target), clang-tidy borrows the flags of a neighbour.
     flags = ["-w", f"-I{Path('src').resolve()}"]
+    if path.is_relative_to("tests/doubles"):  # compiled by its own build.sh
+        flags.append(f"-I{Path('build/doubles').resolve()}")
+        for site in Path("build/venv-ml").resolve().glob("lib/python3*/site-packages"):
+            flags += [f"-isystem{site}/nvidia/cu13/include", f"-idirafter{site}/triton/backends/nvidia/include"]
     options = []
     if is_test(path):
         # The analyzer does not know that a failed cmocka assertion ends the test.

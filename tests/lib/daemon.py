@@ -149,7 +149,8 @@ class Daemon:
     def lose(self):
         """As when its machine is gone: daemon, shim and kernels at once."""
         for pid in self.processes():
-            os.kill(pid, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # it died with its parent
+                os.kill(pid, signal.SIGKILL)
         self.process.wait()
 
     @contextlib.contextmanager

@@ -37,6 +37,7 @@ unit_tests = {
   'pageout': shim,
   'pages': state,
   'pull': node,
+  'resume': gateway,
   'retention': history,
   'sched': sched,
   'sched_random': sched,
@@ -61,9 +62,11 @@ foreach name, deps : unit_tests
     c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"']), suite: 'unit',
     depends: nvml_double, protocol: 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
 endforeach
-# 10,000 random schedules, side by side.
+# 10,000 random schedules: 400 in `make check`, the rest in `make check-all`.
 schedules = executable('test_schedules', 'test_schedules.c', dependencies: [node, history, cmocka], c_args: '-Wno-conversion')
-foreach first : ['0', '2500', '5000', '7500']
-  test('schedules ' + first, schedules, args: [first, '2500'], suite: 'unit', protocol: 'tap',
+test('schedules', schedules, args: ['0', '400'], suite: 'unit', protocol: 'tap',
+  env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
+foreach first : ['400', '2800', '5200', '7600']
+  test('schedules ' + first, schedules, args: [first, '2400'], suite: 'extended', protocol: 'tap',
     env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
 endforeach

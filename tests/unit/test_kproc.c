@@ -232,20 +232,20 @@ static void sweeping(void **state)
     char *env[] = {(char *)"PATH=/usr/bin:/bin", (char *)KPROC_MARK "=kernel-1", NULL};
     pid_t other = start(f, "sleep 100", NULL);
     pid_t pid = start(f,
-                      "sleep 100 & setsid sleep 100 & sh -c 'setsid sleep 100 &'; echo up; "
+                      "sleep 100 & setsid sleep 100 & p=$(setsid sleep 100 >&- & echo $!); "
+                      "until grep -q ' (sleep) S ' /proc/$p/stat; do :; done; echo up; "
                       "exec sleep 100",
                       env);
-    for (int i = 0; i < 300; i++) {
+    for (int i = 0; i < 3000; i++) {
         autofree char *text = log_text(f);
         if (strstr(text, "up"))
             break;
         usleep(10000);
     }
-    usleep(100000);
     assert_int_equal(kproc_sweep(pid, "kernel-2", 0), 3); /* the orphan is somebody else's */
     assert_int_equal(kproc_sweep(pid, "kernel-1", 0), 4);
     assert_int_equal(kproc_sweep(pid, "kernel-1", SIGKILL), 4);
-    for (int i = 0; i < 300 && kproc_sweep(pid, "kernel-1", SIGKILL) > 0; i++) {
+    for (int i = 0; i < 3000 && kproc_sweep(pid, "kernel-1", SIGKILL) > 0; i++) {
         uv_run(&f->loop, UV_RUN_NOWAIT);
         usleep(10000);
     }
