@@ -24,11 +24,9 @@ static int disk_read(const struct cenv *env, const char *path, struct disk *d, s
     if (rc == 0)
         rc = fs_read(env->root, path, CONTENTS_FILE_MAX, &b, e);
     if (rc == 0)
-        rc = json_parse(buf_str(&b), b.len, &nb, e);
-    if (rc == 0) {
-        nb_upgrade(nb);
-        rc = nb_check(nb, e);
-    }
+        rc = nb_parse(buf_str(&b), b.len, &nb, e);
+    if (rc == 0)
+        rc = nb_check_structure(nb, e);
     if (rc < 0)
         return rc;
     sha256_hex(buf_str(&b), b.len, d->hash);
