@@ -31,6 +31,7 @@
 #include "gateway/notebooks/merge.h"
 #include "gateway/terminals/terminals.h"
 #include "meta/meta.h"
+#include "node/timeouts.h"
 
 #define INFO_MAX ((size_t)1 << 16)
 #define SHUTDOWN_MS 8000 /* the shim kills what has not ended after six seconds */
@@ -134,6 +135,8 @@ static int check_conf(struct daemon *d, struct err *e)
                        c->listen);
     if (*c->python && access(c->python, X_OK) < 0)
         return err_set(e, ERR_CONFIG, "python: %s: %s", c->python, strerror(errno));
+    if (timeouts_validate(c->heartbeat_timeout, e) < 0)
+        return e->code;
     if (quotas_open(c, &d->gw.quotas, e) < 0)
         return e->code = ERR_CONFIG;
     return normalise_base_url(d, e);

@@ -102,6 +102,12 @@ static void on_stood(void *arg)
     takeover_stood(c->takeover);
 }
 
+static void on_overdue(void *arg)
+{
+    const struct cluster *c = arg;
+    takeover_look(c->takeover);
+}
+
 void cluster_shim_begun(struct gw *gw)
 {
     if (!gw->cluster)
@@ -749,7 +755,7 @@ static int open_door(struct cluster *c, struct err *e)
 int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct err *e)
 {
     static const struct node_ops ops = {on_up, on_down, on_stood, on_mirrored,
-                                        load,  on_room, on_told};
+                                        load,  on_room, on_told,  on_overdue};
     const struct conf *conf = gw->conf;
     if (!*conf->nodes)
         return 0;
@@ -766,6 +772,7 @@ int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct
                            .address = conf->node_address,
                            .transient = conf->node_transient,
                            .copy_rate = conf->copy_rate,
+                           .heartbeat_timeout_ms = conf->heartbeat_timeout,
                            .zone = conf->node_zone};
     int rc = open_door(c, e);
     if (rc == 0)

@@ -175,7 +175,7 @@ static void consider(struct takeover *t, struct kernel *k, int64_t now)
                               .place = node_holds(t->n, k->id, k->host->name),
                               .begun = k->taken || !t->gw->shim || now - k->tried_us < AGAIN_US};
     lost.miss = node_miss(t->n, k->host->name, &lost.all);
-    enum rules_turn turn = rules_turn(&lost);
+    enum rules_turn turn = rules_turn(&lost, node_longest_timeouts(t->n));
     if (turn == RULES_FORGET) {
         kernels_forget(k, "its node is down and no other node has a replica of its state");
     } else if (turn == RULES_TAKE) {
@@ -248,18 +248,9 @@ static void on_probe(void *arg, int rc, const struct meta_kv *kv, size_t n)
     obey(t, rules_fence_answer(&t->fence, rc == 0));
 }
 
-static int is_alone(const struct takeover *t)
-{
-    autojson json_t *nodes = node_list(t->n);
-    for (size_t i = 1; i < json_array_size(nodes); i++)
-        if (json_get_bool(json_array_get(nodes, i), "up", 0))
-            return 0;
-    return json_array_size(nodes) > 1;
-}
-
 static void check_alone(struct takeover *t, int64_t now)
 {
-    int todo = rules_fence(&t->fence, is_alone(t), now);
+    int todo = rules_fence(&t->fence, node_fencing_timeouts(t->n), node_is_isolated(t->n), now);
     obey(t, todo);
     if (todo & RULES_ASK)
         meta_get(t->gw->meta, "kernel/", 1, on_probe, t);
@@ -286,7 +277,7 @@ static void on_look(void *arg)
         else
             consider(t, k, now);
     }
-    if (!left && !t->fence.stopped && !is_alone(t))
+    if (!left && !t->fence.stopped && !node_is_isolated(t->n))
         t->look = loop_timer_stop(t->look);
 }
 

@@ -8,7 +8,7 @@
  * kernel.
  *
  * A node that reaches no other and no control records stops its kernels' processes at once, before
- * anyone else may begin (NODE_SILENT_MS and more), and lets them go on when it is alone by mistake.
+ * anyone else may begin (node/timeouts.h), and lets them go on when it is alone by mistake.
  *
  * Loop thread only.
  */

@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
@@ -16,10 +17,9 @@
 #define SKEW_US 5000000 /* of clocks, that people should hear of */
 #define DISK_FULL "its data disk is full; it accepts no new kernels"
 #define LINE_MAX_BYTES ((size_t)64 << 10)
-#define DIAL_US 1000000  /* until a link that has failed is opened anew */
-#define TRIES 5          /* to reach a daemon that has just ended, before the next beat */
-#define LEFT_US 5000000  /* a transient node that was told to end has gone for good after this */
-#define GONE_US 90000000 /* and any other; nobody takes its kernels over any more */
+#define DIAL_US 1000000 /* until a link that has failed is opened anew */
+#define TRIES 5         /* to reach a daemon that has just ended, before the next beat */
+#define LEFT_US 5000000 /* a transient node that was told to end has gone for good after this */
 
 struct peer *node_peer(const struct node *n, const char *name)
 {
@@ -137,9 +137,52 @@ size_t node_holders(const struct node *n, const char *kid, struct peer **ret)
     return count;
 }
 
+/* 0 if the peer has sent no heartbeat yet, or runs a version with a fixed timeout. */
+static int64_t advertised_timeout_ms(const struct peer *p)
+{
+    return json_get_int(p->load, "heartbeat_timeout", 0);
+}
+
+static struct timeouts peer_timeouts(const struct peer *p)
+{
+    return timeouts_derive(MAX(p->n->conf.heartbeat_timeout_ms, advertised_timeout_ms(p)));
+}
+
+struct timeouts node_fencing_timeouts(const struct node *n)
+{
+    list_foreach(it, (struct list *)&n->peers)
+    {
+        const struct peer *p = container_of(it, struct peer, link);
+        if (p->load && !advertised_timeout_ms(p)) /* it ignores our timeout */
+            return timeouts_derive(HEARTBEAT_TIMEOUT_MIN_MS);
+    }
+    return timeouts_derive(n->conf.heartbeat_timeout_ms);
+}
+
+struct timeouts node_longest_timeouts(const struct node *n)
+{
+    int64_t longest_ms = n->conf.heartbeat_timeout_ms;
+    list_foreach(it, (struct list *)&n->peers)
+    {
+        longest_ms = MAX(longest_ms, advertised_timeout_ms(container_of(it, struct peer, link)));
+    }
+    return timeouts_derive(longest_ms);
+}
+
+int node_is_isolated(const struct node *n)
+{
+    list_foreach(it, (struct list *)&n->peers)
+    {
+        const struct peer *p = container_of(it, struct peer, link);
+        if (p->up && !p->overdue)
+            return 0;
+    }
+    return !list_empty(&n->peers);
+}
+
 static int reaches_us(const struct peer *p)
 {
-    return p->asked_us && sys.mono_us() - p->asked_us < NODE_SILENT_MS * 1000;
+    return p->asked_us && sys.mono_us() - p->asked_us < peer_timeouts(p).suspect_us;
 }
 
 /* Those that ask us live, too: where we reach nobody, and they do, they do not miss each other. */
@@ -199,6 +242,7 @@ static int on_sign(void *arg, char *text, struct err *e)
     if (json_parse(text, strlen(text), &load, e) < 0)
         return ERR_PROTOCOL;
     p->heard_us = sys.mono_us();
+    p->overdue = 0;
     p->skew_us = json_get_int(load, "time", 0) - sys.wall_us();
     int news = !json_equal(json_object_get(p->load, "free"), json_object_get(load, "free"));
     json_decref(p->load);
@@ -217,6 +261,9 @@ static int on_sign(void *arg, char *text, struct err *e)
     }
     p->up = 1;
     log_info("node is up", "node", p->name, NULL);
+    if (MAX(advertised_timeout_ms(p), HEARTBEAT_TIMEOUT_MIN_MS) != p->n->conf.heartbeat_timeout_ms)
+        log_warn("node has a different --heartbeat-timeout; set the same value on all nodes",
+                 "node", p->name, NULL);
     dial_rest(p, p->heard_us);
     p->n->ops->up(p->n->arg, p->name);
     return 0;
@@ -250,7 +297,7 @@ static void on_line_closed(void *arg, const struct err *why)
     int64_t now = sys.mono_us();
     p->line = NULL;
     if (!p->up || (why->code != ERR_UNAVAILABLE && why->code != ERR_TIMEOUT) ||
-        (p->away_us && now - p->away_us > NODE_AWAY_MS * 1000)) {
+        (p->away_us && now - p->away_us > peer_timeouts(p).restart_us)) {
         set_down(p, why->msg);
         return;
     }
@@ -263,10 +310,21 @@ static void on_line_closed(void *arg, const struct err *why)
 }
 
 /* Its daemon has ended. Whether it is still to be waited for. */
-static int is_awaited(const struct peer *p, int64_t now)
+static int is_awaited(const struct peer *p, struct timeouts t, int64_t now)
 {
-    return link_is_taken(p->line) ? now - p->away_us < NODE_AWAY_MS * 1000
-                                  : now - p->heard_us < NODE_SILENT_MS * 1000;
+    return p->line && link_is_taken(p->line) ? now - p->away_us < t.restart_us
+                                             : now - p->heard_us < t.suspect_us;
+}
+
+/* A peer with a longer timeout than ours is still up here when it may already suspect us. */
+static void check_overdue(struct peer *p, struct timeouts fencing, int64_t now)
+{
+    if (!p->up || p->overdue || fencing.suspect_us == peer_timeouts(p).suspect_us)
+        return;
+    p->overdue = p->away_us ? now - p->away_us > fencing.restart_us || !is_awaited(p, fencing, now)
+                            : now - p->heard_us > fencing.suspect_us;
+    if (p->overdue && p->n->ops->overdue)
+        p->n->ops->overdue(p->n->arg);
 }
 
 static void beat(struct peer *p, int64_t now)
@@ -276,9 +334,9 @@ static void beat(struct peer *p, int64_t now)
         dial(p);
         return;
     }
-    if (p->away_us && is_awaited(p, now))
+    if (p->away_us && is_awaited(p, peer_timeouts(p), now))
         return;
-    if (now - p->heard_us > NODE_SILENT_MS * 1000) {
+    if (now - p->heard_us > peer_timeouts(p).suspect_us) {
         link_close(p->line);
         p->line = NULL;
         set_down(p, "heartbeat timed out");
@@ -294,7 +352,8 @@ static void beat(struct peer *p, int64_t now)
 static void forget(struct peer *p, int64_t now)
 {
     int all, left = json_get_bool(p->load, "draining", 0);
-    if (p->up || !p->transient || now - p->down_us < (left ? LEFT_US : GONE_US) ||
+    if (p->up || !p->transient ||
+        now - p->down_us < (left ? LEFT_US : node_longest_timeouts(p->n).evict_us) ||
         node_miss(p->n, p->name, &all) * 2 <= all)
         return;
     p->down_us = now; /* tried again when that fails */
@@ -307,7 +366,8 @@ static void on_beat(void *arg)
     struct node *n = arg;
     int64_t now = sys.mono_us(), deaf = rules_deaf(now, n->beat_us, NODE_BEAT_MS * 1000);
     n->beat_us = now;
-    if (deaf > RULES_STOOD_US)
+    struct timeouts fencing = node_fencing_timeouts(n);
+    if (deaf > fencing.stall_us)
         n->ops->stood(n->arg);
     list_foreach(it, &n->peers)
     {
@@ -315,13 +375,15 @@ static void on_beat(void *arg)
         p->heard_us += deaf;
         p->away_us += p->away_us ? deaf : 0;
         beat(p, now);
+        check_overdue(p, fencing, now);
         forget(p, now);
     }
 }
 
 void node_wake(struct node *n)
 {
-    if (rules_deaf(sys.mono_us(), n->beat_us, NODE_BEAT_MS * 1000) > RULES_STOOD_US)
+    int64_t stalled_us = rules_deaf(sys.mono_us(), n->beat_us, NODE_BEAT_MS * 1000);
+    if (stalled_us && stalled_us > node_fencing_timeouts(n).stall_us)
         on_beat(n);
 }
 
@@ -557,6 +619,7 @@ static json_t *own_load(const struct node *n)
         if (!p->up)
             json_array_append_new(down, json_string(p->name));
     }
+    json_object_set_new(load, "heartbeat_timeout", json_integer(n->conf.heartbeat_timeout_ms));
     json_object_set_new(load, "down", down);
     json_object_set_new(load, "time", json_integer((json_int_t)sys.wall_us()));
     return load;

@@ -4,9 +4,9 @@
  * Each node writes a control record node/<name> {address, version, zone} and watches those of the
  * others.
  * It keeps a link to each, on which it asks for a sign of life every NODE_BEAT_MS; one that has
- * given none for NODE_SILENT_MS is down. (When this node itself was too busy to listen, the others
- * get that time on top.) One whose daemon has ended, but not its shim (shimc/keeper.h), has
- * NODE_AWAY_MS until the next daemon is there: its kernels live on.
+ * given none for suspect_us (node/timeouts.h) is down. (When this node itself was too busy to
+ * listen, the others get that time on top.) One whose daemon has ended, but not its shim
+ * (shimc/keeper.h), has restart_us until the next daemon is there: its kernels live on.
  *
  * A transient node is forgotten when it has gone: soon when it was told to end, and after a while
  * otherwise.
@@ -23,12 +23,10 @@
 
 #include "base/json.h"
 #include "meta/meta.h"
+#include "node/timeouts.h"
 #include "store/store.h"
 #include "wire/jmsg.h"
 
-#define NODE_BEAT_MS 200
-#define NODE_SILENT_MS 800
-#define NODE_AWAY_MS 5000
 #define NODE_COPIES 3 /* nodes that have a kernel's state, with the one that runs it */
 #define NODE_MAX 256  /* of a cluster */
 
@@ -43,6 +41,7 @@ struct node_conf {
     int transient;       /* it is there for a while, and so are its data */
     const char *zone;    /* rack or zone; "": nobody says */
     int64_t copy_rate;   /* MB a second that copies for others' kernels may take; 0: any */
+    int64_t heartbeat_timeout_ms;
 };
 
 struct node_ops {
@@ -56,6 +55,8 @@ struct node_ops {
     void (*room)(void *arg);    /* `free` of another one's load has changed. May be NULL */
     /* Another one's load, with each sign of life. May be NULL */
     void (*told)(void *arg, const json_t *load);
+    /* node_is_isolated() may have become true although no peer went down. May be NULL. */
+    void (*overdue)(void *arg);
 };
 
 struct node;
@@ -66,6 +67,12 @@ const char *node_name(const struct node *n);
 char *node_folder(const struct node *n, const char *name); /* heap */
 int node_is_up(const struct node *n, const char *name);    /* 1 for this one */
 int node_is_member(const struct node *n, const char *name);
+/* The timeouts on which this node fences its own kernels. */
+struct timeouts node_fencing_timeouts(const struct node *n);
+/* The longest timeouts of any node. Failover may have to wait for that node's vote. */
+struct timeouts node_longest_timeouts(const struct node *n);
+/* Whether this node has peers and has heard from none of them within its fencing timeout. */
+int node_is_isolated(const struct node *n);
 /* Before work for a kernel: `stood` is told now when this node has just stood still, and not after
  * what has come in meanwhile. */
 void node_wake(struct node *n);

@@ -38,6 +38,7 @@ struct peer {
     struct loop_timer *pause; /* until the next chunks of a copy are asked for */
     int left;                 /* the cluster; freed when its chunks are stored */
     int up;
+    int overdue;                  /* silent for longer than our fencing timeout */
     int64_t away_us;              /* its daemon is being restarted, since then; 0: it is not */
     int tries;                    /* to reach the next one at once */
     int64_t heard_us, dialled_us; /* monotonic */

@@ -7,8 +7,6 @@
 #define LAST 3 /* place of who is not to have it */
 /* A slow start is not taken for none. */
 #define START_US 15000000
-/* Kernels go on when the records do not answer for so long, but other nodes do. */
-#define DOUBT_US 3000000
 
 static uint32_t weight(const char *kid, const char *name)
 {
@@ -64,10 +62,10 @@ size_t rules_copies(size_t holders)
     return (holders + 1) / 2;
 }
 
-enum rules_turn rules_turn(const struct rules_lost *k)
+enum rules_turn rules_turn(const struct rules_lost *k, struct timeouts t)
 {
     int place = k->place ? k->place : k->absent ? LAST : 0; /* others may not know of it any more */
-    if (k->for_us > RULES_LOST_US)
+    if (k->for_us > t.abandon_us)
         return RULES_FORGET;
     return !k->begun && place && (k->absent || k->miss * 2 > k->all) &&
                    k->for_us >= (place - 1) * RULES_SECOND_US
@@ -107,9 +105,9 @@ void rules_stood(struct rules_fence *f, int64_t now)
     f->contact_us = 0;
 }
 
-int rules_fence(struct rules_fence *f, int alone, int64_t now)
+int rules_fence(struct rules_fence *f, struct timeouts t, int alone, int64_t now)
 {
-    if (f->stood_us && now - f->stood_us > DOUBT_US)
+    if (f->stood_us && now - f->stood_us > t.confirm_us)
         f->stood_us = 0;
     if (!alone && !f->stood_us) {
         f->contact_us = 0;

@@ -8,10 +8,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "node/timeouts.h"
+
 #define RULES_ALONE_US 600000   /* alone and without records for so long, no kernel runs */
-#define RULES_STOOD_US 600000   /* deaf for so long, it may have been missed */
 #define RULES_SECOND_US 3000000 /* the next in line begins when the first has not by then */
-#define RULES_LOST_US 60000000  /* after that nobody will have a kernel any more */
 
 /* Another node, as this one sees it. */
 struct rules_node {
@@ -54,7 +54,7 @@ struct rules_lost {
     int begun;      /* this node has begun to take it over */
 };
 enum rules_turn { RULES_WAIT, RULES_TAKE, RULES_FORGET };
-enum rules_turn rules_turn(const struct rules_lost *k);
+enum rules_turn rules_turn(const struct rules_lost *k, struct timeouts t);
 
 /* Whether this node may go on with such a kernel, which `taker` has reserved: that one may be about
  * to begin. `for_us`: as above. */
@@ -84,7 +84,7 @@ struct rules_fence {
     int64_t stood_us;             /* it has stood still until then; 0: it has not, or knows */
 };
 enum { RULES_STOP = 1, RULES_GO = 2, RULES_ASK = 4 }; /* what is to be done now */
-int rules_fence(struct rules_fence *f, int alone, int64_t now);
+int rules_fence(struct rules_fence *f, struct timeouts t, int alone, int64_t now);
 /* rules_deaf() was so long that others may have missed this node; rules_fence() follows at once. */
 void rules_stood(struct rules_fence *f, int64_t now);
 int rules_fence_answer(struct rules_fence *f, int answered); /* to RULES_ASK */

@@ -70,7 +70,7 @@ static json_t *load(void *arg)
     return json_object();
 }
 
-static const struct node_ops ops = {on_up, on_down, on_stood, on_said, load, NULL, NULL};
+static const struct node_ops ops = {on_up, on_down, on_stood, on_said, load, NULL, NULL, NULL};
 
 static void begin(struct fixture *f, struct one *o, const char *name,
                   const struct link_identity *ca)
@@ -93,6 +93,7 @@ static void begin(struct fixture *f, struct one *o, const char *name,
                           .keys = key,
                           .listen = "127.0.0.1:0",
                           .address = "",
+                          .heartbeat_timeout_ms = HEARTBEAT_TIMEOUT_MIN_MS,
                           .zone = ""};
     if (node_open(&c, &ops, o, &o->n, &e) < 0)
         fail_msg("%s", e.msg);
@@ -323,6 +324,53 @@ static void test_journals_are_followed(void **state)
     journal_close(j);
 }
 
+static void test_timeouts_keep_their_order(void **state)
+{
+    static const int64_t values[] = {INT64_MIN, 0, 800, 801, 5000, 60000, INT64_MAX};
+    (void)state;
+    for (size_t i = 0; i < COUNTOF(values); i++) {
+        struct timeouts t = timeouts_derive(values[i]);
+        assert_in_range(t.stall_us, 1, t.suspect_us - NODE_BEAT_MS * 1000);
+        assert_true(t.suspect_us < t.confirm_us && t.confirm_us < t.restart_us);
+        assert_true(t.restart_us < t.abandon_us && t.abandon_us < t.evict_us);
+    }
+    struct timeouts defaults = timeouts_derive(800);
+    struct timeouts expected = {600000, 800000, 3000000, 5000000, 60000000, 90000000};
+    assert_memory_equal(&defaults, &expected, sizeof expected);
+}
+
+static void test_longer_peer_timeout_delays_suspicion_but_not_fencing(void **state)
+{
+    struct fixture *f = *state;
+    struct peer *b = node_peer(f->a.n, "b");
+    f->b.n->conf.heartbeat_timeout_ms = 60000;
+    while (node_longest_timeouts(f->a.n).suspect_us != 60000000)
+        uv_run(&f->loop, UV_RUN_ONCE);
+
+    /* Backdate the last heartbeat. The simulated stall makes node_wake() check the peers. */
+    b->heard_us -= 10000000;
+    f->a.n->beat_us -= 1000000;
+    node_wake(f->a.n);
+    assert_true(node_is_isolated(f->a.n));
+    assert_true(node_is_up(f->a.n, "b"));
+
+    while (node_is_isolated(f->a.n))
+        uv_run(&f->loop, UV_RUN_ONCE);
+    b->heard_us -= 70000000;
+    f->a.n->beat_us -= 1000000;
+    node_wake(f->a.n);
+    assert_false(node_is_up(f->a.n, "b"));
+}
+
+static void test_peer_with_fixed_timeout_shortens_fencing(void **state)
+{
+    struct fixture *f = *state;
+    f->a.n->conf.heartbeat_timeout_ms = 5000;
+    assert_int_equal(node_fencing_timeouts(f->a.n).suspect_us, 5000000);
+    json_object_del(node_peer(f->a.n, "b")->load, "heartbeat_timeout");
+    assert_int_equal(node_fencing_timeouts(f->a.n).suspect_us, 800000);
+}
+
 int main(void)
 {
     signal(SIGPIPE, SIG_IGN); /* as the daemon does: peers go while they are written to */
@@ -334,6 +382,11 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_sockets_lead_there, setup, teardown),
         cmocka_unit_test_setup_teardown(test_sockets_to_a_silent_node_end, setup, teardown),
         cmocka_unit_test_setup_teardown(test_journals_are_followed, setup, teardown),
+        cmocka_unit_test(test_timeouts_keep_their_order),
+        cmocka_unit_test_setup_teardown(test_longer_peer_timeout_delays_suspicion_but_not_fencing,
+                                        setup, teardown),
+        cmocka_unit_test_setup_teardown(test_peer_with_fixed_timeout_shortens_fencing, setup,
+                                        teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

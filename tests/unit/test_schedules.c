@@ -73,6 +73,7 @@ struct job {
 
 static struct {
     unsigned seed;
+    struct timeouts timeouts;
     uint64_t chance, revision;
     int64_t now;
     int nodes, cut[NODES_MOST][NODES_MOST];
@@ -626,7 +627,7 @@ static void beat(struct one *n)
 {
     int64_t deaf = rules_deaf(w.now, n->beat_us, NODE_BEAT_MS * MS);
     n->beat_us = w.now;
-    if (deaf > RULES_STOOD_US)
+    if (deaf > w.timeouts.stall_us)
         rules_stood(&n->fence, w.now);
     for (int i = 0; i < w.nodes; i++) {
         const struct one *o = &w.all[i];
@@ -640,7 +641,8 @@ static void beat(struct one *n)
             for (int k = 0; k < w.nodes; k++)
                 n->misses[i][k] = k != i && !o->up[k];
         } else if ((o->dead && !o->kept && !w.cut[n->i][i]) ||
-                   w.now - n->heard_us[i] > (o->kept ? NODE_AWAY_MS : NODE_SILENT_MS) * MS) {
+                   w.now - n->heard_us[i] >
+                       (o->kept ? w.timeouts.restart_us : w.timeouts.suspect_us)) {
             set_down(n, i);
         }
     }
@@ -697,7 +699,7 @@ static void look_at_others(struct one *n)
             n->lost_us = 0;
         }
     }
-    if (rules_fence(&n->fence, alone, w.now) & RULES_ASK)
+    if (rules_fence(&n->fence, w.timeouts, alone, w.now) & RULES_ASK)
         meta_get(&n->meta, "kernel/", 1, on_probe, n);
 }
 
@@ -724,7 +726,7 @@ static void look(struct one *n)
                               .begun = n->begun || w.now - n->tried_us < 1000 * MS};
     size_t count = others(n, n->host, all);
     lost.miss = rules_miss(all, count, w.all[n->host].name, !n->up[n->host], &lost.all);
-    enum rules_turn turn = rules_turn(&lost);
+    enum rules_turn turn = rules_turn(&lost, w.timeouts);
     if (turn == RULES_FORGET)
         wrong("gives the kernel up", n);
     else if (turn == RULES_TAKE)
@@ -870,6 +872,7 @@ static void setup_world(unsigned seed)
     w.seed = seed;
     w.chance = 0x9e3779b97f4a7c15u * (seed + 1);
     w.now = 1000000000;
+    w.timeouts = timeouts_derive(seed % 5 ? HEARTBEAT_TIMEOUT_MIN_MS : 3000);
     w.nodes = 3 + (int)draw(NODES_MOST - 2);
     list_init(&w.jobs);
     for (int i = 0; i < w.nodes; i++) {
