@@ -44,6 +44,7 @@ struct daemon {
     uv_loop_t loop;
     struct conf conf;
     struct gw gw;
+    struct agreement *agreement;
     uv_signal_t signals[4];
     int lock_fd;
     char *base_url, *program_dir, *shim_program, *python, *prefix;
@@ -221,6 +222,19 @@ static int open_root(struct daemon *d, struct err *e)
     return 0;
 }
 
+static int announce(struct daemon *d, struct err *e);
+
+static void on_token_changed(void *arg)
+{
+    struct daemon *d = arg;
+    struct err e = {0};
+    if (!d->announced || d->stopping)
+        return;
+    log_warn("adopted the cluster's login token; `reitos status --url` prints the new URL", NULL);
+    if (announce(d, &e) < 0)
+        log_error("cannot record the new login token", "reason", e.msg, NULL);
+}
+
 static int start_modules(struct daemon *d, struct err *e)
 {
     static const struct cluster_handlers handlers = {dispatch_handle, dispatch_upgrade,
@@ -239,7 +253,7 @@ static int start_modules(struct daemon *d, struct err *e)
     gw->lab = lab_new(gw);
     gw->auth = auth_new(gw, e);
     if (gw->auth && *d->conf.nodes)
-        auth_agree(gw->auth);
+        d->agreement = agreement_start(gw->auth, on_token_changed, d);
     gw->contents = gw->auth ? contents_new(gw, e) : NULL;
     if (!gw->contents)
         return e->code;
@@ -390,6 +404,7 @@ static void fini(struct daemon *d)
         http_server_stop(gw->http);
     loop_timer_stop(d->deadline);
     loop_timer_stop(d->trim);
+    agreement_free(d->agreement);
     loop_drain(&d->loop);
     cluster_end(gw);
     state_stop(gw);

@@ -7,22 +7,29 @@
 #include "base/alloc.h"
 #include "base/crypto.h"
 #include "base/log.h"
+#include "base/loop.h"
 #include "cluster/agree.h"
 #include "gateway/auth/auth.h"
 #include "meta/meta.h"
 #include "wire/link_keys.h"
 
 #define KEY "login"
+#define RETRY_MS 500
 
 struct agreement {
     struct auth *a;
     struct meta *meta;
-    int done;
+    void (*token_changed)(void *arg);
+    void *arg;
+    struct loop_timer *retry;
+    int pending;   /* an attempt is in flight */
+    int cancelled; /* the end of that attempt frees this */
+    int warned;
     int seals;
     uint8_t key[LINK_SECRET_BYTES];
 };
 
-static void read_it(struct agreement *g);
+static void read_it(void *arg);
 
 static char *ours(const struct agreement *g)
 {
@@ -71,9 +78,24 @@ static void take(const struct agreement *g, const struct meta_kv *kv)
     const char *text = json_get_str(v, "secret", ""), *token = json_get_str(v, "token", "");
     if (base64_decode(text, strlen(text), &secret) == 0 && secret.len == sizeof a->key.bytes)
         memcpy(a->key.bytes, secret.data, secret.len);
-    if (!*a->gw->conf->token && *token) {
+    if (!*a->gw->conf->token && *token && strcmp(token, a->token) != 0) {
         free(a->token);
         a->token = xstrdup(token);
+        g->token_changed(g->arg);
+    }
+}
+
+static void finish_attempt(struct agreement *g, int rc)
+{
+    g->pending = 0;
+    if (g->cancelled) {
+        free(g);
+    } else if (rc != 0) {
+        if (!g->warned)
+            log_warn("cannot share login secrets with the cluster; using local ones and retrying",
+                     "reason", rc < 0 ? err_text(rc) : "no response", NULL);
+        g->warned = 1;
+        g->retry = loop_timer_start(g->a->gw->loop, RETRY_MS, 0, read_it, g);
     }
 }
 
@@ -81,38 +103,52 @@ static void on_written(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct agreement *g = arg;
     (void)kv, (void)n;
-    if (rc == ERR_CONFLICT || rc == META_UNKNOWN)
+    if (!g->cancelled && (rc == ERR_CONFLICT || rc == META_UNKNOWN))
         read_it(g); /* another node was first, perhaps */
     else
-        g->done = 1;
+        finish_attempt(g, rc);
 }
 
 static void on_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct agreement *g = arg;
-    if (rc != 0)
-        log_warn("logins of other nodes are not known here", "reason",
-                 rc < 0 ? err_text(rc) : "no response", NULL);
-    else if (n)
+    if (g->cancelled || rc != 0) {
+        finish_attempt(g, rc);
+    } else if (n) {
         take(g, kv);
-    if (rc != 0 || n) {
-        g->done = 1;
-        return;
+        finish_attempt(g, 0);
+    } else {
+        autofree char *text = ours(g);
+        meta_put(g->meta, KEY, text, strlen(text), 0, on_written, g);
     }
-    autofree char *text = ours(g);
-    meta_put(g->meta, KEY, text, strlen(text), 0, on_written, g);
 }
 
-static void read_it(struct agreement *g)
+static void read_it(void *arg)
 {
+    struct agreement *g = arg;
+    g->retry = loop_timer_stop(g->retry);
+    g->pending = 1;
     meta_get(g->meta, KEY, 0, on_read, g);
 }
 
-void auth_agree(struct auth *a)
+struct agreement *agreement_start(struct auth *a, void (*token_changed)(void *arg), void *arg)
 {
-    struct agreement g = {.a = a, .meta = a->gw->meta};
-    g.seals = link_secret_load(a->gw->conf->node_key, g.key);
-    read_it(&g);
-    while (!g.done)
+    struct agreement *g = xcalloc(1, sizeof *g);
+    *g =
+        (struct agreement){.a = a, .meta = a->gw->meta, .token_changed = token_changed, .arg = arg};
+    g->seals = link_secret_load(a->gw->conf->node_key, g->key);
+    read_it(g);
+    while (g->pending)
         uv_run(a->gw->loop, UV_RUN_ONCE);
+    return g;
+}
+
+void agreement_free(struct agreement *g)
+{
+    if (!g)
+        return;
+    loop_timer_stop(g->retry);
+    g->cancelled = 1;
+    if (!g->pending)
+        free(g);
 }

@@ -2,10 +2,15 @@
 #ifndef REITOS_CLUSTER_AGREE_H
 #define REITOS_CLUSTER_AGREE_H
 
-#include "gateway/core/gw.h"
+#include "gateway/auth/auth.h"
 
-/* Takes the secrets of the cluster's logins, or gives it ours; runs the loop meanwhile. Before
- * requests are served. */
-void auth_agree(struct auth *a);
+struct agreement;
+
+/* Adopts the cluster's secrets, or publishes ours if it has none. Runs the loop during the first
+ * attempt, so call it before serving requests. If that fails, the node uses its own secrets and
+ * retries in the background. Calls `token_changed` when auth_token() has a new value. */
+struct agreement *agreement_start(struct auth *a, void (*token_changed)(void *arg), void *arg);
+/* NULL-safe; call before auth_free() and meta_close(). */
+void agreement_free(struct agreement *g);
 
 #endif

@@ -185,7 +185,7 @@ static void on_told(void *arg, const json_t *load)
 static json_t *load(void *arg)
 {
     struct cluster *c = arg;
-    json_int_t kernels = 0, busy = 0;
+    json_int_t kernels = 0, busy = 0, under_replicated = 0;
     int64_t used_us = c->gw->started_us; /* when a kernel here did something */
     list_foreach(it, kernels_list(c->gw))
     {
@@ -193,6 +193,7 @@ static json_t *load(void *arg)
         if (k->host->name)
             continue;
         kernels++;
+        under_replicated += k->under_replicated;
         busy += !strcmp(kernel_state(k), "busy");
         used_us = k->last_activity_us > used_us ? k->last_activity_us : used_us;
     }
@@ -200,6 +201,7 @@ static json_t *load(void *arg)
                           (json_int_t)(busy ? 0 : (sys.wall_us() - used_us) / 1000000), "cores",
                           (json_int_t)sysconf(_SC_NPROCESSORS_ONLN), "draining", c->gw->draining,
                           "free", room_free_now(c->room), "has", room_has(c->room));
+    json_object_set_new(l, "under_replicated", json_integer(under_replicated));
     json_object_set_new(l, "files", json_string(c->home ? "copied" : "shared"));
     if (home_trouble(c->home))
         json_object_set_new(l, "files_reason", json_string(home_trouble(c->home)));
@@ -274,7 +276,7 @@ void cluster_spread(struct gw *gw, const char *kid, const struct chunk_id *body,
 {
     if (gw->cluster) {
         home_soon(gw->cluster->home); /* a cell has ended, and may have written files */
-        node_spread(gw->cluster->node, kid, body, done, arg);
+        copies_replicate(gw, kid, body, done, arg);
     } else
         done(arg, NULL);
 }

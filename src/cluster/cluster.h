@@ -80,6 +80,9 @@ struct copies;
 struct copies *copies_new(struct gw *gw);
 void copies_free(struct copies *c); /* NULL-safe */
 void copies_look(struct copies *c); /* a node has come or gone */
+/* As node_spread(). After a failure the kernel counts as under-replicated, and is retried. */
+void copies_replicate(struct gw *gw, const char *kid, const struct chunk_id *body,
+                      void (*done)(void *arg, const struct err *e), void *arg);
 /* Others get all versions that are here and that they lack. When they have them, the empty file
  * COPIES_GIVEN in the data folder says so: nobody needs that any more. */
 #define COPIES_GIVEN "given"

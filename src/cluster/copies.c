@@ -15,10 +15,11 @@
 #include "node/node.h"
 
 #define SETTLE_MS 2000 /* one node that goes and comes back changes nothing */
+#define RETRY_MS 10000
 
 struct copies {
     struct gw *gw;
-    struct loop_timer *timer;
+    struct loop_timer *timer, *retry;
     char *kid;     /* that is being copied; NULL: none */
     int64_t since; /* monotonic: kernels looked at later are done */
     int again, ended;
@@ -98,6 +99,50 @@ void copies_look(struct copies *c)
         return;
     loop_timer_stop(c->timer);
     c->timer = loop_timer_start(c->gw->loop, SETTLE_MS, 0, begin, c);
+}
+
+static void retry_under_replicated(void *arg)
+{
+    struct copies *c = arg;
+    int found = 0;
+    if (c->kid || c->timer || node_is_isolated(cluster_node(c->gw)))
+        return;
+    list_foreach(it, kernels_list(c->gw))
+    {
+        struct kernel *k = container_of(it, struct kernel, link);
+        if (k->under_replicated) {
+            k->copied_us = -1; /* before any pass */
+            found = 1;
+        }
+    }
+    if (found)
+        next(c);
+}
+
+struct replication {
+    struct gw *gw;
+    char *kid;
+    node_cb done;
+    void *arg;
+};
+
+static void on_replicated(void *arg, const struct err *e)
+{
+    struct replication *r = arg;
+    struct kernel *k = kernels_find(r->gw, r->kid);
+    if (k && !k->host->name)
+        k->under_replicated = e != NULL;
+    r->done(r->arg, e);
+    free(r->kid);
+    free(r);
+}
+
+void copies_replicate(struct gw *gw, const char *kid, const struct chunk_id *body, node_cb done,
+                      void *arg)
+{
+    struct replication *r = xcalloc(1, sizeof *r);
+    *r = (struct replication){gw, xstrdup(kid), done, arg};
+    node_spread(cluster_node(gw), kid, body, on_replicated, r);
 }
 
 /* ---- before this node's data go ---- */
@@ -202,6 +247,7 @@ struct copies *copies_new(struct gw *gw)
 {
     struct copies *c = xcalloc(1, sizeof *c);
     c->gw = gw;
+    c->retry = loop_timer_start(gw->loop, RETRY_MS, RETRY_MS, retry_under_replicated, c);
     return c;
 }
 
@@ -210,6 +256,7 @@ void copies_free(struct copies *c)
     if (!c)
         return;
     c->timer = loop_timer_stop(c->timer);
+    c->retry = loop_timer_stop(c->retry);
     c->ended = 1;
     if (!c->kid) /* else what is under way does it */
         free(c);

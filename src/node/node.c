@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "node/node_own.h"
+#include "node/registration.h"
 #include "node/rules.h"
 #include "shimc/keeper.h"
 
@@ -451,22 +452,13 @@ static void drop_peer(struct peer *p, const char *why)
     peer_free(p);
 }
 
-static void on_registered(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    (void)arg, (void)kv, (void)n;
-    if (rc != 0)
-        log_error("cannot register this node in the metadata store", "reason",
-                  rc < 0 ? err_text(rc) : "no response", NULL);
-}
-
 static void announce(struct node *n)
 {
-    autofree char *key = xasprintf("node/%s", node_name(n));
     autojson json_t *record =
         json_pack("{s:s,s:s,s:s,s:b}", "address", n->address, "version", REITOS_VERSION, "zone",
                   n->conf.zone, "transient", n->conf.transient);
-    autofree char *text = json_text(record);
-    meta_put(n->conf.meta, key, text, strlen(text), META_ANY, on_registered, NULL);
+    registration_free(n->registration);
+    n->registration = registration_start(n->conf.loop, n->conf.meta, node_name(n), record);
 }
 
 /* Two nodes with one name would take each other's kernels. */
@@ -532,12 +524,24 @@ static void on_members(void *arg, int all, const struct meta_kv *kv, size_t n)
         on_member(own, &kv[i]);
     if (!all)
         return;
+    if (!is_listed(node_name(own), kv, n)) /* for example, after etcd was restored from a backup */
+        announce(own);
     list_foreach(it, &own->peers)
     {
         struct peer *p = container_of(it, struct peer, link);
         if (!is_listed(p->name, kv, n))
             drop_peer(p, "it has left the cluster");
     }
+}
+
+/* A problem that a node reports about itself, or NULL. The caller frees it. */
+static char *describe_load_fault(const json_t *load)
+{
+    long long kernels = json_get_int(load, "under_replicated", 0);
+    if (json_get_bool(load, "full", 0))
+        return xstrdup(DISK_FULL);
+    return kernels ? xasprintf("%lld under-replicated kernel%s", kernels, kernels == 1 ? "" : "s")
+                   : NULL;
 }
 
 /* What is wrong with a node; NULL: nothing. Heap. */
@@ -551,7 +555,7 @@ static char *fault_of(const struct peer *p)
     if (p->skew_us > SKEW_US || p->skew_us < -SKEW_US)
         return xasprintf("its clock is %lld seconds %s", (long long)llabs(p->skew_us) / 1000000,
                          p->skew_us > 0 ? "ahead" : "behind");
-    return json_get_bool(p->load, "full", 0) ? xstrdup(DISK_FULL) : NULL;
+    return describe_load_fault(p->load);
 }
 
 int64_t node_skew(const struct node *n)
@@ -570,8 +574,9 @@ json_t *node_list(const struct node *n)
     json_t *list = json_array();
     json_t *load = n->ops->load(n->arg);
     const char *trouble = n->fault ? n->fault : meta_trouble(n->conf.meta);
-    if (!trouble && json_get_bool(load, "full", 0))
-        trouble = DISK_FULL;
+    autofree char *load_fault = describe_load_fault(load);
+    if (!trouble)
+        trouble = load_fault;
     json_array_append_new(list, json_pack("{s:s,s:s,s:b,s:o,s:s,s:s,s:s*}", "name", node_name(n),
                                           "address", n->address, "up", 1, "load", load, "version",
                                           REITOS_VERSION, "zone", n->conf.zone, "reason", trouble));
@@ -765,6 +770,7 @@ void node_close(struct node *n)
         return;
     mirror_close(n);
     chunks_close(n);
+    registration_free(n->registration);
     meta_unwatch(n->watch);
     loop_timer_stop(n->beat);
     while (!list_empty(&n->peers))

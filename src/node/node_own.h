@@ -15,6 +15,7 @@ struct node {
     char *data, *address;
     struct link_keys *keys;
     struct link_listener *listener;
+    struct registration *registration;
     struct meta_watch *watch;
     struct list peers, guests;
     struct loop_timer *beat;

@@ -6,11 +6,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 import requests
 from daemon import BUILD, Daemon, free_port
+from jupyter_ws import Server
+from waiting import wait_until
+
 
 class Etcd:
     def __init__(self, n=1):
@@ -79,8 +81,18 @@ class Cluster:
     def start(self):
         for d in self.nodes:
             d.start()
-        self.until(lambda: all(self.up(d) == len(self.nodes) for d in self.nodes))
+        self.wait_all_up()
         return self
+
+    def wait_all_up(self):
+        wait_until(lambda: all(self.up(d) == len(self.nodes) for d in self.nodes), "all nodes to see each other")
+
+    @staticmethod
+    def connect(node, kid):
+        """Connect to a kernel through `node`, as soon as that node knows the kernel."""
+        server = Server(node.url, node.token)
+        wait_until(lambda: server.api("GET", f"api/kernels/{kid}").ok, "the node to know the kernel")
+        return server.connect(kid)
 
     @staticmethod
     def up(d):
@@ -89,11 +101,7 @@ class Cluster:
 
     @staticmethod
     def until(what, timeout=60):
-        deadline = time.monotonic() + timeout
-        while not (found := what()):
-            assert time.monotonic() < deadline, "it has not happened"
-            time.sleep(0.02)
-        return found
+        return wait_until(what, "a condition in the cluster", timeout)
 
     def close(self):
         for d in self.nodes:  # at once: else kernels would go from one to the next

@@ -228,7 +228,7 @@ static void arrive(struct kernel *k, struct host *to)
     k->taken = k->leaving = k->left = k->found = 0;
     k->lost_us = to->name && !to->shim ? sys.mono_us() : 0;
     k->moves_to = NULL;
-    k->absent = 0;
+    k->absent = k->under_replicated = 0;
     loop_timer_stop(k->confirm);
     k->confirm = to->name ? loop_timer_start(k->gw->loop, CONFIRM_MS, 0, confirm, k) : NULL;
     channels_moved(k);

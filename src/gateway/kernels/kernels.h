@@ -48,6 +48,7 @@ struct kernel {
     int taken;                  /* this node has begun to take it over */
     int begins;                 /* that is still under way: the records do not name this node yet */
     int64_t copied_us;          /* monotonic: copies.c has looked at it */
+    int under_replicated;       /* the last attempt to replicate its state failed */
     struct rules_left left_by;  /* the node that its record names, and that is not this one */
     struct loop_timer *confirm; /* until its new host is asked whether it has it; NULL */
     int absent;                 /* its host is up, and does not */
