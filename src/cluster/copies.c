@@ -80,6 +80,8 @@ static void next(struct copies *c)
         free(c);
     } else if (c->again) {
         copies_look(c);
+    } else {
+        log_debug("finished replicating kernels", NULL);
     }
 }
 

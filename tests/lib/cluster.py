@@ -13,6 +13,10 @@ from daemon import BUILD, Daemon, free_port
 from jupyter_ws import Server
 from waiting import wait_until
 
+# Longer than the default, so that a node that is short of CPU is not suspected. A killed node is still
+# detected at once, because its port refuses connections.
+HEARTBEAT_TIMEOUT_MS = 2000
+
 
 class Etcd:
     def __init__(self, n=1):
@@ -62,9 +66,11 @@ APART = ["unshare", "--mount", "--propagation", "private", "sh", "-c",
 
 class Cluster:
     """Nodes n0, n1, ... that serve one folder, or with `copy_files` each its own. Options are those of reitosd;
-    `each`: more of them, for each node."""
+    `each`: more of them, for each node. `heartbeat_timeout=None` selects the default of reitosd."""
 
-    def __init__(self, n=2, members=1, each=(), **options):
+    def __init__(self, n=2, members=1, each=(), heartbeat_timeout=HEARTBEAT_TIMEOUT_MS, **options):
+        if heartbeat_timeout:
+            options["heartbeat_timeout"] = heartbeat_timeout
         self.home = tempfile.mkdtemp(prefix="reitos-cluster-")
         self.root = f"{self.home}/root"
         os.mkdir(self.root)

@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 
 from cluster import Cluster
 from daemon import BUILD, Daemon
@@ -116,7 +115,6 @@ class Hosts:
     def start(self):
         for h in self.all:
             h.start_etcd()
-        time.sleep(1)
         for h in self.all:
             h.daemon.start(wait=60)
         Cluster.until(lambda: all(Cluster.up(h.daemon) == len(self.all) for h in self.all), 60)

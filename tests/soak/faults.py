@@ -134,7 +134,7 @@ class Faults:
 
 def run(seconds, seed, books=2):
     """Returns how often each notebook has counted."""
-    r, cluster = random.Random(seed), Cluster(NODES, members=NODES)
+    r, cluster = random.Random(seed), Cluster(NODES, members=NODES, heartbeat_timeout=None)
     try:
         cluster.start()
         faults, end = Faults(cluster, r), time.monotonic() + seconds

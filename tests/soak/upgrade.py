@@ -29,7 +29,7 @@ def built(revision, folder):
 class Upgrade:
     def __init__(self, old):
         self.old = ["sh", "-c", f'shift; exec {old} "$@"', "-"]  # in place of ours
-        self.c = Cluster(3)
+        self.c = Cluster(3, heartbeat_timeout=None)
         for d in self.c.nodes:
             d.under = self.old
         self.c.start()

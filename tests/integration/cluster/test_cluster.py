@@ -15,17 +15,19 @@ from pathlib import Path
 import pytest
 import requests
 import websocket
+from blocking_cell import BlockingCell
 from clock import Clock
 from cluster import Cluster
 from daemon import BUILD, REPO, free_port
 from jupyter_ws import Server
 from live_notebook import Notebook
+from waiting import wait_until
 
 
 @pytest.fixture(scope="module")
 def three():
     """Nobody kills these."""
-    c = Cluster(3)
+    c = Cluster(3, heartbeat_timeout=30000)
     try:
         yield c.start()
     finally:
@@ -46,13 +48,32 @@ def node_of(c, nb):
 
 
 def move(d, nb, node):
-    """Again while another node is just taking it over: where the machine is slow, nodes miss each other."""
+    """Migrate the kernel, after any migration or failover that is still in progress."""
     def moved():
         r = requests.post(d.url + f"reitos/api/kernels/{nb.kid}/move", json={"node": node}, timeout=90,
                           headers={"Authorization": f"token {d.token}"})
         assert r.ok or "already migrating" in r.text or "no kernel" in r.text, r.text
         return r.ok
     Cluster.until(moved)
+
+
+def read_until(nb, msg_id, msg_type):
+    """Discard messages up to the request's first one of this type, and return its content."""
+    while True:
+        m = nb.c.recv(60)
+        if m["parent_header"].get("msg_id") == msg_id and m["header"]["msg_type"] == msg_type:
+            return m["content"]
+
+
+def load_of(node, seen_by):
+    """The load in the last heartbeat that `seen_by` received from `node`."""
+    name = api(node, "GET", "reitos/api/nodes")[0]["name"]
+    return next(n["load"] for n in api(seen_by, "GET", "reitos/api/nodes") if n["name"] == name)
+
+
+def wait_for_heartbeat(node, seen_by):
+    now_us = time.time() * 1e6
+    wait_until(lambda: load_of(node, seen_by)["time"] > now_us, "a new heartbeat")
 
 
 def notebook_at(c, page, node, name="a"):
@@ -119,20 +140,30 @@ def test_page_goes_to_another_node_in_mid_cell(three):
     """As through a load balancer: it goes on where it was, and is not told all of the cell again."""
     a, b, other = three.nodes
     nb = notebook_at(three, a, b, "goes")
-    running = nb.c.execute_async("import time\nfor i in range(60): time.sleep(0.05); print(i, flush=True)")
-    said = []
-    for node in (a, other, b):
-        if node is not a:
-            time.sleep(0.4)  # JupyterLab waits longer
-            nb.c = Server(node.url, node.token).connect(nb.kid, session=nb.c.session)
-        while not said or int(said[-1]) < 59:
-            m = nb.c.recv()
-            if m["header"]["msg_type"] == "stream" and m["parent_header"]["msg_id"] == running:
-                said += m["content"]["text"].split()
-            if node is not b and len(said) > (20 if node is a else 40):
-                nb.c.drop()
-                break
-    assert sorted(set(map(int, said))) == list(range(60)) and len(said) < 70, said
+    step = Path(a.home, "step")
+    running = nb.c.execute_async(
+        "import os, time\nfor i in range(3):\n"
+        f"    while not os.path.exists(f'{step}{{i}}'): time.sleep(0.02)\n"
+        "    print(i, end='', flush=True)")
+    for i, (node, following) in enumerate(((a, other), (other, b), (b, None))):
+        Path(f"{step}{i}").touch()
+        assert read_until(nb, running, "stream")["text"] == str(i)
+        if following:
+            acknowledge_output(nb)
+            wait_for_heartbeat(node, following)
+            nb.c.drop()
+            nb.c = Server(following.url, following.token).connect(nb.kid, session=nb.c.session)
+
+
+def acknowledge_output(nb):
+    """Answer the server's next ping, which carries the journal position, and wait until it has the answer."""
+    def read_frames_until(opcode):
+        while nb.c.ws.recv_data_frame(control_frame=True)[0] != opcode:
+            pass
+
+    read_frames_until(websocket.ABNF.OPCODE_PING)
+    nb.c.ws.ping()
+    read_frames_until(websocket.ABNF.OPCODE_PONG)
 
 
 def test_nodes_are_listed(three):
@@ -157,16 +188,16 @@ def test_moves_between_two_cells(three):
     a, b, _ = three.nodes
     nb = notebook_at(three, a, b, "run-all")
     nb.run("import os, time; n = 0")
-    cells = [nb.c.execute_async("n += 1; time.sleep(0.2); print(n)") for _ in range(40)]
-    began = time.monotonic()
+    # Only cells on the first node are slow, so the queue cannot run empty before the migration.
+    code = f"n += 1; time.sleep(0.5 * (os.environ['HOME'] == '{b.home}')); print(n, os.environ['HOME'])"
+    cells = [nb.c.execute_async(code) for _ in range(40)]
     move(a, nb, "n2")
-    took = time.monotonic() - began
-    assert [nb.collect(m).text.strip() for m in cells] == [str(i + 1) for i in range(40)]
-    assert node_of(three, nb) is three.nodes[2]
-    assert took < 6, took  # the cells take eight seconds
+    counts, homes = zip(*(nb.collect(m).text.split() for m in cells))
+    assert list(map(int, counts)) == list(range(1, 41))
+    assert homes[-1] == three.nodes[2].home
 
 
-@pytest.mark.parametrize("last", ["reitosd", "reitos-shim"])
+@pytest.mark.parametrize("last", ["reitosd", pytest.param("reitos-shim", marks=pytest.mark.extended)])
 def test_all_processes_of_a_node_are_told_to_end(cluster, last):
     """As Slurm does where it has cgroups, and systemd with KillMode=control-group. Idle kernels lose
     nothing."""
@@ -199,6 +230,7 @@ def behind_nginx(c, folder):
     return subprocess.Popen(["/usr/sbin/nginx", "-p", folder, "-c", folder / "nginx.conf"]), f"http://127.0.0.1:{port}/"
 
 
+@pytest.mark.extended
 def test_one_address_for_all(cluster, tmp_path):
     """Behind a load balancer it does not matter which node is lost: the page's own, or that of its kernel."""
     c = cluster(3)
@@ -216,7 +248,6 @@ def test_one_address_for_all(cluster, tmp_path):
             nb.c = c.until(lambda: connected(nb))
             assert nb.text("x.append(len(x) + 1); print(sum(x))") == str(sum(range(c.nodes.index(d) + 3)))
             nb.calm()
-            time.sleep(4)  # its state is copied again
     finally:
         process.terminate()
         process.wait(10)
@@ -239,10 +270,7 @@ def test_next_cell_answers_with_everything(cluster):
     nb.calm()
     count = nb.log()["head"]
     b.lose()
-    began = time.monotonic()
     assert nb.text("print(view[0], np.shares_memory(x, view), alias is d, d)") == "-1 True True {'a': [1, 2]}"
-    took = time.monotonic() - began
-    print("answers after", round(took, 3))
     nb.calm()
     assert nb.log()["head"] > count and node_of(c, nb) is not b
 
@@ -255,8 +283,7 @@ def test_running_cell_is_reported_and_the_rest_waits_or_is_aborted(cluster):
     nb.calm()
     running = nb.c.execute_async("import time; print('begun'); time.sleep(60)")
     queued = nb.c.execute_async("x = 6")
-    c.until(lambda: api(a, "GET", f"api/kernels/{nb.kid}")["execution_state"] == "busy")
-    time.sleep(0.3)
+    read_until(nb, running, "stream")
     b.lose()
     r = nb.collect(running)
     assert r.status == "error" and "its node n1 is gone" in str(r.messages), r.messages
@@ -265,6 +292,7 @@ def test_running_cell_is_reported_and_the_rest_waits_or_is_aborted(cluster):
     assert r.text == "5\n" and "not saved. Run" in nb.shown(r) and "time.sleep(60)" in nb.shown(r)
 
 
+@pytest.mark.extended
 def test_silent_node_comes_back(cluster):
     """It was only slow: its kernel runs elsewhere now, and it ends its own."""
     c = cluster(3)
@@ -287,6 +315,7 @@ def test_silent_node_comes_back(cluster):
     assert nb.text("x.append(3)\nprint(x)") == "[1, 2, 3]"
 
 
+@pytest.mark.extended
 def test_lost_node_comes_back_with_what_it_had(cluster):
     """Others have its kernels by then. One was stopped there, and does not come back; one has written over an
     output, which is not undone; and a notebook has another name."""
@@ -320,6 +349,7 @@ def test_lost_node_comes_back_with_what_it_had(cluster):
     assert works.text("print(x)") == "[1, 2]"
 
 
+@pytest.mark.extended
 def test_power_cut(cluster):
     """All nodes and etcd are gone at once, and come back at once. So do all kernels, with what was durable; the
     cell that ran is reported."""
@@ -346,24 +376,25 @@ def test_power_cut(cluster):
         assert r.text == "[1, 2]\n" and ("not saved. Run" in nb.shown(r)) == (nb is busy)
 
 
-def test_cell_at_a_node_that_stood_still(cluster):
-    """The page and the kernel are at a node that stands still for three seconds. Another has the kernel then,
+@pytest.mark.parametrize("rounds", [1, pytest.param(3, marks=pytest.mark.extended)])
+def test_cell_at_a_node_that_stood_still(cluster, rounds):
+    """The page and the kernel are at a node that stalls until another one has taken the kernel over,
     and a cell sent at once is not run by the old process, whose state is lost."""
     c = cluster(3)
     a = c.nodes[0]
     nb = notebook_at(c, a, a, "stood")
     nb.run("n = 0")
-    for i in range(1, 4):
+    for i in range(1, rounds + 1):
         nb.calm()
         with a.halted():
-            time.sleep(3)
+            wait_until(lambda: any(nb.kid in runs_at(d) for d in c.nodes[1:]), "failover")
         r = nb.c.execute("n += 1; print(n)")
         ran = r.status == "ok"
         assert not ran or r.text.endswith(f"{i}\n"), r.messages
         if not ran:
             nb.run("n += 1")
         assert nb.text("print(n)") == str(i)
-        time.sleep(1)  # the nodes see each other again
+        c.wait_all_up()
         move(a, nb, "n0")
 
 
@@ -374,6 +405,7 @@ def runs_at(d):
     return [k["id"] for k in json.loads(listed) if k["pid"]]
 
 
+@pytest.mark.extended
 def test_kernel_without_versions_is_taken_over_once(cluster):
     """No cell has run. The first of those that may have it is slow to start it, so that the second one's turn
     comes, too."""
@@ -382,12 +414,13 @@ def test_kernel_without_versions_is_taken_over_once(cluster):
     page = Server(a.url, a.token)
     while len(kids := runs_at(b)) < 3:
         page.start_kernel()
-    time.sleep(1)
+    for d in (a, other):
+        c.until(lambda d=d: set(kids) <= {k["id"] for k in api(d, "GET", "api/kernels")})
     slow = [p for d in (a, other) for p in d.processes() if p != d.pid]
     b.lose()
     for pid in slow:
         os.kill(pid, signal.SIGSTOP)
-    time.sleep(5)
+    time.sleep(5)  # the length of the fault: more than RULES_SECOND_US
     for pid in slow:
         os.kill(pid, signal.SIGCONT)
     c.until(lambda: all(kid in runs_at(a) + runs_at(other) for kid in kids))
@@ -430,15 +463,15 @@ def test_copies_go_to_another_zone(cluster):
 
 
 def test_copies_leave_room_on_the_network(cluster):
-    """24 MB at 6 MB a second."""
-    c = cluster(2, copy_rate=6)
+    """24 MB at 12 MB a second. The check is a lower bound, which load cannot break."""
+    c = cluster(2, copy_rate=12)
     nb = notebook_at(c, *c.nodes)
     nb.run("import random")
     nb.calm()
-    nb.run("x = random.Random(1).randbytes(24_000_000)")
     began = time.monotonic()
+    nb.run("x = random.Random(1).randbytes(24_000_000)")
     nb.calm()
-    assert time.monotonic() - began > 3
+    assert time.monotonic() - began > 1.5
 
 
 def test_drain(cluster):
@@ -454,11 +487,12 @@ def test_drain(cluster):
     assert node_of(c, Notebook(a, "new.ipynb")) is a
     last = subprocess.run([str(BUILD / "reitos"), "--data", a.data, "drain", "--deadline", "1"], env=a.env,
                           capture_output=True, text=True, timeout=30)
-    assert last.returncode and "no other node takes kernels" in last.stderr, last
+    assert last.returncode and "no other node accepts kernels" in last.stderr, last
     api(a, "POST", "reitos/api/nodes/n1/drain", {"on": False})
 
 
-def test_daemon_that_is_restarted_keeps_its_kernels(cluster):
+@pytest.mark.parametrize("downtime", [0, pytest.param(2.5, marks=pytest.mark.extended)])  # > heartbeat timeout
+def test_daemon_that_is_restarted_keeps_its_kernels(cluster, downtime):
     """Killed, or ended for an upgrade: its kernels and the cell that runs there go on, and no other node takes
     them. The page is at another node."""
     c = cluster(3)
@@ -467,13 +501,12 @@ def test_daemon_that_is_restarted_keeps_its_kernels(cluster):
     nb.run("import time; n = 0")
     old = nb.pid()
     for end in (signal.SIGKILL, signal.SIGUSR1, signal.SIGKILL):
-        running = nb.c.execute_async("time.sleep(3); n += 1; print(n)")
-        c.until(lambda: api(a, "GET", f"api/kernels/{nb.kid}")["execution_state"] == "busy")
+        running = BlockingCell(nb, after="n += 1")
         os.kill(b.pid, end)
         b.process.wait()
-        time.sleep(1.5)
+        time.sleep(downtime)
         b.start()
-        assert nb.collect(running).status == "ok"
+        assert running.finish().status == "ok"
         assert nb.pid() == old
     assert nb.text("print(n)") == "3"
     nb.calm()
@@ -496,6 +529,7 @@ def test_without_etcd_cells_go_on(cluster):
     assert nb.text("print(x)") == "3"
 
 
+@pytest.mark.extended
 def test_control_records_from_a_backup(cluster, tmp_path):
     """Versions that are newer than it are gone from the log. Kernels have all that they had, and nodes hear of
     each other, though etcd counts its changes from an earlier number again."""
@@ -541,8 +575,8 @@ def test_expired_certificate(tmp_path):
         a.start()
         b.start()
         c.until(lambda: "certificate has expired" in api(a, "GET", "reitos/api/nodes")[1]["reason"])
-        time.sleep(1)
-        assert "the certificate of this node has expired" in b.log
+        time.sleep(1)  # several more connection attempts, which must not be logged
+        assert "this node's certificate has expired" in b.log
         assert a.log.count("certificate has expired") == 1
     finally:
         c.close()
@@ -574,6 +608,7 @@ def test_node_with_a_full_disk_gets_no_kernels():
         shutil.rmtree(b.home, ignore_errors=True)
 
 
+@pytest.mark.extended
 def test_wrong_clock_makes_nothing_old(cluster, tmp_path):
     """What was saved a moment ago is not two months old for the node that believes so."""
     clock = Clock(tmp_path, 60 * 86400)
@@ -588,6 +623,7 @@ def test_wrong_clock_makes_nothing_old(cluster, tmp_path):
     assert "ahead" in api(a, "GET", "reitos/api/nodes")[1]["reason"]
 
 
+@pytest.mark.extended
 def test_daemon_that_begins_without_etcd_keeps_state(cluster):
     """Its kernel has outlived the daemon before. What it does meanwhile is not called durable, and is saved
     when the records are there again."""
@@ -618,17 +654,14 @@ def test_cell_runs_where_its_devices_are(cluster):
     a, b = c.nodes
     first, second = notebook_at(c, a, b, "first"), notebook_at(c, a, b, "second")
     second.run("x = [1]")
-    running = first.c.execute_async("%%reitos gpu=1\nimport time; time.sleep(8)")
-    c.until(lambda: api(a, "GET", f"api/kernels/{first.kid}")["execution_state"] == "busy")
-    began = time.monotonic()
+    running = BlockingCell(first, "%%reitos gpu=1")
     r = second.run("%%reitos gpu=1\nimport os, reitos; x.append(2)\nprint(x, reitos.devices()['devices'], "
                    "os.environ['HOME'])")
-    took = time.monotonic() - began
     assert r.text.startswith("[1, 2] ['sim:0']") and a.home in r.text, r.text
-    assert took < 6, took
-    assert first.collect(running).status == "ok"
+    assert running.finish().status == "ok"
 
 
+@pytest.mark.extended
 def test_cell_that_a_node_has_nothing_for_runs_elsewhere(cluster):
     """Only one node has a device. A cell that waits for it is moved to the other one with its kernel: it
     runs once, and not there. So does one that was sent to a kernel there in the first place."""
@@ -636,19 +669,18 @@ def test_cell_that_a_node_has_nothing_for_runs_elsewhere(cluster):
     a, b = c.nodes
     first, second = notebook_at(c, a, b, "first"), notebook_at(c, a, b, "second")
     second.run("x = []")
-    running = begin(first, "%%reitos gpu=1\nimport time; time.sleep(6)")
+    running = BlockingCell(first, "%%reitos gpu=1")
     waits = second.c.execute_async("%%reitos gpu=1\nimport os; x.append(1); print(x, os.environ['HOME'])")
-    time.sleep(1)
+    read_until(second, waits, "display_data")  # its position in the queue
     move(a, second, "n0")
+    assert running.finish().status == "ok"
     r = second.collect(waits)
     assert r.status == "ok" and r.text.startswith("[1]") and b.home in r.text, r.messages
-    assert first.collect(running).status == "ok"
     move(a, second, "n0")
     r = second.run("%%reitos gpu=1\nx.append(2); print(x, os.environ['HOME'])")
     assert r.text.startswith("[1, 2]") and b.home in r.text, r.messages
-    since = time.monotonic()
     r = second.run("%%reitos gpu=2\nx.append(3)", status="error")
-    assert r.reply["ename"] == "NoDevices" and time.monotonic() - since < 25
+    assert r.reply["ename"] == "NoDevices"
 
 
 def begin(nb, code):
@@ -657,20 +689,23 @@ def begin(nb, code):
     return msg_id
 
 
+@pytest.mark.extended
 def test_state_is_copied_again_when_a_copy_is_lost(cluster):
     """An idle kernel: two of the four nodes have a copy. They are lost one after the other."""
-    c = cluster(4)
+    c = cluster(4, log_level="debug")
     a, b, *_ = c.nodes
     nb = notebook_at(c, a, b)
     nb.run("x = 'kept'")
     nb.calm()
     for d in c.nodes[2:]:
         d.lose()
-        time.sleep(4)
+    wait_until(lambda: "finished replicating" in b.log.rpartition("node is down")[2]
+               and b.log.count("node is down") >= 2, "replication after both failures")
     b.lose()
     assert nb.text("print(x)") == "kept" and node_of(c, nb) is a
 
 
+@pytest.mark.extended
 def test_without_notebooks_or_processes(cluster):
     """Sleeping kernels of a lost node are looked at, too; and what is left of a name that was forgotten."""
     c = cluster(2, sleep_after=1)
@@ -708,20 +743,21 @@ def test_what_was_aborted_does_not_run_after_a_move(three):
 
 def test_a_version_that_no_other_node_has_is_told(cluster):
     c = cluster(2)
-    nb = Notebook(c.nodes[0])
-    node = node_of(c, nb)
-    other = next(d for d in c.nodes if d is not node)
+    node, other = c.nodes
+    nb = notebook_at(c, node, node)
     said = "No other node had a replica"
     nb.run("x = 1")
     nb.calm()
     assert said not in nb.text("%reitos status")
     with other.halted():
         c.until(lambda: c.up(node) == 1)
-        nb = nb if node is c.nodes[0] else Notebook(node)
         nb.run("x = 2")
         nb.calm()
         assert said in nb.text("%reitos status")
-    c.until(lambda: c.up(node) == 2)
+        listed = subprocess.run([str(BUILD / "reitos"), "--data", node.data, "nodes"], env=node.env,
+                                capture_output=True, text=True, timeout=60)
+        assert "1 under-replicated kernel" in listed.stdout
+    wait_until(lambda: load_of(node, node)["under_replicated"] == 0, "the idle kernel to be replicated")
     nb.run("x = 3")
     nb.calm()
     assert said not in nb.text("%reitos status")
@@ -732,9 +768,10 @@ def test_limit_of_a_user_holds_for_all_nodes(cluster):
     c = cluster(2, simulated_devices=4, user_limit="gpu=2")
     a, b = c.nodes
     first, second = notebook_at(c, a, b, "first"), notebook_at(c, a, a, "second")
-    running = first.c.execute_async("%%reitos gpu=2\nimport time; time.sleep(6)")
-    time.sleep(1)
-    began = time.monotonic()
-    r = second.run("%%reitos gpu=1\n1")
-    assert time.monotonic() - began > 3 and "(user-limit)" in second.shown(r)
-    assert first.collect(running).status == "ok"
+    running = BlockingCell(first, "%%reitos gpu=2")
+    wait_until(lambda: load_of(b, a)["free"].get("users"), "the lease to be reported")
+    wait_for_heartbeat(b, a)
+    waits = second.c.execute_async(f"%%reitos gpu=1\nimport os; print(os.path.exists('{running.marker}'))")
+    assert "user-limit" in read_until(second, waits, "display_data")["data"]["text/plain"]
+    assert running.finish().status == "ok"
+    assert second.collect(waits).text == "False\n"

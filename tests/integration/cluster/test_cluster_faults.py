@@ -2,6 +2,7 @@
 
 import sys
 
+import pytest
 from daemon import REPO
 
 sys.path.insert(0, str(REPO / "tests/soak"))
@@ -9,5 +10,6 @@ sys.path.insert(0, str(REPO / "tests/soak"))
 import faults  # noqa: E402
 
 
+@pytest.mark.extended
 def test_notebooks_count_through_random_faults():
     assert min(faults.run(35, seed=11)) > 20

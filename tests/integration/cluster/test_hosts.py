@@ -5,7 +5,8 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
+from blocking_cell import BlockingCell
+from cluster import HEARTBEAT_TIMEOUT_MS, Cluster
 from hosts import Hosts, possible
 from test_cluster import api, notebook_at
 
@@ -13,9 +14,11 @@ pytestmark = pytest.mark.skipif(not possible(), reason="network namespaces canno
 
 
 @pytest.fixture
-def hosts():
+def hosts(request):
+    """The optional parameter is the heartbeat timeout of each host."""
     h = Hosts(3)
-    h.nodes = [x.daemon for x in h.all]
+    for d, timeout in zip(h.nodes, getattr(request, "param", [HEARTBEAT_TIMEOUT_MS] * 3)):
+        d.options["heartbeat_timeout"] = timeout
     try:
         yield h.start()
     finally:
@@ -29,6 +32,11 @@ def state_of(pid):
         return None
 
 
+@pytest.mark.parametrize("hosts", [
+    pytest.param([HEARTBEAT_TIMEOUT_MS] * 3, id="same-timeouts"),
+    pytest.param([2000, 6000, 2000], id="isolated-host-has-longer-timeout", marks=pytest.mark.extended),
+    pytest.param([2000, 2000, 6000], id="peer-has-longer-timeout", marks=pytest.mark.extended),
+], indirect=True)
 def test_cable_is_pulled(hosts):
     """The host that runs a kernel is cut off, and works on. Another one goes on from the last version; the
     kernel's old process is stopped before that, and ended when the cable is back."""
@@ -40,10 +48,7 @@ def test_cable_is_pulled(hosts):
     nb.calm()
     old = nb.pid()
     b.cut()
-    began = time.monotonic()
     assert nb.text("n.append(n[-1] + 1)\nprint(n)") == "[0, 1, 2, 3, 4]"
-    took = time.monotonic() - began
-    print("answers after", round(took, 3))
     assert state_of(old) == "T"
     b.mend()
     Cluster.until(lambda: not os.path.exists(f"/proc/{old}"), 30)
@@ -53,6 +58,7 @@ def test_cable_is_pulled(hosts):
     assert len(set(found)) == len(found)
 
 
+@pytest.mark.extended
 def test_host_that_reaches_nobody_takes_nothing(hosts):
     """The others reach it, and each other: what they run goes on, and so does its own."""
     deaf = hosts.all[1]
@@ -60,20 +66,21 @@ def test_host_that_reaches_nobody_takes_nothing(hosts):
     for nb in books:
         nb.run("import time; n = 0")
         nb.calm()
-    running = [nb.c.execute_async("time.sleep(6); n += 1; print(n)") for nb in books]
-    time.sleep(1)
+    running = [BlockingCell(nb, after="n += 1; print(n)") for nb in books]
     deaf.silence()
     Cluster.until(lambda: Cluster.up(deaf.daemon) == 1)
     said = api(deaf.daemon, "GET", "reitos/api/nodes")[1]["reason"]
     assert "no firewall blocks" in said, said
-    for nb, msg_id in zip(books, running):
-        assert nb.collect(msg_id).text == "1\n"
+    time.sleep(4)  # the length of the fault: more than RULES_SECOND_US
+    for cell in running:
+        assert cell.finish().text == "1\n"
     deaf.silence(False)
     Cluster.until(lambda: Cluster.up(deaf.daemon) == 3)
     assert not any("taking over" in d.log.partition("heartbeat timed out")[2] for d in hosts.nodes)
     assert [nb.text("print(n)") for nb in books] == ["1"] * 3
 
 
+@pytest.mark.extended
 def test_each_host_is_lost_once(hosts):
     """With the etcd member on it, whichever leads."""
     page = hosts.all[0]
@@ -84,9 +91,7 @@ def test_each_host_is_lost_once(hosts):
         nb.calm()
         lost = hosts.all[i]
         lost.lose()
-        began = time.monotonic()
         assert nb.text("print(n, int(x.sum()))") == f"{i} {i * (i + 1) // 2}"
-        print("answers after", round(time.monotonic() - began, 3))
         lost.start_etcd()
         lost.daemon.start(wait=60)
         Cluster.until(lambda: Cluster.up(page.daemon) == 3, 60)

@@ -12,7 +12,8 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
+from blocking_cell import BlockingCell
+from cluster import HEARTBEAT_TIMEOUT_MS, Cluster
 from daemon import BUILD, Daemon, free_port
 from live_notebook import Notebook
 from test_cluster import api
@@ -25,7 +26,7 @@ def reitos(*words):
 @pytest.fixture
 def host(tmp_path):
     """The only one, `login`, with its etcd. Ports are other ones than in real life."""
-    d = Daemon(token="the-token")
+    d = Daemon(token="the-token", env={"REITOS_HEARTBEAT_TIMEOUT": str(HEARTBEAT_TIMEOUT_MS)})
     keys, ports = tmp_path / "keys", {port: str(free_port()) for port in ("2379", "2380", "8889")}
     reitos("cluster", "init", "-d", keys, "login=127.0.0.1")
     reitos("--data", d.data, "cluster", "join", keys / "login.join")
@@ -97,7 +98,7 @@ def test_joins_and_leaves(host, node):
     n = node("for-a-while")
     nb = Notebook(host)
     nb.run("n = 7")
-    assert [n["load"]["kernels"] for n in api(host, "GET", "reitos/api/nodes")] == [0, 1]
+    Cluster.until(lambda: [n["load"]["kernels"] for n in api(host, "GET", "reitos/api/nodes")] == [0, 1])
     assert len(n.folders()) == 1
     api(host, "POST", "reitos/api/nodes/login/drain", {"on": False})
     assert n.end() == 0 and nb.text("print(n)") == "7"
@@ -105,6 +106,7 @@ def test_joins_and_leaves(host, node):
     Cluster.until(lambda: len(api(host, "GET", "reitos/api/nodes")) == 1)
 
 
+@pytest.mark.extended
 def test_data_of_a_node_that_was_killed(host, node):
     """They have the only copy of a state, for the other node stood still when it was saved. The next node there
     goes on with them, and gives them to others before it ends."""
@@ -114,11 +116,11 @@ def test_data_of_a_node_that_was_killed(host, node):
     for n in (nb, closed):
         n.run("x = [1]; y = x")
         n.calm()
-    for n in (nb, closed):
-        n.c.execute_async("import time; time.sleep(2); x.append(2)")
-    time.sleep(0.5)
+    cells = [BlockingCell(n, after="x.append(2)") for n in (nb, closed)]
     os.kill(host.pid, signal.SIGSTOP)
-    time.sleep(5)
+    for cell in cells:
+        cell.release()
+    time.sleep(6)  # the length of the fault: the node suspects the host and publishes without a replica
     first.lose()
     os.kill(host.pid, signal.SIGCONT)
     [folder] = first.folders()
@@ -151,7 +153,7 @@ def test_invitations(tmp_path):
 @pytest.mark.parametrize(("words", "rc", "said"), [
     (["up", "3"], 2, "--slurm"),
     (["up", "--slurm", "3", "--dir", "nowhere"], 2, "reitos cluster init"),
-    (["up", "--slurm"], 2, "how many?"),
+    (["up", "--slurm"], 2, "number of nodes"),
     (["up", "--slurm", "201"], 2, "at most 200"),
     (["up", "--slurm", "1", "--idle", "soon"], 2, "30m"),
     (["up", "--slurm", "1"], 3, "sbatch: not found"),
@@ -175,4 +177,4 @@ def test_folder_that_is_too_long(tmp_path):
     env = {"TMPDIR": str(long), "HOME": str(tmp_path)}
     p = subprocess.run([str(BUILD / "reitos"), "cluster", "node"], env=env, text=True, capture_output=True,
                        timeout=30)
-    assert p.returncode == 2 and "too long for the sockets" in p.stderr and not list(long.iterdir())
+    assert p.returncode == 2 and "too long for Unix socket" in p.stderr and not list(long.iterdir())

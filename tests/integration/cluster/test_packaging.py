@@ -106,7 +106,7 @@ def test_a_pod_starts_serves_and_leaves(tmp_path):
         nb = Notebook(other)
         nb.run("n = 7")
         api(other, "POST", "reitos/api/nodes/n0/drain", {"on": False})
-        assert [n["load"]["kernels"] for n in api(other, "GET", "reitos/api/nodes")] == [0, 1]
+        Cluster.until(lambda: [n["load"]["kernels"] for n in api(other, "GET", "reitos/api/nodes")] == [0, 1])
         hook = here(NODE["lifecycle"]["preStop"]["exec"]["command"])
         subprocess.run(hook, check=True, timeout=60, env=other.env)
         pod.send_signal(signal.SIGTERM)

@@ -11,7 +11,10 @@ from live_notebook import Notebook
 from slurm import Slurm, possible
 from test_cluster import api
 
-pytestmark = pytest.mark.skipif(not possible(), reason="needs root, slurmctld, slurmd, slurm-client and munge")
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.skipif(not possible(), reason="needs root, slurmctld, slurmd, slurm-client and munge"),
+]
 
 
 class Site:
