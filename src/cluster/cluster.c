@@ -734,6 +734,7 @@ static const struct cluster_ops multi_host_ops = {
     .capacity_needed = on_capacity_needed,
     .capacity_changed = on_capacity_changed,
     .check_stall = check_stall,
+    .replicate = cluster_spread,
 };
 
 static void on_files_changed(struct gw *gw)

@@ -22,6 +22,7 @@ struct cells {
     struct loop_timer *timer;
     int busy, again, gone;
     int failed;          /* the last version was not saved; said once */
+    int unreplicated;    /* the last version has no replica; logged once */
     uint64_t reset;      /* journal position of the last restart on request */
     uint64_t placed;     /* ... and of the end of the last replay */
     json_int_t count;    /* cells of the branch, up to the head */
@@ -148,6 +149,16 @@ static void publish(struct cells *c)
     head_publish(c->head, &c->body, c->run.seq, 1, on_published, c);
 }
 
+/* The version is durable on this node, so it is published even without a replica. */
+static void on_replicated(void *arg, const struct err *e)
+{
+    struct cells *c = arg;
+    if (e && !c->unreplicated)
+        log_warn("versions are not replicated", "kernel", c->kid, "reason", e->msg, NULL);
+    c->unreplicated = e != NULL;
+    publish(c);
+}
+
 static void on_worked(void *arg)
 {
     struct cells *c = arg;
@@ -158,7 +169,7 @@ static void on_worked(void *arg)
     } else if (!c->found) {
         step_end(c);
     } else if (!c->run.again) {
-        publish(c);
+        c->gw->cluster_ops->replicate(c->gw, c->kid, &c->body, on_replicated, c);
     } else {
         uint64_t at = replay_ran(c->gone ? NULL : c->last, &c->run);
         if (at) {

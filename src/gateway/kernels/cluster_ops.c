@@ -31,6 +31,13 @@ static int refuse_move(struct kernel *k, struct host *by)
     return 0;
 }
 
+static void skip_replication(struct gw *gw, const char *kid, const struct chunk_id *body,
+                             void (*done)(void *arg, const struct err *e), void *arg)
+{
+    (void)gw, (void)kid, (void)body;
+    done(arg, NULL);
+}
+
 const struct cluster_ops single_host_ops = {
     .follow_journal = ignore_kernel,
     .kernel_leaving = ignore_leaving,
@@ -44,4 +51,5 @@ const struct cluster_ops single_host_ops = {
     .capacity_needed = ignore_event,
     .capacity_changed = ignore_capacity,
     .check_stall = ignore_event,
+    .replicate = skip_replication,
 };

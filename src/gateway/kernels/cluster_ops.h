@@ -8,6 +8,7 @@
 
 #include "gateway/core/gw.h"
 
+struct chunk_id;
 struct host;
 struct kernel;
 
@@ -36,6 +37,9 @@ struct cluster_ops {
     void (*capacity_changed)(struct gw *gw, json_t *capacity);
     /* Called before each message to a kernel. Fences local kernels if this node has stalled. */
     void (*check_stall)(struct gw *gw);
+    /* Replicates a version before it is published. Calls `done` once, now or later. */
+    void (*replicate)(struct gw *gw, const char *kid, const struct chunk_id *body,
+                      void (*done)(void *arg, const struct err *e), void *arg);
 };
 
 extern const struct cluster_ops single_host_ops;
