@@ -238,8 +238,9 @@ static void security_headers(struct auth *a, struct http_req *r)
 {
     http_set_header(r, "X-Content-Type-Options", "nosniff");
     http_set_header(r, "Content-Security-Policy",
-                    "frame-ancestors 'self'; report-uri %sapi/security/csp-report%s",
-                    a->gw->base_url, is_api(r) ? "; default-src 'none'" : "");
+                    "frame-ancestors '%s'; report-uri %sapi/security/csp-report%s",
+                    a->hub ? "none" : "self", a->gw->base_url,
+                    is_api(r) ? "; default-src 'none'" : "");
     if (a->hub)
         hub_headers(a->hub, r);
 }
@@ -347,7 +348,7 @@ static enum proof prove(struct auth *a, struct http_req *r, struct cookie_sessio
     int known = token && a->hub ? hub_token(a->hub, r, token) : 0;
     if (known)
         return known == HTTP_HOLD ? PROOF_LATER : PROOF_TOKEN;
-    if (auth_session(a, r, session) < 0 || (a->hub && !hub_session_ok(a->hub, session)))
+    if (auth_session(a, r, session) < 0 || (a->hub && !hub_session_ok(a->hub, r, session)))
         return PROOF_NONE;
     auth_principal(r, session->user, a->hub ? session->user : a->display, 1);
     return PROOF_COOKIE;
@@ -382,6 +383,22 @@ static int xsrf_needed_ok(struct auth *a, struct http_req *r, const struct cooki
     return auth_xsrf_ok(a, r, given, session->nonce);
 }
 
+/* The users of a JupyterHub share an origin by default, so a read whose response a script could see
+ * needs the XSRF token too. The rules are those of the Hub's own single-user server. */
+static int requires_xsrf(const struct auth *a, const struct http_req *r)
+{
+    if (!is_safe(r))
+        return 1;
+    const char *mode = http_header(r, "sec-fetch-mode"), *site = http_header(r, "sec-fetch-site");
+    if (!a->hub || !mode || is_websocket(r) || !strcmp(mode, "navigate"))
+        return 0;
+    /* Installed assets hold no user data, and browsers load fonts and modules in cors mode. */
+    const char *path = http_path(r);
+    if (!strncmp(path, "lab/extensions/", 15) || !strncmp(path, "lab/api/themes/", 15))
+        return 0;
+    return strcmp(mode, "no-cors") != 0 || !site || strcmp(site, "same-origin") != 0;
+}
+
 /* The rules for what needs somebody; the origin is in order. */
 static int pass(struct auth *a, struct http_req *r, unsigned flags, enum proof proof,
                 const struct cookie_session *session, int in_query)
@@ -394,7 +411,7 @@ static int pass(struct auth *a, struct http_req *r, unsigned flags, enum proof p
         http_reply_status(r, 403, "Other sites may not embed this file");
         return 0;
     }
-    if (proof == PROOF_COOKIE && !is_safe(r) && !xsrf_needed_ok(a, r, session)) {
+    if (proof == PROOF_COOKIE && requires_xsrf(a, r) && !xsrf_needed_ok(a, r, session)) {
         auth_no_xsrf(r);
         return 0;
     }

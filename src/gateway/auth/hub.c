@@ -24,7 +24,8 @@
 
 /* A session or token that the Hub has judged. */
 struct known {
-    char key[SHA256_HEX]; /* of the session's nonce, or of the token */
+    char key[SHA256_HEX];         /* of the session's nonce, or of the token */
+    char hub_session[SHA256_HEX]; /* sessions only: hash_hub_session() at login */
     char *token, *user;
     int64_t checked_us; /* 0: free */
     int good, checking;
@@ -348,11 +349,22 @@ static void recheck_done(void *arg)
     ask_free(a);
 }
 
-int hub_session_ok(struct hub *h, const struct cookie_session *s)
+/* The Hub clears this cookie at logout; it cannot clear ours. */
+static void hash_hub_session(struct http_req *r, char out[SHA256_HEX])
+{
+    const char *id = http_cookie(r, "jupyterhub-session-id");
+    sha256_hex(id ? id : "", id ? strlen(id) : 0, out);
+}
+
+int hub_session_ok(struct hub *h, struct http_req *r, const struct cookie_session *s)
 {
     struct known *k = known_find(h, s->nonce);
     if (!k)
         return 0; /* of an earlier daemon: the Hub logs in again without asking */
+    char hub_session[SHA256_HEX];
+    hash_hub_session(r, hub_session);
+    if (!crypto_streq(hub_session, k->hub_session))
+        return 0;
     int64_t age_us = sys.mono_us() - k->checked_us;
     if (age_us > FRESH_US && !k->checking) {
         struct ask *a = ask_new(h);
@@ -412,6 +424,7 @@ static void exchange_done(void *arg)
         char nonce[COOKIE_NONCE];
         auth_login(h->auth, a->req, a->user, nonce);
         known_set(h, nonce, a->token, a->user, 1);
+        hash_hub_session(a->req, known_find(h, nonce)->hub_session);
         http_redirect(a->req, a->next);
     }
     ask_free(a);

@@ -33,8 +33,9 @@ void hub_logout(struct hub *h, struct http_req *r);
  * most HUB_LOOKUPS_S times a second; after a lookup without an answer none is made for a while. */
 int hub_token(struct hub *h, struct http_req *r, const char *token);
 /* Is the session (made by hub_callback()) still good? The Hub is asked again every five minutes,
- * meanwhile the last answer holds. */
-int hub_session_ok(struct hub *h, const struct cookie_session *s);
+ * meanwhile the last answer holds. The request must carry the Hub's session cookie that it had at
+ * login. */
+int hub_session_ok(struct hub *h, struct http_req *r, const struct cookie_session *s);
 void hub_headers(const struct hub *h, struct http_req *r); /* X-JupyterHub-Version */
 void hub_page_config(const struct hub *h, json_t *config); /* hubUser, hubPrefix, ... */
 
