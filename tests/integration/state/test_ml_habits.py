@@ -16,7 +16,7 @@ LOADER = "import torch\nfrom torch.utils.data import DataLoader\n"
 HABITS |= {
     "bars_in_variables": ([LOADER + """
 import tqdm, tqdm.auto
-loader = DataLoader(range(6), batch_size=2)
+loader = DataLoader(range(6), batch_size=2, num_workers=1)
 bars = [tqdm.auto.tqdm(enumerate(loader), leave=False), tqdm.tqdm(i for i in range(3)), tqdm.auto.tqdm(loader)]
 for bar in bars:
     for item in bar: pass
@@ -39,6 +39,17 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 writer.add_scalar("a", 20, 20); writer.close()
 assert [event.step for event in EventAccumulator("events").Reload().Scalars("a")] == list(range(21))
 print("OK")"""),
+    "hf_training": (["""
+import torch, transformers
+from tqdm.auto import tqdm
+lm = transformers.GPT2LMHeadModel(transformers.GPT2Config(n_layer=1, n_head=1, n_embd=8, vocab_size=20))
+opt, ids = torch.optim.AdamW(lm.parameters()), torch.tensor([[1, 2, 3]])
+for step in (bar := tqdm(range(2))):
+    outputs = lm(ids, labels=ids); outputs.loss.backward(); opt.step()
+want = outputs.loss.item()"""], """
+assert outputs.loss.item() == want and outputs["logits"] is outputs.logits
+lm(ids, labels=ids).loss.backward(); opt.step()
+print("OK")"""),
     "displayed_graph": (["import torch\ntorch.ones(1, requires_grad=True) * 2"],
                         "assert _.item() == 2\nprint('OK')"),
     "overridden_tf32": (["import torch", "torch.backends.cuda.matmul.allow_tf32 = True",
@@ -56,7 +67,7 @@ UNSAVED = {
     "polars_seed": ("pl.set_random_seed() in cell [2]", "again: pl.set_random_seed() in cell [2]"),
 }
 SLOW_IMPORTS = {"boosters_sklearn_api", "gridsearch_n_jobs", "hf_from_pretrained", "statsmodels_formula",
-                "torch_compile", "xgboost_dmatrix", "seaborn_theme_colors", "summary_writer"}
+                "torch_compile", "xgboost_dmatrix", "seaborn_theme_colors", "summary_writer", "hf_training"}
 
 
 def cases(names):

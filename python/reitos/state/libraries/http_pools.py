@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-import gc
-import sys
 from typing import Any
+
+from reitos.state.heap import find_instances
 
 HTTPCORE_PACKAGES = "httpcore", "httpcore2"
 HTTPCORE_CONNECTIONS = "HTTP11Connection", "HTTP2Connection", "AsyncHTTP11Connection", "AsyncHTTP2Connection"
-
-
-def find_instances(modules: tuple[str, ...], names: tuple[str, ...]) -> list[Any]:
-    """Instances of the named classes and their subclasses. Neither library keeps a list of its pools."""
-    loaded = [vars(sys.modules[module]) for module in modules if sys.modules.get(module)]
-    classes = [content[name] for content in loaded for name in names if name in content]
-    for cls in classes:
-        classes += cls.__subclasses__()
-    return [found for found in gc.get_referrers(*classes) if type(found) in classes] if classes else []
 
 
 def idle_descriptors() -> set[int]:

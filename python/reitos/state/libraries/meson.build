@@ -2,6 +2,7 @@ library_files = files(
   'autograd.py',
   'cuda_random.py',
   'device_memory.py',
+  'heap.py',
   'http_pools.py',
   'jax_parts.py',
   'outside.py',

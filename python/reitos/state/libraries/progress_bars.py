@@ -11,6 +11,8 @@ from typing import Any
 # through their bar.
 DISPLAY_ONLY = {"TqdmHBox", "HTML", "HTMLStyle", "DescriptionStyle", "FloatProgress", "IntProgress",
                 "ProgressStyle", "Layout"}
+# tqdm.auto creates a second iterator for `async for`, which a plain loop leaves unused.
+ASYNC_ATTRIBUTES = "iterable_iterator", "iterable_next"
 
 
 def is_closed(bar: Any) -> bool:
@@ -34,7 +36,7 @@ def is_exhausted(iterator: Any, bar: Any) -> bool:
 
 def closed_bar_attributes(bar: Any) -> dict[str, Any]:
     """An exhausted iterator, which often cannot be saved, is equivalent to an empty one."""
-    attributes = dict(vars(bar))
+    attributes = {name: value for name, value in vars(bar).items() if name not in ASYNC_ATTRIBUTES}
     if isinstance(bar.iterable, Iterator) and is_exhausted(bar.iterable, bar):
         attributes["iterable"] = iter(())
     return attributes

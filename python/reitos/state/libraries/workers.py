@@ -13,14 +13,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.state.errors import restore_notes
+from reitos.state.heap import find_instances
 
 # (module, object, attribute with the process ID) of helper processes that outlive the workers they serve
 HELPERS = (("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
            ("multiprocessing.forkserver", "_forkserver", "_forkserver_pid"),
            ("joblib.externals.loky.backend.resource_tracker", "_resource_tracker", "_pid"))
 
-# Only the workers of objects that a save has reached are known to be dispensable.
-loader_iterators: weakref.WeakSet[Any] = weakref.WeakSet()
+LOADER_ITERATOR = "_MultiProcessingDataLoaderIter"
+
+# Those that a save has reached, and therefore flushes.
 event_writers: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
@@ -59,8 +61,7 @@ def restore_stopped_workers() -> StoppedWorkers:
 def loader_attributes(loader: Any) -> dict[str, Any]:
     """The iterator's position does not matter: the next iter(loader) resets it."""
     attributes = dict(vars(loader))
-    if type(attributes.get("_iterator")).__name__ == "_MultiProcessingDataLoaderIter":
-        loader_iterators.add(attributes["_iterator"])
+    if type(attributes.get("_iterator")).__name__ == LOADER_ITERATOR:
         attributes["_iterator"] = StoppedWorkers()
     return attributes
 
@@ -73,11 +74,19 @@ def summary_writer_attributes(writer: Any) -> dict[str, Any]:
     return {**vars(writer), "file_writer": None, "all_writers": None}
 
 
+def find_loader_iterators() -> list[Any]:
+    """Those with workers. One that a variable can resume prevents sleep anyway, because it is not saved."""
+    if not getattr(sys.modules.get("multiprocessing.process"), "_children", None):
+        return []
+    found = find_instances(("torch.utils.data.dataloader",), (LOADER_ITERATOR,))
+    return [iterator for iterator in found if hasattr(iterator, "_workers")]
+
+
 def find_idle() -> IdleWorkers:
     idle = IdleWorkers()
     for module, name, pid in HELPERS:
         idle.pids.add(getattr(getattr(sys.modules.get(module), name, None), pid, None))
-    for iterator in loader_iterators:
+    for iterator in find_loader_iterators():
         idle.pids.update(worker.pid for worker in iterator._workers)
         idle.threads.update(queue._thread for queue in iterator._index_queues)
         idle.threads.add(getattr(iterator, "_pin_memory_thread", None))
