@@ -14,7 +14,6 @@ import types
 from io import open  # the notebook may wrap the builtin one
 
 from reitos import _state
-from reitos.resource_requests import without_request
 from reitos.state import ambient, modules
 from reitos.state.channel import memory_file
 from reitos.state.effects import ANYTHING, compiled, used
@@ -180,12 +179,18 @@ def plan(names, ask):
 # ---- running ----
 
 
+def runnable(cell):
+    """Its source without a resource request, which the shim grants only to the running cell."""
+    from reitos.resource_requests import without_request  # needs IPython, which planning does not
+    return without_request(cell.source)
+
+
 def check(plan, shell):
     """Cells that use the result of the one before would take another one."""
     for c in plan.cells:
         if c.kind == "savepoint":
             raise NoPlan(f"the kernel process exited during cell [{c.count}]")
-        code = compiled(shell.transform_cell(without_request(c.source)))
+        code = compiled(shell.transform_cell(runnable(c)))
         if code is not None and RESULTS & used(code)[0].keys():
             raise NoPlan(f"cell [{c.count}] uses the result of the cell before it")
 
@@ -225,7 +230,7 @@ def load_base(keeper, version):
 
 def run_cells(plan, shell):
     for c in plan.cells:
-        result = shell.run_cell(without_request(c.source), store_history=False, silent=True)
+        result = shell.run_cell(runnable(c), store_history=False, silent=True)
         if not result.success and c.status != "error":
             error = result.error_before_exec or result.error_in_exec
             raise NoPlan(f"cell [{c.count}] failed this time ({type(error).__name__}); nothing has changed")
