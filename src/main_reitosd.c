@@ -23,6 +23,7 @@
 #include "gateway/auth/auth.h"
 #include "gateway/auth/hub.h"
 #include "gateway/contents/contents.h"
+#include "gateway/contents/served_root.h"
 #include "gateway/core/events.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/kspecs.h"
@@ -210,16 +211,6 @@ static int lock_data(struct daemon *d, struct err *e)
                    "data: another reitosd uses %s%s; connect to it (reitos status --url), stop it, "
                    "or choose another --data DIR",
                    data, address);
-}
-
-static int open_root(struct daemon *d, struct err *e)
-{
-    if (fs_root_open(d->conf.root, &d->gw.root, e) < 0) {
-        err_wrap(e, "root");
-        e->code = ERR_CONFIG;
-        return e->code;
-    }
-    return 0;
 }
 
 static int announce(struct daemon *d, struct err *e);
@@ -481,7 +472,8 @@ static int serve(struct daemon *d, struct err *e)
                         .started_us = sys.wall_us(),
                         .last_activity_us = sys.wall_us()};
     list_init(&d->gw.session_starts);
-    if ((rc = open_root(d, e)) < 0 || (rc = lock_data(d, e)) < 0 || (rc = start_modules(d, e)) < 0)
+    if ((rc = served_root_open(&d->conf, &d->gw.root, e)) < 0 || (rc = lock_data(d, e)) < 0 ||
+        (rc = start_modules(d, e)) < 0)
         return rc;
     d->trim = loop_timer_start(&d->loop, TRIM_MS, TRIM_MS, on_trim, d);
     wait_for_kernels(d);

@@ -190,11 +190,14 @@ static void get_model(struct gw *gw, struct http_req *r, char *owned)
 static int parse_body(const struct contents_job *j, json_t **ret, struct err *e)
 {
     if (j->body || !j->body_len)
-        return j->body_len ? json_parse(j->body, j->body_len, ret, e) : 0;
+        return j->body_len ? json_parse_lenient(j->body, j->body_len, ret, e) : 0;
+    if (j->body_len > JSON_TEXT_MAX)
+        return err_set(e, ERR_TOO_LARGE,
+                       "the body is larger than 1 GiB; upload the file in chunks");
     void *map = mmap(NULL, j->body_len, PROT_READ, MAP_PRIVATE, j->body_fd, 0);
     if (map == MAP_FAILED)
         return err_set(e, ERR_MEMORY, "reading the body");
-    int rc = json_parse(map, j->body_len, ret, e);
+    int rc = json_parse_lenient(map, j->body_len, ret, e);
     munmap(map, j->body_len);
     return rc;
 }

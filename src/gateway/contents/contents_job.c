@@ -68,7 +68,7 @@ static void run(void *arg)
     if (j->rc == 0 && j->reply) {
         j->rc = json_write(j->reply, &j->out);
         if (j->rc < 0)
-            err_set(&j->err, ERR_TOO_LARGE, "%s: the answer is too large", j->path);
+            err_set(&j->err, ERR_TOO_LARGE, "%s: the response is too large", j->path);
     }
 }
 

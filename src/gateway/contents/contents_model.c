@@ -153,9 +153,7 @@ static int set_notebook(const struct cenv *env, json_t *model, const char *path,
 {
     struct err why = {0};
     json_t *nb = NULL;
-    int rc = json_parse(buf_str(b), b->len, &nb, &why);
-    if (rc == 0)
-        nb_upgrade(nb);
+    int rc = nb_parse(buf_str(b), b->len, &nb, &why);
     if (rc == 0 && !json_is_array(json_object_get(nb, "cells")))
         rc = err_set(&why, ERR_PARSE, "not a notebook of format 4: it has no list of cells");
     if (rc < 0) {
@@ -179,6 +177,8 @@ static int set_content(const struct cenv *env, int fd, json_t *model, const char
     struct stat st;
     autobuf struct buf b = BUF_INIT(CONTENTS_FILE_MAX);
     int rc = fs_read_fd(fd, CONTENTS_FILE_MAX, &b, e);
+    if (rc < 0)
+        IGNORE_RESULT(err_wrap(e, "%s", path)); /* rc is the code */
     if (rc == 0 && fstat(fd, &st) < 0)
         rc = err_errno(e, errno, "%s", path);
     if (rc < 0)

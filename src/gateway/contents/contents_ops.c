@@ -7,8 +7,10 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/fs_preserve.h"
 #include "gateway/contents/contents.h"
 #include "gateway/notebooks/trust.h"
+#include "wire/nb.h"
 
 #define COPY_FOLDER_MAX ((uint64_t)500 << 20)
 #define COPY_DEPTH_MAX 64
@@ -113,7 +115,9 @@ int contents_copy_file(const struct cenv *env, const char *from, const char *to,
     int rc = fs_writer_open(env->root, to, mode, &w, e);
     if (rc < 0)
         return rc;
-    rc = copy_bytes(fd, w, e);
+    rc = mode ? fs_copy_acl(fd, fs_writer_fd(w), e) : 0;
+    if (rc == 0)
+        rc = copy_bytes(fd, w, e);
     if (rc < 0) {
         fs_writer_abort(w);
         IGNORE_RESULT(err_wrap(e, "copying %s", from)); /* rc is the code */
@@ -179,7 +183,7 @@ static int copy_tree(struct tree_copy *t, const char *from, const char *to, int 
                      struct err *e)
 {
     if (depth > COPY_DEPTH_MAX)
-        return err_set(e, ERR_INVALID, "Can't copy '%s': too many folders in folders", from);
+        return err_set(e, ERR_INVALID, "Can't copy '%s': folders are nested too deeply", from);
     DIR *d;
     int rc = fs_opendir(t->env->root, from, &d, e);
     if (rc < 0)
@@ -325,8 +329,7 @@ int contents_trust(const struct cenv *env, const char *path, struct err *e)
     int rc = fs_read(env->root, path, CONTENTS_FILE_MAX, &b, e);
     if (rc < 0)
         return rc;
-    if (json_parse(buf_str(&b), b.len, &nb, NULL) < 0 ||
-        !json_is_array(json_object_get(nb, "cells")))
+    if (nb_parse(buf_str(&b), b.len, &nb, NULL) < 0 || !json_is_array(json_object_get(nb, "cells")))
         return err_set(e, ERR_INVALID, "Unreadable Notebook: %s", path);
     char hash[SHA256_HEX];
     sha256_hex(buf_str(&b), b.len, hash);

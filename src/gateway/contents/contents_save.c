@@ -132,7 +132,8 @@ static int first_checkpoint(const struct save *s, struct err *e)
     int rc = checkpoint_list(s->env, s->path, &list, e);
     if (rc < 0 || json_array_size(list))
         return rc;
-    return checkpoint_create(s->env, s->path, &made, e);
+    rc = checkpoint_create(s->env, s->path, &made, e);
+    return rc == ERR_DENIED ? 0 : rc; /* a read-only folder cannot hold one; the file is saved */
 }
 
 /* Remembers which outputs are ours, so that a client that has not seen them cannot remove them. */

@@ -19,6 +19,7 @@
 #include "gateway/core/gw.h"
 #include "gateway/core/runas.h"
 #include "http/urltext.h"
+#include "wire/nb.h"
 
 #define RESULT_MAX ((size_t)256 << 20)
 #define SOURCE_MAX ((size_t)256 << 20)
@@ -75,8 +76,7 @@ static char *language_extension(int fd)
 {
     autobuf struct buf text = BUF_INIT(SOURCE_MAX);
     autojson json_t *nb = NULL;
-    if (fs_read_fd(fd, SOURCE_MAX, &text, NULL) < 0 ||
-        json_parse(text.data, text.len, &nb, NULL) < 0)
+    if (fs_read_fd(fd, SOURCE_MAX, &text, NULL) < 0 || nb_parse(text.data, text.len, &nb, NULL) < 0)
         return NULL; /* nbconvert says what is wrong with it */
     const json_t *info = json_object_get(json_object_get(nb, "metadata"), "language_info");
     const char *x = json_get_str(info, "file_extension", "");
@@ -101,7 +101,8 @@ static int open_source(struct convert *c, struct err *e)
     if (!S_ISREG(st.st_mode) || n < 6 || strcmp(c->path + n - 6, ".ipynb") != 0)
         return err_set(e, ERR_INVALID, "%s is not a notebook", c->path);
     if ((uint64_t)st.st_size > SOURCE_MAX)
-        return err_set(e, ERR_TOO_LARGE, "%s is too large to convert", c->path);
+        return err_set(e, ERR_TOO_LARGE, "%s is too large to convert; the limit is 256 MiB",
+                       c->path);
     if (!strcmp(c->format->name, "script")) {
         c->extension = language_extension(c->in);
         if (lseek(c->in, 0, SEEK_SET) < 0)
@@ -163,7 +164,7 @@ static void finish(struct convert *c)
 {
     c->deadline = loop_timer_stop(c->deadline);
     if (c->gone && c->rc == 0)
-        c->rc = err_set(&c->err, ERR_GONE, "the client went away");
+        c->rc = err_set(&c->err, ERR_GONE, "the client disconnected");
     if (c->rc == 0 && c->status != 0)
         c->rc = err_set(&c->err, ERR_INVALID, "%.200s could not be converted: %.600s", c->path,
                         reason(&c->text[1]));
@@ -244,7 +245,8 @@ static void on_read(uv_stream_t *s, ssize_t n, const uv_buf_t *b)
         if (n != UV_EOF)
             give_up(c,
                     n == UV_ENOBUFS
-                        ? err_set(&c->err, ERR_TOO_LARGE, "%.200s becomes too large", c->path)
+                        ? err_set(&c->err, ERR_TOO_LARGE,
+                                  "%.200s: the converted file exceeds 256 MiB", c->path)
                         : err_set(&c->err, ERR_INTERNAL, "%.200s: reading from the converter: %s",
                                   c->path, uv_strerror((int)n)));
         close_handle((uv_handle_t *)s);

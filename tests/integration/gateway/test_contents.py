@@ -15,7 +15,6 @@ import signal
 import subprocess
 import tempfile
 import threading
-import time
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
@@ -484,7 +483,7 @@ def test_notebook_round_trip(api):
 
 
 def test_notebook_bytes_are_nbformats(api):
-    nbformat = pytest.importorskip("nbformat")
+    import nbformat
     given = nb(code("x = 1\r\ny", [
         {"output_type": "execute_result", "execution_count": 2, "metadata": {},
          "data": {"text/plain": "a\nb", "application/json": {"k": [1, 2.5, 1e300, None]},
@@ -761,6 +760,7 @@ def test_ranges(api, header, status, want):
 
 def test_conditional(api):
     api.text("c.txt", "one")
+    os.utime(api.root / "c.txt", (10**9, 10**9))  # so that the next save changes the time
     first = api.files("c.txt")
     tag, date = first.headers["Etag"], first.headers["Last-Modified"]
     r = api.files("c.txt", **{"If-None-Match": tag})
@@ -769,7 +769,6 @@ def test_conditional(api):
     assert api.files("c.txt", **{"If-None-Match": '"other"'}).status_code == 200
     assert api.files("c.txt", **{"If-Modified-Since": "garbage"}).status_code == 200
     assert api.files("c.txt", **{"If-Range": tag, "Range": "bytes=0-0"}).status_code == 206
-    time.sleep(0.01)
     api.text("c.txt", "two")
     assert api.files("c.txt", **{"If-None-Match": tag}).text == "two"
     assert api.files("c.txt", **{"If-Range": tag, "Range": "bytes=0-0"}).status_code == 200

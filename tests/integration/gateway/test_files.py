@@ -1,11 +1,12 @@
 """Nodes without a common folder (--copy-files): files are copied between them."""
 
-import time
 from pathlib import Path
 
 import pytest
 from cluster import Cluster
 from live_notebook import Notebook
+
+pytestmark = pytest.mark.serial
 
 
 @pytest.fixture(scope="module")
@@ -90,6 +91,7 @@ def test_both_have_changed_it(three):
     assert [p.read_text() for p in kept] == ["of b"]
 
 
+@pytest.mark.extended
 def test_a_lost_disk_deletes_nothing():
     c = Cluster(2, copy_files=True)
     try:
@@ -102,7 +104,8 @@ def test_a_lost_disk_deletes_nothing():
             p.unlink()
         b.start()
         same(c, "kept.txt", "kept")
-        time.sleep(3)  # longer than a look at the disk takes
+        disk(b, "later.txt").write_text("later")
+        same(c, "later.txt", "later")  # b has scanned its folder and published the result
         same(c, "kept.txt", "kept")
     finally:
         c.close()
