@@ -102,7 +102,7 @@
     X(node_address, "node-address", STR, "", "HOST[:PORT]",                                    \
       "address advertised to other nodes (default: that of --nodes)")                          \
     X(heartbeat_timeout, "heartbeat-timeout", INT, "800", "MS",                                \
-      "a node without a heartbeat for this long is suspected; the same on all nodes")          \
+      "suspect a node after this long without a heartbeat (800 to 60000)")                     \
     X(copy_files, "copy-files", BOOL, "false", "",                                             \
       "replicate --root between nodes that have no shared file system")                        \
     X(node_transient, "node-transient", BOOL, "false", "",                                     \

@@ -86,9 +86,11 @@ int conf_value_parse(const char *raw, enum conf_syntax syntax, struct conf_value
     autofree char *value = trimmed_copy(raw, strlen(raw));
     for (size_t i = 0; i < COUNTOF(quotes); i++) {
         size_t n = strlen(quotes[i][0]);
+        if (strncmp(value, quotes[i][0], n) != 0)
+            continue;
         /* A generated token may start with a quotation mark. */
-        if (!strncmp(value, quotes[i][0], n) &&
-            (syntax != CONF_TEXT || strstr(value + n, quotes[i][1])))
+        const char *closing = strstr(value + n, quotes[i][1]);
+        if (syntax != CONF_TEXT || (closing && strchr(" \t", closing[n])))
             return read_quoted(value + n, quotes[i][1], ret, e);
     }
     const char *end = value;

@@ -5,15 +5,14 @@
 #include <strings.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
 #include "base/number.h"
 #include "base/sys.h"
 #include "device/carbon_countries.h"
+#include "device/carbon_csv.h"
 
 #define HOUR_US 3600000000LL
 #define KWH 3.6e6         /* joules */
 #define HOURS_MAX 1000000 /* of a file: more than a century */
-#define GRAMS_MAX 100000
 #define WORTH_IT .95
 
 struct hour {
@@ -42,104 +41,42 @@ static const struct country {
 
 /* ---- a file of hours ---- */
 
-struct table {
-    const char *file, *column;
-    int line;
-    struct err *e;
-};
-
-static int bad(const struct table *t, const char *what, const char *cell, size_t len)
+static int add_samples(struct carbon *c, const char *file, const struct carbon_sample *samples,
+                       size_t n, struct err *e)
 {
-    return err_set(t->e, ERR_INVALID, "%s:%d: \"%.*s\" is no %s", t->file, t->line,
-                   (int)(len < 40 ? len : 40), cell, what);
-}
-
-/* The cell of a line, without the spaces around it. NULL when the line has not so many. */
-static const char *cell_at(const char *line, size_t number, size_t *ret_len)
-{
-    for (; number; number--) {
-        line += strcspn(line, ",\n");
-        if (*line++ != ',')
-            return NULL;
+    int64_t first = INT64_MAX, last = 0;
+    if (!n)
+        return err_set(e, ERR_INVALID, "%s: the file has no carbon intensity values", file);
+    for (size_t i = 0; i < n; i++) {
+        int64_t hour = samples[i].time_us / HOUR_US;
+        first = hour < first ? hour : first;
+        last = hour > last ? hour : last;
     }
-    line += strspn(line, " ");
-    size_t len = strcspn(line, ",\r\n");
-    while (len && line[len - 1] == ' ')
-        len--;
-    *ret_len = len;
-    return line;
-}
-
-/* Which column, from the first line; 0: none, and t->e tells why. */
-static size_t find_column(const struct table *t, const char *line)
-{
-    const char *cell;
-    size_t len, n = 1, found = 0;
-    for (; (cell = cell_at(line, n, &len)); n++)
-        if (t->column && strlen(t->column) == len && !strncasecmp(cell, t->column, len))
-            found = n;
-    if (!t->column && n == 2)
-        found = 1;
-    const char *names = line + strcspn(line, ",\n");
-    if (n < 2)
-        err_set(t->e, ERR_INVALID, "%s: the first line has no column of grams", t->file);
-    else if (!found)
-        err_set(t->e, ERR_INVALID, "%s: %s%.40s; write %s:COLUMN with one of %.*s", t->file,
-                t->column ? "there is no column " : "there are several columns",
-                t->column ? t->column : "", t->file, (int)strcspn(names + 1, "\r\n"), names + 1);
-    return found;
-}
-
-static int add_row(struct carbon *c, const struct table *t, const char *line, size_t column)
-{
-    size_t len, value_len;
-    const char *cell = cell_at(line, 0, &len), *value = cell_at(line, column, &value_len);
-    autofree char *text = xstrndup(cell, len);
-    int64_t hour = sys_time_parse(text) / HOUR_US;
-    char *end;
-    if (sys_time_parse(text) < 0)
-        return bad(t, "time like 2026-01-31 23:00", cell, len);
-    if (!value || !value_len)
-        return 0; /* a gap */
-    double grams = strtod(value, &end);
-    if (end != value + value_len || !(grams >= 0 && grams <= GRAMS_MAX))
-        return bad(t, "number of grams", value, value_len);
-    if (!c->hours) {
-        c->first = hour;
-        c->hours =
-            xcalloc(HOURS_MAX, sizeof *c->hours); /* pages that are not touched cost nothing */
+    if (last - first >= HOURS_MAX)
+        return err_set(e, ERR_INVALID, "%s: the times span more than %d hours; check the years",
+                       file, HOURS_MAX);
+    c->first = first;
+    c->n = (size_t)(last - first) + 1;
+    c->hours = xcalloc(c->n, sizeof *c->hours);
+    for (size_t i = 0; i < n; i++) {
+        struct hour *hour = &c->hours[samples[i].time_us / HOUR_US - first];
+        hour->sum += samples[i].grams;
+        hour->rows++;
     }
-    if (hour < c->first || hour - c->first >= HOURS_MAX)
-        return bad(t, "later time than that of the first row", cell, len);
-    c->hours[hour - c->first].sum += grams;
-    c->hours[hour - c->first].rows++;
-    if (c->n <= (size_t)(hour - c->first))
-        c->n = (size_t)(hour - c->first) + 1;
     return 0;
 }
 
-static const char *next_line(const char *line)
+static int read_table(struct carbon *c, const char *file, const char *column, struct err *e)
 {
-    line += strcspn(line, "\n");
-    return line + (*line == '\n');
-}
-
-static int read_table(struct carbon *c, struct table *t)
-{
-    autobuf struct buf b = BUF_INIT(CARBON_FILE_MAX);
+    autobuf struct buf samples = BUF_INIT(2 * CARBON_FILE_MAX);
+    struct err why = {0};
     size_t hours = 0;
-    int r = fs_read_path(t->file, b.max, &b, t->e);
+    int r = carbon_csv_read(file, column, &samples, &why);
+    if (r < 0)
+        return err_set(e, r == ERR_PARSE ? ERR_INVALID : r, "%s", why.msg);
+    r = add_samples(c, file, (void *)samples.data, samples.len / sizeof(struct carbon_sample), e);
     if (r < 0)
         return r;
-    size_t column = find_column(t, buf_str(&b));
-    if (!column)
-        return ERR_INVALID;
-    if (strlen(buf_str(&b)) != b.len)
-        return err_set(t->e, ERR_INVALID, "%s holds a zero byte", t->file);
-    t->line = 2;
-    for (const char *line = next_line(buf_str(&b)); *line; line = next_line(line), t->line++)
-        if (line[strspn(line, " \r")] != '\n' && (r = add_row(c, t, line, column)) < 0)
-            return r;
     uint32_t days[24] = {0};
     for (size_t i = 0; i < c->n; i++)
         if (c->hours[i].rows) {
@@ -150,8 +87,6 @@ static int read_table(struct carbon *c, struct table *t)
             days[hour]++;
             hours++;
         }
-    if (!hours)
-        return err_set(t->e, ERR_INVALID, "%s: there are no figures", t->file);
     c->mean /= (double)hours;
     for (size_t i = 0; i < COUNTOF(days); i++)
         c->day[i] = days[i] ? c->day[i] / days[i] : c->mean;
@@ -162,11 +97,10 @@ static int open_file(struct carbon *c, const char *source, struct err *e)
 {
     autofree char *file = xstrdup(source);
     char *colon = access(source, F_OK) == 0 ? NULL : strrchr(file, ':');
-    struct table t = {.file = file, .column = colon ? colon + 1 : NULL, .e = e};
     char first[SYS_TIME_MAX], last[SYS_TIME_MAX];
     if (colon)
         *colon = '\0';
-    int r = read_table(c, &t);
+    int r = read_table(c, file, colon ? colon + 1 : NULL, e);
     if (r < 0)
         return r;
     sys_time_iso(c->first * HOUR_US, first);
@@ -180,7 +114,7 @@ static int open_file(struct carbon *c, const char *source, struct err *e)
 
 static bool fixed(struct carbon *c, const char *source)
 {
-    if (number_real(source, GRAMS_MAX, &c->mean) < 0)
+    if (number_real(source, CARBON_GRAMS_MAX, &c->mean) < 0)
         return false;
     c->text = xasprintf("%s g/kWh, as given", source);
     return true;
@@ -193,7 +127,7 @@ static bool country(struct carbon *c, const char *source)
         if (strcasecmp(source, at->code) != 0 && strcasecmp(source, at->name) != 0)
             continue;
         c->mean = at->grams;
-        c->text = xasprintf("%s, mean of %d: %d g/kWh (Our World in Data, CC BY 4.0, by way of "
+        c->text = xasprintf("%s, mean of %d: %d g/kWh (Our World in Data, CC BY 4.0, via "
                             "codecarbon)",
                             at->name, at->year, at->grams);
         return true;
@@ -208,7 +142,7 @@ int carbon_open(const char *source, struct carbon **ret, struct err *e)
     if (r == ERR_NOT_FOUND)
         r = err_set(e, ERR_NOT_FOUND,
                     "%.200s is neither a file, nor a country like DEU or Germany, nor a number of "
-                    "grams",
+                    "grams per kWh",
                     source);
     if (r < 0)
         carbon_close(c);

@@ -88,8 +88,8 @@ int carbon_merge(const char *before, const char *answer, size_t len, struct buf 
     autofree struct row *rows = r.items;
     if (!r.n)
         return err_set(e, ERR_PARSE,
-                       "there is neither \"datetime\" with \"carbonIntensity\" in it nor \"from\" "
-                       "with \"intensity\"");
+                       "unrecognized response: expected \"datetime\" with \"carbonIntensity\", or "
+                       "\"from\" with \"intensity\"");
     qsort(r.items, r.n, sizeof *r.items, by_time);
     int64_t first = sys_time_parse(r.items[0].time);
     sys_time_iso(first > KEEP_US ? first - KEEP_US : 0, oldest);

@@ -124,7 +124,7 @@ static int unknown(const char *text, struct err *e)
     autobuf struct buf all = BUF_INIT(BUF_DEFAULT_MAX);
     for (size_t i = 0; i < COUNTOF(presets); i++)
         buf_add(&all, "%s%s", i ? ", " : "", presets[i].name);
-    return err_set(e, ERR_INVALID, "there is no synthetic trace \"%.40s\"; there are %s", text,
+    return err_set(e, ERR_INVALID, "unknown synthetic trace \"%.40s\"; use one of %s", text,
                    buf_str(&all));
 }
 
@@ -141,7 +141,7 @@ int trace_synthetic(const char *text, uint64_t seed, struct trace *ret, struct e
     if (text[len] &&
         (number_decimal(text + len + 1, strlen(text + len + 1), 1, SESSIONS_MAX, &sessions) < 0 ||
          sessions < 1))
-        return err_set(e, ERR_INVALID, "%.60s: wanted is a number of sessions from 1 to %d", text,
+        return err_set(e, ERR_INVALID, "%.60s: expected a number of sessions from 1 to %d", text,
                        SESSIONS_MAX);
     struct trace t = {0};
     for (uint32_t i = 0; i < sessions; i++) {

@@ -1,186 +1,72 @@
 #include "sim/trace.h"
 
+#include <assert.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/fs.h"
 #include "base/json.h"
-#include "base/number.h"
+#include "sim/trace_format.h"
 
 #define TRACE_MAX ((size_t)1 << 30)
-#define COLUMNS_MAX 16
 #define MINUTE (60 * SCHED_SECOND)
-#define YEAR (365LL * 1440 * MINUTE)
 
-/* What a column says. */
-enum role {
-    NOTHING,
-    SESSION,
-    SUBMITTED, /* times, in units of the format */
-    BEGAN,     /* empty: it never ran */
-    LENGTH,
-    ENDED,
-    DEFERRABLE, /* how much later it may start */
-    DEVICES,
-    SHARE, /* of a device, in thousandths */
-    CORES, /* in thousandths */
-    MEMORY,
-    USER, /* any text */
-    ROLES
+struct session {
+    int64_t order; /* the identifier if it is a number; others follow in order of appearance */
+    uint32_t index;
+    char *id;
 };
 
-struct format {
-    const char *header;
-    int64_t unit; /* of times, in microseconds */
-    enum role roles[COLUMNS_MAX];
+struct builder {
+    struct trace_reader reader;
+    struct trace trace;
+    size_t capacity; /* of trace.cells and sessions */
+    struct session *sessions;
+    uint32_t session_count;
+    json_t *session_indexes, *user_indexes;
 };
 
-/* Ours: these four, and any of the others. */
-static const char ours[] = "session,start_s,duration_s,gpus";
-static const struct {
-    const char *name;
-    enum role role;
-} more[] = {{"gpu_milli", SHARE},
-            {"cpu_milli", CORES},
-            {"memory_mib", MEMORY},
-            {"user", USER},
-            {"deferrable_s", DEFERRABLE}};
-
-static const struct format traces[] = {
-    {"session,seq,start_min,duration_min,gpus",
-     MINUTE,
-     {SESSION, NOTHING, SUBMITTED, LENGTH, DEVICES}},
-    {"submit_s,duration_s,gpus,vc", SCHED_SECOND, {SUBMITTED, LENGTH, DEVICES, USER}},
-    {"name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec,qos,pod_phase,creation_time,"
-     "deletion_time,scheduled_time",
-     SCHED_SECOND,
-     {NOTHING, CORES, MEMORY, DEVICES, SHARE, NOTHING, NOTHING, NOTHING, SUBMITTED, ENDED, BEGAN}},
-};
-
-static const struct format nodes[] = {
-    {"sn,cpu_milli,memory_mib,gpu,model", 1, {NOTHING, CORES, MEMORY, DEVICES, NOTHING}}};
-
-struct reader {
-    const char *name, *pos, *end;
-    struct format format;
-    char *header; /* the one above */
-    uint32_t line, columns;
-    json_t *users; /* their numbers by name */
-    struct err *e;
-};
-
-static struct slice next_line(struct reader *r)
+/* Numbers distinct names from 0. Names are opaque bytes in any encoding. */
+static uint32_t intern(json_t *indexes, const char *name)
 {
-    const char *nl = memchr(r->pos, '\n', (size_t)(r->end - r->pos)), *from = r->pos;
-    size_t len = (size_t)((nl ? nl : r->end) - from);
-    r->pos = nl ? nl + 1 : r->end;
-    r->line++;
-    return (struct slice){from, len - (len > 0 && from[len - 1] == '\r')};
+    const json_t *found = json_object_get(indexes, name);
+    if (found)
+        return (uint32_t)json_integer_value(found);
+    uint32_t index = (uint32_t)json_object_size(indexes);
+    json_object_set_new_nocheck(indexes, name, json_integer(index));
+    return index;
 }
 
-static struct slice next_column(struct slice *line)
+/* The value of an identifier like "17" or "17.0", or -1. */
+static int64_t numeric_id(const char *id)
 {
-    const char *text = line->data, *comma = memchr(text, ',', line->len);
-    size_t len = comma ? (size_t)(comma - text) : line->len;
-    *line = comma ? (struct slice){comma + 1, line->len - len - 1} : (struct slice){NULL, 0};
-    return (struct slice){text, len};
+    char *end;
+    double number = strtod(id, &end);
+    bool whole = !*end && number >= 0 && number <= UINT32_MAX && number == (uint32_t)number;
+    /* "12e3" is more likely part of a hash. */
+    return whole && (!strpbrk(id, "eExX") || strpbrk(id, ".+")) ? (int64_t)number : -1;
 }
 
-/* Of a first line that begins as ours. */
-static void find_columns(struct reader *r)
+static int read_session(struct builder *b, uint32_t *ret, struct err *e)
 {
-    static const struct format first = {NULL, SCHED_SECOND, {SESSION, SUBMITTED, LENGTH, DEVICES}};
-    struct slice rest = {r->header + strlen(ours), strlen(r->header + strlen(ours))};
-    struct format f = first;
-    uint32_t n = 4, known = 4;
-    if (rest.len && *(const char *)rest.data != ',')
-        return;
-    for (next_column(&rest); rest.data && n < COLUMNS_MAX; n++) {
-        struct slice name = next_column(&rest);
-        for (size_t i = 0; i < COUNTOF(more); i++)
-            if (strlen(more[i].name) == name.len && !memcmp(more[i].name, name.data, name.len)) {
-                f.roles[n] = more[i].role;
-                known++;
-            }
+    const struct table *t = b->reader.table;
+    int column = b->reader.columns[TRACE_SESSION];
+    const char *id = table_text(t, column >= 0 ? column : b->reader.columns[TRACE_NAME]);
+    int64_t number = -1;
+    *ret = b->session_count;
+    if (column >= 0) {
+        if (table_is_missing(t, column) || (*id == '#' && strpbrk(id, "!?")))
+            return table_field_error(t, column, "is not a session identifier", e);
+        number = numeric_id(id);
+        autofree char *key = number < 0 ? xstrdup(id) : xasprintf("%lld", (long long)number);
+        *ret = intern(b->session_indexes, key);
     }
-    f.header = r->header;
-    if (known == n && !rest.data)
-        r->format = f;
-}
-
-static int find_format(struct reader *r, const struct format *formats, size_t n)
-{
-    struct slice head = next_line(r);
-    r->header = xstrndup(head.data, head.len);
-    for (size_t i = 0; i < n; i++)
-        if (!strcmp(formats[i].header, r->header))
-            r->format = formats[i];
-    if (formats == traces && !strncmp(r->header, ours, strlen(ours)))
-        find_columns(r);
-    if (!r->format.header)
-        return err_set(
-            r->e, ERR_PARSE,
-            "%s:1: \"%.60s\" is the first line of no known format; the simplest is \"%s\"", r->name,
-            r->header, formats == traces ? ours : formats[0].header);
-    r->columns = 1;
-    for (const char *p = r->format.header; *p; p++)
-        r->columns += *p == ',';
-    return 0;
-}
-
-static int bad_column(const struct reader *r, uint32_t column, struct slice text, int64_t most)
-{
-    struct slice head = {r->format.header, strlen(r->format.header)}, title = {NULL, 0};
-    for (uint32_t i = 0; i <= column; i++)
-        title = next_column(&head);
-    return err_set(r->e, ERR_PARSE,
-                   "%s:%u: column %u (%.*s): \"%.*s\" is not a number from 0 to %lld", r->name,
-                   r->line, column + 1, (int)title.len, (const char *)title.data,
-                   text.len < 40 ? (int)text.len : 40, (const char *)text.data, (long long)most);
-}
-
-static int64_t user_number(struct reader *r, struct slice name)
-{
-    json_t *found = json_object_getn(r->users, name.data, name.len);
-    if (!found) {
-        found = json_integer((json_int_t)json_object_size(r->users));
-        if (json_object_setn_new(r->users, name.data, name.len, found) < 0)
-            return -1; /* no UTF-8 */
-    }
-    return json_integer_value(found);
-}
-
-/* One row; what is empty, or has no column, keeps its value. */
-static int read_row(struct reader *r, int64_t values[ROLES])
-{
-    static const int64_t most[ROLES] = {
-        [SESSION] = UINT32_MAX, [SUBMITTED] = 100 * YEAR, [BEGAN] = 100 * YEAR,
-        [LENGTH] = 10 * YEAR,   [ENDED] = 100 * YEAR,     [DEFERRABLE] = YEAR,
-        [DEVICES] = 100000,     [SHARE] = SCHED_WHOLE,    [CORES] = 1000000000,
-        [MEMORY] = 1 << 30};
-    struct slice line = next_line(r);
-    for (uint32_t i = 0; i < r->columns; i++) {
-        if (!line.data)
-            return err_set(r->e, ERR_PARSE, "%s:%u: %u columns instead of %u", r->name, r->line, i,
-                           r->columns);
-        struct slice text = next_column(&line);
-        enum role role = r->format.roles[i];
-        int64_t unit = role >= SUBMITTED && role <= DEFERRABLE ? r->format.unit : 1;
-        if (role == NOTHING || (role == BEGAN && !text.len))
-            continue;
-        if (role == USER) {
-            if ((values[USER] = user_number(r, text)) < 0)
-                return err_set(r->e, ERR_PARSE, "%s:%u: the user's name is not UTF-8", r->name,
-                               r->line);
-            continue;
-        }
-        if (number_decimal(text.data, text.len, unit, most[role], &values[role]) < 0)
-            return bad_column(r, i, text, most[role] / unit);
-    }
-    if (line.data)
-        return err_set(r->e, ERR_PARSE, "%s:%u: more than %u columns", r->name, r->line,
-                       r->columns);
+    if (*ret == b->session_count)
+        b->sessions[b->session_count++] =
+            (struct session){.order = number < 0 ? (1LL << 32) + *ret : number,
+                             .index = *ret,
+                             .id = *id ? xstrdup(id) : xasprintf("%u", *ret)};
     return 0;
 }
 
@@ -189,62 +75,94 @@ static uint32_t whole_cores(int64_t thousandths)
     return (uint32_t)((thousandths + 999) / 1000);
 }
 
-/* The next row as a cell. Returns 0 when it says that the work never ran. */
-static int read_cell(struct reader *r, struct trace_cell *ret)
+/* Adds the next row. Returns 1, or 0 at the end. */
+static int read_cell(struct builder *b, struct err *e)
 {
-    int64_t v[ROLES] = {[SESSION] = r->line, [BEGAN] = -1, [ENDED] = -1, [SHARE] = SCHED_WHOLE};
-    int rc = read_row(r, v);
-    if (rc < 0)
+    const struct table *t = b->reader.table;
+    int64_t v[TRACE_NUMBERS] = {
+        [TRACE_BEGAN] = -1, [TRACE_ENDED] = -1, [TRACE_SHARE] = SCHED_WHOLE};
+    int rc = trace_reader_next(&b->reader, v, e), user = b->reader.columns[TRACE_USER];
+    if (rc <= 0)
         return rc;
-    if (v[ENDED] >= 0 && v[BEGAN] < 0)
-        return 0;
-    if (v[ENDED] >= 0 && v[ENDED] < v[BEGAN])
-        return err_set(r->e, ERR_PARSE, "%s:%u: it ends before it begins", r->name, r->line);
-    if (v[DEVICES] > 0 && (v[SHARE] == 0 || (v[DEVICES] > 1 && v[SHARE] < SCHED_WHOLE)))
-        return err_set(
-            r->e, ERR_PARSE,
-            "%s:%u: %lld thousandths of %lld GPUs: one GPU can be shared, from 1 to 1000", r->name,
-            r->line, (long long)v[SHARE], (long long)v[DEVICES]);
-    *ret = (struct trace_cell){.start = v[SUBMITTED],
-                               .length = v[ENDED] >= 0 ? v[ENDED] - v[BEGAN] : v[LENGTH],
-                               .need = {.devices = (uint32_t)v[DEVICES],
-                                        .share = v[DEVICES] ? (uint32_t)v[SHARE] : 0,
-                                        .cores = whole_cores(v[CORES]),
-                                        .memory = (uint32_t)v[MEMORY]},
-                               .session = (uint32_t)v[SESSION],
-                               .user = (uint32_t)v[USER],
-                               .deferrable = v[DEFERRABLE]};
-    return 1;
+    int64_t began = v[TRACE_BEGAN], ended = v[TRACE_ENDED];
+    uint32_t devices = (uint32_t)v[TRACE_DEVICES], share = (uint32_t)v[TRACE_SHARE];
+    if (ended >= 0 && began < 0) {
+        b->trace.left_out++;
+        return 1;
+    }
+    if (ended < began)
+        return table_error(t, e, "deletion_time is earlier than scheduled_time");
+    if (devices > 0 && (share == 0 || (devices > 1 && share < SCHED_WHOLE)))
+        return table_error(t, e,
+                           "cannot request %u thousandths of %u GPUs; gpu_milli must be 1 to "
+                           "1000 for one GPU and 1000 for several",
+                           share, devices);
+    if (b->trace.n == b->capacity) {
+        b->capacity = 2 * b->capacity + 256;
+        b->trace.cells = xrealloc(b->trace.cells, b->capacity * sizeof *b->trace.cells);
+        b->sessions = xrealloc(b->sessions, b->capacity * sizeof *b->sessions);
+    }
+    struct trace_cell *cell = &b->trace.cells[b->trace.n++];
+    *cell = (struct trace_cell){.start = v[TRACE_SUBMITTED],
+                                .length = ended >= 0 ? ended - began : v[TRACE_LENGTH],
+                                .need = {.devices = devices,
+                                         .share = devices ? share : 0,
+                                         .cores = whole_cores(v[TRACE_CORES]),
+                                         .memory = (uint32_t)v[TRACE_MEMORY]},
+                                .user = user < 0 ? 0 : intern(b->user_indexes, table_text(t, user)),
+                                .deferrable = v[TRACE_DEFERRABLE]};
+    rc = read_session(b, &cell->session, e);
+    return rc < 0 ? rc : 1;
+}
+
+static int by_session_order(const void *a, const void *b)
+{
+    const struct session *x = a, *y = b;
+    return (x->order > y->order) - (x->order < y->order);
+}
+
+/* Numbers the sessions by identifier and moves the identifiers to the trace. */
+static void rank_sessions(struct builder *b)
+{
+    autofree uint32_t *ranks = xcalloc(b->session_count, sizeof *ranks);
+    qsort(b->sessions, b->session_count, sizeof *b->sessions, by_session_order);
+    b->trace.session_ids = xcalloc(b->session_count, sizeof *b->trace.session_ids);
+    for (uint32_t i = 0; i < b->session_count; i++) {
+        ranks[b->sessions[i].index] = i;
+        b->trace.session_ids[i] = STEAL(b->sessions[i].id);
+    }
+    for (uint32_t i = 0; i < b->trace.n; i++)
+        b->trace.cells[i].session = ranks[b->trace.cells[i].session];
 }
 
 int trace_parse(const char *name, const char *text, size_t len, uint64_t seed, struct trace *ret,
                 struct err *e)
 {
-    autojson json_t *users = json_object();
-    struct reader r = {.name = name, .pos = text, .end = text + len, .e = e, .users = users};
-    struct trace t = {0};
-    size_t cap = 0;
-    int rc = find_format(&r, traces, COUNTOF(traces));
-    while (rc >= 0 && r.pos < r.end) {
-        if (t.n == cap) {
-            cap = 2 * cap + 256;
-            t.cells = xrealloc(t.cells, cap * sizeof *t.cells);
-        }
-        rc = read_cell(&r, &t.cells[t.n]);
-        t.n += rc > 0;
-        t.left_out += rc == 0;
-    }
-    if (rc >= 0 && !t.n)
-        rc = err_set(e, ERR_PARSE, "%s: no work in it", name);
-    free(r.header);
-    if (rc < 0) {
-        trace_free(&t);
+    autojson json_t *users = json_object(), *sessions = json_object();
+    struct builder b = {.session_indexes = sessions, .user_indexes = users};
+    int rc = trace_reader_open(name, text, len, false, &b.reader, e);
+    if (rc < 0)
         return rc;
+    do
+        rc = read_cell(&b, e);
+    while (rc > 0);
+    if (rc == 0 && !b.trace.n)
+        rc = err_set(e, ERR_PARSE, "%s: the trace has no rows to simulate", name);
+    if (rc == 0) {
+        rank_sessions(&b);
+        b.trace.users = (uint32_t)json_object_size(users);
+        b.trace.unknown_columns = trace_reader_unknown_columns(&b.reader);
+        trace_order(&b.trace, b.reader.time_unit_us == MINUTE ? MINUTE : 0, seed);
+        assert(b.trace.sessions == b.session_count);
+        *ret = b.trace;
+    } else {
+        trace_free(&b.trace);
     }
-    t.users = (uint32_t)json_object_size(users);
-    trace_order(&t, r.format.unit == MINUTE ? MINUTE : 0, seed);
-    *ret = t;
-    return 0;
+    for (uint32_t i = 0; i < b.session_count; i++)
+        free(b.sessions[i].id);
+    free(b.sessions);
+    table_close(b.reader.table);
+    return rc;
 }
 
 int trace_load(const char *path, uint64_t seed, struct trace *ret, struct err *e)
@@ -256,6 +174,10 @@ int trace_load(const char *path, uint64_t seed, struct trace *ret, struct err *e
 
 void trace_free(struct trace *t)
 {
+    for (uint32_t i = 0; t->session_ids && i < t->sessions; i++)
+        free(t->session_ids[i]);
+    free(t->session_ids);
+    free(t->unknown_columns);
     free(t->cells);
     *t = (struct trace){0};
 }
@@ -263,25 +185,24 @@ void trace_free(struct trace *t)
 int trace_parse_nodes(const char *name, const char *text, size_t len, struct sched_size **ret,
                       uint32_t *ret_n, struct err *e)
 {
-    struct reader r = {.name = name, .pos = text, .end = text + len, .e = e};
+    struct trace_reader r = {0};
     autofree struct sched_size *found = NULL;
+    int64_t v[TRACE_NUMBERS] = {0};
     uint32_t n = 0;
-    int rc = find_format(&r, nodes, COUNTOF(nodes));
-    while (rc >= 0 && r.pos < r.end) {
-        int64_t v[ROLES] = {0};
-        rc = read_row(&r, v);
-        if (rc >= 0 && v[DEVICES] > SCHED_DEVICES)
-            rc = err_set(e, ERR_PARSE, "%s:%u: %lld GPUs; a host has at most %d", name, r.line,
-                         (long long)v[DEVICES], SCHED_DEVICES);
+    int rc = trace_reader_open(name, text, len, true, &r, e);
+    while (rc >= 0 && (rc = trace_reader_next(&r, v, e)) > 0) {
+        if (v[TRACE_DEVICES] > SCHED_DEVICES)
+            rc = table_error(r.table, e, "%lld GPUs; a host has at most %d",
+                             (long long)v[TRACE_DEVICES], SCHED_DEVICES);
         if (n % 256 == 0)
             found = xrealloc(found, (n + 256) * sizeof *found);
-        found[n++] = (struct sched_size){.devices = (uint32_t)v[DEVICES],
-                                         .cores = (uint32_t)(v[CORES] / 1000),
-                                         .memory = (uint32_t)v[MEMORY]};
+        found[n++] = (struct sched_size){.devices = (uint32_t)v[TRACE_DEVICES],
+                                         .cores = (uint32_t)(v[TRACE_CORES] / 1000),
+                                         .memory = (uint32_t)v[TRACE_MEMORY]};
     }
     if (rc >= 0 && !n)
-        rc = err_set(e, ERR_PARSE, "%s: no host in it", name);
-    free(r.header);
+        rc = err_set(e, ERR_PARSE, "%s: the file lists no hosts", name);
+    table_close(r.table);
     if (rc < 0)
         return rc;
     *ret = STEAL(found);

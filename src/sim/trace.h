@@ -1,6 +1,7 @@
 /* Work to be simulated: sessions of cells that run one after the other, recorded or made up.
  *
- * A recorded trace is a CSV file, known by its first line: docs/simulator.md describes the formats.
+ * A recorded trace is a CSV file, recognized by its columns: docs/simulator.md describes the
+ * formats.
  */
 #ifndef REITOS_SIM_TRACE_H
 #define REITOS_SIM_TRACE_H
@@ -18,8 +19,10 @@ struct trace_cell {
 struct trace {
     struct trace_cell *cells; /* by start */
     uint32_t n, sessions;
-    uint32_t users;    /* as many as sessions where the trace does not tell them */
-    uint32_t left_out; /* rows of work that never ran */
+    uint32_t users;        /* as many as sessions where the trace does not tell them */
+    uint32_t left_out;     /* rows of work that never ran */
+    char **session_ids;    /* as written in the file; NULL for a synthetic trace */
+    char *unknown_columns; /* names of ignored columns, or NULL */
 };
 
 /* `name` is what errors say before the line. Starts that are known to the minute are spread over

@@ -12,9 +12,11 @@ fuzz_targets = {
   'json5': base,
   'login': gateway,
   'pack': store,
+  'request': sched,
   'state_image': state,
   'state_tree': state,
   'usage': device,
+  'table': base,
   'trace': sim,
   'ws_frame': http,
 }

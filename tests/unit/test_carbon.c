@@ -180,18 +180,19 @@ static void test_bad_files(void **state)
     static const struct {
         const char *text, *says;
     } cases[] = {
-        {"", "has no column"},
-        {"hour\n2022-01-01 00:00\n", "has no column"},
-        {"hour,g\n", "there are no figures"},
-        {"hour,g\n2022-01-01 00:00,\n", "there are no figures"},
-        {"hour,g\nyesterday,5\n", ":2: \"yesterday\" is no time"},
-        {"hour,g\n2022-02-30 00:00,5\n", "is no time"},
-        {"hour,g\n2022-01-01 00:00,1\n2022-01-01 01:00,much\n", ":3: \"much\" is no number"},
-        {"hour,g\n2022-01-01 00:00,-1\n", "is no number"},
-        {"hour,g\n2022-01-01 00:00,nan\n", "is no number"},
-        {"hour,g\n2022-01-01 00:00,inf\n", "is no number"},
-        {"hour,g\n2022-01-02 00:00,1\n2022-01-01 00:00,1\n", "is no later time"},
-        {"hour,g\n1971-01-01 00:00,1\n9999-01-01 00:00,1\n", "is no later time"},
+        {"", "is empty"},
+        {"hour\n2022-01-01 00:00\n", "needs a time column"},
+        {"hour,g\n", "no carbon intensity values"},
+        {"hour,g\n2022-01-01 00:00,\n", "no carbon intensity values"},
+        {"hour,g\nyesterday,5\n", ":2: column 1 (hour): \"yesterday\" is not a time"},
+        {"hour,g\n2022-02-30 00:00,5\n", "is not a time"},
+        {"hour,g\n2022-01-01 00:00,1\n2022-01-01 01:00,much\n",
+         ":3: column 2 (g): \"much\" is not a number"},
+        {"hour,g\n2022-01-01 00:00,-1\n", "is not a number"},
+        {"hour,g\n2022-01-01 00:00,nan\n", "no carbon intensity values"},
+        {"hour,g\n2022-01-01 00:00,inf\n", "is not a number"},
+        {"hour,g\n01/02/2022 00:00,1\n", "is ambiguous"},
+        {"hour,g\n1971-01-01 00:00,1\n9999-01-01 00:00,1\n", "span more than"},
     };
     for (size_t i = 0; i < COUNTOF(cases); i++) {
         put(cases[i].text, strlen(cases[i].text));

@@ -86,16 +86,17 @@ static void test_formats(void **state)
 static void test_bad_traces(void **state)
 {
     static const char *const all[][2] = {
-        {"", "no known format"},
-        {"a,b\n1,2\n", "t.csv:1: \"a,b\" is the first line of no known format"},
-        {"submit_s,duration_s,gpus,vc\n", "no work in it"},
+        {"", "t.csv:1: the file is empty"},
+        {"a,b\n1,2\n",
+         "t.csv:1: the header lacks required columns: start_s, duration_s, gpus, session"},
+        {"submit_s,duration_s,gpus,vc\n", "no rows to simulate"},
         {"submit_s,duration_s,gpus,vc\n1,2,1,x\n1,-2,1,x\n",
          "t.csv:3: column 2 (duration_s): \"-2\" is not a number from 0 to 315360000"},
         {"submit_s,duration_s,gpus,vc\n1,2,1.5,x\n", "column 3 (gpus): \"1.5\""},
         {"submit_s,duration_s,gpus,vc\n1,99999999999,1,x\n", "column 2 (duration_s)"},
         {"submit_s,duration_s,gpus,vc\n1,2\n", "t.csv:2: 2 columns instead of 4"},
         {"submit_s,duration_s,gpus,vc\n1,2,3,4,5\n", "t.csv:2: more than 4 columns"},
-        {"submit_s,duration_s,gpus,vc\n\n", "t.csv:2: column 1 (submit_s): \"\""},
+        {"submit_s,duration_s,gpus,vc\n\n,1,1,x\n", "t.csv:3: column 1 (submit_s): \"\""},
         {"session,start_s,duration_s,gpus,gpu_milli,cpu_milli,memory_mib\n1,0,1,2,500,0,0\n",
          "500 thousandths of 2 GPUs"}};
     (void)state;
@@ -328,7 +329,8 @@ static void test_numbers(void **state)
                {"-1s", -1},
                {"1.s", -1},
                {"1.2.3s", -1},
-               {"1 s", -1},
+               {"1 s", SECOND},
+               {"2MIN", 2 * MINUTE},
                {"4000d", -1},
                {"99999999999999999999s", -1}};
     (void)state;

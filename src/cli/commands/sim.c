@@ -41,7 +41,7 @@ static int read_number(const struct cli *c, const char *option, int64_t def, int
 {
     int rc = cli_number(c, option, def, ret, e);
     if (rc == 0 && (*ret < least || *ret > most))
-        return err_set(e, ERR_INVALID, "--%s: wanted is a number from %" PRId64 " to %" PRId64,
+        return err_set(e, ERR_INVALID, "--%s: expected a number from %" PRId64 " to %" PRId64,
                        option, least, most);
     return rc;
 }
@@ -74,8 +74,7 @@ static int read_speed(struct job *j, struct err *e)
     for (size_t i = 0; i < COUNTOF(others); i++)
         if (cli_given(j->cli, others[i]))
             return err_set(e, ERR_INVALID,
-                           "--live: host, GPUs and policy are the daemon's; leave out --%s",
-                           others[i]);
+                           "--live uses the daemon's host, GPUs and policy; omit --%s", others[i]);
     return read_number(j->cli, "live", 1, 1, SPEED_MAX, &j->speed, e);
 }
 
@@ -88,10 +87,9 @@ static int read_hosts(struct job *j, struct err *e)
     if (rc < 0)
         return rc;
     if (!file + !sweep + !cli_given(c, "hosts") != 2)
-        return err_set(
-            e, ERR_INVALID,
-            "tell how many hosts there are, by one of --hosts 52, --sweep hosts=48..64 and "
-            "--nodes FILE");
+        return err_set(e, ERR_INVALID,
+                       "specify the hosts with exactly one of --hosts 52, --sweep hosts=48..64 and "
+                       "--nodes FILE");
     j->step = 1;
     if (file) {
         rc = trace_load_nodes(file, &j->nodes, &j->last, e);
@@ -128,7 +126,7 @@ static int read_cost(struct sim_costs *costs, const char *text, struct err *e)
             return 0;
     return err_set(
         e, ERR_INVALID,
-        "--cost: \"%.40s\" is not of the form cold=30s; there are warm, restore, move, cold, "
+        "--cost: \"%.40s\" is not of the form cold=30s; the names are warm, restore, move, cold, "
         "pause, resume and carry",
         text);
 }
@@ -142,7 +140,7 @@ static int read_work(struct job *j, struct err *e)
         return rc;
     if (!file == !name)
         return err_set(e, ERR_INVALID,
-                       "tell the work to be done, by --trace FILE or --synthetic NAME");
+                       "specify the workload with either --trace FILE or --synthetic NAME");
     return file ? trace_load(file, (uint64_t)seed, &j->trace, e)
                 : trace_synthetic(name, (uint64_t)seed, &j->trace, e);
 }
@@ -154,8 +152,9 @@ static int read_options(struct job *j, struct err *e)
     int rc = cli_given(j->cli, "live") ? read_speed(j, e) : read_hosts(j, e);
     if (rc >= 0 && (text = cli_value(j->cli, "user-limit")))
         rc = sched_limit_parse(text, &j->limit, e) < 0 ? err_wrap(e, "--user-limit")
-             : j->limit.kernels ? err_set(e, ERR_INVALID, "--user-limit: kernels= is for reitosd")
-                                : 0;
+             : j->limit.kernels
+                 ? err_set(e, ERR_INVALID, "--user-limit: kernels= is not simulated; omit it")
+                 : 0;
     if (rc >= 0 && (text = cli_value(j->cli, "placement")) &&
         !(j->placement = sched_placement(text, e)))
         rc = err_wrap(e, "--placement");
@@ -180,12 +179,9 @@ static double round_to(double v, double parts)
 static json_t *row_of(const struct job *j, const struct sched_conf *conf,
                       const struct sim_result *r)
 {
-    static const char *const notes[] = {[SCHED_SIMULATED] = "",
-                                        [SCHED_LIVE] = "live",
-                                        [SCHED_IN_PART] =
-                                            "live for cores; GPUs are not taken from cells yet",
-                                        [SCHED_BOUND] = "a bound, not a policy"};
     enum sched_stage stage = sched_policy_stage(conf->policy);
+    bool live = stage != SCHED_SIMULATED && stage != SCHED_BOUND;
+    const char *note = live ? "live" : stage == SCHED_BOUND ? "a bound, not a policy" : "";
     struct stats s = stats_of(&j->trace, r);
     json_t *delays = json_pack("{s:f,s:f,s:f,s:f,s:f}", "mean", round_to(s.mean, 1e6), "p50",
                                (double)s.delays[0] / 1e6, "p95", (double)s.delays[1] / 1e6, "p99",
@@ -201,9 +197,8 @@ static json_t *row_of(const struct job *j, const struct sched_conf *conf,
                      "started_1s_short", round_to(s.started_1s_short, 1e6), "delay_s", delays,
                      "stretch_long", round_to(s.stretch_long, 1e6), "pauses",
                      (json_int_t)r->totals.pauses, "moves", (json_int_t)r->totals.moves, "refused",
-                     (json_int_t)r->refused, "events", (json_int_t)r->events, "live",
-                     stage == SCHED_LIVE || stage == SCHED_IN_PART, "note", notes[stage], "users",
-                     users);
+                     (json_int_t)r->refused, "events", (json_int_t)r->events, "live", live, "note",
+                     note, "users", users);
 }
 
 /* Of the deferrable cells. */
@@ -225,7 +220,7 @@ static void print_carbon(const json_t *rows)
         double is = json_real_value(json_object_get(c, "g_per_kwh"));
         double was = json_real_value(json_object_get(c, "g_per_kwh_at_once"));
         if (was > 0)
-            printf("%s, %lld hosts: a kWh of the %lld deferrable cells emits %.0f g CO2e instead "
+            printf("%s, %lld hosts: the %lld deferrable cells run at %.0f g CO2e/kWh instead "
                    "of %.0f (%.0f %% less), and they start %.1f hours later.\n",
                    json_get_str(row, "policy", ""), (long long)json_get_int(row, "hosts", 0),
                    (long long)json_get_int(c, "deferrable", 0), is, was, 100 * (1 - is / was),
@@ -295,7 +290,8 @@ static void tell_refused(const struct job *j, const struct sim_result *r)
 {
     if (r->refused)
         fprintf(stderr,
-                "reitos sim: %" PRIu64 " of %u cells are refused with %u hosts; the first: %s\n",
+                "reitos sim: %" PRIu64
+                " of %u cells were rejected with %u hosts; first reason: %s\n",
                 r->refused, j->trace.n, j->hosts, r->refusal.msg);
 }
 
@@ -428,8 +424,10 @@ static int run_sim(struct cli *c, struct err *e)
     const char *out = cli_value(c, "out");
     int rc = read_options(&j, e);
     if (rc >= 0 && j.trace.left_out)
-        fprintf(stderr, "reitos sim: %u rows are left out: that work never ran\n",
+        fprintf(stderr, "reitos sim: skipped %u rows that were never scheduled\n",
                 j.trace.left_out);
+    if (rc >= 0 && j.trace.unknown_columns)
+        fprintf(stderr, "reitos sim: ignoring unknown columns: %s\n", j.trace.unknown_columns);
     if (rc >= 0 && out)
         rc = simout_open(out, &j.trace, &j.out, e);
     if (rc >= 0 && j.speed)
@@ -453,47 +451,42 @@ static int run_sim(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"trace", 0, "FILE", "recorded work, a CSV file; docs/simulator.md describes the formats"},
-    {"synthetic", 0, "NAME[:SESSIONS]", "made-up work: adobe-like, classroom or crunch"},
-    {"hosts", 0, "N", "how many hosts there are"},
-    {"gpus", 0, "N", "GPUs of each (default: 8)"},
-    {"nodes", 0, "NODES_FILE", "unlike hosts, from a CSV file"},
-    {"sweep", 0, "hosts=A..B[:STEP]", "one run for each of these numbers of hosts"},
+    {"trace", 0, "FILE", "recorded workload (CSV); docs/simulator.md describes the formats"},
+    {"synthetic", 0, "NAME[:SESSIONS]", "synthetic workload: adobe-like, classroom or crunch"},
+    {"hosts", 0, "N", "number of hosts"},
+    {"gpus", 0, "N", "GPUs per host (default: 8)"},
+    {"nodes", 0, "NODES_FILE", "read heterogeneous hosts from a CSV file"},
+    {"sweep", 0, "hosts=A..B[:STEP]", "run once for each host count in the range"},
     {"policy", 0, "NAME[:PARAMETER]",
-     "reserve, cull:30m, batch-fcfs, on-demand, fair-share:1d, replicated:3, las:10m, oracle; may "
-     "be "
-     "given several times (default: all)"},
+     "reserve, cull:30m, batch-fcfs, on-demand, fair-share:1d, replicated:3, las:10m or oracle; "
+     "repeatable (default: all)"},
     {"live", 0, "SPEED",
-     "beside the running daemon and its simulated devices, where the work runs so many times as "
-     "fast"},
+     "also replay the workload on the running daemon's simulated devices, SPEED times faster"},
     {"cost", 0, "NAME=TIME",
-     "what an action takes, as cold=1m: warm, restore, move, cold, pause, resume, carry"},
+     "duration of an action, such as cold=1m: warm, restore, move, cold, pause, resume, carry"},
     {"placement", 0, "NAME",
-     "of the hosts that have what a cell needs: the one with the least left over (pack, the "
-     "default) or the most (spread), or where the fewest fragments are made (fgd)"},
+     "host selection: least free capacity (pack, the default), most free capacity (spread) or "
+     "least fragmentation (fgd)"},
     {"carbon", 0, "FILE[:COLUMN]",
-     "what a kWh emits in each hour: cells that are deferrable wait for a better one"},
+     "hourly grid carbon intensity; deferrable cells wait for a cleaner hour"},
     {"user-limit", 0, "LIMIT",
-     "what one user may have, as 'gpu=2 cpu=8 gpu-hours=40/7d' (default: no limit)"},
-    {"seed", 0, "N", "for all that is drawn by chance (default: 1)"},
-    {"out", 0, "DIR", "folder for a summary, what became of each cell, and pictures"},
+     "per-user quota, such as 'gpu=2 cpu=8 gpu-hours=40/7d' (default: no limit)"},
+    {"seed", 0, "N", "random seed (default: 1)"},
+    {"out", 0, "DIR", "write a summary, per-cell results and plots to this folder"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 
 const struct cli_command cli_sim = {
     .name = "sim",
     .operands = "",
-    .summary = "try scheduling policies on recorded or made-up work",
-    .description =
-        "Runs the scheduler in virtual time: a month of a cluster takes less than a second. The "
-        "table tells for each policy and number of hosts: GPU-hours held and used; cells whose "
-        "kernel had lost its state; the part of all and of the short cells (up to 10 minutes) that "
-        "began within a second; delays; and by how much long cells took longer for waiting and "
-        "pausing.\n"
-        "The same options give the same results.\n"
-        "With --live, the same work is also done by the running daemon: each session is a kernel "
-        "whose "
-        "cells sleep.",
+    .summary = "compare scheduling policies on a recorded or synthetic workload",
+    .description = "Runs the scheduler in virtual time. For each policy and host count, reports "
+                   "GPU-hours held and used, cells that lost their kernel's state, the share of "
+                   "all cells and of short cells (up to 10 minutes) that started within a second, "
+                   "start delays, and the slowdown of long cells.\n"
+                   "Results are deterministic.\n"
+                   "With --live, the running daemon also executes the workload: each session is a "
+                   "kernel whose cells sleep.",
     .examples = "reitos sim --synthetic classroom:300 --hosts 12 --gpus 4 --out result\n"
                 "reitos sim --trace june.csv --hosts 52 --policy replicated --policy cull:30m\n"
                 "reitos sim --trace june.csv --sweep hosts=44..64:4 -o json\n"

@@ -47,7 +47,8 @@ int simlive_daemon(const struct cli *c, struct sched_conf *ret, struct sched_siz
     int rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
     if (rc < 0)
         return rc == ERR_UNAVAILABLE
-                   ? err_set(e, rc, "--live: no daemon runs; start reitosd --simulated-devices 4")
+                   ? err_set(e, rc,
+                             "--live: no daemon is running; start reitosd --simulated-devices 4")
                    : rc;
     const json_t *devices = json_object_get(answer, "devices"), *device;
     const struct sched_policy *policy = sched_policy(json_get_str(answer, "policy", ""));
@@ -56,7 +57,7 @@ int simlive_daemon(const struct cli *c, struct sched_conf *ret, struct sched_siz
     {
         if (strncmp(json_get_str(device, "id", ""), "sim:", 4) != 0)
             return err_set(e, ERR_INVALID,
-                           "--live: the daemon lends real GPUs; it is for simulated ones");
+                           "--live: the daemon manages real GPUs; use --simulated-devices");
     }
     if (!json_array_size(devices) || !policy)
         return err_set(e, ERR_INVALID,
@@ -73,8 +74,7 @@ int simlive_daemon(const struct cli *c, struct sched_conf *ret, struct sched_siz
 int simlive_prepare(struct trace *t, int64_t speed, struct err *e)
 {
     if (t->sessions > SIMLIVE_KERNELS)
-        return err_set(e, ERR_INVALID,
-                       "--live: %u sessions; each gets a kernel, and there can be %d of these",
+        return err_set(e, ERR_INVALID, "--live: the trace has %u sessions; the limit is %d",
                        t->sessions, SIMLIVE_KERNELS);
     for (uint32_t i = 0; i < t->n; i++) {
         struct trace_cell *c = &t->cells[i];

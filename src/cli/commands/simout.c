@@ -2,6 +2,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/table.h"
 #include "sim/plot.h"
 #include "sim/stats.h"
 
@@ -132,7 +133,11 @@ int simout_run(struct simout *o, const char *policy, uint32_t hosts, const struc
     for (uint32_t i = 0; i < o->trace->n; i++) {
         const struct sim_cell *c = &r->cells[i];
         const struct trace_cell *t = &o->trace->cells[i];
-        buf_add(&b, "%u,%.3f,", t->session, (double)c->submitted / 1e6);
+        if (o->trace->session_ids)
+            table_write_field(&b, o->trace->session_ids[t->session]);
+        else
+            buf_add(&b, "%u", t->session);
+        buf_add(&b, ",%.3f,", (double)c->submitted / 1e6);
         if (c->began >= 0)
             buf_add(&b, "%.3f,%.3f", (double)c->began / 1e6, (double)c->ended / 1e6);
         else
@@ -162,8 +167,7 @@ static struct plot_axis delay_axis(double decades)
 {
     static const char *const texts[] = {"10 ms",  "0.1 s", "1 s",  "10 s", "100 s",
                                         "17 min", "3 h",   "28 h", "12 d", "116 d"};
-    struct plot_axis a = {.title = "delay until the first code runs",
-                          .to = decades < 1 ? 1 : decades};
+    struct plot_axis a = {.title = "start delay", .to = decades < 1 ? 1 : decades};
     for (; (double)a.nticks <= a.to; a.nticks++) {
         a.ticks[a.nticks].at = (double)a.nticks;
         snprintf(a.ticks[a.nticks].text, sizeof a.ticks[0].text, "%s", texts[a.nticks]);
@@ -188,7 +192,7 @@ static struct plot_axis time_axis(struct lines *l)
 int simout_pictures(struct simout *o, uint32_t hosts, struct err *e)
 {
     struct plot_axis x = delay_axis(o->delays.most_x), y = plot_linear("% of the cells", 100);
-    int rc = draw(o, "delay", hosts, "Cells that have begun after a delay", &x, &y, &o->delays, e);
+    int rc = draw(o, "delay", hosts, "Cells started within a given delay", &x, &y, &o->delays, e);
     x = time_axis(&o->held);
     y = plot_linear("GPUs", o->held.most_y);
     if (rc >= 0)

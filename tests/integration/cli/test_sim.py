@@ -52,7 +52,7 @@ def test_users(cli):
     (cli.work / "work.csv").write_text("session,start_s,duration_s,gpus,user\n" + "".join(
         f"{i},{700 * i},600,1,{'bob' if i == 8 else 'ann'}\n" for i in range(9)))
     p = cli(*run, "--policy", "on-demand", "--user-limit", "gpu-hours=0.5/1d")
-    assert "5 of 9 cells are refused" in p.err and "GPU-hours are used up: 0.5 of the 0.5" in p.err
+    assert "5 of 9 cells were rejected" in p.err and "GPU-hours are used up: 0.5 of the 0.5" in p.err
     p = cli(*run, "--user-limit", "tpu=2", rc=2)
     assert "--user-limit: tpu=2: unknown resource" in p.err
 
@@ -63,7 +63,7 @@ def test_table_and_sweep(cli):
     assert out[0].split()[:2] == ["POLICY", "HOSTS"] and len(out) == 7
     assert [line.split()[:2] for line in out[1:]] == [[p, n] for n in ("4", "8", "12")
                                                      for p in ("las:5m", "replicated:2")]
-    assert out[1].endswith("not taken from cells yet") and out[2].endswith("-")
+    assert out[1].endswith("live") and out[2].endswith("-")
 
 
 def digest(folder):
@@ -95,7 +95,7 @@ def test_unlike_hosts_and_what_fits_none(cli):
         "1,0,100,1,500,4000,100\n2,1,100,1,500,4000,100\n3,2,100,4,1000,60000,100\n4,3,9,5,1000,0,0\n")
     p = cli("sim", "--trace", "work.csv", "--nodes", "nodes.csv", "--policy", "on-demand", "-o", "json")
     assert '"refused": 1' in p.out and '"started_1s": 1.0' in p.out
-    assert "1 of 4 cells are refused with 2 hosts; the first: no node can give gpu=5;" in p.err
+    assert "1 of 4 cells were rejected with 2 hosts; first reason: no node can give gpu=5;" in p.err
 
 
 @pytest.mark.parametrize("args, said", [
@@ -106,7 +106,7 @@ def test_unlike_hosts_and_what_fits_none(cli):
     (["--hosts", "4", "--gpus", "65", "--trace", TRACE], "from 0 to 64"),
     (["--sweep", "hosts=9..2", "--trace", TRACE], "hosts=48..64"),
     (["--sweep", "gpus=1..2", "--trace", TRACE], "hosts=48..64"),
-    (["--hosts", "4", "--trace", TRACE, "--policy", "cull:never"], "--policy: cull:never: wanted is a time"),
+    (["--hosts", "4", "--trace", TRACE, "--policy", "cull:never"], "--policy: cull:never: expected a time"),
     (["--hosts", "4", "--trace", TRACE, "--policy", "magic"], "there are reserve, cull"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "cold=fast"], "cold=30s"),
     (["--hosts", "4", "--trace", TRACE, "--cost", "fee=1s"], "warm, restore"),
@@ -133,19 +133,18 @@ def test_costs_count(cli):
 
 
 def test_beside_a_daemon(cli):
-    """Cells of real kernels wait as long as the simulator says."""
+    """Real kernels run the same cells. tests/bench/live.py compares the delays."""
     trace = cli.work / "work.csv"
-    shared_work.write(trace, 1, sessions=8, seconds=20)
-    assert "no daemon runs" in cli("sim", "--trace", trace, "--live", 1, rc=3).err
+    shared_work.write(trace, 1, sessions=4, seconds=40)
+    assert "no daemon is running" in cli("sim", "--trace", trace, "--live", 1, rc=3).err
     d = Daemon(python=str(VENV / "bin/python"), simulated_devices=2)
     try:
         d.start()
-        assert "leave out --hosts" in cli("sim", "--trace", trace, "--live", 1, "--hosts", 2, rc=2).err
+        assert "omit --hosts" in cli("sim", "--trace", trace, "--live", 1, "--hosts", 2, rc=2).err
         cli.env = d.env  # kernels of another environment would not be taken from the spare ones
-        simulated, real = cli.json("sim", "--trace", trace, "--live", 2, "--data", d.data)
+        simulated, real = cli.json("sim", "--trace", trace, "--live", 40, "--data", d.data)
     finally:
         d.close()
     assert (simulated["note"], real["note"]) == ("the simulator", "the daemon")
     assert real["cells"] == simulated["cells"] > 10 and real["state_losses"] == 0
     assert real["gpu_hours_held"] is None and 0 < real["delay_s"]["p50"] <= real["delay_s"]["max"]
-    assert real["delay_s"]["mean"] == pytest.approx(simulated["delay_s"]["mean"], rel=0.1)

@@ -1,0 +1,15 @@
+/* Dates, times and durations in the spellings of data files. Pure functions; any thread. */
+#ifndef REITOS_BASE_TIMESTAMP_H
+#define REITOS_BASE_TIMESTAMP_H
+
+#include <stdint.h>
+
+enum date_order { DATE_DAY_FIRST, DATE_MONTH_FIRST }; /* how to read 03/04/2026 */
+
+/* Returns microseconds since 1970, or -1. A time without an offset is UTC. */
+int64_t timestamp_parse(const char *text, enum date_order order);
+/* Reads "02:03:04.5", Slurm's "1-02:03:04" or pandas' "1 days 02:03:04". Returns microseconds, or
+ * -1. "02:03" is rejected because it could be hours or minutes. */
+int64_t timestamp_parse_duration(const char *text);
+
+#endif

@@ -1,0 +1,42 @@
+/* The column layouts of trace and node files, and their numeric fields. Errors are those of
+ * base/table.h. */
+#ifndef REITOS_SIM_TRACE_FORMAT_H
+#define REITOS_SIM_TRACE_FORMAT_H
+
+#include "base/table.h"
+
+enum trace_field {
+    TRACE_SUBMITTED, /* microseconds, up to and including TRACE_DEFERRABLE */
+    TRACE_BEGAN,
+    TRACE_ENDED,
+    TRACE_LENGTH,
+    TRACE_DEFERRABLE,
+    TRACE_DEVICES,
+    TRACE_SHARE,  /* thousandths of a GPU */
+    TRACE_CORES,  /* thousandths */
+    TRACE_MEMORY, /* MiB */
+    TRACE_NUMBERS,
+    TRACE_SESSION = TRACE_NUMBERS, /* rows with equal values run one after another */
+    TRACE_NAME,                    /* identifies a row that is a session of its own */
+    TRACE_USER,
+    TRACE_FIELDS
+};
+
+struct trace_reader {
+    struct table *table;
+    const struct trace_format *format;
+    int columns[TRACE_FIELDS]; /* -1: absent */
+    int64_t time_unit_us;
+};
+
+/* `name` and `text` are borrowed. On success the caller closes ret->table. */
+int trace_reader_open(const char *name, const char *text, size_t len, bool nodes,
+                      struct trace_reader *ret, struct err *e) WARN_UNUSED;
+/* Reads the next row; absent and missing optional fields keep their value. Returns 1, or 0 at the
+ * end. */
+int trace_reader_next(struct trace_reader *r, int64_t values[TRACE_NUMBERS],
+                      struct err *e) WARN_UNUSED;
+/* Returns the names of the columns that the format does not define (heap), or NULL. */
+char *trace_reader_unknown_columns(const struct trace_reader *r);
+
+#endif
