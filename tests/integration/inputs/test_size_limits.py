@@ -1,0 +1,150 @@
+"""Input just beyond each limit of docs/limits.md is refused under a 500 MB memory cap."""
+
+import contextlib
+import http.client
+import re
+import struct
+import subprocess
+from pathlib import Path
+
+import pytest
+from daemon import BUILD, REPO
+from jupyter_ws import Server
+from waiting import wait_until
+
+UNITS = {"bytes": 1, "columns": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+ROWS = re.findall(r"^\| (.+?) \| (\d+) (\w+) \|", (REPO / "docs/limits.md").read_text(), re.MULTILINE)
+TOO_LARGE = {name: int(number) * UNITS[unit] + 1 for name, number, unit in ROWS}
+MEMORY_CAP = ["prlimit", "--as=500000000"]
+
+# Commands that read the file "big".
+FILES = {
+    "Notebook file for `reitos run`": "reitos run big",
+    "YAML parameters": "reitos run param.ipynb -f big",
+    "Configuration file": "reitosd --listen 127.0.0.1:0 --config big",
+    "Simulator trace": "reitos sim --hosts 1 --trace big",
+    "Simulator node list": "reitos sim --trace trace.csv --nodes big",
+    "Carbon intensity file": "reitos sim --hosts 1 --trace trace.csv --carbon big",
+}
+# Command, the text that is repeated in "big" or in place of {}, message.
+TEXTS = {
+    "Configuration line": (FILES["Configuration file"], "x", "too long"),
+    "CSV row": (FILES["Simulator trace"], "x", "longer than 1 MiB"),
+    "CSV columns": (FILES["Simulator trace"], "x,", "more than 4096 columns"),
+    "Resource request or limit": ("reitos sim --hosts 1 --user-limit {}", "x", "longer than 1024 bytes"),
+}
+# Requests about the file "folder/big.ipynb".
+SERVED_FILES = {
+    "File opened through the contents API": ("GET", "api/contents/folder/big.ipynb", None, 413),
+    "Folder copied through the contents API": ("POST", "api/contents", {"copy_from": "folder"}, 400),
+    "Notebook exported with nbconvert": ("GET", "nbconvert/html/folder/big.ipynb", None, 413),
+}
+# Method, path, whether the body must be sent to get an answer.
+BODIES = {
+    "HTTP request body": ("PUT", "/api/contents/a.txt", False),
+    "Body of one save request": ("PUT", "/api/contents/a.txt", True),
+    "Body of other contents requests": ("POST", "/api/contents", True),
+    "HTML form": ("POST", "/login", False),
+    "JupyterLab workspace": ("PUT", "/lab/api/workspaces/a", True),
+    "JupyterLab settings of one plugin": ("PUT", "/lab/api/settings/a:b", True),
+    "Front-end configuration section": ("PUT", "/api/config/a", True),
+}
+PIPE = "Notebook from a pipe"
+HEADERS = "HTTP request line and headers"
+WEBSOCKET = "WebSocket message from a client"
+KERNELSPEC = "Kernelspec (`kernel.json`)"
+
+
+@pytest.fixture(scope="module")
+def daemon(start_daemon):
+    # glibc reserves 64 MiB of address space for each further arena.
+    return start_daemon(under=MEMORY_CAP, env={"MALLOC_ARENA_MAX": "1"})
+
+
+def write_sparse(path, size):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("wb") as file:
+        file.truncate(size)
+
+
+def zero_blocks(size):
+    for offset in range(0, size, 1 << 20):
+        yield bytes(min(1 << 20, size - offset))
+
+
+def error_of(cli, command, stdin=subprocess.DEVNULL):
+    program, *arguments = command.split()
+    result = subprocess.run([*MEMORY_CAP, BUILD / program, *arguments], cwd=cli.work, env=cli.env, stdin=stdin,
+                            capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode in (1, 2), result.stderr
+    return result.stderr
+
+
+def status_of(daemon, method, path, headers, body=None):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", daemon.port, timeout=60)) as connection:
+        connection.request(method, path, body, {"Authorization": f"token {daemon.token}", **headers})
+        return connection.getresponse().status
+
+
+def test_every_documented_limit_is_tested():
+    assert set(TOO_LARGE) == {*FILES, *TEXTS, *SERVED_FILES, *BODIES, PIPE, HEADERS, WEBSOCKET, KERNELSPEC}
+
+
+@pytest.mark.parametrize("limit", FILES)
+def test_file(cli, limit):
+    for size in (TOO_LARGE[limit], 5 << 30):
+        write_sparse(cli.work / "big", size)
+        assert f"larger than the limit of {TOO_LARGE[limit] >> 20} MiB" in error_of(cli, FILES[limit])
+
+
+@pytest.mark.parametrize("limit", TEXTS)
+def test_text(cli, limit):
+    command, piece, message = TEXTS[limit]
+    text = (piece * TOO_LARGE[limit]).rstrip(",")
+    (cli.work / "big").write_text(text)
+    assert message in error_of(cli, command.format(text))
+
+
+def test_pipe(cli):
+    with subprocess.Popen(["head", "-c", str(TOO_LARGE[PIPE]), "/dev/zero"], stdout=subprocess.PIPE) as source:
+        assert "larger than" in error_of(cli, "reitos run - out.ipynb", stdin=source.stdout)
+
+
+@pytest.mark.parametrize("limit", SERVED_FILES)
+def test_served_file(daemon, limit):
+    write_sparse(Path(daemon.root, "folder/big.ipynb"), TOO_LARGE[limit])
+    assert "large" in Server(daemon.url, daemon.token).api(*SERVED_FILES[limit]).text
+
+
+@pytest.mark.parametrize("limit", [
+    pytest.param(name, marks=[pytest.mark.extended] if sent and TOO_LARGE[name] > 1 << 30 else [])
+    for name, (_, _, sent) in BODIES.items()])
+def test_request_body(daemon, limit):
+    method, path, sent = BODIES[limit]
+    headers = {"Content-Length": str(TOO_LARGE[limit]),
+               "Content-Type": "application/x-www-form-urlencoded" if path == "/login" else "application/json"}
+    assert status_of(daemon, method, path, headers, zero_blocks(TOO_LARGE[limit]) if sent else None) == 413
+
+
+def test_request_headers(daemon):
+    assert status_of(daemon, "GET", "/api", {"X-Padding": "x" * TOO_LARGE[HEADERS]}) == 431
+
+
+def test_websocket_message(daemon):
+    server = Server(daemon.url, daemon.token)
+    channels = server.connect(server.start_session("a.ipynb")["kernel"]["id"])
+    channels.ws.sock.sendall(struct.pack("!BBQI", 0x82, 0xFF, TOO_LARGE[WEBSOCKET], 0))  # binary frame, zero mask
+    for block in zero_blocks(TOO_LARGE[WEBSOCKET]):
+        channels.ws.sock.sendall(block)
+    assert channels.execute("print(6 * 7)").text == "42\n"
+    assert "too large" in daemon.log
+
+
+def test_kernelspec(daemon):
+    write_sparse(Path(daemon.jupyter_data, "kernels/big/kernel.json"), TOO_LARGE[KERNELSPEC])
+
+    def is_reported():
+        assert "big" not in Server(daemon.url, daemon.token).api("GET", "api/kernelspecs").json()["kernelspecs"]
+        return "kernel.json: larger than" in daemon.log
+
+    wait_until(is_reported, "a warning about the kernelspec")
