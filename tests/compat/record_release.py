@@ -1,0 +1,144 @@
+"""Records the fixtures of tests/compat with a released build.
+
+    build/venv-test/bin/python tests/compat/record_release.py CHECKOUT tests/compat/VERSION
+
+CHECKOUT is a checkout of the release after `make build`. The programs run from a copy in STAGE
+with an empty environment, so that the data folder holds no path or variable of this machine.
+"""
+
+import json
+import os
+import shutil
+import sys
+import tarfile
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+
+from daemon import REPO, VENV, Daemon  # noqa: E402
+from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
+from live_notebook import Notebook  # noqa: E402
+from waiting import wait_until  # noqa: E402
+
+STAGE = Path("/tmp/reitos-compat")
+HEADERS = ["store/store.h", "store/hash.h", "base/err.h", "base/buf.h"]
+CELLS = [
+    """\
+import collections, dataclasses, datetime, decimal, enum, random
+@dataclasses.dataclass
+class Point:
+    x: int
+    def double(self): return 2 * self.x
+class Color(enum.Enum): RED = 1
+def make_adder(n): return lambda x: x + n
+step, point, color, add5 = 1, Point(21), Color.RED, make_adder(5)
+cycle = ["größe", b"\\0", 2**80, {1, 2}]; cycle.append(cycle)
+values = collections.OrderedDict(day=datetime.date(2020, 2, 29), price=decimal.Decimal("1.10"), cycle=cycle)
+print("first cell")""",
+    """\
+import numpy as np, pandas as pd
+array = np.arange(300_000.0) % 256; view = array[10:20]
+rng = np.random.default_rng(1)
+frame = pd.DataFrame({"n": pd.array([1, None], dtype="Int64"), "s": ["a", "b"],
+                      "c": pd.Categorical(["x", "y"])}, index=pd.date_range("2020-01-01", periods=2, tz="UTC"))
+step = 2""",
+    """\
+import torch
+def train(model, optimizer):
+    optimizer.zero_grad(); model(torch.ones(3)).square().sum().backward(); optimizer.step()
+def make_model():
+    model = torch.nn.Linear(3, 2)
+    for p in model.parameters(): torch.nn.init.constant_(p, 0.5)
+    return model, torch.optim.Adam(model.parameters(), lr=0.1)
+model, optimizer = make_model(); train(model, optimizer)
+tensor = torch.arange(6, dtype=torch.bfloat16).reshape(2, 3); row = tensor[1]
+step = 3""",
+    """\
+%%reitos gpu=1
+array[200_000] = -1
+random.seed(7); np.random.seed(7); torch.manual_seed(7); pd.set_option("display.max_rows", 7)
+step = 4
+print("last cell")""",
+]
+# Commands whose answers must not change when a later build reads the folder.
+QUERIES = ["log a.ipynb", "show a.ipynb plain", "show a.ipynb arrays", "show a.ipynb trained",
+           "diff a.ipynb plain trained", "why a.ipynb array", "verify a.ipynb trained",
+           "usage --by notebook --carbon 381"]
+
+
+class ReleasedDaemon(Daemon):
+    def command(self):
+        return [str(STAGE / "build/reitosd"), *super().command()[1:]]
+
+
+def stage_release(checkout):
+    shutil.copytree(checkout / "build/python", STAGE / "build/python",
+                    ignore=shutil.ignore_patterns("__pycache__", "*.p"))
+    for program in "reitosd", "reitos", "reitos-shim":
+        shutil.copy(checkout / "build" / program, STAGE / "build")
+    (STAGE / "venv").symlink_to(REPO / "build/venv-ml")
+    for header in HEADERS:
+        (STAGE / "client" / header).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(checkout / "src" / header, STAGE / "client" / header)
+    shutil.copy(checkout / "examples/store.c", STAGE / "client")
+
+
+def write_data_folder():
+    daemon = ReleasedDaemon(root=str(STAGE / "root"), python=STAGE / "venv/bin/python", spares=0,
+                            simulated_devices=1)
+    daemon.data = str(STAGE / "data")
+    try:
+        notebook = Notebook(daemon.start(), cells=len(CELLS))
+        for number, (cell, tag) in enumerate(zip(CELLS, ["plain", "arrays", "model", "trained"])):
+            notebook.run(cell, cell_id=f"c{number}", timeout=300)
+            notebook.calm()
+            notebook.run(f"%reitos tag {tag}")
+        notebook.run("%reitos branch side arrays")
+        notebook.server.api("POST", "api/contents/a.ipynb/trust").raise_for_status()
+
+        def ask(command):
+            done = run_command(STAGE / "build", daemon, *command.split(), "-o", "json")
+            done.check_returncode()
+            return done.stdout
+
+        recorded = {"kernel": notebook.kid, "session": notebook.session["id"],
+                    "answers": {query: json.loads(ask(query)) for query in QUERIES},
+                    "messages": list(map(json.loads, ask(f"log {notebook.kid} --messages").splitlines()))}
+        (STAGE / "recorded.json").write_text(json.dumps(recorded, indent=1))
+        # A clean stop would delete the kernel and its journal.
+        daemon.lose()
+        wait_until(lambda: not daemon.processes(), "all processes to exit")
+    finally:
+        daemon.close()
+    shutil.rmtree(STAGE / "data/run")  # sockets, locks and the token
+
+
+def record_interface(checkout):
+    daemon = ReleasedDaemon(python=VENV / "bin/python", **DAEMON_OPTIONS)
+    try:
+        return probe_interface(checkout, checkout / "build", daemon.start())
+    finally:
+        daemon.close()
+
+
+def main():
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    checkout, output = (Path(argument).resolve() for argument in sys.argv[1:])
+    output.mkdir(exist_ok=True)
+    os.environ.clear()
+    os.environ.update(PATH="/usr/bin:/bin", LANG="C.UTF-8")
+    STAGE.mkdir()
+    try:
+        stage_release(checkout)
+        (output / "interface.txt").write_text("\n".join(sorted(record_interface(checkout))) + "\n")
+        write_data_folder()
+        with tarfile.open(output / "data.tar.xz", "w:xz") as archive:
+            for name in "data", "root", "client", "recorded.json":
+                archive.add(STAGE / name, name)
+    finally:
+        shutil.rmtree(STAGE)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,114 @@
+"""A data folder that 0.1.0 wrote before it was killed opens whole. record_release.py has its cells."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from daemon import BUILD, REPO, Daemon
+from interface import run_command
+from jupyter_ws import Server
+from record_release import QUERIES, STAGE
+
+ARCHIVE = Path(__file__).parent / "0.1.0/data.tar.xz"
+CHECK_HEAD = """
+assert step == 4 and type(point) is Point and point.double() == 42 and color is Color.RED and add5(1) == 6
+assert cycle[:4] == ["größe", b"\\0", 2**80, {1, 2}] and cycle[4] is cycle is values["cycle"]
+assert (values["day"], str(values["price"])) == (datetime.date(2020, 2, 29), "1.10")
+
+expected = np.arange(300_000.0) % 256; expected[200_000] = -1
+assert np.array_equal(array, expected) and np.shares_memory(array, view) and view[0] == 10
+pd.testing.assert_frame_equal(frame, pd.DataFrame(
+    {"n": pd.array([1, None], dtype="Int64"), "s": ["a", "b"], "c": pd.Categorical(["x", "y"])},
+    index=pd.date_range("2020-01-01", periods=2, tz="UTC")))
+assert pd.get_option("display.max_rows") == 7
+
+assert random.random() == random.Random(7).random() and np.random.rand() == np.random.RandomState(7).rand()
+assert rng.random() == np.random.default_rng(1).random()
+assert torch.rand(1) == torch.rand(1, generator=torch.Generator().manual_seed(7))
+
+row[0] = 9
+assert tensor.dtype == torch.bfloat16 and tensor.tolist() == [[0, 1, 2], [9, 4, 5]]
+reference = make_model(); train(*reference); train(*reference); train(model, optimizer)
+torch.testing.assert_close(model.state_dict(), reference[0].state_dict())
+torch.testing.assert_close(optimizer.state_dict()["state"], reference[1].state_dict()["state"])
+step = 5
+"""
+
+
+@pytest.fixture
+def daemon():
+    """A daemon, not yet started, on a copy of the folder. `recorded` holds the release's answers."""
+    daemon = Daemon(python=REPO / "build/venv-ml/bin/python", spares=0, preload="json", simulated_devices=1)
+    home = Path(daemon.home)
+    subprocess.run(["tar", "-xf", ARCHIVE, "--no-same-owner", "-C", home], check=True)
+    daemon.recorded = json.loads((home / "recorded.json").read_text())
+    # A real upgrade happens in place. Here the absolute paths must follow the copy.
+    (home / "venv").symlink_to(REPO / "build/venv-ml")
+    for path in [home / "data/served", *home.glob("data/kernels/*/*.json")]:
+        path.write_text(path.read_text().replace(str(STAGE), str(home)))
+    yield daemon
+    daemon.close()
+
+
+def ask(daemon, command):
+    done = run_command(BUILD, daemon, *command.split(), "-o", "json")
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def without_new_fields(current, released):
+    if isinstance(current, dict) and isinstance(released, dict):
+        return {key: without_new_fields(current[key], released[key]) for key in current if key in released}
+    if isinstance(current, list) and isinstance(released, list) and len(current) == len(released):
+        return list(map(without_new_fields, current, released))
+    return current
+
+
+def test_versions_tags_and_usage_are_unchanged(daemon):
+    daemon.start()
+    for query in QUERIES:
+        released = daemon.recorded["answers"][query]
+        assert without_new_fields(json.loads(ask(daemon, query)), released) == released, query
+
+
+def test_store_is_readable_without_a_daemon(daemon):
+    verified = json.loads(ask(daemon, "store verify"))
+    assert verified["chunks"] > 0 and verified["faults"] == []
+    assert json.loads(ask(daemon, "log a.ipynb"))["tags"] == daemon.recorded["answers"]["log a.ipynb"]["tags"]
+
+
+def test_session_and_journal_survive(daemon):
+    server = Server(daemon.start().url, daemon.token)
+    recorded = daemon.recorded
+    assert [(s["id"], s["path"], s["kernel"]["id"]) for s in server.api("GET", "api/sessions").json()] == [
+        (recorded["session"], "a.ipynb", recorded["kernel"])]
+    messages = list(map(json.loads, ask(daemon, f"log {recorded['kernel']} --messages").splitlines()))
+    assert messages[:len(recorded["messages"])] == recorded["messages"]
+    cells = server.api("GET", "api/contents/a.ipynb", expect=200).json()["content"]["cells"]
+    assert [cells[i]["outputs"][-1]["text"] for i in (0, 3)] == ["first cell\n", "last cell\n"]
+
+
+def test_kernel_resumes_and_saves_on_top(daemon):
+    client = Server(daemon.start().url, daemon.token).connect(daemon.recorded["kernel"])
+
+    def run(*cells):
+        for cell in cells:
+            result = client.execute(cell, timeout=150)
+            assert result.status == "ok", (cell, [m["content"] for m in result.messages])
+
+    run(CHECK_HEAD, "%reitos tag upgraded")
+    ask(daemon, "store gc --exact")
+    run("%reitos checkout side", "assert step == 2 and array[200_000] == 64 and 'model' not in globals()",
+        "%reitos checkout upgraded", "assert step == 5 and array[200_000] == -1 and tensor[1, 0] == 9")
+    assert json.loads(ask(daemon, "store verify"))["faults"] == []
+
+
+def test_program_built_with_released_headers(daemon):
+    client, library = Path(daemon.home, "client"), BUILD / "src/store"
+    subprocess.run(["gcc", "-I.", "store.c", library / "libreitos-store.so.0", f"-Wl,-rpath,{library}",
+                    "-o", "keep"], cwd=client, check=True)
+    keep = [client / "keep", Path(daemon.data, "store")]
+    chunk = subprocess.check_output([*keep, "put", client / "store.c"]).strip()
+    assert subprocess.check_output([*keep, "get", chunk]) == (client / "store.c").read_bytes()
