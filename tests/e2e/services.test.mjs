@@ -1,8 +1,8 @@
 // The client library of JupyterLab, unmodified, in Node: it knows nothing of REITOS.
 import assert from 'node:assert/strict';
 import { File } from 'node:buffer';
+import { once } from 'node:events';
 import { after, before, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 import { PageConfig } from '@jupyterlab/coreutils';
 import {
@@ -38,6 +38,11 @@ function client() {
   managers.push(sessions, kernels);
   return { serverSettings, kernels, sessions };
 }
+
+// Resolves with the next text that the kernel prints.
+const nextOutput = kernel => new Promise(resolve => kernel.iopubMessage.connect((_, message) => {
+  if (message.header.msg_type === 'stream') resolve(message.content.text);
+}));
 
 async function run(kernel, code) {
   const out = { text: '', value: undefined };
@@ -131,8 +136,7 @@ get_ipython().kernel.comm_manager.register_target('echo', opened)`);
 test('interrupt ends a cell', async () => {
   const kernel = await client().kernels.startNew({ name: 'python3' });
   const cell = run(kernel, 'import time\nprint("in", flush=True)\ntime.sleep(60)');
-  await until('the cell runs', () => kernel.status === 'busy');
-  await sleep(300);
+  await nextOutput(kernel);
   await kernel.interrupt();
   assert.equal((await cell).reply.ename, 'KeyboardInterrupt');
   await kernel.shutdown();
@@ -142,7 +146,9 @@ test('an abrupt drop loses nothing', async () => {
   const kernel = await client().kernels.startNew({ name: 'python3' });
   await run(kernel, '1');
   const cell = run(kernel, 'import time\nfor i in range(20):\n    print(i, flush=True)\n    time.sleep(.1)');
-  await sleep(600);
+  await nextOutput(kernel);
+  // Delivery is at least once: only the answer to a ping confirms what was received.
+  await Promise.race([...sockets].filter(s => s.url.includes(kernel.id)).map(s => once(s, 'ping')));
   for (const socket of sockets) socket.terminate();
   const { text, reply } = await cell;
   assert.equal(reply.status, 'ok');
@@ -167,7 +173,7 @@ test('a reload with a new session id: output is in the notebook, the kernel goes
   session.kernel.requestExecute({
     code: 'kept = 1\nimport time\nfor i in range(8):\n    print(f"L{i}", flush=True)\n    time.sleep(.2)'
   }, false, { cellId: 'loop' });
-  await sleep(900);
+  await nextOutput(session.kernel);
   for (const socket of sockets) socket.terminate();
   session.dispose();
 

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
-import { Daemon } from './daemon.mjs';
+import { Daemon, until } from './daemon.mjs';
 import { notebook, openNotebook, runAll, startBrowser, takePicture } from './browser.mjs';
 
 const daemon = new Daemon();
@@ -65,8 +65,7 @@ test('%matplotlib widget draws a figure that came in binary buffers', async () =
     const data = c.getContext('2d').getImageData(0, 0, c.width, c.height).data;
     return data.some((v, i) => i % 4 === 3 && v > 0);
   });
-  for (let i = 0; i < 100 && !(await painted()); i++) await page.waitForTimeout(100);
-  assert.ok(await painted());
+  await until('the figure is painted', painted, 60);
 });
 
 test('input() asks in the page and gets its answer', async () => {

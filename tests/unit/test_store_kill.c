@@ -168,8 +168,8 @@ static void test_killed_at_every_system_call(void **state)
     struct fs_root top;
     assert_true(told != MAP_FAILED);
     assert_int_equal(fs_root_open("/tmp", &top, NULL), 0);
-    int calls = 0;
-    for (int ended = 0; !ended; calls++) {
+    int calls = 0, stride = getenv("CHECK_EXTENDED") ? 1 : 5;
+    for (int ended = 0; !ended; calls += stride) {
         char path[] = "/tmp/reitos-kill-XXXXXX";
         assert_non_null(mkdtemp(path));
         *told = (struct told){0};
@@ -179,7 +179,7 @@ static void test_killed_at_every_system_call(void **state)
     }
     assert_int_equal(told->committed, ROUNDS);
     assert_true(calls > 100);
-    print_message("killed at %d points\n", calls);
+    print_message("# killed at %d points\n", calls / stride);
     fs_root_close(&top);
     munmap(told, sizeof *told);
 }

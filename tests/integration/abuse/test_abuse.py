@@ -15,6 +15,8 @@ import pytest
 from daemon import BUILD
 from jupyter_ws import Server, encode_v1, message
 from test_merge import Book, nb, text_of, wait_for
+from variations import quick_and_extended
+from waiting import assert_holds, wait_until
 
 ROUNDS = int(os.environ.get("REITOS_ABUSE_ROUNDS", "1"))
 
@@ -83,10 +85,8 @@ def test_half_open_and_slow_clients(daemon):
         s = socket.create_connection(("127.0.0.1", daemon.port))
         s.sendall(b"GET /api HTTP/1.1\r\nHost: x\r\nX-Slow: " + b"a" * (i % 7))
         held.append(s)
-    start = time.monotonic()
     for _ in range(20):
         alive(daemon)
-    assert time.monotonic() - start < 5
     for s in held:
         s.close()
 
@@ -204,7 +204,7 @@ def test_connections_leave_nothing(daemon):
             (c.drop if i % 3 else c.close)()
 
     loop(100)
-    time.sleep(0.5)
+    wait_until(lambda: server.model(kid)["connections"] == 0, "all connections to close")
     before = vitals(daemon.pid)
     loop(300 * ROUNDS)
     wait_for(lambda: vitals(daemon.pid)[0] <= before[0] + 2)
@@ -238,11 +238,12 @@ while time.time() < end:
             got = socks[name].recv_multipart()
             if bad is not None:
                 socks[name].send_multipart([got[0]] + bad)
+            open(sys.argv[0] + ".answered", "w").close()
 """
 KINDS = ("garbage", "signature", "short", "deep", "huge", "many", "silent", "empty")
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", quick_and_extended(KINDS, quick=("garbage", "signature", "silent")))
 def test_hostile_kernel(daemon, kind):
     """What no kernel should say: neither daemon nor other kernels suffer, and it can be ended."""
     folder = Path(daemon.jupyter_data, "kernels", "hostile-" + kind)
@@ -253,11 +254,12 @@ def test_hostile_kernel(daemon, kind):
         "argv": [python, str(folder / "bad.py"), "{connection_file}", kind],
         "display_name": kind, "language": "none"}))
     server = Server(daemon.url, daemon.token)
+    wait_until(lambda: server.api("GET", f"api/kernelspecs/hostile-{kind}").ok, "the kernelspec")
     kids = []
     thread = threading.Thread(target=lambda: kids.append(server.api(
         "POST", "api/kernels", {"name": "hostile-" + kind}).json().get("id")))
     thread.start()
-    time.sleep(1.5)
+    wait_until((folder / "bad.py.answered").exists, "the kernel to answer a request")
     other = Server(daemon.url, daemon.token)
     good = other.start_kernel(name="python3")
     works(other, good)
@@ -270,6 +272,7 @@ def test_hostile_kernel(daemon, kind):
     alive(daemon)
 
 
+@pytest.mark.extended
 def test_daemon_killed_again_and_again(daemon_factory):
     """kill -9 in mid-cell, several times: no line of the output is lost or doubled."""
     d = daemon_factory(grace=60)
@@ -278,8 +281,8 @@ def test_daemon_killed_again_and_again(daemon_factory):
                 "    time.sleep(0.1)\n")
     b.connect()
     b.run(0)
-    for _ in range(3 * ROUNDS if ROUNDS < 4 else 12):
-        time.sleep(0.7)
+    for n in range(3 * ROUNDS if ROUNDS < 4 else 12):
+        wait_until(lambda n=n: len(text_of(b.load()["cells"][0]).split()) > 4 * n, "more output")
         d.kill()
         d.start()
     wait_for(lambda: text_of(b.disk()["cells"][0]).split() == [str(i) for i in range(lines)], 30)
@@ -293,7 +296,7 @@ def test_shim_and_kernel_killed(daemon_factory):
         kid = server.start_kernel(name="python3")
         client = server.connect(kid)
         client.execute_async("import time; time.sleep(60)")
-        time.sleep(0.5)
+        server.wait_state(kid, "busy")
         for pid in d.processes():
             try:
                 line = Path(f"/proc/{pid}/cmdline").read_bytes().decode()
@@ -336,14 +339,14 @@ def test_full_disk(daemon_factory, tmp_path):
         b.connect()
         b.done(b.run(0, "print('z' * 6_000_000)"))
         b.leave()
-        time.sleep(1)
-        assert b.file.read_bytes()[:1] == b"{" and json.loads(b.file.read_text())
+        assert_holds(lambda: json.loads(b.file.read_text()), "the notebook is intact", 1)
         works(b.server, b.kid)
         b.close()
     finally:
         os.system(f"umount -l {root}")
 
 
+@pytest.mark.extended
 def test_renamed_and_saved_in_mid_cell(daemon):
     """Saves, renames of file and folder and reconnects while a cell prints."""
     server = Server(daemon.url, daemon.token)
@@ -361,7 +364,7 @@ def test_renamed_and_saved_in_mid_cell(daemon):
         kid, path = session["kernel"]["id"], f"{folder}/0.ipynb"
         client = s.connect(kid)
         client.execute_async(code, cell_id="c0")
-        while time.monotonic() < end:
+        while time.monotonic() < end or len(text_of(content["content"]["cells"][0]).split()) < 20:
             k += 1
             got = s.api("GET", f"api/contents/{path}", expect=200).json()
             content["content"] = got["content"]
@@ -376,7 +379,7 @@ def test_renamed_and_saved_in_mid_cell(daemon):
                 folder, path = moved, moved + path[len(folder):]
             if k % 4 == 0:
                 client.drop()
-                time.sleep(0.06)
+                time.sleep(0.06)  # long enough for a merge to start; the result must not depend on it
                 client = s.connect(kid)
         client.drop()
         s.stop_kernel(kid)

@@ -3,7 +3,6 @@ goes on when there is room again."""
 
 import json
 import os
-import time
 from pathlib import Path
 
 import pytest
@@ -121,7 +120,7 @@ def test_daemon_ends_and_starts_without_room(small):
     disk.fill()
     d.kill()
     try:
-        d.start(wait=3)
+        d.start()
         started = True
     except AssertionError:
         started = False
@@ -132,5 +131,4 @@ def test_daemon_ends_and_starts_without_room(small):
     client = Server(d.url, d.token).connect(b.kid)
     assert client.execute("x").value == "5"
     client.close()
-    time.sleep(0.2)
-    assert text_of(b.disk()["cells"][0]) == ""
+    assert text_of(b.load()["cells"][0]) == ""

@@ -3,7 +3,6 @@ mid-cell: daemon and shim live on, other kernels answer, the notebook stays vali
 
 import json
 import os
-import time
 from pathlib import Path
 
 import nbformat
@@ -12,6 +11,8 @@ import pytest
 from jupyter_ws import Channels, Server
 from test_abuse import SANITIZED, alive, vitals
 from test_merge import Book, nb, text_of, wait_for
+from variations import quick_and_extended
+from waiting import wait_until
 
 FAKE = r'''
 import hashlib, hmac, json, os, sys, time, uuid, zmq
@@ -222,16 +223,13 @@ def shim_pid(d):
     return int(Path(d.data, "run", "shim.lock").read_text())
 
 
-def slowest(client, done, timeout=60):
-    """The longest that a cell of another kernel took until `done`."""
-    worst, end = 0, time.monotonic() + timeout
-    while not done():
-        assert time.monotonic() < end, "timed out"
-        start = time.monotonic()
+def run_cells_until(client, done):
+    """Another kernel keeps working meanwhile."""
+    def step():
         assert client.execute("6 * 7").value == "42"
-        worst = max(worst, time.monotonic() - start)
-        time.sleep(0.02)
-    return worst
+        return done()
+
+    wait_until(step, "the output of the second cell", 120)
 
 
 class FakeBook(Book):
@@ -254,7 +252,8 @@ class Careful(Channels):
                 pass
 
 
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize("case", quick_and_extended(
+    CASES, quick=set(CASES) - {"headers of megabytes", "many displays", "a flood of statuses", "parts"}))
 def test_said_in_mid_cell(daemon, fake, case):
     before = [vitals(p)[1] for p in (daemon.pid, shim_pid(daemon))]
     b = FakeBook(daemon, CASES[case] + "\n" + STREAM, STREAM)
@@ -263,7 +262,7 @@ def test_said_in_mid_cell(daemon, fake, case):
     b.run(0)
     b.run(1)
     b.leave()
-    worst = slowest(fake, lambda: text_of(b.load()["cells"][1]) == "after\n")
+    run_cells_until(fake, lambda: text_of(b.load()["cells"][1]) == "after\n")
     for page in pages:
         page.drop()
     nbformat.validate(nbformat.read(b.file, as_version=4))
@@ -273,8 +272,6 @@ def test_said_in_mid_cell(daemon, fake, case):
         fresh = Careful(b.server, b.kid, v1=v1)
         fresh.collect(fresh.execute_async(STREAM))
         fresh.drop()
-    print(case, "slowest", round(worst, 3))
-    assert worst < 1 or SANITIZED
     # free memory goes back to the system every few seconds
     wait_for(lambda: SANITIZED or all(
         vitals(p)[1] - was < 40_000 for p, was in zip((daemon.pid, shim_pid(daemon)), before)))

@@ -5,6 +5,7 @@ import pytest
 from jupyter_ws import Result, Server, message
 from test_abuse import alive
 from test_merge import Book
+from variations import quick_and_extended
 
 LONG = "n" * 40_000_000
 
@@ -27,7 +28,7 @@ def unharmed(daemon, client):
     alive(daemon)
 
 
-@pytest.mark.parametrize("field", ["path", "name", "type"])
+@pytest.mark.parametrize("field", quick_and_extended(["path", "name", "type"], quick=["path"]))
 def test_session(daemon, other, field):
     b = Book(daemon, "1")
     for method, path in (("PATCH", f"api/sessions/{session_of(b)}"), ("POST", "api/sessions")):
@@ -43,7 +44,7 @@ def session_of(b):
     return next(s["id"] for s in sessions if s["kernel"]["id"] == b.kid)
 
 
-@pytest.mark.parametrize("field", ["msg_id", "session", "username"])
+@pytest.mark.parametrize("field", quick_and_extended(["msg_id", "session", "username"], quick=["msg_id"]))
 def test_header_of_a_request(daemon, other, field):
     b = Book(daemon, "1")
     client = b.connect()
@@ -74,6 +75,7 @@ def test_environment(daemon, other):
     alive(daemon)
 
 
+@pytest.mark.extended
 def test_more_cells_than_the_queue_takes(daemon, other):
     """280 MB of cells wait behind a running one: the one too many gets an error, not silence."""
     client = other.server.connect(other.server.start_kernel(name="python3"), timeout=60)

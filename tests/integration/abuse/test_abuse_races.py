@@ -11,7 +11,8 @@ import websocket
 from daemon import VENV
 from jupyter_ws import Server
 from test_abuse import ROUNDS, SANITIZED, alive, vitals
-from test_merge import Book, nb, wait_for
+from test_merge import Book, nb
+from waiting import wait_until, wait_until_blocked
 
 
 def children(pid):
@@ -82,6 +83,7 @@ def test_session_renamed_while_its_kernel_starts(daemon):
     alive(daemon)
 
 
+@pytest.mark.extended
 def test_pages_come_and_go_while_a_notebook_is_saved_renamed_and_deleted(daemon):
     book = Book(daemon, "import time\nfor i in range(40):\n    print(i)\n    time.sleep(0.05)")
     book.connect()
@@ -124,9 +126,8 @@ def test_pages_come_and_go_while_a_notebook_is_saved_renamed_and_deleted(daemon)
     alive(daemon)
 
 
-def connect_until(server, kid, gone):
-    """Connects again and again; what that came to."""
-    seen = set()
+def connect_until(server, kid, gone, seen):
+    """Connects again and again, and adds the outcomes to `seen`."""
     while not gone.is_set():
         try:
             server.connect(kid, timeout=10).drop()
@@ -135,7 +136,6 @@ def connect_until(server, kid, gone):
             seen.add(e.status_code)
         except websocket.WebSocketConnectionClosedException:
             seen.add("closed")
-    return seen
 
 
 def test_kernel_deleted_while_pages_connect(daemon):
@@ -143,20 +143,24 @@ def test_kernel_deleted_while_pages_connect(daemon):
     before = ids(server)
     for _ in range(4):
         kid = server.start_kernel(name="python3")
-        gone = threading.Event()
+        gone, seen = threading.Event(), set()
         with ThreadPoolExecutor(6) as pool:
-            running = [pool.submit(connect_until, server, kid, gone) for _ in range(6)]
-            time.sleep(0.2)
-            server.stop_kernel(kid)
-            time.sleep(0.1)
-            gone.set()
-            seen = set().union(*(f.result() for f in running))
+            running = [pool.submit(connect_until, server, kid, gone, seen) for _ in range(6)]
+            try:
+                wait_until(lambda seen=seen: "open" in seen, "a connection")
+                server.stop_kernel(kid)
+                wait_until(lambda seen=seen: 404 in seen, "a refused connection")
+            finally:
+                gone.set()
+            for future in running:
+                future.result()
         assert "open" in seen and seen <= {"open", "closed", 404}, seen
     assert ids(server) == before
     alive(daemon)
 
 
 @pytest.mark.skipif(SANITIZED, reason="freed memory is kept a while")
+@pytest.mark.extended
 def test_starts_stops_and_restarts_leave_nothing(daemon_factory):
     daemon = daemon_factory(python=VENV / "bin" / "python")  # so that there are zygotes
     server = Server(daemon.url, daemon.token)
@@ -173,12 +177,11 @@ def test_starts_stops_and_restarts_leave_nothing(daemon_factory):
     def lives(n):
         with ThreadPoolExecutor(3) as pool:
             list(pool.map(life, range(n)))
-        time.sleep(1)  # the spare that is made ahead
+        wait_until(lambda: len(children(shim)) == 2, "only the zygote and a spare to remain")
+        wait_until_blocked(shim)
     lives(10)
     before = [vitals(p) for p in (daemon.pid, shim)]
-    processes = len(children(shim))
     lives(30 * ROUNDS)
-    wait_for(lambda: len(children(shim)) <= processes)
     for (fds, kib), (fds_after, kib_after) in zip(before, map(vitals, (daemon.pid, shim))):
         assert fds_after <= fds + 2
         assert kib_after <= kib + 1500

@@ -4,7 +4,6 @@ import json
 import re
 import shutil
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ import websocket
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 from jupyter_ws import Server
+from waiting import assert_holds
 
 NOTEBOOK = json.dumps({"cells": [], "metadata": {}, "nbformat": 4, "nbformat_minor": 5})
 KERNEL_ACTIONS = "https://events.jupyter.org/jupyter_server/kernel_actions/v1"
@@ -55,7 +55,7 @@ def test_polls_are_no_activity(client):
 
     client("PUT", "api/config/activity", 204, json={})
     before = last()
-    time.sleep(0.01)
+    assert_holds(lambda: last() == before, "polling is no activity", 0.01)  # the timestamp could now differ
     for path in ("api/status", "api/kernels?1", "api/terminals", "api/me", "lab", "metrics"):
         client("GET", path)
     assert last() == before

@@ -106,7 +106,7 @@ def test_login_form(daemon):
 
 def test_login_wrong_password(daemon):
     s, r = log_in(daemon, "wrong")
-    assert r.status_code == 401 and "not the token" in r.text
+    assert r.status_code == 401 and "Invalid token" in r.text
     assert s.get(daemon.url + "api/status").status_code == 403
 
 
@@ -164,18 +164,14 @@ def test_guessing_is_slowed_down(daemon_factory):
         return r.status_code, time.monotonic() - began
 
     for _ in range(10):
-        code, took = attempt("wrong")
-        assert code == 401 and took < 0.9
+        assert attempt("wrong")[0] == 401
+    # Lower bounds only, which load cannot break. tests/unit/test_throttle.c checks the exact delays.
     code, took = attempt("wrong")
     assert code == 401 and took >= 0.9
-    # others on the same address who hold the token are not held up
-    began = time.monotonic()
     assert requests.get(d.url + "api/status", headers=auth(d)).status_code == 200
-    assert time.monotonic() - began < 0.5
     code, took = attempt(d.token)
-    assert code == 302 and 0.9 <= took < 5
-    code, took = attempt("wrong")
-    assert code == 401 and took < 0.9
+    assert code == 302 and took >= 0.9
+    assert attempt("wrong")[0] == 401
 
 
 # --- XSRF and cookies ---
@@ -439,7 +435,7 @@ def test_base_url(daemon_factory):
 
 def test_no_authentication_must_be_asked_for(daemon_factory):
     d = daemon_factory(token="none")
-    assert "authentication is off" in d.log
+    assert "authentication is disabled" in d.log
     assert requests.get(d.url + "api/status").status_code == 200
     assert requests.get(d.url + "tree?", allow_redirects=False).status_code == 200
     assert requests.put(d.url + "api/config/open", json={}).status_code == 204

@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import threading
-import time
 import uuid
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import requests
 import websocket
 
 from jupyter_ws import Server, decode_v1
+from waiting import code_waiting_for, wait_until
 
 
 @pytest.fixture
@@ -56,12 +56,8 @@ def file_text(server, name, cell=0):
     )
 
 
-def wait_for(check, timeout=20):
-    end = time.monotonic() + timeout
-    while not (value := check()):
-        assert time.monotonic() < end, "timed out"
-        time.sleep(0.05)
-    return value
+def wait_for(check, timeout=60):
+    return wait_until(check, "the condition", timeout)
 
 
 @pytest.mark.parametrize("v1", [True, False], ids=["v1", "legacy"])
@@ -112,10 +108,12 @@ def test_input(server, kernel):
     assert text == "hi Ada\n"
 
 
-def test_stop_on_error_aborts_what_waits(server, kernel):
+def test_stop_on_error_aborts_what_waits(server, kernel, tmp_path):
     c = server.connect(kernel)
-    bad = c.execute_async("import time; time.sleep(0.3); 1/0")
+    bad = c.execute_async(code_waiting_for(tmp_path / "go") + "1/0")
     waiting = [c.execute_async(f"x{i} = 1") for i in range(3)]
+    c.collect(c.request("kernel_info_request"))  # the shim has queued the cells
+    (tmp_path / "go").touch()
     statuses = {}
     while len(statuses) < 4:
         m = c.recv(20)
@@ -147,10 +145,11 @@ def settle(channels, msg_id, seen):
     channels.server.model(channels.kid)  # behind the answer
 
 
-def test_same_session_resumes_once_and_in_order(server, kernel):
+def test_same_session_resumes_once_and_in_order(server, kernel, tmp_path):
     c = server.connect(kernel)
     mid = c.execute_async(
-        "import time\nfor i in range(30):\n    print(f'L{i}', flush=True); time.sleep(0.05)"
+        "import time\nfor i in range(30):\n    print(f'L{i}', flush=True); time.sleep(0.05)\n"
+        f"    if i == 20: open('{tmp_path}/printed', 'w').close()"
     )
     seen = []
 
@@ -163,25 +162,27 @@ def test_same_session_resumes_once_and_in_order(server, kernel):
     take(c, 8)
     settle(c, mid, seen)
     c.drop()
-    time.sleep(0.5)
+    wait_until((tmp_path / "printed").exists, "output that no client receives")
     c = server.connect(kernel, session=c.session)
     take(c, 30)
     assert seen == [f"L{i}" for i in range(30)]
 
 
-def test_new_session_gets_the_running_cell_from_its_start(server, kernel):
+def test_new_session_gets_the_running_cell_from_its_start(server, kernel, tmp_path):
     a = server.connect(kernel)
     a.execute("print('old')")
     settle(a, None, [])
-    mid = a.execute_async("import time\nfor i in range(8):\n    print(i, flush=True); time.sleep(0.1)")
-    wait_for(lambda: server.model(kernel)["execution_state"] == "busy")
-    time.sleep(0.35)
+    mid = a.execute_async("print(0, 1, 2, 3, flush=True)\n" + code_waiting_for(tmp_path / "go")
+                          + "print(4, 5, 6, 7)")
+    while a.recv(60)["header"]["msg_type"] != "stream":
+        pass
     a.drop()
     b = server.connect(kernel)
     text, old = "", 0
     while True:
         m = b.recv(20)
         if m["parent_header"].get("msg_id") == mid:
+            (tmp_path / "go").touch()
             text += m["content"].get("text", "")
             if m["content"].get("execution_state") == "idle":
                 break
@@ -229,15 +230,11 @@ def test_kernel_info_is_answered_while_a_cell_runs(server, kernel):
     reply = [m for m in got if m["header"]["msg_type"] == "kernel_info_reply"][0]["content"]
     assert reply["status"] == "ok" and reply["language_info"]["name"] == "python"
     # what the page shows at last must be that the kernel is busy
-    last = "idle"
-    try:
-        while True:
-            m = d.recv(0.3)
-            if m["header"]["msg_type"] == "status":
-                last = m["content"]["execution_state"]
-    except websocket.WebSocketTimeoutException:
+    while d.recv(20)["content"].get("execution_state") != "busy":
         pass
-    assert last == "busy"
+    with pytest.raises(websocket.WebSocketTimeoutException):
+        while True:
+            assert d.recv(0.3)["content"].get("execution_state") != "idle"
     server.api("POST", f"api/kernels/{kernel}/interrupt", expect=204)
     assert c.collect(mid)
 
@@ -265,12 +262,12 @@ def test_interrupt_at_once_is_not_lost(server, kernel):
 
 def test_interrupt_while_restarting_applies(server, kernel):
     c = server.connect(kernel)
-    c.execute("0")
+    pid = int(c.execute("import os; os.getpid()").value)
     t = threading.Thread(target=server.api, args=("POST", f"api/kernels/{kernel}/restart"))
     t.start()
-    time.sleep(0.05)
+    wait_until(lambda: not os.path.exists(f"/proc/{pid}"), "the old process to exit")
     mid = c.execute_async("import time; time.sleep(20)")
-    time.sleep(0.02)
+    server.model(kernel)  # the daemon has read the request
     server.api("POST", f"api/kernels/{kernel}/interrupt", expect=204)
     t.join()
     got = c.collect(mid, timeout=10)
@@ -309,7 +306,7 @@ def test_kernel_that_cannot_start_says_why(daemon, server):
     with open(os.path.join(spec, "kernel.json"), "w") as f:
         argv = ["python3", "-c", "import sys; sys.exit('the reason is here')", "{connection_file}"]
         json.dump({"argv": argv, "display_name": "Broken", "language": "none"}, f)
-    time.sleep(2.1)  # kernelspecs are looked up at most every two seconds
+    wait_until(lambda: server.api("GET", "api/kernelspecs/broken").ok, "the kernelspec")
     r = server.api("POST", "api/kernels", {"name": "broken"})
     assert r.status_code == 500
     assert "the reason is here" in r.json()["message"]
@@ -365,7 +362,8 @@ def test_reload_in_mid_cell_then_save_loses_nothing(daemon, server):
     mid = a.execute_async(
         "import time\nfor i in range(12):\n    print(f'L{i}', flush=True); time.sleep(0.15)", "cell-0"
     )
-    time.sleep(0.6)
+    while a.recv(60)["header"]["msg_type"] != "stream":
+        pass
     a.drop()
     b = server.connect(kid)  # the reloaded page: new session, reads the file
     model = server.api("GET", f"api/contents/{name}?content=1&hash=1", expect=200).json()
@@ -392,7 +390,6 @@ def test_an_edit_from_outside_is_seen(daemon, server):
     with open(path) as f:
         nb = json.load(f)
     nb["cells"][0]["source"] = "changed elsewhere"
-    time.sleep(0.02)
     with open(path, "w") as f:
         json.dump(nb, f)
     after = server.api("GET", f"api/contents/{name}?content=0&hash=1", expect=200).json()

@@ -38,8 +38,8 @@ c.JupyterHub.load_roles = [{{"name": "operator", "services": ["operator"],
 
 
 def recipe():
-    """The lines of docs/operations.md, with the programs of this build."""
-    text = (REPO / "docs" / "operations.md").read_text()
+    """The lines of docs/remote-access.md, with the programs of this build."""
+    text = (REPO / "docs" / "remote-access.md").read_text()
     lines = re.search(r"```python\n(c\.Spawner.*?)```", text, re.S).group(1)
     for name, path in (("/usr/local/bin/reitosd", BUILD / "reitosd"),
                        ("/opt/reitos-venv/bin/python", VENV / "bin" / "python")):
@@ -156,7 +156,7 @@ def test_a_users_day(hub):
     client.session, client.v1 = uuid.uuid4().hex, True
     client.ws = websocket.create_connection(
         f"{own.replace('http', 'ws', 1)}api/kernels/{r.json()['id']}/channels", origin=origin,
-        cookie="; ".join(f"{c.name}={c.value}" for c in s.cookies if c.path == "/user/ada/"),
+        cookie="; ".join(f"{c.name}={c.value}" for c in s.cookies if c.path in ("/", "/user/ada/")),
         subprotocols=[V1], timeout=30)
     assert client.execute("6 * 7").value == "42"
     client.close()

@@ -15,6 +15,7 @@ import requests
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 from daemon import REPO
+from waiting import wait_until
 
 
 class Client:
@@ -135,8 +136,7 @@ def test_extension_of_the_user(client, daemon):
     (folder / "package.json").write_text(json.dumps({"name": "@me/mine", "jupyterlab": {
         "_build": {"load": "static/remoteEntry.js", "extension": "./extension"},
         "discovery": {"server": {"base": {"name": "mine-server"}}}}}))
-    import time
-    time.sleep(2.1)
+    wait_until(lambda: "@me/mine" in client("GET", "lab").text, "the extension")
     for _ in range(2):
         c = page_config(client("GET", "lab").text)
         assert "@me/mine" in [x["name"] for x in c["federated_extensions"]]
@@ -294,8 +294,7 @@ def test_new_kernelspec_appears(client, daemon):
     folder.mkdir(parents=True)
     (folder / "kernel.json").write_text(json.dumps(
         {"argv": ["true"], "display_name": "Mine", "language": "x"}))
-    import time
-    time.sleep(2.1)
+    wait_until(lambda: "mine" in client.json("api/kernelspecs")["kernelspecs"], "the kernelspec")
     assert client.json("api/kernelspecs/mine")["spec"]["display_name"] == "Mine"
 
 
@@ -323,4 +322,4 @@ def test_without_jupyterlab(daemon_factory):
     python.parent.mkdir(parents=True)
     python.symlink_to("/usr/bin/python3")
     Client(d.start())("GET", "lab", 503)
-    assert "--python names the environment that has JupyterLab" in d.log
+    assert "set --python to an environment that has JupyterLab" in d.log

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from jupyter_ws import Server
+from waiting import assert_holds, code_waiting_for, wait_until
 
 VISIBLE = ("hash", "last_modified")
 
@@ -27,11 +28,7 @@ def text_of(cell):
 
 def wait_for(check, timeout=90):
     """Outputs are written again after up to a minute, where the disk is slow (PAUSE_MAX_MS)."""
-    end = time.monotonic() + timeout
-    while not (value := check()):
-        assert time.monotonic() < end, "timed out"
-        time.sleep(0.05)
-    return value
+    return wait_until(check, "the condition", timeout)
 
 
 class Book:
@@ -56,6 +53,10 @@ class Book:
     def run(self, i, code=None):
         code = code if code is not None else self.disk()["cells"][i]["source"]
         return self.client.execute_async("".join(code), cell_id=f"c{i}")
+
+    def wait_for_output(self):
+        while self.client.recv(60)["header"]["msg_type"] != "stream":
+            pass
 
     def done(self, mid):
         return self.client.collect(mid)
@@ -110,20 +111,45 @@ def book(daemon):
         b.close()
 
 
-SLOW = "import time\nfor i in range(8):\n    print('line', i, flush=True); time.sleep(0.25)\n"
 LINES = "".join(f"line {i}\n" for i in range(8))
+MERGE_WINDOW = 1.2  # seconds in which an unwanted merge would happen (PAUSE_MS in merge.c)
 
 
-def test_outputs_without_a_client(book):
-    b = book(SLOW, "1/0")
+class SteppedCell:
+    """Prints LINES: the first at once, the others when the test allows."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.source = "".join(code_waiting_for(folder / str(i)) + f"print('line {i}', flush=True)\n"
+                              for i in range(8)) + f"open('{folder}/done', 'w').close()"
+        self.allow(1)
+
+    def allow(self, lines):
+        for i in range(lines):
+            (self.folder / str(i)).touch()
+
+    def finish(self):
+        self.allow(8)
+        wait_until((self.folder / "done").exists, "the cell to finish")
+
+
+@pytest.fixture
+def cell(tmp_path):
+    return SteppedCell(tmp_path)
+
+
+def test_outputs_without_a_client(book, cell):
+    b = book(cell.source, "1/0")
     before = b.visible()
     assert before["hash"] == b.disk_hash()
     b.connect()
     b.run(0)
     b.run(1)
-    time.sleep(0.5)
+    b.wait_for_output()
     b.leave()
+    cell.allow(2)
     wait_for(lambda: "line 1\n" in b.text())  # while it runs
+    cell.finish()
     wait_for(lambda: b.disk()["cells"][1]["outputs"])
     cells = b.disk()["cells"]
     assert text_of(cells[0]) == LINES and cells[0]["execution_count"] == 1
@@ -136,43 +162,47 @@ def test_outputs_without_a_client(book):
     assert [e["last_modified"] for e in listing if e["name"] == b.name] == [before["last_modified"]]
 
 
-def test_reload_in_mid_cell_and_save(book):
-    b = book(SLOW, "other")
+def test_reload_in_mid_cell_and_save(book, cell):
+    b = book(cell.source, "other")
     b.connect()
     b.run(0)
-    time.sleep(0.8)
+    b.wait_for_output()
     b.leave()
     page = b.load()  # the page that is reloaded
     seen = text_of(page["cells"][0])
     assert seen.startswith("line 0\n") and seen != LINES
     b.connect()
-    time.sleep(0.5)
+    cell.allow(3)
+    while "line 2" not in b.client.recv(60)["content"].get("text", ""):
+        pass
     page["cells"][1]["source"] = "edited"
     saved = b.save(page)
     assert {k: saved[k] for k in VISIBLE} == b.visible()
     assert b.text().startswith(seen) and len(b.text()) > len(seen)
-    time.sleep(1.5)
+    cell.finish()
+    b.server.wait_state(b.kid, "idle")
     page["cells"][1]["source"] = "edited again"
     saved = b.save(page)  # the page still has only what it was loaded with
     assert b.text() == LINES
     saved = b.save(page)
     assert b.text() == LINES
     b.leave()
-    time.sleep(0.5)
-    assert b.visible() == {k: saved[k] for k in VISIBLE}
+    assert_holds(lambda: b.visible() == {k: saved[k] for k in VISIBLE}, "clients see no change", 0.5)
     assert b.disk()["cells"][1]["source"] == ["edited again"] and b.text() == LINES
 
 
-def test_stale_page_saves_after_the_cell_ended(book):
+def test_stale_page_saves_after_the_cell_ended(book, cell):
     """Laptop asleep and back: the page saves before it has caught up."""
-    b = book(SLOW)
+    b = book(cell.source)
     page = b.load()
     b.connect()
     b.run(0)
-    time.sleep(0.3)
+    b.wait_for_output()
     b.leave()
+    cell.finish()
     wait_for(lambda: b.text() == LINES)
-    time.sleep(1.2)
+    b.server.wait_state(b.kid, "idle")
+    assert_holds(lambda: b.text() == LINES, "the output is complete", MERGE_WINDOW)
     b.connect()
     page["metadata"]["edited"] = 1
     b.save(page)
@@ -194,8 +224,7 @@ def test_what_the_client_shows_is_what_is_saved(book):
     assert b.text(0) == "mine\n" and b.text(1) == "b\n"
     assert saved["hash"] == b.disk_hash()
     b.leave()
-    time.sleep(1.5)
-    assert b.text(0) == "mine\n"
+    assert_holds(lambda: b.text(0) == "mine\n", "the saved output is kept", MERGE_WINDOW)
     assert b.visible()["hash"] == saved["hash"] == b.disk_hash()
 
 
@@ -219,8 +248,7 @@ def test_cleared_outputs_stay_cleared(book, reload):
     assert "secret" not in b.file.read_text().replace("print('secret')", "")
     assert b.text(1) == "kept\n"
     b.leave()
-    time.sleep(1.5)
-    assert b.text(0) == "" and b.text(1) == "kept\n"
+    assert_holds(lambda: b.text(0) == "" and b.text(1) == "kept\n", "the output is cleared", MERGE_WINDOW)
 
 
 def test_read_while_outputs_are_being_written(book):
@@ -232,7 +260,7 @@ def test_read_while_outputs_are_being_written(book):
     b.connect()
     b.done(b.run(0))
     b.leave()  # so that its output is written, which takes a while
-    time.sleep(0.1)
+    time.sleep(0.1)  # aims at the write, which starts after LEFT_MS; the result must not depend on it
     b.connect()
     b.done(b.run(1, "print('second')"))
     assert [text_of(c) for c in b.load()["cells"][:2]] == ["first\n", "second\n"]
@@ -254,18 +282,18 @@ def test_outside_edit_is_seen(book):
     assert after["last_modified"] != before["last_modified"]
     b.connect()
     b.run(0, "print('y')")
-    time.sleep(0.3)
+    b.wait_for_output()
     b.leave()
     wait_for(lambda: b.text() == "y\n")
     assert b.disk()["metadata"]["by"] == "someone else"
     assert b.visible() == after
 
 
-def test_rename_in_mid_cell(book):
-    b = book(SLOW)
+def test_rename_in_mid_cell(book, cell):
+    b = book(cell.source)
     b.connect()
     b.run(0)
-    time.sleep(0.3)
+    b.wait_for_output()
     b.leave()
     wait_for(lambda: "line 0" in b.text())
     visible = b.visible()
@@ -277,21 +305,24 @@ def test_rename_in_mid_cell(book):
                    if s["kernel"]["id"] == b.kid)
     r = b.server.api("PATCH", f"api/sessions/{session['id']}", {"path": new})
     assert r.status_code == 200
+    cell.finish()
     wait_for(lambda: b.text() == LINES)
     assert b.visible() == visible
     assert not Path(b.daemon.root, old).exists()
 
 
-def test_deleted_cell_and_deleted_file(book):
-    b = book(SLOW, "x")
+def test_deleted_cell_and_deleted_file(book, cell):
+    b = book(cell.source, "x")
     b.connect()
     b.run(0)
-    time.sleep(0.3)
+    b.wait_for_output()
     page = b.load()
     del page["cells"][0]
     b.save(page)
     b.leave()
-    time.sleep(2.5)
+    cell.finish()
+    b.server.wait_state(b.kid, "idle")
+    b.load()  # reading merges pending output
     assert [c["id"] for c in b.disk()["cells"]] == ["c1"]
     assert "line" not in b.file.read_text()
     b.connect()
@@ -299,8 +330,7 @@ def test_deleted_cell_and_deleted_file(book):
     b.client.recv()
     assert b.server.api("DELETE", f"api/contents/{b.name}").status_code == 204
     b.leave()
-    time.sleep(1.5)
-    assert not b.file.exists()  # a merge makes no file anew
+    assert_holds(lambda: not b.file.exists(), "a merge does not create the file", MERGE_WINDOW)
 
 
 def test_rules_of_outputs(book):
@@ -324,19 +354,21 @@ def test_rules_of_outputs(book):
     assert [c["execution_count"] for c in cells] == [1, 2, 3, 4]
 
 
-def test_aborted_cells_keep_what_they_show(book):
-    b = book("1/0", "print('old')")
+def test_aborted_cells_keep_what_they_show(book, cell):
+    b = book(cell.source + "; 1/0", "print('old')")
     b.connect()
     b.done(b.run(1))
     page = b.load()
     b.save(page)
     b.run(0)
     mid = b.run(1, "print('never')")
+    b.done(b.client.request("kernel_info_request"))  # the shim has queued both cells
+    cell.finish()
     assert any(m["content"].get("status") == "aborted" for m in b.done(mid)
                if m["channel"] == "shell")
     b.leave()
     wait_for(lambda: b.disk()["cells"][0]["outputs"])
-    time.sleep(0.3)
+    b.load()  # reading merges pending output
     assert b.text(1) == "old\n"
 
 
@@ -372,17 +404,18 @@ def test_deleted_kernel_leaves_its_outputs(book):
     wait_for(lambda: b.text() == "last words\n")
 
 
-def test_daemon_killed_in_mid_cell(daemon_factory):
+def test_daemon_killed_in_mid_cell(daemon_factory, cell):
     d = daemon_factory(grace=60)
-    b = Book(d, SLOW, "x")
+    b = Book(d, cell.source, "x")
     before = b.visible()
     b.connect()
     b.done(b.run(1, "print('done')"))
     b.run(0)
-    time.sleep(0.5)
+    b.wait_for_output()
     d.kill()
-    time.sleep(1)
+    cell.allow(4)
     d.start()
+    cell.finish()
     wait_for(lambda: b.text(0) == LINES)
     assert b.text(1) == "done\n"
     assert b.visible() == before
@@ -390,7 +423,7 @@ def test_daemon_killed_in_mid_cell(daemon_factory):
     d.start()
     assert b.visible() == before  # remembered
     assert b.text(0) == LINES
-    page = nb(SLOW, "x")
+    page = nb(cell.source, "x")
     page["metadata"]["edited"] = 1
     b.save(page)  # a page that had been asleep all the while
     assert b.text(0) == LINES and b.text(1) == "done\n"
@@ -406,6 +439,7 @@ def test_clean_stop_writes_what_is_pending(daemon_factory):
     assert b.text() == "x\n"
 
 
+@pytest.mark.extended
 def test_much_output(book):
     """More than is kept in memory, and more than a cell keeps before it goes on from the file."""
     b = book("x")
@@ -421,6 +455,7 @@ def test_much_output(book):
     assert b.text() == ("y" * 999 + "\n") * 24000 + "end\n"
 
 
+@pytest.mark.extended
 def test_output_after_much_comes_once(book):
     """What is added to a long output that is in the file already does not come twice."""
     b = book("x")
@@ -452,14 +487,14 @@ def test_save_of_a_big_notebook(book):
     assert [c["outputs"] for c in b.load()["cells"]] == [c["outputs"] for c in page["cells"]]
 
 
-def test_two_clients(book):
-    b = book(SLOW)
+def test_two_clients(book, cell):
+    b = book(cell.source)
     one, two = b.connect(), b.server.connect(b.kid)
-    one.execute_async(SLOW, cell_id="c0")
-    wait_for(lambda: b.server.model(b.kid)["execution_state"] == "busy")
+    b.run(0)
+    b.wait_for_output()
     one.drop()
-    time.sleep(0.3)
-    assert b.text() == ""  # someone watches: the file is the client's
+    assert_holds(lambda: b.text() == "", "nothing is merged while a client is connected", 0.3)
+    cell.finish()
     wait_for(lambda: b.server.model(b.kid)["execution_state"] == "idle")
     page = b.load()
     assert text_of(page["cells"][0]) == LINES
@@ -472,12 +507,12 @@ def test_no_such_notebook(book, daemon):
     b.connect()
     b.done(b.run(0, "print('x')"))
     b.leave()
-    time.sleep(0.5)
+    wait_until(lambda: "cannot write outputs to the notebook" in daemon.log, "the warning")
     b.connect()
     assert b.done(b.run(0, "1"))
-    assert "cannot be brought into the notebook" in daemon.log
 
 
+@pytest.mark.extended
 def test_many_renames_while_cells_run(daemon):
     """The session keeps its old path, as that of a client that has not told of the rename yet."""
     source = "import time\nfor i in range(40):\n    print('line', i, flush=True); time.sleep(0.1)\n"

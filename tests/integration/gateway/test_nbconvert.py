@@ -1,13 +1,16 @@
 """Notebooks in other formats."""
 
+import http.client
 import json
 import os
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 import requests
+
+from variations import quick_and_extended
+from waiting import wait_until
 
 FORMATS = {"html": "text/html", "python": "text/x-python", "script": "text/plain",
            "markdown": "text/markdown", "slides": "text/html", "notebook": "application/json"}
@@ -40,7 +43,7 @@ def test_list(get):
     assert get("api/nbconvert").json() == {k: {"output_mimetype": v} for k, v in FORMATS.items()}
 
 
-@pytest.mark.parametrize("name", FORMATS)
+@pytest.mark.parametrize("name", quick_and_extended(FORMATS, quick=["html", "script"]))
 def test_formats(get, name):
     r = get(f"nbconvert/{name}/sub/a é.ipynb")
     assert r.status_code == 200, r.text
@@ -59,7 +62,7 @@ def test_download(get, name, file):
     assert r.headers["Content-Disposition"] == f"attachment; filename*=utf-8''{file}"
 
 
-@pytest.mark.parametrize("extension", [None, 7, "py"])
+@pytest.mark.parametrize("extension", quick_and_extended([None, 7, "py"], quick=[None]))
 def test_no_extension(get, daemon, extension):
     """nbconvert refuses it."""
     Path(daemon.root, "odd.ipynb").write_text(
@@ -68,7 +71,8 @@ def test_no_extension(get, daemon, extension):
     assert r.status_code == 400 and "file_extension" in r.json()["message"]
 
 
-@pytest.mark.parametrize("extension", [".", "../x", ".p\"\r\nX: y", "." + "a" * 99])
+@pytest.mark.parametrize("extension", quick_and_extended(
+    [".", "../x", ".p\"\r\nX: y", "." + "a" * 99], quick=["../x"]))
 def test_bad_extension(get, daemon, extension):
     Path(daemon.root, "odd.ipynb").write_text(
         notebook(language_info={"name": "python", "file_extension": extension}))
@@ -97,7 +101,8 @@ def test_refused(get, daemon):
                         timeout=9).status_code in (302, 403)
 
 
-@pytest.mark.parametrize("text", ["", "{", "[]", '{"nbformat": 4}', "\0\xff" * 99])
+@pytest.mark.parametrize("text", quick_and_extended(
+    ["", "{", "[]", '{"nbformat": 4}', "\0\xff" * 99], quick=["{"]))
 def test_not_a_notebook(get, daemon, text):
     Path(daemon.root, "bad.ipynb").write_text(text)
     r = get("nbconvert/html/bad.ipynb")
@@ -175,34 +180,25 @@ def test_limits(fake):
     d = fake('case $(cat) in *endless*) exec cat /dev/zero;; *) exec sleep 1000;; esac')
     nb = Path(d.root, "a.ipynb")
     nb.write_text(notebook("endless"))
-    assert ask(d).status_code == 413
+    too_large = ask(d)
+    assert too_large.status_code == 413
     nb.write_text(notebook())
 
     def sleepers():
         return sum(b"sleep\x001000" in Path(f"/proc/{p}/cmdline").read_bytes()
                    for p in d.processes() if os.path.exists(f"/proc/{p}"))
 
-    def leave():
-        with pytest.raises(requests.exceptions.ReadTimeout):
-            ask(d, timeout=2)
-
-    with ThreadPoolExecutor() as pool:
-        waiting = [pool.submit(leave) for _ in range(4)]
-        end = time.monotonic() + 10
-        while sleepers() < 4:
-            assert time.monotonic() < end
-            time.sleep(0.05)
-        assert ask(d).status_code == 503
-        for w in waiting:
-            w.result()
-    end = time.monotonic() + 5
-    while sleepers():
-        assert time.monotonic() < end
-        time.sleep(0.05)
+    clients = [http.client.HTTPConnection("127.0.0.1", d.port) for _ in range(4)]
+    for client in clients:
+        client.request("GET", too_large.request.path_url, headers=too_large.request.headers)
+    wait_until(lambda: sleepers() == 4, "four conversions")
+    assert ask(d).status_code == 503
+    for client in clients:
+        client.close()
+    wait_until(lambda: not sleepers(), "the conversions to stop")
     with ThreadPoolExecutor() as pool:
         last = pool.submit(ask, d)
-        while not sleepers():
-            time.sleep(0.05)
+        wait_until(sleepers, "the conversion")
         assert d.stop() == 0
         try:
             assert last.result().status_code == 503

@@ -8,9 +8,10 @@ import uuid
 import pytest
 
 from daemon import BUILD
-from jupyter_ws import Server
+from jupyter_ws import Result, Server
+from waiting import assert_holds, code_waiting_for, wait_until
 
-SLOW = "import time; time.sleep(4); from ipykernel import kernelapp; kernelapp.launch_new_instance()"
+LAUNCH = "from ipykernel import kernelapp; kernelapp.launch_new_instance()"
 
 
 @pytest.fixture
@@ -23,20 +24,21 @@ def resident(pid):
         return int(f.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def test_handshake_does_not_wait_for_a_slow_kernel(daemon, server):
+def test_handshake_does_not_wait_for_a_slow_kernel(daemon, server, tmp_path):
     """notebook#3711, jupyter_server#633: 101 at once, and what is sent meanwhile is run."""
     folder = os.path.join(daemon.jupyter_data, "kernels", "slow")
     os.makedirs(folder)
-    argv = [str(BUILD / "venv/bin/python"), "-c", SLOW, "-f", "{connection_file}"]
+    slow = code_waiting_for(tmp_path / "go") + LAUNCH
+    argv = [str(BUILD / "venv/bin/python"), "-c", slow, "-f", "{connection_file}"]
     with open(os.path.join(folder, "kernel.json"), "w") as f:
         json.dump({"argv": argv, "display_name": "Slow", "language": "none"}, f)
-    time.sleep(2.1)  # kernelspecs are looked up at most every two seconds
-    start = time.monotonic()
+    wait_until(lambda: server.api("GET", "api/kernelspecs/slow").ok, "the kernelspec")
     kid = server.start_kernel(name="slow")
     c = server.connect(kid)
-    assert time.monotonic() - start < 3.9
     assert server.model(kid)["execution_state"] == "starting"
-    assert c.execute("6 * 7", timeout=30).value == "42"
+    sent = c.execute_async("6 * 7")
+    (tmp_path / "go").touch()
+    assert Result(c.collect(sent)).value == "42"
     server.stop_kernel(kid)
 
 
@@ -50,6 +52,7 @@ def test_large_request_keeps_the_socket(server, v1):
     server.stop_kernel(kid)
 
 
+@pytest.mark.extended
 def test_notebook_over_100_megabytes(server):
     """notebook#650, #1478."""
     outputs = [{"output_type": "stream", "name": "stdout", "text": f"{i} " + "z" * (20 << 20)}
@@ -65,18 +68,16 @@ def test_notebook_over_100_megabytes(server):
     server.api("DELETE", "api/contents/huge.ipynb", expect=204)
 
 
+@pytest.mark.extended
 def test_culling_counts_from_the_end_of_a_cell(daemon_factory):
     """notebook#3896: a cell longer than the idle time; jupyterhub#3099: an open page is no work."""
     d = daemon_factory(cull_idle_timeout=3, cull_interval=1, cull_connected=True)
     server = Server(d.url, d.token)
     kid = server.start_kernel()
     c = server.connect(kid)
-    assert c.execute("import time; time.sleep(5); 7", timeout=30).value == "7"
-    ended = time.monotonic()
-    while server.api("GET", f"api/kernels/{kid}").status_code == 200:
-        assert time.monotonic() - ended < 15
-        time.sleep(0.1)
-    assert time.monotonic() - ended > 2.5
+    ended = float(c.execute("import time; time.sleep(5); time.monotonic()").value)
+    wait_until(lambda: server.api("GET", f"api/kernels/{kid}").status_code == 404, "the kernel to be culled")
+    assert time.monotonic() - ended > 2.5  # a lower bound, which load cannot break
 
 
 def test_open_page_keeps_its_kernel(daemon_factory):
@@ -85,7 +86,7 @@ def test_open_page_keeps_its_kernel(daemon_factory):
     kid = server.start_kernel()
     c = server.connect(kid)
     c.execute("kept = 5")
-    time.sleep(4)
+    assert_holds(lambda: server.api("GET", f"api/kernels/{kid}").ok, "the kernel exists", 3)
     assert c.execute("kept").value == "5"
 
 
@@ -102,6 +103,7 @@ def test_activity_goes_on_after_a_restart(server):
     server.stop_kernel(kid)
 
 
+@pytest.mark.extended
 def test_unknown_kernels_cost_no_memory(daemon, server):
     """notebook#6244, enterprise_gateway#783."""
     def ask(n):

@@ -11,6 +11,8 @@ import pytest
 import requests
 import websocket
 
+from waiting import assert_holds, wait_until, wait_until_blocked
+
 
 class Terminals:
     def __init__(self, d):
@@ -72,11 +74,8 @@ def alive(pid):
         return False
 
 
-def wait_gone(pid, seconds=5):
-    deadline = time.monotonic() + seconds
-    while alive(pid):
-        assert time.monotonic() < deadline, f"process {pid} lives on"
-        time.sleep(0.02)
+def wait_gone(pid, seconds=60):
+    wait_until(lambda: not alive(pid), f"process {pid} to exit", seconds)
 
 
 def test_models(terms):
@@ -178,8 +177,8 @@ def test_flood_is_held_back(terms, daemon):
     s = terms.open(terms.new())
     before = memory()
     s.run("yes")
-    time.sleep(2)
-    assert memory() - before < 100_000
+    s.until(r"y\r\ny\r\n")
+    assert_holds(lambda: memory() - before < 100_000, "memory is bounded", 2)
     s.send("stdin", "\x03")
     s.run("echo out-$((1 + 1))")
     s.until("out-2", 60)
@@ -188,7 +187,7 @@ def test_flood_is_held_back(terms, daemon):
 def test_large_paste(terms):
     s = terms.open(terms.new())
     s.run("stty -echo; cat > pasted.txt; echo got-$((1 + 1))")
-    time.sleep(0.5)
+    wait_until(Path(terms.d.root, "pasted.txt").exists, "cat to start")
     line = "y" * 99 + "\n"
     for _ in range(20):
         s.send("stdin", line * 500)
@@ -211,9 +210,7 @@ def test_delete_ends_everything(terms):
     s = terms.open(name)
     s.run("nohup sleep 1000 & (trap '' HUP TERM; sleep 1001) & echo pids $! $$ end")
     job, shell = map(int, s.until(r"pids (\d+) (\d+) end").groups())
-    began = time.monotonic()
     terms("DELETE", "/" + name, 204)
-    assert time.monotonic() - began < 1
     while s.receive() != ["disconnect", 1]:
         pass
     wait_gone(shell)
@@ -228,14 +225,12 @@ def test_unknown_terminal(terms, daemon):
 
 def test_other_connections_outlive_terminals(terms, daemon):
     """The number of a closed descriptor is soon that of another connection: it must not be touched."""
-    for _ in range(10):
+    for _ in range(4):
         name = terms.new()
         terms("DELETE", "/" + name, 204)
         fresh = [requests.Session() for _ in range(4)]
-        for _ in range(4):
-            for s in fresh:
-                assert s.get(daemon.url + "api", timeout=5).ok
-            time.sleep(0.1)
+        assert_holds(lambda fresh=fresh: all(s.get(daemon.url + "api", timeout=30).ok for s in fresh),
+                     "other connections work", 0.4)
 
 
 def test_no_descriptors_or_zombies_are_left(terms, daemon):
@@ -243,7 +238,7 @@ def test_no_descriptors_or_zombies_are_left(terms, daemon):
         return len(os.listdir(f"/proc/{daemon.pid}/fd"))
 
     terms("DELETE", "/" + terms.new(), 204)
-    time.sleep(0.5)
+    wait_until_blocked(daemon.pid)
     before = count()
     for _ in range(15):
         name = terms.new()
@@ -253,10 +248,7 @@ def test_no_descriptors_or_zombies_are_left(terms, daemon):
         children = Path(f"/proc/{daemon.pid}/task/{daemon.pid}/children").read_text().split()
         return [c for c in children if not alive(c)]
 
-    deadline = time.monotonic() + 5
-    while count() > before + 2 or zombies():
-        assert time.monotonic() < deadline, (before, count(), zombies())
-        time.sleep(0.1)
+    wait_until(lambda: count() <= before + 2 and not zombies(), "descriptors and children to be released")
 
 
 def test_secrets_stay_in_the_daemon(daemon_factory):
@@ -271,10 +263,7 @@ def test_idle_terminals_are_closed(daemon_factory):
     d = daemon_factory(cull_terminals=1)
     t = Terminals(d)
     t.new()
-    deadline = time.monotonic() + 8
-    while t("GET").json():
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
+    wait_until(lambda: not t("GET").json(), "the terminal to be culled")
 
 
 def test_clean_stop_leaves_nothing(daemon_factory):

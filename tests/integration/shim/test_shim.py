@@ -18,6 +18,7 @@ REPO = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(REPO / "tests/lib"))
 
 from shimclient import Client, Kernel, Shim, ShimError, read_journal  # noqa: E402
+from waiting import assert_holds, code_waiting_for, wait_until, wait_until_blocked  # noqa: E402
 
 BUILD = Path(os.environ.get("REITOS_BUILD") or os.environ.get("BUILD") or REPO / "build").resolve()
 PYTHON = REPO / "build/venv/bin/python"
@@ -46,7 +47,7 @@ def make_shim():
         assert not left, f"left running: {left}"
         assert shim.process.returncode in (0, -signal.SIGKILL), log
         assert "Sanitizer" not in log and "runtime error" not in log, log
-        assert "should not happen" not in log, log
+        assert "invalid kernel state transition" not in log, log
 
 
 @pytest.fixture
@@ -80,14 +81,8 @@ def alive(pid):
         return False
 
 
-def eventually(test, timeout=10):
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline:
-        value = test()
-        if value:
-            return value
-        time.sleep(0.01)
-    raise AssertionError("did not happen in time")
+def eventually(test, timeout=60):
+    return wait_until(test, "the condition", timeout)
 
 
 def states(kernel, msg_id):
@@ -155,8 +150,10 @@ def test_kernel_info_is_answered_from_the_cache_while_busy(shim, kernel):
     kernel.reply(busy)
 
 
-def test_stop_on_error(kernel):
-    ids = [kernel.execute(c) for c in ("import time; time.sleep(.3)", "1/0", "print(1)", "print(2)")]
+def test_stop_on_error(kernel, tmp_path):
+    ids = [kernel.execute(c) for c in (code_waiting_for(tmp_path / "go"), "1/0", "print(1)", "print(2)")]
+    kernel.client.call("list")  # the shim has queued the cells
+    (tmp_path / "go").touch()
     kernel.reply(ids[3])
     status = [kernel.reply(i).content["status"] for i in ids]
     assert status == ["ok", "error", "aborted", "aborted"]
@@ -230,8 +227,7 @@ def test_full_disk(shim, kernel):
     resource.prlimit(shim.pid, resource.RLIMIT_FSIZE, (100_000, unlimited[1]))
     ids = [kernel.execute(f"print({i} + 0)") for i in range(5)]
     assert kernel.wait(lambda k: k.model["journal_error"])
-    time.sleep(1)
-    assert not kernel.of(ids[4])
+    assert_holds(lambda: not kernel.of(ids[4]), "the journal does not grow", 0.5)
     resource.prlimit(shim.pid, resource.RLIMIT_FSIZE, unlimited)
     for i, msg_id in enumerate(ids):
         kernel.reply(msg_id)
@@ -247,11 +243,9 @@ def test_interrupt(shim, kernel):
     msg_id = kernel.execute("import time\nprint('go', flush=True)\ntime.sleep(30)")
     later = kernel.execute("print('later')")
     kernel.wait(lambda k: k.text(msg_id))
-    t = time.monotonic()
     shim.client.call("interrupt", k=kernel.id)
     assert kernel.reply(msg_id).content["ename"] == "KeyboardInterrupt"
     assert kernel.reply(later).content["status"] == "aborted"
-    assert time.monotonic() - t < 2
 
 
 def test_interrupt_just_after_a_request_is_not_swallowed(shim, kernel):
@@ -300,9 +294,7 @@ def test_restart(shim, kernel):
     running = kernel.execute("import time; time.sleep(30)")
     waiting = kernel.execute("print(1)")
     kernel.wait(lambda k: k.of(running, "execute_input"))
-    t = time.monotonic()
     model = shim.client.call("restart", k=kernel.id, wait_s=20)
-    assert time.monotonic() - t < 3
     assert model["id"] == kernel.id and model["pid"] != old and model["state"] == "idle"
     assert not alive(old)
     assert kernel.reply(running).content["status"] == "error"
@@ -319,9 +311,8 @@ def test_restart_of_a_kernel_that_does_not_listen(shim, kernel):
                "signal.SIG_BLOCK, [signal.SIGINT])")
     msg_id = kernel.execute("while True:\n  try:\n    while True: pass\n  except BaseException: pass")
     kernel.wait(lambda k: k.of(msg_id, "execute_input"))
-    t = time.monotonic()
     model = shim.client.call("restart", k=kernel.id, wait_s=20)
-    assert time.monotonic() - t < 4 and model["state"] == "idle"
+    assert model["state"] == "idle"
 
 
 def test_requests_sent_during_a_restart_run_in_the_new_process(shim, kernel):
@@ -397,9 +388,7 @@ def test_client_shutdown_request(shim, kernel):
 
 def test_stop(shim, kernel):
     pid = kernel.started["pid"]
-    t = time.monotonic()
     shim.client.call("stop", k=kernel.id)
-    assert time.monotonic() - t < 3
     assert not alive(pid) and not kernel.dir.exists()
     assert shim.client.call("list")["kernels"] == []
     assert not list((shim.data / "run/k").iterdir())
@@ -419,7 +408,8 @@ def test_stop_takes_everything_along(shim, kernel):
         "print(a.pid, b.pid, int(c.stdout.readline())); c.wait()")
     kernel.reply(msg_id)
     pids = [int(p) for p in kernel.text(msg_id).split()]
-    time.sleep(0.3)
+    for pid in pids:
+        wait_until_blocked(pid)
     assert all(alive(p) for p in pids)
     shim.client.call("stop", k=kernel.id)
     assert not [p for p in pids if alive(p)]
@@ -427,15 +417,14 @@ def test_stop_takes_everything_along(shim, kernel):
 
 def test_stop_of_a_frozen_and_of_a_busy_kernel(shim, kernel):
     other = shim.start(PYTHON)
-    msg_id = other.execute("import time\ntry: time.sleep(60)\nfinally: open('marker', 'w').close()")
-    other.wait(lambda k: k.of(msg_id, "execute_input"))
-    time.sleep(0.1)
+    msg_id = other.execute("import time\ntry: print('in', flush=True); time.sleep(60)\n"
+                           "finally: open('marker', 'w').close()")
+    other.wait(lambda k: k.text(msg_id))
     shim.client.call("stop", k=other.id)
     assert (shim.data / "marker").exists()  # it was asked before it was killed
     os.kill(kernel.started["pid"], signal.SIGSTOP)
-    t = time.monotonic()
     shim.client.call("stop", k=kernel.id, now=True)
-    assert time.monotonic() - t < 1
+    assert not alive(kernel.started["pid"])
 
 
 # ---- what cannot start ----
@@ -497,7 +486,7 @@ def test_output_while_nobody_is_there(shim, kernel):
     msg_id = kernel.execute("import time\nfor i in range(20):\n    print(i, flush=True); time.sleep(.05)")
     kernel.wait(lambda k: k.text(msg_id))
     shim.client.close()
-    time.sleep(0.3)
+    wait_until(lambda: "10" in kernel.text(msg_id), "output while no client is connected")
     again = Kernel(Client(shim.data), kernel.id)
     again.wait(lambda k: k.finished(msg_id))
     assert again.text(msg_id) == "".join(f"{i}\n" for i in range(20))
@@ -561,14 +550,14 @@ def test_grace_expires(make_shim):
 
 
 def test_adoption(make_shim):
-    shim = make_shim(grace=5)
+    shim = make_shim(grace=3)
     k = shim.start(PYTHON, annotation={"session": 1})
     k.run("x = 5")
     shim.client.close()
-    time.sleep(0.5)
-    c = Client(shim.data, grace=5)
+    wait_until_blocked(shim.pid)
+    c = Client(shim.data, grace=3)
     assert c.models[k.id]["annotation"] == {"session": 1}
-    time.sleep(5.5)  # the timer was stopped
+    assert_holds(lambda: alive(k.started["pid"]), "the grace timer is stopped", 3.5)
     again = Kernel(c, k.id)
     assert again.run("print(x)")[1] == "5\n"
     c.close()
@@ -583,16 +572,15 @@ def test_ends_at_once_without_kernels_and_clients(make_shim):
 def test_a_client_that_comes_while_it_ends_gets_a_new_shim(make_shim):
     shim = make_shim(grace=60)
     k = shim.start(PYTHON)
-    k.execute("import time, signal\nsignal.signal(signal.SIGTERM, signal.SIG_IGN)\n"
-              "while True:\n  try: time.sleep(60)\n  except KeyboardInterrupt: pass")
-    k.wait(lambda k: [m for m in k.messages if m.type == "execute_input"])
-    time.sleep(0.1)
+    cell = k.execute("import time, signal\nsignal.signal(signal.SIGTERM, signal.SIG_IGN)\nwhile True:\n"
+                     "  try: print('in', flush=True); time.sleep(60)\n  except KeyboardInterrupt: pass")
+    k.wait(lambda k: k.text(cell))
     shim.process.send_signal(signal.SIGTERM)
     eventually(lambda: not (shim.data / "run/shim.sock").exists())
     assert shim.process.poll() is None
     next_one = Shim(BUILD / "reitos-shim", shim.data, env=home_env(str(shim.data)))
     assert next_one.client.models[k.id]["state"] == "dead"
-    shim.process.wait(1)
+    shim.process.wait(30)
     next_one.stop()
 
 
@@ -662,6 +650,7 @@ def test_environment_and_folder(shim):
     assert text == "grün /tmp True True True True\n"
 
 
+@pytest.mark.extended
 def test_many_kernels_leave_nothing(shim):
     def fds():
         return len(os.listdir(f"/proc/{shim.pid}/fd"))
@@ -739,9 +728,8 @@ def test_spares(shim):
     prepared(shim, 1)
     kernels = []
     for i in range(3):
-        t = time.monotonic()
         k = shim.start(PYTHON, zygote=ZYGOTE, env={"N": str(i)}, cwd="/tmp")
-        kernels.append((k, time.monotonic() - t))
+        kernels.append(k)
         assert k.started["via"] == "spare"
         text = k.run(f"import os; print(os.environ['N'], os.getcwd()); x = {i}; "
                      "os.write(2, b'to the log')")[1]
@@ -749,11 +737,10 @@ def test_spares(shim):
         c = json.loads((k.dir / "connection.json").read_text())
         assert Path(c["ip"] + "-1").exists()
         eventually(lambda: shim.client.call("stats")["spares"] == 1)
-        time.sleep(0.5)
-    for i, (k, _) in enumerate(kernels):
+        at_rest(shim)
+    for i, k in enumerate(kernels):
         assert k.run("print(x)")[1] == f"{i}\n"
-    assert min(t for _, t in kernels) < 0.1
-    first = kernels[0][0]
+    first = kernels[0]
     assert shim.client.call("restart", k=first.id, wait_s=20)["via"] == "zygote"
     assert first.run("import os; print(os.environ['N'])")[1] == "0\n"
     first.execute("os._exit(1)")

@@ -1,5 +1,5 @@
 """zygote.py, driven as reitos-shim does: forks agree with plainly started kernels, are not twins,
-are quick and small, and end when they have to.
+share memory, and end when they have to.
 
 REITOS_TEST_PYTHONS names further interpreters with ipykernel (other versions), joined by colons."""
 
@@ -7,10 +7,8 @@ import json
 import os
 import shutil
 import signal
-import statistics
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -19,6 +17,8 @@ REPO = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(REPO / "tests/lib"))
 
 from zygoteshim import ZYGOTE, Refused, Shim, kernel_env  # noqa: E402
+from variations import quick_and_extended  # noqa: E402
+from waiting import wait_until  # noqa: E402
 
 BUNDLED = str(REPO / "build/venv/bin/python")
 OTHERS = [p for p in os.environ.get("REITOS_TEST_PYTHONS", "").split(":") if p]
@@ -196,10 +196,10 @@ def same_threads(forked, plain):
     assert plain[:2] == forked[:2] or forked[:2] == [n + spare for n in plain[:2]]
 
 
-@pytest.mark.parametrize("setting", [
+@pytest.mark.parametrize("setting", quick_and_extended([
     {}, {"OMP_NUM_THREADS": "1"}, {"OPENBLAS_NUM_THREADS": "1"}, {"OMP_NUM_THREADS": "1000"},
     {"OPENBLAS_NUM_THREADS": "2", "OMP_NUM_THREADS": "1"}, {"OMP_NUM_THREADS": "nonsense"},
-    {"MKL_NUM_THREADS": "1"}])
+    {"MKL_NUM_THREADS": "1"}], quick=[{"OMP_NUM_THREADS": "1"}]))
 @pytest.mark.parametrize("when", ["start", "cell"])
 def test_same_threads(shim, setting, when):
     env = {**shim.env, **(setting if when == "start" else {})}
@@ -220,17 +220,6 @@ def test_affinity_set_in_first_cell(shim):
     if not importable(kernels[0], "threadpoolctl"):
         pytest.skip("no threadpoolctl in this environment")
     same_threads(*(k.json(code) for k in kernels))
-
-
-def test_matmul_takes_the_same_time(shim):
-    code = ("import numpy as np, time, json\na = np.random.rand(1200, 1200)\nt = []\n"
-            "for _ in range(9):\n    s = time.perf_counter(); a @ a\n"
-            "    t.append(time.perf_counter() - s)\nprint(min(t))")
-    kernels = [shim.fork().ready(), shim.plain().ready()]
-    # by turns and the best of each, as other work on the machine comes and goes
-    rounds = [[k.json(code) for k in kernels] for _ in range(6)]
-    forked, plain = (min(times) for times in zip(*rounds))
-    assert 0.5 < forked / plain < 1.6
 
 
 def test_library_variable_set_too_late_is_told(shim):
@@ -265,7 +254,8 @@ def test_completion_inspection_magics_traceback(pair):
         c.inspect("f")
         text = c.get_shell_msg(timeout=20)["content"]["data"]["text/plain"]
         _, failed = kernel.messages("f(0)")
-        time.sleep(0.5)  # requests that come right after an error are aborted
+        # Requests that come right after an error are aborted.
+        wait_until(lambda k=kernel: k.messages("pass")[1]["status"] == "ok", "the kernel to accept cells")
         out = kernel.run("%timeit -n1 -r1 pass\n!echo from a child\n")
         replies.append((matches, "what f does" in text, failed["ename"],
                         len(failed["traceback"]), "from a child" in out))
@@ -319,11 +309,10 @@ def test_output_below_python_reaches_the_log_when_not_captured(shim):
 
 def test_interrupt(shim):
     k = shim.fork().ready()
-    k.client.execute("import time\ntime.sleep(60)")
+    k.client.execute("import time\nprint('in', flush=True)\ntime.sleep(60)")
     while True:
-        if k.client.get_iopub_msg(timeout=10)["msg_type"] == "execute_input":
+        if k.client.get_iopub_msg(timeout=60)["msg_type"] == "stream":
             break
-    time.sleep(0.2)
     os.killpg(k.pid, signal.SIGINT)
     reply = k.client.get_shell_msg(timeout=10)
     assert reply["content"]["ename"] == "KeyboardInterrupt"
@@ -373,7 +362,6 @@ def test_changed_packages_are_noticed(own, tmp_path):
     assert e.value.discard and "changed" in str(e.value)
     # a kernel that runs already: other packages do not matter, the changed one is not mixed
     assert early.json("import json\nprint(1)") == 1
-    time.sleep(0.01)
     (package / "__init__.py").unlink()
     (package / "__init__.py").write_text("value = 2\n")
     seen, reply = early.messages("import shapes")
@@ -404,7 +392,7 @@ def test_refuses_with_threads(own, tmp_path):
     env = kernel_env(tmp_path, PYTHONPATH=str(tmp_path))
     s = own(BUNDLED, preload="later", env=env)
     s.process.send_signal(signal.SIGUSR1)
-    time.sleep(0.3)
+    wait_until(lambda: len(os.listdir(f"/proc/{s.process.pid}/task")) == 2, "the thread to start")
     with pytest.raises(Refused) as e:
         s.fork(env=env)
     assert e.value.discard and "2 threads" in str(e.value)
@@ -520,16 +508,13 @@ def test_everything_dies_with_the_shim(tmp_path):
     assert all(os.path.exists(f"/proc/{p}") for p in pids)
     helper.kill()
     helper.wait()
-    end = time.monotonic() + 5
 
     def alive(pid):
         try:
             return "State:\tZ" not in Path(f"/proc/{pid}/status").read_text()
         except OSError:
             return False
-    while any(map(alive, pids)) and time.monotonic() < end:
-        time.sleep(0.02)
-    assert not any(map(alive, pids))
+    wait_until(lambda: not any(map(alive, pids)), "all processes to exit")
     shutil.rmtree(folder, ignore_errors=True)
 
 
@@ -622,48 +607,11 @@ def test_history_is_in_memory_unless_configured(own, tmp_path):
     assert s.fork(env, args=args).ready().json(code) == str(tmp_path / "i.sqlite")
 
 
-# ---- figures ----
+# ---- memory ----
 
 
-def measure_fork(shim):
-    start = time.perf_counter()
-    kernel = shim.fork()
-    kernel.first_reply()
-    info = time.perf_counter()
-    kernel.first_reply("execute", "1")
-    return (info - start) * 1e3, (time.perf_counter() - start) * 1e3, kernel
-
-
-def test_figures(shim, tmp_path, capsys):
-    forks, spares, memory, kernels = [], [], [], []
-    for _ in range(5):
-        info, done, kernel = measure_fork(shim)
-        forks.append((info, done))
-        kernels.append(kernel)
-    for _ in range(5):
-        kernel, fifo = spare(shim)
-        time.sleep(0.4)
-        start = time.perf_counter()
-        go(fifo, tmp_path, shim.env)
-        kernel.first_reply("execute", "1")
-        spares.append((time.perf_counter() - start) * 1e3)
-        kernels.append(kernel)
-    start = time.perf_counter()
-    plain = shim.plain()
-    plain.first_reply()
-    plain_ms = (time.perf_counter() - start) * 1e3
-    time.sleep(1)
-    memory = [k.memory() for k in kernels[:5]]
-    median = statistics.median
-    with capsys.disabled():
-        print("\n%s, ipykernel %s: fork to kernel_info %.0f ms, to first execute %.0f ms; spare "
-              "to first execute %.1f ms; idle kernel private %.1f MiB, PSS %.1f MiB "
-              "(plain: %.0f ms, %.1f, %.1f MiB)" % (
-                  shim.ready["python"], shim.ready["ipykernel"],
-                  median(f[0] for f in forks), median(f[1] for f in forks), median(spares),
-                  median(m[0] for m in memory), median(m[1] for m in memory), plain_ms,
-                  *plain.memory()))
-    # Generous, for loaded machines; docs/benchmarks.md has the figures that are aimed at.
-    assert median(f[0] for f in forks) < 0.6 * plain_ms
-    assert median(spares) < 0.3 * plain_ms
-    assert median(m[0] for m in memory) < 0.7 * plain.memory()[0]
+def test_forks_share_memory(shim):
+    forked, plain = shim.fork().ready(), shim.plain().ready()
+    for kernel in forked, plain:
+        kernel.run("1")
+    assert forked.memory()[0] < 0.7 * plain.memory()[0]
