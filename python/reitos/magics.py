@@ -22,7 +22,8 @@
     %reitos off, %reitos on        disable or enable saving
     %reitos keep [on|off]          keep the kernel's process running while it is idle
 
-Resource requests, at the top of a cell:
+Put one resource request at the top of a cell. Only comments and cell magics such as %%time may
+precede it.
 
     %%reitos gpu=1 cpu=2           run this cell with these resources; see reitos.devices()
     %reitos need [cpu=2 ...]       request resources for this and all later cells; without
@@ -40,7 +41,7 @@ import time
 
 from IPython.core.error import UsageError
 
-from reitos import lent
+from reitos import lent, resource_requests
 from reitos.state import ambient
 from reitos.state.channel import Closed
 from reitos.state.checkout import checkout
@@ -100,6 +101,8 @@ class Commands:
             raise UsageError(f"%reitos {words[0]}: no such command; see %reitos help")
         if self.keeper is None and words[0] not in ("help", "status", "need", "hold"):
             raise UsageError(f"no state is kept in this kernel: {self.why}")
+        if self.keeper is not None and words[0] not in ("help", "need", "hold"):
+            self.keeper.flush_large_saves()
         try:
             command(*words[1:])
         except TypeError as e:
@@ -132,6 +135,8 @@ class Commands:
         where = f"version {s['version']}" if s["version"] else "no version yet"
         print(f"{'Connected' if s['connected'] else 'NOT connected'} to the daemon; {where}"
               f"{' (durable)' if s['version'] and not s['under_way'] and not s['complaint'] else ''}.")
+        if s["durable_cell"] and (s["under_way"] or s["complaint"]):
+            print(f"  Last durable cell: [{s['durable_cell']}]")
         if s["alone"]:
             print("  No other node had a replica of it when it was saved.")
         if s["complaint"]:
@@ -172,7 +177,8 @@ class Commands:
         if "damaged" in v:
             return *where, "", "", "DAMAGED", "", v["damaged"]
         names = " ".join([*v.get("branches", ()), *v.get("tags", ())])
-        return (*where, v["started"][:16].replace("T", " "), f"{v['seconds']:.3f}", v["status"], names,
+        status = v["status"] + ", coalesced" * v.get("coalesced", False)
+        return (*where, v["started"][:16].replace("T", " "), f"{v['seconds']:.3f}", status, names,
                 v["summary"])
 
     def names(self, rows, title=None):
@@ -236,9 +242,11 @@ class Commands:
     # ---- devices: src/shim/kernel_lease.c reads these lines before the kernel does ----
 
     def do_need(self, *words):
+        resource_requests.require_granted("need", words)
         print(f"Cells now request {' '.join(words)}." if words else "Cells now request no resources.")
 
     def do_hold(self, *words):
+        resource_requests.require_granted("hold", words)
         print("Held resources were released." if words[:1] == ("off",) else held())
 
     # ---- what could not be saved ----
@@ -373,14 +381,6 @@ def held():
     return f"{', '.join(what) or 'Memory'}: held until {until}, even between cells"
 
 
-def without_need(lines):
-    """An input transformer: the first line `%%reitos cpu=2` has been read when the cell came."""
-    first = next((i for i, line in enumerate(lines) if line.strip()), None)
-    if first is not None and lines[first].split()[0] == "%%reitos":
-        lines[first] = "\n"
-    return lines
-
-
 def register(shell, keeper, why=""):
     """Makes %reitos known to a shell. `keeper`: reitos.state.kernel.Keeper, or None and the reason."""
     commands = Commands(keeper, why)
@@ -390,4 +390,4 @@ def register(shell, keeper, why=""):
 
     reitos.__doc__ = __doc__
     shell.register_magic_function(reitos, "line", "reitos")
-    shell.input_transformers_cleanup.insert(0, without_need)  # before cell magics are looked for
+    resource_requests.register(shell)

@@ -1,9 +1,9 @@
 #include "buffers.h"
 
-#include <link.h>
 #include <string.h>
 
 #include "base/alloc.h"
+#include "pinned.h"
 #include "state/pages.h"
 
 #define XXH_INLINE_ALL
@@ -16,9 +16,8 @@
 struct buffers {
     struct buffer *list;
     size_t n, cap;
-    struct pages *pages;       /* NULL: none is watched */
-    unsigned long long loaded; /* libraries, when devices were looked for */
-    bool devices;
+    struct pages *pages; /* NULL: none is watched */
+    struct pinned_probe pinned;
 };
 
 struct digest digest_of(const void *p, size_t len)
@@ -138,35 +137,9 @@ static void look(struct buffers *t, struct buffer *b, bool foreign)
 
 /* ---- the table ---- */
 
-enum { NO_DRIVER, DRIVER, AS_BEFORE };
-
-struct search { /* counts of libraries that were ever loaded */
-    unsigned long long before, now;
-};
-
-static int is_driver(struct dl_phdr_info *i, size_t size, void *arg)
-{
-    struct search *s = arg;
-    (void)size;
-    s->now = i->dlpi_adds;
-    if (s->now == s->before)
-        return AS_BEFORE;
-    return i->dlpi_name && strstr(i->dlpi_name, "/libcuda.so") ? DRIVER : NO_DRIVER;
-}
-
-/* Devices write to pinned memory behind the system's back. */
-static void look_for_devices(struct buffers *t)
-{
-    struct search s = {.before = t->loaded};
-    int found = dl_iterate_phdr(is_driver, &s);
-    t->loaded = s.now;
-    if (found != AS_BEFORE)
-        t->devices = found == DRIVER;
-}
-
 void buffers_begin(struct buffers *t)
 {
-    look_for_devices(t);
+    pinned_refresh(&t->pinned);
     for (size_t i = 0; i < t->n; i++)
         t->list[i].used = false;
 }
@@ -217,7 +190,7 @@ struct buffer *buffers_look(struct buffers *t, const void *key, const void *p, s
                             bool foreign)
 {
     struct buffer *b = buffers_find(t, key, len);
-    foreign = foreign || t->devices;
+    foreign = foreign || pinned_overlaps(&t->pinned, p, len);
     if (b) {
         b->p = p;
         look(t, b, foreign);

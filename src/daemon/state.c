@@ -20,9 +20,15 @@
 #define COLD_S (24 * 3600)
 #define SKEW_US ((int64_t)3600 * 1000000)
 #define RETRY_MS 1000 /* while another program has the store */
+#define FLUSH_POLL_MS 20
+#define FLUSH_US 20000000 /* that a tag waits for deferred saves */
+#define LIMIT_CHECKS 8    /* per history limit's worth of saved bytes */
 
 struct state {
     struct loop_timer *thin, *retry;
+    struct history_limit limit;
+    uint64_t checked_bytes; /* statechan_saved_bytes() at the last check of the limit */
+    int flushing;           /* requests that wait for deferred saves */
 };
 
 /* ---- versions ---- */
@@ -32,12 +38,16 @@ struct ask_call {
     struct http_req *r;
     json_t *question;
     struct head *head;
+    char *lineage;
+    struct loop_timer *flush;
+    int64_t received_us;
 };
 
 static void ask_end(struct ask_call *c)
 {
     head_release(c->head);
     json_decref(c->question);
+    free(c->lineage);
     free(c);
 }
 
@@ -62,15 +72,54 @@ static void on_answer(void *arg, const struct err *e, json_t *answer,
     ask_end(c);
 }
 
+static void run_query(struct ask_call *c, uint64_t at)
+{
+    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
+    stateask(&conf, c->lineage, at, c->head ? head_branch(c->head) : NULL, c->question, on_answer,
+             c);
+}
+
+static void poll_flush(void *arg)
+{
+    struct ask_call *c = arg;
+    struct err e = {0};
+    int pending = statechan_flush(c->gw->statechan, c->lineage, c->received_us);
+    if (pending && sys.mono_us() < c->received_us + FLUSH_US)
+        return;
+    c->flush = loop_timer_stop(c->flush);
+    c->gw->state->flushing--;
+    if (!pending && c->gw->statechan) {
+        run_query(c, c->head ? head_version(c->head) : 0);
+        return;
+    }
+    err_set(&e, ERR_BUSY,
+            "the latest cells are not saved yet; try again when the running cell has finished, or "
+            "give a version number");
+    ask_failed(c, &e);
+}
+
+static int names_head(const json_t *question)
+{
+    const char *what = json_get_str(question, "what", "");
+    return (!strcmp(what, "tag") || !strcmp(what, "branch")) &&
+           !strcmp(json_get_str(question, "version", ""), "head");
+}
+
 static void ask_lineage(void *arg, const struct err *e, const char *lineage, uint64_t at)
 {
     struct ask_call *c = arg;
-    struct stateask_conf conf = {c->gw->loop, c->gw->store, c->gw->lineages};
-    if (e)
+    if (e) {
         ask_failed(c, e);
-    else
-        stateask(&conf, lineage, at, c->head ? head_branch(c->head) : NULL, c->question, on_answer,
-                 c);
+        return;
+    }
+    c->lineage = xstrdup(lineage);
+    c->received_us = sys.mono_us();
+    if (!names_head(c->question) || !statechan_flush(c->gw->statechan, lineage, c->received_us)) {
+        run_query(c, at);
+        return;
+    }
+    c->gw->state->flushing++;
+    c->flush = loop_timer_start(c->gw->loop, FLUSH_POLL_MS, FLUSH_POLL_MS, poll_flush, c);
 }
 
 static void ask_head(void *arg, const struct err *e, struct head *h)
@@ -178,6 +227,7 @@ static struct retention_conf retention(const struct gw *gw)
                                    .store = gw->store,
                                    .lineages = gw->lineages,
                                    .cold_s = COLD_S,
+                                   .limit = gw->state->limit,
                                    .keep = is_clock_doubtful(gw)};
 }
 
@@ -214,21 +264,45 @@ const struct route state_routes[] = {
     {0, NULL, NULL, NULL, 0},
 };
 
+static void enforce_limit(struct gw *gw);
+
 static void thinned(void *arg, const struct err *e, const json_t *result)
 {
-    (void)arg;
     if (e && e->code != ERR_BUSY)
         log_warn("cannot prune versions", "reason", e->msg, NULL);
     else if (!e)
         log_debug("versions pruned", "dropped",
                   json_get_int(result, "dropped", 0) ? "some" : "none", NULL);
+    enforce_limit(arg); /* for what was saved meanwhile */
+}
+
+/* Large saves can fill a disk long before the hourly run. */
+static void enforce_limit(struct gw *gw)
+{
+    struct state *s = gw->state;
+    if (!s->thin || !s->limit.bytes || !retention_idle())
+        return;
+    uint64_t saved = statechan_saved_bytes(gw->statechan);
+    if (saved - s->checked_bytes < s->limit.bytes / LIMIT_CHECKS)
+        return;
+    s->checked_bytes = saved;
+    struct retention_conf c = retention(gw);
+    c.only_over_limit = 1;
+    c.cold_s = 0;
+    retention_run(&c, thinned, gw);
+}
+
+static void on_saved(void *arg, const char *kernel, uint64_t version, const char *failed)
+{
+    (void)kernel, (void)version, (void)failed;
+    enforce_limit(arg);
 }
 
 static void thin(void *arg)
 {
     const struct gw *gw = arg;
     struct retention_conf c = retention(gw);
-    retention_run(&c, thinned, NULL);
+    retention_run(&c, thinned, arg);
 }
 
 static int lives(void *arg, const char *kernel)
@@ -261,11 +335,16 @@ static int open_store(struct gw *gw, struct err *e)
 {
     autofree char *path = xasprintf("%s/store", gw->data);
     struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
+    struct err why = {0};
+    if (history_limit_load(gw->data, gw->conf->history_limit, &gw->state->limit, &why) < 0)
+        log_error("version history has no size limit", "reason", why.msg, NULL);
     int rc = store_open(path, &o, &gw->store, e);
     struct statechan_conf c = {.loop = gw->loop,
                                .data = gw->data,
                                .store = gw->store,
                                .lineages = gw->lineages,
+                               .coalesce = !gw->conf->save_every_cell,
+                               .saved = on_saved,
                                .spread = spread,
                                .fetch = fetch,
                                .arg = gw};
@@ -321,7 +400,7 @@ void state_stop(struct gw *gw)
     gw->statechan = NULL;
     while (gw->following)
         uv_run(gw->loop, UV_RUN_ONCE);
-    while (!retention_idle() || !forget_idle())
+    while (!retention_idle() || !forget_idle() || gw->state->flushing)
         uv_run(gw->loop, UV_RUN_ONCE);
 }
 

@@ -747,7 +747,7 @@ struct publish {
     struct head *h;
     struct chunk_id body;
     uint64_t seq, number;
-    int tries, covered, revives;
+    int tries, flags, revives;
     char *branch;
     json_t *lineage, *kernel; /* as they will be */
     publish_cb cb;
@@ -809,7 +809,7 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
     h->seq = p->seq;
     h->body = p->body;
     h->moved = 0;
-    h->covered = p->covered;
+    h->covered = p->flags & PUBLISH_COVERED;
     h->bound = 1;
     set_text(&h->branch, p->branch);
     if (p->revives && h->path)
@@ -833,7 +833,7 @@ static void plan(struct publish *p)
         p->branch = xasprintf("run-%llu", (unsigned long long)p->number);
     json_object_set_new(branches, p->branch, json_integer((json_int_t)p->number));
     json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
-    p->kernel = kernel_record(h, p->number, p->branch, p->seq, p->covered);
+    p->kernel = kernel_record(h, p->number, p->branch, p->seq, p->flags & PUBLISH_COVERED);
 }
 
 static struct meta_change change(const char *key, char **text, const json_t *v, uint64_t revision)
@@ -849,6 +849,7 @@ static void publish_write(struct publish *p)
     struct version_ref v = {
         .number = p->number, .parent = h->at, .time_us = sys.wall_us(), .body = p->body};
     v.keep = h->process && !strcmp(h->process, HEAD_JOURNAL);
+    v.coalesced = (p->flags & PUBLISH_COALESCED) != 0;
     autofree char *version = version_ref_text(&v);
     autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
     autofree char *vkey = version_key(h->id, p->number);
@@ -975,12 +976,11 @@ static void publish_try(struct publish *p)
     meta_get(p->h->ls->m, key, 0, on_reread, p);
 }
 
-void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int covered,
+void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
                   publish_cb cb, void *arg)
 {
     struct publish *p = xcalloc(1, sizeof *p);
-    *p = (struct publish){
-        .h = h, .body = *body, .seq = seq, .covered = covered, .cb = cb, .arg = arg};
+    *p = (struct publish){.h = h, .body = *body, .seq = seq, .flags = flags, .cb = cb, .arg = arg};
     h->users++;
     publish_try(p);
 }

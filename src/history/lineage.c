@@ -82,6 +82,7 @@ int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct e
         ret->time_us = json_get_int(r.value, "time", 0);
         ret->keep = json_get_bool(r.value, "keep", 0);
         ret->gap = json_get_bool(r.value, "gap", 0);
+        ret->coalesced = json_get_bool(r.value, "coalesced", 0);
         if (chunk_id_parse(json_get_str(r.value, "chunk", ""), &ret->body) < 0)
             rc = err_set(e, ERR_PARSE, "metadata record %s names no chunk", kv->key);
     }
@@ -99,6 +100,8 @@ char *version_ref_text(const struct version_ref *v)
         json_object_set_new(record, "keep", json_true());
     if (v->gap)
         json_object_set_new(record, "gap", json_true());
+    if (v->coalesced)
+        json_object_set_new(record, "coalesced", json_true());
     return json_text(record);
 }
 
@@ -113,6 +116,15 @@ const struct version_ref *version_ref_find(const struct version_ref *v, size_t n
             high = mid;
     }
     return low < n && v[low].number == number ? &v[low] : NULL;
+}
+
+const struct version_ref *version_ref_find_saved(const struct version_ref *v, size_t n,
+                                                 uint64_t number)
+{
+    const struct version_ref *found = version_ref_find(v, n, number);
+    while (found && found->coalesced)
+        found = version_ref_find(v, (size_t)(found - v), found->parent);
+    return found;
 }
 
 static void on_versions(void *arg, int rc, const struct meta_kv *kv, size_t n)

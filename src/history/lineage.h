@@ -13,7 +13,7 @@
  *   notebook/<path>       {lineage}
  *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted}
  *                         deleted: when its notebook was, in microseconds
- *   version/<id>/<number> {chunk, parent, time, keep, gap} number: ten digits; time in
+ *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced} number: ten digits; time in
  *                         microseconds; keep: only of versions that are needed for a replay
  * A version is published by one transaction on all four. Nothing is written before the first.
  *
@@ -96,10 +96,13 @@ int head_has_base(const struct head *h, const struct chunk_id *body);
 void head_covered(struct head *h, uint64_t seq, void (*done)(void *arg), void *arg);
 int head_is_covered(const struct head *h);
 
-/* Publishes a version behind the head. `covered`: nothing in it is taken over unseen from the one
- * before. ERR_CONFLICT: the kernel's record was changed by another. */
+enum publish_flags {
+    PUBLISH_COVERED = 1,   /* every variable was compared, none copied unseen from the parent */
+    PUBLISH_COALESCED = 2, /* a log entry that repeats the state of its parent */
+};
+/* Publishes a version behind the head. ERR_CONFLICT: the kernel's record was changed by another. */
 typedef void (*publish_cb)(void *arg, const struct err *e, uint64_t version);
-void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int covered,
+void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
                   publish_cb cb, void *arg);
 
 /* Whether a kernel that is in use stands on a version, or did when it was saved last. */
@@ -111,13 +114,17 @@ struct version_ref {
     uint64_t number, parent;
     int64_t time_us; /* when it was published, wall clock */
     struct chunk_id body;
-    int keep; /* never thinned: a replay needs every cell */
-    int gap;  /* versions between it and its parent are gone */
+    int keep;      /* never thinned: a replay needs every cell */
+    int gap;       /* versions between it and its parent are gone */
+    int coalesced; /* a log entry without state of its own */
 };
 int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct err *e) WARN_UNUSED;
 char *version_ref_text(const struct version_ref *v); /* the record's value. Heap */
 /* In a list by number; NULL when it is not there. */
 const struct version_ref *version_ref_find(const struct version_ref *v, size_t n, uint64_t number);
+/* The same, but the nearest ancestor with state if that version is coalesced. */
+const struct version_ref *version_ref_find_saved(const struct version_ref *v, size_t n,
+                                                 uint64_t number);
 typedef void (*versions_cb)(void *arg, const struct err *e, const struct version_ref *v, size_t n);
 /* All of a lineage, by number. */
 void lineage_versions(struct lineages *ls, const char *lineage, versions_cb cb, void *arg);

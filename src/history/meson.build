@@ -2,6 +2,7 @@ history_deps = [meta, state]
 history_lib = static_library('history',
   'forget.c',
   'head.c',
+  'limit.c',
   'lineage.c',
   'retention.c',
   'stateask.c',

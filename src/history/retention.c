@@ -30,9 +30,10 @@ size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char
     int64_t later = -1; /* slot of the next newer version that is thinned */
     for (size_t i = n; i-- > 0;) {
         int64_t slot = n - i <= RETENTION_NEWEST ? -1 : slot_of(v[i].time_us, now_us);
-        drop[i] = slot != -1 && slot == later && !pinned[i];
+        drop[i] = slot != -1 && (slot == later || v[i].coalesced) && !pinned[i];
         gone += drop[i];
-        later = slot;
+        if (!v[i].coalesced) /* it has no state to stand in for others with */
+            later = slot;
     }
     return gone;
 }
@@ -44,6 +45,12 @@ struct run {
     json_t *names; /* of versions: lineage -> {branches, tags} */
     json_t *heads; /* versions that kernels stand on: lineage -> [number] */
     json_t *used;  /* lineages of kernels that are there */
+    /* With a size limit, a first pass over the metadata only measures. That takes time, so the pass
+     * that prunes reads tags and heads again. */
+    int measuring;
+    struct history_item *items;
+    json_t *keys;   /* of `items` */
+    json_t *excess; /* set of the keys of versions beyond the limit */
     size_t dropped, writing;
     uv_async_t *wake; /* the pool asks for the roots */
     uv_sem_t given;
@@ -84,6 +91,9 @@ static void run_end(struct run *r)
     json_decref(r->names);
     json_decref(r->heads);
     json_decref(r->used);
+    json_decref(r->keys);
+    json_decref(r->excess);
+    free(r->items);
     free(r->roots);
     free(r);
 }
@@ -265,20 +275,70 @@ static int is_deleted(const struct run *r, const char *lineage)
            !json_object_get(r->used, lineage);
 }
 
+/* Heap. A pinned version that is coalesced also pins its ancestors up to one with state. */
+static unsigned char *find_pinned(const struct run *r, const struct family *f)
+{
+    unsigned char *pinned = xcalloc(f->n + 1, 1);
+    for (size_t i = f->n; i-- > 0;) {
+        pinned[i] = pinned[i] || f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number);
+        const struct version_ref *parent = version_ref_find(f->v, i, f->v[i].parent);
+        if (pinned[i] && f->v[i].coalesced && parent)
+            pinned[parent - f->v] = 1;
+    }
+    return pinned;
+}
+
 static void thin_family(struct run *r, struct family *f)
 {
     if (is_deleted(r, f->lineage)) {
         drop_all(r, f);
         return;
     }
-    unsigned char *pinned = xcalloc(f->n + 1, 1);
+    autofree unsigned char *pinned = find_pinned(r, f);
+    retention_plan(f->v, f->n, pinned, sys.wall_us(), f->drop);
     for (size_t i = 0; i < f->n; i++)
-        pinned[i] = f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number);
-    if (retention_plan(f->v, f->n, pinned, sys.wall_us(), f->drop))
-        for (size_t i = 0; i < f->n; i++)
-            if (f->drop[i])
-                drop_one(r, f, i);
-    free(pinned);
+        if (!pinned[i] && json_object_get(r->excess, f->kv[i].key))
+            f->drop[i] = 1;
+    for (size_t i = 0; i < f->n; i++)
+        if (f->drop[i])
+            drop_one(r, f, i);
+}
+
+static void add_items(struct run *r, const struct family *f)
+{
+    autofree unsigned char *pinned = find_pinned(r, f);
+    size_t first = json_array_size(r->keys);
+    r->items = xrealloc(r->items, (first + f->n) * sizeof *r->items);
+    for (size_t i = 0; i < f->n; i++) {
+        int exempt = pinned[i] || f->v[i].time_us < r->conf.limit.since_us;
+        r->items[first + i] =
+            (struct history_item){.body = f->v[i].body, .lineage = first, .exempt = exempt};
+        json_array_append_new(r->keys, json_string(f->kv[i].key));
+    }
+}
+
+static void measure_items(void *arg)
+{
+    struct run *r = arg;
+    size_t n = json_array_size(r->keys);
+    if (history_limit_select(r->conf.store, r->conf.limit.bytes, r->items, n, &r->e) < 0)
+        return;
+    for (size_t i = 0; i < n; i++)
+        if (r->items[i].excess)
+            json_object_set_new(r->excess, json_string_value(json_array_get(r->keys, i)),
+                                json_true());
+}
+
+static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n);
+
+static void on_measured(void *arg)
+{
+    struct run *r = arg;
+    r->measuring = 0;
+    if (r->e.code || (r->conf.only_over_limit && !json_object_size(r->excess)))
+        run_end(r);
+    else
+        meta_get(r->conf.lineages->m, "lineage/", 1, on_names, r);
 }
 
 static void on_versions(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -295,11 +355,17 @@ static void on_versions(void *arg, int rc, const struct meta_kv *kv, size_t n)
         for (end = i + 1; end < n && !strncmp(kv[end].key, key, (size_t)(slash - key) + 1);)
             end++;
         struct family f = {lineage, kv + i, v + i, drop + i, end - i};
-        thin_family(r, &f);
+        if (r->measuring)
+            add_items(r, &f);
+        else
+            thin_family(r, &f);
     }
     free(v);
     free(drop);
-    on_dropped(r, rc, NULL, 0);
+    if (r->measuring && rc == 0)
+        loop_work(r->conf.loop, measure_items, on_measured, r);
+    else
+        on_dropped(r, rc, NULL, 0);
 }
 
 static void on_heads(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -348,6 +414,9 @@ void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
     *r = (struct run){
         .conf = *c, .names = json_object(), .heads = json_object(), .cb = cb, .arg = arg};
     r->used = json_object();
+    r->keys = json_array();
+    r->excess = json_object();
+    r->measuring = c->limit.bytes > 0;
     r->wake = xcalloc(1, sizeof *r->wake);
     r->wake->data = r;
     uv_async_init(c->loop, r->wake, on_wake);

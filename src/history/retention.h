@@ -3,7 +3,8 @@
  * Kept for ever: what a branch or tag names, and where a kernel stands. Of the rest: all of the
  * last day and the newest RETENTION_NEWEST of each lineage; then the last one of each hour for a
  * week; then the last one of each day. Versions whose parent goes get the nearest ancestor that
- * stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing stays.
+ * stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing stays. Versions that are
+ * not kept for ever must also fit the size limit (history/limit.h).
  */
 #ifndef REITOS_KERNEL_RETENTION_H
 #define REITOS_KERNEL_RETENTION_H
@@ -11,6 +12,7 @@
 #include <uv.h>
 
 #include "base/json.h"
+#include "history/limit.h"
 #include "history/lineage.h"
 #include "store/store.h"
 
@@ -28,6 +30,8 @@ struct retention_conf {
     int64_t cold_s; /* pieces of packs older than this are compressed; 0: none */
     int exact;      /* leave no dead byte behind */
     int keep;       /* all versions: how old they are is not known */
+    struct history_limit limit;
+    int only_over_limit; /* do nothing unless the history exceeds `limit` */
 };
 /* `result`: {dropped, chunks, bytes, dead_chunks, freed, held, missing, unreadable, stuck};
  * borrowed. */

@@ -52,15 +52,23 @@ static const struct version_ref *by_number(const struct ask *a, uint64_t number)
     return version_ref_find(a->refs, a->nrefs, number);
 }
 
+static uint64_t last_saved(const struct ask *a, uint64_t number)
+{
+    const struct version_ref *v = version_ref_find_saved(a->refs, a->nrefs, number);
+    return v ? v->number : 0;
+}
+
 static uint64_t named(const struct ask *a, const char *name)
 {
     size_t digits = strspn(name, "0123456789");
     if (digits && !name[digits])
         return strtoull(name, NULL, 10);
     if (!strcmp(name, "head"))
-        return a->at ? a->at : a->nrefs ? a->refs[a->nrefs - 1].number : 0;
+        return last_saved(a, a->at ? a->at : a->nrefs ? a->refs[a->nrefs - 1].number : 0);
     int64_t n = json_get_int(json_object_get(a->names, "tags"), name, 0);
-    return (uint64_t)(n ? n : json_get_int(json_object_get(a->names, "branches"), name, 0));
+    if (!n)
+        n = json_get_int(json_object_get(a->names, "branches"), name, 0);
+    return last_saved(a, (uint64_t)n);
 }
 
 static const struct version_ref *resolve(struct ask *a, const char *text)
@@ -86,6 +94,16 @@ static const struct version_ref *asked(struct ask *a, const char *key, const cha
         return resolve(a, text);
     }
     return resolve(a, json_is_string(v) ? json_string_value(v) : def);
+}
+
+static int has_state(struct ask *a, const struct version_ref *v)
+{
+    if (v->coalesced)
+        err_set(&a->e, ERR_INVALID,
+                "version %llu has no saved state: its save was coalesced with that of a later "
+                "cell. Use --save-every-cell to prevent this. For other versions, see: reitos log",
+                (unsigned long long)v->number);
+    return !v->coalesced;
 }
 
 /* ---- answers, on the thread pool ---- */
@@ -143,6 +161,9 @@ static json_t *describe(struct ask *a, const struct version_ref *v, const json_t
         json_object_set(o, "restore", restore);
     if (spec)
         json_object_set(o, "kernel", spec);
+    if (v->coalesced)
+        json_object_set_new(o, "coalesced", json_true());
+    json_object_set(o, "includes", json_object_get(record, "includes"));
     return o;
 }
 
@@ -212,7 +233,7 @@ static void do_show(struct ask *a)
         return;
     if (state_tree_names(a->conf.store, &body.tree, &names, &a->e) >= 0) {
         json_t *list = json_array();
-        for (size_t i = 0; i < names.n; i++)
+        for (size_t i = 0; i < names.n && !v->coalesced; i++)
             json_array_append_new(list, name_json(&names.list[i]));
         a->answer = describe(a, v, body.record);
         json_object_set_new(a->answer, "names", list);
@@ -227,7 +248,7 @@ static void do_show(struct ask *a)
 static int has_names(struct ask *a, const struct version_ref *v)
 {
     struct version body = {0};
-    if (version_get(a->conf.store, &v->body, &body, &a->e) < 0)
+    if (!has_state(a, v) || version_get(a->conf.store, &v->body, &body, &a->e) < 0)
         return 0;
     if (!strcmp(json_get_str(body.record, "restore", ""), "replay"))
         err_set(&a->e, ERR_INVALID,
@@ -248,7 +269,10 @@ static void do_diff(struct ask *a)
     struct state_tree_names old = {0}, new = {0};
     if (to->parent || json_object_get(a->question, "from")) {
         from = asked(a, "from", parent);
-        if (!from || names_at(a, from, &old) < 0)
+        if (from && from->coalesced && !json_object_get(a->question, "from") &&
+            last_saved(a, from->number))
+            from = by_number(a, last_saved(a, from->number));
+        if (!from || !has_state(a, from) || names_at(a, from, &old) < 0)
             return;
     }
     if (names_at(a, to, &new) >= 0) {
@@ -330,7 +354,10 @@ static void tell_why(struct ask *a, const struct version_ref *v, const json_t *r
         xasprintf("%s version %llu%s",
                   idle ? "found changed when the kernel was idle, in" : "changed last by",
                   (unsigned long long)v->number, gap ? ", or by " : "");
-    autofree char *said = xasprintf("%s was %s%s", name, own ? here : "changed last by ", before);
+    int shared =
+        json_object_get(record, "includes") && !lists(json_object_get(record, "writes"), name);
+    autofree char *said = xasprintf("%s was %s%s%s", name, own ? here : "changed last by ", before,
+                                    shared ? ", or by a coalesced cell before it" : "");
     json_object_set_new(a->answer, "said", json_string(said));
     if (own)
         json_object_set(a->answer, "cell", json_object_get(record, "cell"));
@@ -567,7 +594,7 @@ static int write_state(struct store *s, const struct chunk_id *body, struct stat
 static void do_verify(struct ask *a)
 {
     const struct version_ref *v = asked(a, "version", "head");
-    if (!v)
+    if (!v || !has_state(a, v))
         return;
     autofd int fd = write_state(a->conf.store, &v->body, NULL, &a->e);
     autojson json_t *missing = json_array();
@@ -639,7 +666,7 @@ static void name_version(struct ask *a, const char *kind)
     const struct version_ref *v = NULL;
     if (json_object_get(a->question, "version")) {
         v = asked(a, "version", "");
-        if (!v) {
+        if (!v || !has_state(a, v)) {
             ask_end(a);
             return;
         }

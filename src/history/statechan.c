@@ -33,6 +33,7 @@ struct statechan {
     int checks;      /* of restored states, under way */
     int64_t told_us; /* that kernels wait */
     int ending;      /* jobs: one that fails at once ends within the end of another */
+    uint64_t saved_bytes;
 };
 
 struct conn {
@@ -47,8 +48,10 @@ struct conn {
     struct list jobs; /* the first one is at work */
     size_t njobs;
     int working;
-    char *failure; /* of the last save; NULL when it was published */
-    int alone;     /* no other node has the last version */
+    char *failure;       /* of the last save; NULL when it was published */
+    int alone;           /* no other node has the last version */
+    int64_t deferred_us; /* since when the kernel has had a deferred save; 0: it has none */
+    int flushing;        /* it has been asked to capture that save */
 };
 
 static void close_poll(uv_handle_t *h)
@@ -186,6 +189,7 @@ static void tell_saved(struct conn *c, const struct statejob *j, const struct er
             json_pack("{s:s,s:I,s:s}", "op", "failed", "seq", (json_int_t)j->seq, "reason", e->msg),
             NULL, 0);
     } else {
+        c->sc->saved_bytes += j->bytes;
         reply(c,
               json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq, "version",
                         (json_int_t)n, "alone", c->alone),
@@ -222,7 +226,8 @@ static void on_spread(void *arg, const struct err *e)
         not_saved(j);
         return;
     }
-    head_publish(c->head, &j->body, j->seq, j->covered, on_published, j);
+    int flags = (j->covered ? PUBLISH_COVERED : 0) | (j->coalesced ? PUBLISH_COALESCED : 0);
+    head_publish(c->head, &j->body, j->seq, flags, on_published, j);
 }
 
 static void on_stored(void *arg)
@@ -273,10 +278,10 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     const struct stateask_image none = {.fd = -1}, *image = j ? &j->image : &none;
     const char *failed = j && j->e.code < 0 ? j->e.msg : NULL;
     uint64_t at = head_version(c->head);
-    json_t *m =
-        json_pack("{s:s,s:s,s:o,s:I,s:s?,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
-                  "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq,
-                  "failed", failed, "covered", head_is_covered(c->head));
+    json_t *m = json_pack(
+        "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head), "head",
+        at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed", failed,
+        "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce);
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
@@ -528,6 +533,7 @@ static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
     j->seq = (uint64_t)seq;
     j->base = json_get_int(m, "base", -1);
     j->covered = json_get_bool(m, "covered", 0);
+    j->due_us = c->deferred_us ? c->deferred_us : sys.mono_us();
     j->record_fd = fds[0];
     j->image_fd = fds[1];
     fds[0] = fds[1] = -1;
@@ -564,6 +570,11 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
         return on_request(c, m, STATEJOB_MOVE, "version");
     if (!strcmp(op, "covered"))
         return on_request(c, m, STATEJOB_COVERED, "seq");
+    if (!strcmp(op, "deferred")) {
+        c->deferred_us = json_get_bool(m, "active", 0) ? sys.mono_us() : 0;
+        c->flushing = 0;
+        return 0;
+    }
     return -1;
 }
 
@@ -700,7 +711,14 @@ void statechan_free(struct statechan *sc)
     unlink(path);
     uv_close((uv_handle_t *)sc->poll, close_poll);
     close(sc->fd);
-    list_foreach(it, &sc->conns) conn_close(container_of(it, struct conn, link));
+    list_foreach(it, &sc->conns)
+    {
+        struct conn *c = container_of(it, struct conn, link);
+        if (c->fd >= 0 && c->njobs > 0)
+            drain(c); /* its last save may be queued in the socket behind a slow one */
+        else
+            conn_close(c);
+    }
     while (!list_empty(&sc->conns) || sc->checks > 0)
         uv_run(sc->conf.loop, UV_RUN_ONCE);
     free(sc->packet);
@@ -723,6 +741,34 @@ json_t *statechan_status(const struct statechan *sc, const char *kernel)
     return json_pack("{s:s,s:I,s:s?,s:I,s:s?}", "lineage", head_lineage(c->head), "version",
                      (json_int_t)head_version(c->head), "branch", head_branch(c->head), "pending",
                      (json_int_t)c->njobs, "failed", c->failure);
+}
+
+uint64_t statechan_saved_bytes(const struct statechan *sc)
+{
+    return sc->saved_bytes;
+}
+
+int statechan_flush(struct statechan *sc, const char *lineage, int64_t until_us)
+{
+    int pending = 0;
+    if (!sc)
+        return 0;
+    list_foreach(it, &sc->conns)
+    {
+        struct conn *c = container_of(it, struct conn, link);
+        if (!c->head || strcmp(head_lineage(c->head), lineage) != 0)
+            continue;
+        if (c->deferred_us && c->deferred_us <= until_us) {
+            if (!c->flushing)
+                reply(c, json_pack("{s:s}", "op", "flush"), NULL, 0);
+            pending = c->flushing = 1;
+        }
+        for (struct list *job = c->jobs.next; job != &c->jobs; job = job->next) {
+            const struct statejob *j = container_of(job, struct statejob, link);
+            pending |= j->kind == STATEJOB_SAVE && j->due_us <= until_us;
+        }
+    }
+    return pending;
 }
 
 void statechan_rewritten(const struct statechan *sc, const char *lineage)

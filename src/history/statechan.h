@@ -22,6 +22,7 @@ struct statechan_conf {
     const char *data; /* absolute folder */
     struct store *store;
     struct lineages *lineages;
+    int coalesce; /* kernels may coalesce large saves */
     /* May be NULL. A version of a kernel is durable (`failed` NULL), or was not saved. */
     void (*saved)(void *arg, const char *kernel, uint64_t version, const char *failed);
     /* May be NULL: there are no other nodes. A version is copied to them before it is published,
@@ -40,6 +41,13 @@ void statechan_free(struct statechan *sc);
 /* What is known of a kernel's state, for people: {version, branch, lineage, connected, pending,
  * last_failure}. New reference; NULL for a kernel that keeps none. */
 json_t *statechan_status(const struct statechan *sc, const char *kernel);
+
+/* Total size of the images saved so far: an estimate of the store's growth. */
+uint64_t statechan_saved_bytes(const struct statechan *sc);
+
+/* Asks the kernels of a lineage to capture deferred saves as soon as no cell runs. Returns 1 until
+ * the cells reported up to `until_us` (monotonic) are durable; poll it. `sc` may be NULL. */
+int statechan_flush(struct statechan *sc, const char *lineage, int64_t until_us);
 
 /* The versions of a lineage were written anew (history/forget.h): its kernels tell all of their
  * next state, and not what differs. `sc` may be NULL. */

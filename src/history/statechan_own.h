@@ -22,6 +22,9 @@ struct statejob {
     struct stateask_image image; /* what a restore reads */
     int64_t base; /* of a save: the one that it tells differences from; < 0: it is whole */
     int covered;
+    int64_t due_us;         /* of a save: when its first cell was reported, monotonic */
+    int coalesced;          /* a save's result: it is only a log entry */
+    size_t bytes;           /* a save's result: the size of its image */
     struct chunk_id before; /* the version of that one */
     struct chunk_id body;   /* a save's result; what a restore reads */
     struct store_batch *batch;

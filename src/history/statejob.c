@@ -15,6 +15,7 @@
 #include "state/version.h"
 
 #define SEALS (F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK)
+#define CHECK_RECORDS 64 /* between releases of the pages that they lie in */
 
 struct statejob *statejob_new(struct store *s, void *owner, enum statejob_kind kind)
 {
@@ -81,6 +82,20 @@ static int read_record(int fd, json_t **ret, struct err *e)
     return rc < 0 ? rc : version_check(*ret, e);
 }
 
+static int check_segment(struct store_batch *b, const struct state_image *img, uint32_t i,
+                         struct err *e)
+{
+    const uint8_t *records = state_image_bytes(img) + state_image_seg(img, i)->offset;
+    struct state_walk walk = {0};
+    int rc;
+    do {
+        uint64_t from = walk.at;
+        rc = state_image_walk(img, i, &walk, CHECK_RECORDS, e);
+        store_stream_consumed(b, records + from, walk.at - from);
+    } while (rc > 0);
+    return rc;
+}
+
 static int put_image(struct store_batch *b, const struct mapped *m, const struct chunk_id *base,
                      struct chunk_id *ret, struct err *e)
 {
@@ -89,28 +104,48 @@ static int put_image(struct store_batch *b, const struct mapped *m, const struct
     if (rc < 0)
         return rc;
     for (uint32_t i = 0; i < state_image_segs(img) && rc == 0; i++)
-        rc = state_image_check(img, i, e);
+        rc = check_segment(b, img, i, e);
     if (rc == 0)
         rc = state_tree_put(b, img, base, ret, e);
     state_image_close(img);
     return rc;
 }
 
+static int put_state(struct statejob *j, const struct chunk_id *base, struct chunk_id *ret,
+                     struct err *e)
+{
+    struct mapped image = {0};
+    if (j->coalesced) {
+        if (!base)
+            return err_set(e, ERR_PROTOCOL, "a coalesced cell needs a base version");
+        *ret = *base; /* a crash at this version restores the last saved state */
+        return 0;
+    }
+    int rc = map_sealed(j->image_fd, SIZE_MAX / 2, &image, e);
+    if (rc < 0)
+        return rc;
+    j->bytes = image.len;
+    store_stream_from(j->batch, image.p, image.len);
+    rc = put_image(j->batch, &image, base, ret, e);
+    store_stream_from(j->batch, NULL, 0);
+    unmap(&image);
+    return rc;
+}
+
 static int save(struct statejob *j, struct err *e)
 {
     autojson json_t *record = NULL;
-    struct mapped image = {0};
     struct version base = {0};
     struct chunk_id tree;
     int rc = read_record(j->record_fd, &record, e);
     if (rc >= 0 && j->base >= 0)
         rc = version_get(j->store, &j->before, &base, e);
     version_free(&base);
-    if (rc < 0 || (rc = map_sealed(j->image_fd, SIZE_MAX / 2, &image, e)) < 0)
+    if (rc < 0)
         return rc;
+    j->coalesced = json_get_bool(record, "coalesced", 0);
     j->batch = store_begin(j->store);
-    rc = put_image(j->batch, &image, j->base >= 0 ? &base.tree : NULL, &tree, e);
-    unmap(&image);
+    rc = put_state(j, j->base >= 0 ? &base.tree : NULL, &tree, e);
     if (rc == 0)
         rc = version_put(j->batch, record, &tree, &j->body, e);
     if (rc == 0)

@@ -21,7 +21,7 @@ elif import('fs').is_dir(blake3_folder / 'c')
   blake3_args = ['-DREITOS_BLAKE3']
 endif
 store_lib = static_library('store', 'gc.c', 'hash.c', 'index.c', 'pack.c', 'pack_scan.c', 'packs.c',
-  'store.c', 'verify.c', c_args: blake3_args, dependencies: [base, zstd, blake3])
+  'store.c', 'stream.c', 'tally.c', 'verify.c', c_args: blake3_args, dependencies: [base, zstd, blake3])
 store = declare_dependency(link_with: store_lib, dependencies: [base, zstd, blake3])
 
 # For other programs: one shared library, its headers and a pkg-config file.

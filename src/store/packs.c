@@ -271,7 +271,7 @@ static int disk_has(struct store *s, uint64_t need, struct err *e)
         uint64_t room = packs_disk_room(s, &reserve);
         if (room < reserve || room - reserve < need)
             return err_set(e, ERR_FULL,
-                           "%s: the disk is full, but for %llu MiB that are left to outputs and "
+                           "%s: the disk is full, except for %llu MiB reserved for outputs and "
                            "notebooks",
                            s->path, (unsigned long long)(room >> 20));
         room -= reserve;

@@ -222,6 +222,7 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
     if (r < 0)
         return err_set(e, r, "hashing a chunk");
     if (store_has(s, b, &n.id)) {
+        store_stream_consumed(b, data, len);
         *ret = n.id;
         return 0;
     }
@@ -237,6 +238,7 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
         r = packs_append_chunk(s, &n, packed.len ? &small : body, packed.len ? 1 : 3, e);
     s->exempt = 0;
     pthread_mutex_unlock(&s->lock);
+    store_stream_consumed(b, data, len);
     if (r == 0)
         *ret = n.id;
     return r;
@@ -301,6 +303,7 @@ int store_put_pieces(struct store_batch *b, const void *data, size_t len, struct
         int r = put_run(b, entries, pieces, n, e);
         if (r < 0)
             return r;
+        store_stream_consumed(b, pieces[0].data, (n - 1) * STORE_PIECE + pieces[n - 1].len);
     }
     return 0;
 }

@@ -73,6 +73,11 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
 int store_put_pieces(struct store_batch *b, const void *data, size_t len, struct chunk_id *ids,
                      struct err *e) WARN_UNUSED;
 size_t store_pieces(size_t len);
+/* Declares that the batch's input lies in a MAP_SHARED file mapping. Puts then release the pages
+ * they have read, so about 40 MiB stay resident. Call it with NULL and 0 before munmap(). */
+void store_stream_from(struct store_batch *b, void *mapping, size_t len);
+/* Reports bytes that the caller read itself. Addresses outside the mapping are ignored. */
+void store_stream_consumed(struct store_batch *b, const void *data, size_t len);
 /* Makes what this batch has put durable. After a failure of the disk (ERR_IO) every open batch
  * fails here: what it had put may be lost, and is put again in a new one. */
 int store_sync(struct store_batch *b, struct err *e) WARN_UNUSED;
@@ -125,6 +130,16 @@ typedef void (*store_visit_fn)(void *visit_arg, const struct chunk_id *id);
 typedef int (*store_roots_fn)(void *arg, store_visit_fn visit, void *visit_arg, struct err *e);
 int store_gc(struct store *s, const struct store_gc_options *o, store_roots_fn roots, void *arg,
              struct store_gc_result *ret, struct err *e) WARN_UNUSED;
+
+/* Measures the stored size of a growing set of roots. A tally belongs to one thread and blocks
+ * garbage collection until it ends. */
+struct store_tally;
+struct store_tally *store_tally_begin(struct store *s);
+/* Adds `root` and returns 1 if that grows the set by at most `max` bytes; otherwise returns 0 and
+ * leaves the set unchanged. Absent chunks count as empty. After an error, only end the tally. */
+int store_tally_add(struct store_tally *t, const struct chunk_id *root, uint64_t max,
+                    uint64_t *ret_bytes, struct err *e) WARN_UNUSED;
+void store_tally_end(struct store_tally *t);
 
 struct store_usage {
     uint64_t chunks, packs;

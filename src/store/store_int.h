@@ -11,6 +11,12 @@
 #define STORE_FORMAT 1
 #define STORE_PACK_BYTES ((uint64_t)256 << 20)
 
+struct stream { /* see store_stream_from() */
+    char *mapping;
+    size_t len;
+    size_t from, to, consumed; /* range and number of the bytes read since the last release */
+};
+
 struct store_batch {
     struct store *store;
     uint32_t generation;
@@ -20,6 +26,7 @@ struct store_batch {
     int alone;
     uint32_t number;
     uint64_t tail, bytes;
+    struct stream stream;
     struct store_batch *next, **link;
 };
 

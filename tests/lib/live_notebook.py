@@ -4,8 +4,10 @@ import json
 import os
 import signal
 import time
+from pathlib import Path
 
 from jupyter_ws import Result, Server
+from waiting import wait_until
 
 
 class Notebook:
@@ -28,6 +30,14 @@ class Notebook:
         assert r.status == status, (code, r.status, [m["content"] for m in r.messages])
         return r
 
+    def start_blocked(self, code="pass"):
+        """Starts a cell that runs `code` and then blocks. Returns its id and a function that releases it."""
+        flag = Path(self.d.home, f"blocked-{self.kid}")
+        request = self.c.execute_async(f"{code}\nimport os, time\nopen({str(flag)!r}, 'w').close()\n"
+                                       f"while os.path.exists({str(flag)!r}): time.sleep(0.01)")
+        wait_until(flag.exists, "the start of the cell")
+        return request, flag.unlink
+
     def text(self, code):
         return self.run(code).text.strip()
 
@@ -47,14 +57,14 @@ class Notebook:
 
     def settle(self, version, limit=1000):
         """Until this version is durable."""
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + 60
         while (self.log(limit)["head"] or 0) < version:
             assert time.monotonic() < deadline, self.log()
             time.sleep(0.02)
 
     def calm(self, compared=True):
         """Until all is durable and, with `compared`, all names have been looked at."""
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 60
         while "(durable)" not in (said := self.text("%reitos status")) or compared and "to be compared" in said:
             assert time.monotonic() < deadline, said
             time.sleep(0.03)
@@ -62,7 +72,7 @@ class Notebook:
 
     def refused(self):
         """Until the daemon has answered all saves, and not saved the last one. What is said of that."""
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 60
         while "NOT saved:" not in (said := self.text("%reitos status")) or "is being saved" in said:
             assert time.monotonic() < deadline, said
             time.sleep(0.03)

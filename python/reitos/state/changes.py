@@ -12,6 +12,7 @@ import re
 import types
 
 from reitos.state import modules
+from reitos.state.coalesce import SaveTooLarge
 from reitos.state.mentions import mentions
 from reitos.state.save import own_modules
 
@@ -204,15 +205,23 @@ class Changes:
             options["stop"] = stop
         return _state.encode(names, fd, options), info, more
 
-    def save(self, names, ambient, fd, code=None):
+    def save(self, names, ambient, fd, code=None, max_bytes=None):
         """Writes an image of what may have changed since the last one, after a cell ran `code` (None: any
-        code). Returns the set of names that were looked at, None if all were."""
+        code). Returns the set of names that were looked at, None if all were. Raises SaveTooLarge if
+        `max_bytes` or more of large buffers have changed."""
+        from reitos import _state
+
+        def check(info):
+            if max_bytes is not None and _state.changed_bytes(self.buffers) >= max_bytes:
+                raise SaveTooLarge
+            return True
+
         touched = mentions([code]) if code is not None and not self.whole else None
         only = None if touched is None else self.begin(names, touched)
         used = self.closed(touched, names) if self.foreign and touched is not None else None
         for left in reversed(range(ROUNDS)):
             names = self.made(names, only)
-            report, info, more = self.encode(names, ambient, fd, only, lambda info: True)
+            report, info, more = self.encode(names, ambient, fd, only, check)
             if report is not None:
                 break
             only = self.closed(only | more & names.keys(), names) if left > 1 else None

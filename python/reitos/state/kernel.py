@@ -27,6 +27,7 @@ from reitos.state import ambient, device_memory, patches, settings, tensors
 from reitos.state.changes import Changes
 from reitos.state.checkout import Held
 from reitos.state.channel import Closed, Descriptor, close_all, memory_file, read_json, seal, sealed_json
+from reitos.state.coalesce import Coalescer, SaveTooLarge, can_share_save
 from reitos.state.effects import Watch, compiled
 from reitos.state.idle import Idle, woken
 from reitos.state.late import OBJECTS_MIN, Late
@@ -42,6 +43,8 @@ REPLY_S = 0.1      # for the threads of ipykernel to send what the cell has said
 WAITING_MAX = 64   # saves under way
 LOOK_S = 0.25      # after a cell, until all names are compared; four times as long after each time,
 LOOK_MAX_S = 300   # up to this
+DEFER_POLL_S = 0.02  # between checks whether a deferred save must be captured
+LARGE_S = 300      # for a large save to become durable
 MEMORY_SHARE = 0.05
 UNSAVED_MAX = 100  # of which the reasons are kept
 NOTES_MAX = 20     # sentences in a record
@@ -127,6 +130,12 @@ class Keeper:
         self.watch = Watch(self.shell)
         self.slept = os.environ.pop("REITOS_SLEPT", None)  # for so many seconds, not crashed
         self.idle = None
+        self.coalescer = Coalescer()
+        self.may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
+        self.deferred = False  # completed cells have large changes that are not captured yet
+        self.stopping = False  # a shutdown was requested
+        self.last_looked = None  # `looked` of the last record with state
+        self.durable_cell = None  # count of the last cell whose changes are all durable
 
     # ---- what a user may ask ----
 
@@ -134,7 +143,8 @@ class Keeper:
         if self.on_loop():
             self.link.take_in()
         return {"lineage": self.lineage, "version": self.version, "connected": self.link.welcomed,
-                "under_way": [(s.cell.count, s.bytes) for s in self.waiting.values()],
+                "under_way": [(s.cell.count, s.bytes) for s in self.waiting.values() if not s.cell.coalesced],
+                "durable_cell": self.durable_cell,
                 "unsaved": list(self.unsaved), "complaint": self.complaint, "off": self.off,
                 "covered": self.covered, "alone": self.alone, "missing": missing_of(self.changes.report)}
 
@@ -142,6 +152,8 @@ class Keeper:
         """See Link.ask()."""
         if not self.on_loop():
             raise Refusal("this command is not available in a subshell or thread; run it in a cell")
+        if self.writing_large():  # the daemon answers in order, which may exceed the usual timeout
+            self.durable(self.seq, LARGE_S)
         return self.link.ask(what, **arguments)
 
     def load_version(self, version, shell=None, here=None, names=(), **options):
@@ -164,6 +176,7 @@ class Keeper:
         if self.restored is not None:
             self.restored.past, self.restored.report = True, {}
         self.behind = 0, -1, ""
+        self.durable_cell, self.last_looked = None, []
         self.ran.clear()
         if not self.link.welcomed:
             return  # it is told after the next welcome
@@ -226,7 +239,11 @@ class Keeper:
         if self.link.refused:
             return
         if self.restore:
-            self.begin_restored()
+            gate.set_save_pending(True)
+            try:
+                self.begin_restored()
+            finally:
+                gate.set_save_pending(False)
         if not self.link.welcomed:
             self.link.lose("the daemon does not answer")
         self.take_place()
@@ -240,6 +257,9 @@ class Keeper:
         for kind in ("comm_open", "comm_msg", "comm_close"):  # they run code of the notebook
             if kind in handlers:
                 handlers[kind] = self.watched(handlers[kind])
+        for table in handlers, getattr(self.app.kernel, "control_handlers", {}):
+            if "shutdown_request" in table:
+                table["shutdown_request"] = self.after_flush(table["shutdown_request"])
         if self.changes.late is not None:
             for table in handlers, getattr(self.app.kernel, "control_handlers", {}):
                 table.update({kind: self.with_names(table[kind]) for kind in LOOKING if kind in table})
@@ -252,7 +272,7 @@ class Keeper:
             restored = random.getstate()  # IPython draws its tip of the day
             info = dict(plain.fget(kernel))
             random.setstate(restored)
-            if self.lineage is not None and not self.link.refused:
+            if self.link.accepted and not self.link.refused:
                 info["supported_features"] = [*info.get("supported_features", ()), FEATURE]
             return info
 
@@ -437,7 +457,9 @@ class Keeper:
                 self.restored.past = True
             save = self.waiting.pop(seq)
             save.close()
-            self.behind = max(self.behind[0], save.cell.count + save.cell.done), *self.behind[1:]
+            self.note_durable(save)
+        elif op == "flush":
+            self.coalescer.urgent = self.deferred
         elif op == "failed" and seq in self.waiting:
             self.drop(seq, message.get("reason", ""))
         elif op == "checked":
@@ -447,6 +469,12 @@ class Keeper:
         elif op == "rewritten":  # a name was erased from the versions
             self.changes.forget()
         close_all(files)
+
+    def note_durable(self, save):
+        if not save.cell.coalesced:
+            self.durable_cell = save.cell.count - (not save.cell.done)
+            self.behind = max(self.behind[0], self.durable_cell + 1), *self.behind[1:]
+            self.coalescer.note_durable(save.seq)
 
     def tell_damaged(self):
         """Large arrays that were restored have been compared with their digests."""
@@ -458,6 +486,9 @@ class Keeper:
 
     def on_welcome(self, message, files):
         self.lineage, self.unread = message.get("lineage"), message.get("failed")
+        self.coalescer.enabled = self.may_coalesce and message.get("coalesce", False)
+        if self.deferred and self.coalescer.enabled:
+            self.link.channel.send({"op": "deferred", "active": True})
         known = message.get("seq") or 0
         if known < self.moved:  # the daemon has been another since then
             self.link.channel.send({"op": "at", "version": self.version, "seq": self.moved})
@@ -472,6 +503,7 @@ class Keeper:
         for save in list(self.waiting.values()):
             if save.seq <= (message.get("seq") or 0):
                 self.waiting.pop(save.seq).close()
+                self.note_durable(save)
             else:
                 self.transmit(save)
 
@@ -502,11 +534,10 @@ class Keeper:
             self.ran.append(None)
         self.busy = self.silent = True
         device_memory.reset_limits()
-        if self.due is not None:
-            self.save_due()
         request = self.app.kernel.get_parent("shell")
+        if self.due is not None:
+            self.save_due(self.coalesce if can_share_save(request) else None)
         self.mark.set_request((request.get("header") or {}).get("msg_id", "-"))
-        see_devices((request.get("metadata") or {}).get("reitos", {}).get("devices", ()))
 
     def on_post_execute(self):
         if self.silent and self.on_loop():
@@ -549,7 +580,7 @@ class Keeper:
                 self.due = Cell(source, self.began, result, self.shell)
                 gate.set_save_pending(True)
                 later = self.loop.call_soon if self.on_loop() else self.loop.call_soon_threadsafe
-                later(self.save_due)
+                later(self.save_due, self.defer)
             self.count = self.shell.execution_count
             if result is not None and isinstance(result.error_in_exec, NameError) and self.on_loop():
                 self.hint(getattr(result.error_in_exec, "name", None))
@@ -562,6 +593,8 @@ class Keeper:
             self.need_all()  # it was asked for in a way that nobody has foreseen
             self.show(f"{name} had not been loaded yet and is available now: run the cell again.", True)
             return
+        if self.writing_large():
+            return  # the hint is not worth the wait
         with contextlib.suppress(Refusal, Closed):
             known = self.ask("log", limit=1)[0]
             v = max((v for branch, v in known["branches"].items() if branch != known["branch"]), default=None)
@@ -569,7 +602,8 @@ class Keeper:
                 self.show(f"{name} is in version {v} of this notebook, from another run of its kernel: "
                           f"run `%reitos checkout {v}` to restore that state.", False)
 
-    def save_due(self):
+    def save_due(self, postpone=None):
+        """`postpone(cell)` is called instead of a large save that may be deferred."""
         cell, self.due = self.due, None
         if cell is None or self.link.refused or not self.link.mine():
             gate.set_save_pending(False)
@@ -577,13 +611,18 @@ class Keeper:
         with self.shielded():
             try:
                 self.let_reply_go()
-                self.save(cell)
+                if not (postpone and self.may_defer()):
+                    self.save(cell)
+                elif self.deferred or not self.save(cell, self.coalescer.large_bytes):
+                    self.set_deferred(True)
+                    postpone(cell)
+                    return
                 device_memory.refresh_mirrors()
             except BaseException as e:  # a reducer of the notebook may raise anything
                 self.log_error(f"cell [{cell.count}] is not saved")
                 self.not_saved(cell, text_of(e))
             finally:
-                gate.set_save_pending(False)
+                gate.set_save_pending(self.due is not None)
 
     def let_reply_go(self):
         """The reply and the output are sent by threads of ipykernel's, which wait for the interpreter while
@@ -622,15 +661,19 @@ class Keeper:
         """Names, and what belongs to the process."""
         return self.names(), ambient.capture(self.shell)
 
-    def save(self, cell):
-        if not self.room():
+    def save(self, cell, max_bytes=None):
+        """False: nothing was done, because `max_bytes` or more have changed."""
+        if not self.room(self.coalescer.size if max_bytes or self.stopping else 0):
             self.not_saved(cell, "the daemon does not keep up")
-            return
-        image, whole = memory_file("state"), self.changes.whole
+            return True
+        image, whole, started = memory_file("state"), self.changes.whole, time.monotonic()
         try:
             cell.names = self.watch.fields()
-            looked = self.changes.save(*self.captured(), image, self.code())
-            self.send(cell, image, whole, looked)
+            looked = self.changes.save(*self.captured(), image, self.code(), None if whole else max_bytes)
+            self.send(cell, image, whole, looked, started)
+        except SaveTooLarge:
+            os.close(image)
+            return False
         except BaseException:
             os.close(image)
             self.changes.forget()
@@ -639,8 +682,9 @@ class Keeper:
         self.last, self.look_after = cell, self.look_begin
         self.context = contextvars.copy_context()  # options of NumPy are in it
         self.look_soon()
+        return True
 
-    def send(self, cell, image, whole, looked):
+    def send(self, cell, image, whole, looked, started):
         """Takes the image over. `whole`: it needs no other; `looked`: names that were compared, None: all."""
         seal(image)
         self.held.saw(self.changes.report, self.shell.user_ns, cell)
@@ -650,17 +694,97 @@ class Keeper:
             record["looked"] = sorted({*looked, *self.untouched()})
         if self.changes.again:
             record["restored"] = sorted(self.changes.again)
+        if self.coalescer.cells:
+            record["includes"] = self.coalescer.cells
+        self.covered, self.last_looked = looked is None, record.get("looked")
+        save = self.enqueue(cell, notes, record, image, whole)
+        self.coalescer.note_captured(save.seq, save.bytes, started)
+        self.set_deferred(False)
+
+    def enqueue(self, cell, notes, record, image, whole):
         record = sealed_json(record)
-        self.covered = looked is None
         base, self.seq = None if whole else self.seq, self.seq + 1
         save = self.waiting[self.seq] = Save(self.seq, base, self.covered, cell, notes, record, image)
         self.transmit(save)
         self.link.reach()
+        return save
 
     def untouched(self):
         """Names of the restored state that nobody can have changed: they are not made yet."""
         late = self.changes.late
         return [n for n in late.left if late.report[n][0] == "exact"] if late else ()
+
+    # ---- coalesced saves (coalesce.py) ----
+
+    def may_defer(self):
+        if self.deferred:
+            self.link.take_in()  # the daemon may have asked for a flush, or reported a failure
+        return (self.coalescer.may_defer() and self.link.welcomed and not self.changes.whole
+                and len(self.waiting) < WAITING_MAX and not self.stopping and not gate.wanted())
+
+    def set_deferred(self, deferred):
+        if deferred == self.deferred:
+            return
+        self.deferred = deferred
+        self.mark.set_deferred(deferred)
+        if self.link.welcomed:
+            try:
+                self.link.channel.send({"op": "deferred", "active": deferred})
+            except (Closed, OSError) as e:
+                self.link.lose(str(e))
+
+    def defer(self, cell):
+        """Saves the cell unless another one starts within a moment."""
+        def poll():
+            if self.due is not cell:
+                return
+            if time.monotonic() < deadline and self.may_defer():
+                self.loop.call_later(DEFER_POLL_S, poll)
+            else:
+                self.save_due()
+
+        deadline = time.monotonic() + self.coalescer.idle_delay
+        self.due, self.context = cell, contextvars.copy_context()
+        self.loop.call_soon(poll)
+
+    def coalesce(self, cell):
+        """Logs the cell and leaves its changes to the next save."""
+        cell.coalesced, cell.names = True, self.watch.fields()
+        record = {**cell.record(["no saved state: coalesced with a later cell"]), **cell.names,
+                  "coalesced": True}
+        if self.last_looked is not None:  # a crash restores the last state with this record
+            record["looked"] = self.last_looked
+        self.enqueue(cell, [], record, memory_file("state"), False)
+        self.coalescer.cells.append(cell.count)
+
+    def writing_large(self):
+        return self.coalescer.seq in self.waiting
+
+    def flush_large_saves(self):
+        """Captures a deferred save now. Returns whether a large save is still being written."""
+        if self.deferred and self.on_loop():
+            if self.due is not None:
+                self.context.copy().run(self.save_due)
+            elif not self.off:
+                self.savepoint(0)
+        return self.writing_large()
+
+    def after_flush(self, handler):
+        """For a shutdown request, which may come on the control thread."""
+        async def flush(deadline):
+            while self.deferred and self.busy and time.monotonic() < deadline:
+                await asyncio.sleep(DEFER_POLL_S)  # the shim has interrupted the cell
+            self.flush_large_saves()
+
+        async def handle(*args):
+            self.stopping = True
+            if self.deferred or self.coalescer.seq and not self.busy:  # it may be deferring right now
+                flushed = asyncio.run_coroutine_threadsafe(flush(time.monotonic() + ROOM_S), self.loop)
+                await asyncio.wait([asyncio.wrap_future(flushed)], timeout=ROOM_S)
+            found = handler(*args)
+            return await found if inspect.isawaitable(found) else found
+
+        return handle
 
     # ---- what cells do not tell ----
 
@@ -677,7 +801,8 @@ class Keeper:
         if not self.link.mine() or self.link.refused or self.off or self.last is None:
             return
         ready = (not self.busy and self.due is None and self.link.welcomed and not self.waiting
-                 and self.changes.late is None and device_memory.lifted_limit is None)
+                 and self.changes.late is None and device_memory.lifted_limit is None
+                 and not gate.comparison_needs_lease())
         if ready and (self.complaint or not self.changes.whole):  # else there is nothing to compare with
             with self.shielded():
                 try:
@@ -693,14 +818,15 @@ class Keeper:
     def compare(self, process=False, cell=None):
         """Saves what differs from the last state. `process`: also when only the state of the process does.
         `cell`: one that runs, and would like to know at once."""
+        self.flush_large_saves()
         self.need_all()
-        image, whole = memory_file("state"), self.changes.whole
+        image, whole, started = memory_file("state"), self.changes.whole, time.monotonic()
         selector = getattr(self.loop, "_selector", None)
         stop = selector.fileno() if cell is None and hasattr(selector, "fileno") else None
         try:
             changed = self.changes.look(*self.captured(), image, stop, process)
             if changed:
-                self.send(cell or Background(self.last, changed), image, whole, None)
+                self.send(cell or Background(self.last, changed), image, whole, None, started)
                 image = None
         finally:
             if image is not None:
@@ -723,12 +849,13 @@ class Keeper:
         except (Closed, OSError) as e:
             self.link.lose(str(e))
 
-    def room(self):
-        """Makes room for one more save: waits for the daemon, or drops the oldest while there is none."""
+    def room(self, extra=0):
+        """Makes room for one more save: waits for the daemon, or drops the oldest while there is none.
+        `extra`: bytes allowed beyond the limit, so that a small or final save need not wait for a large one."""
         deadline, link = time.monotonic() + ROOM_S, self.link
         if self.limit is None:
             self.limit = memory_limit() * MEMORY_SHARE
-        while self.waiting and (len(self.waiting) >= WAITING_MAX or self.bytes() >= self.limit):
+        while self.waiting and (len(self.waiting) >= WAITING_MAX or self.bytes() >= self.limit + extra):
             if not link.welcomed:
                 self.drop(next(iter(self.waiting)), "the daemon was unreachable")
                 continue  # and all that build on it: the next one is whole
@@ -776,6 +903,8 @@ class Keeper:
     # ---- what is said ----
 
     def not_saved(self, cell, why):
+        if self.due is None:
+            self.set_deferred(False)
         if self.complaint != why:
             self.tell(f"State not saved after [{cell.count}]: {why}.", True)
         self.complaint = why
@@ -805,13 +934,6 @@ class Keeper:
         self.log(f"{text}\n{traceback.format_exc()}")
 
 
-def see_devices(ids):
-    """CUDA reads the variable once, when it is used first."""
-    gpus = [d for d in ids if not d.startswith("sim:")]
-    if gpus and gate.epoch() is None:  # the gate selects devices itself
-        ambient.given("CUDA_VISIBLE_DEVICES", ",".join(gpus))
-
-
 def log(fd, text):
     """To the kernel's log; Python's own stderr is shown in cells."""
     with contextlib.suppress(OSError):
@@ -828,6 +950,7 @@ def attach(app, path, restore, log_fd):
     except FileNotFoundError:
         made.link.refused = f"no daemon is listening at {path}"
         log(log_fd, f"no state is kept: {made.link.refused}")
+    gate.follow_leases(app.shell, ambient.given)
     keeper = None if made.link.refused else made
     magics.register(app.shell, keeper, made.link.refused or "")
     return keeper is not None

@@ -25,6 +25,7 @@ class Link:
         self.pid = os.getpid()
         self.channel, self.welcomed = None, False
         self.refused = None    # why the daemon wants nothing from us; it is not tried again
+        self.accepted = False  # a daemon has accepted a connection; its welcome may come later
         self.outage = False    # it has been noted that the daemon is away
         self.timer = None      # of the next attempt
         self.stalled = False   # the daemon did not keep up: not waited for again until it says something
@@ -39,6 +40,7 @@ class Link:
         self.channel = Channel(self.path)
         self.channel.send(self.hello())
         self.loop.add_reader(self.channel.fileno(), self.on_readable)
+        self.accepted = True
 
     def reach(self, but=()):
         """Connects if that is possible at once, to be welcomed later. Errors of the kind `but` are raised."""

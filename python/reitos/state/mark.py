@@ -71,8 +71,10 @@ class Mark:
         mark = self
         self.memory = self.before = None
         self.deaths, text = [], ""
+        self.path = path
         if not path:
             return
+        self.set_deferred(False)
         with contextlib.suppress(OSError, ValueError), open(path + ".old", "rb") as f:
             f.seek(self.REQUEST)
             data = f.read()
@@ -95,6 +97,12 @@ class Mark:
         data = text.encode("utf-8", "replace")[:end - at - 1]
         if self.memory is not None:
             self.memory[at:at + len(data) + 1] = data + b"\0"
+
+    def set_deferred(self, deferred):
+        """While this file exists, the shim allows a shutdown time to capture a save."""
+        if self.path:
+            with contextlib.suppress(OSError):  # the usual deadline applies then
+                os.link(self.path, self.path + ".deferred") if deferred else os.unlink(self.path + ".deferred")
 
     def set_request(self, text):
         self.put(0, text, self.REQUEST)

@@ -4,6 +4,7 @@ state_files = files(
   'changes.py',
   'channel.py',
   'checkout.py',
+  'coalesce.py',
   'effects.py',
   'errors.py',
   'hooks.py',

@@ -29,6 +29,7 @@ class Cell:
 
     names = {}  # what it read, bound and did: reitos.state.effects
     done = True
+    coalesced = False  # it has a log entry, and a later save includes its changes
 
     def __init__(self, source, began, result, shell):
         ended = time.time(), time.monotonic()

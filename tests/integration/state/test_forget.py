@@ -102,7 +102,7 @@ def test_name_is_gone_from_disk(nb):
     assert nb.text("print(a, 'text' in globals())") == "[1, 2] False"  # key is not saved, and so stays
     nb.run("%reitos checkout 5")
     assert nb.text("print(a, b is a, c)") == "[1, 2, 3] True 5"
-    assert "all sound" in cli(nb, "store", "verify")
+    assert "no errors" in cli(nb, "store", "verify")
     assert "no version has a variable key" in nb.run("%reitos forget key", status="error").text
 
 
@@ -159,7 +159,7 @@ def test_version_is_erased(nb):
     assert "no tag is called nope" in cli(nb, "tag", nb.name, "-d", "nope", rc=1)
     assert found(nb.d.data, SMALL)
     assert "a kernel is at version 4" in cli(nb, "forget", "4", nb.name, rc=1)
-    assert "version 2 is erased" in cli(nb, "forget", "2", nb.name)
+    assert "Erased version 2" in cli(nb, "forget", "2", nb.name)
     assert not found(nb.d.data, SMALL)
     log = nb.log()
     assert {v["version"]: v["parent"] for v in log["versions"]} == {1: None, 3: 1, 4: 3} and log["tags"] == {}
@@ -177,15 +177,15 @@ def test_which_notebook_is_meant(nb, tmp_path):
     work, file = os.path.join(nb.d.root, "work"), os.path.join(nb.d.root, nb.name)
     os.makedirs(work)
     for stops in False, True:
-        assert "no version of it" in cli(nb, "log", nb.name, rc=1, cwd=work)
-        assert "no version of it" in cli(nb, "forget", "3", nb.name, rc=1, cwd=work)
+        assert "no saved versions" in cli(nb, "log", nb.name, rc=1, cwd=work)
+        assert "no saved versions" in cli(nb, "forget", "3", nb.name, rc=1, cwd=work)
         assert f"not in the served folder, {nb.d.root}" in cli(nb, "forget", "1", nb.name, rc=1, cwd=tmp_path)
         assert "a = 3" in cli(nb, "log", "../" + nb.name, cwd=work)
         assert "a = 3" in cli(nb, "log", file, cwd=tmp_path)
         assert "a = 3" in cli(nb, "log", nb.kid, cwd=tmp_path)
         if not stops:
             nb.d.stop()
-    assert "no kernel that has saved a version" in cli(nb, "log", "no", rc=1)
+    assert "a kernel with saved versions" in cli(nb, "log", "no", rc=1)
 
 
 def test_next_version_is_not_blamed(nb):
@@ -237,7 +237,7 @@ def test_deleted_notebook(nb):
     """The next one of its name begins anew; who goes on with the old one has it again."""
     run(nb, "x = 1", "x = 2")
     nb.server.api("DELETE", f"api/contents/{nb.name}", expect=204)
-    assert "no version of it has been saved" in cli(nb, "log", nb.name, rc=1)
+    assert "no saved versions" in cli(nb, "log", nb.name, rc=1)
     nb.run("x += 1")
     nb.settle(3)
     assert "x += 1" in cli(nb, "log", nb.name)

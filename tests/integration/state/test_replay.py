@@ -100,7 +100,7 @@ def test_each_cell_is_a_version(nb):
     newest = nb.log()["versions"][0]
     assert newest["restore"] == "replay" and newest["kernel"] == "bash" and newest["execution_count"] == 3
     assert "echo $x" in nb.reitos("log", nb.name)
-    assert "restored by: reitos replay" in nb.reitos("show", nb.name, "3")
+    assert "restore with: reitos replay" in nb.reitos("show", nb.name, "3")
     assert "no saved variables" in nb.reitos("diff", nb.name, code=2)
     r = nb.server.api("GET", f"reitos/api/kernels/{nb.kid}/versions?what=diff")
     assert r.status_code == 400 and "no saved variables" in r.json()["message"]
@@ -225,7 +225,7 @@ def test_python_without_extension(shared):
     assert r.text == "[1, 3]\n" and r.reply["execution_count"] == 2  # a replay does not count
     n.server.stop_kernel(n.kid)
     n = Bash(shared, "plain.ipynb")
-    assert "version 1 is of a kernel plain" in n.reitos("replay", n.name, "1", code=2)
+    assert "version 1 was saved by kernel type plain" in n.reitos("replay", n.name, "1", code=2)
     n.server.stop_kernel(n.kid)
 
 
@@ -242,5 +242,5 @@ def test_python_has_nothing_to_replay(shared):
     n = Notebook(shared, "python.ipynb")
     n.run("x = 1")
     r = n.server.api("POST", f"reitos/api/kernels/{n.kid}/replay", {})
-    assert r.status_code == 409 and "keeps its state" in r.json()["message"]
+    assert r.status_code == 409 and "saves its state" in r.json()["message"]
     n.server.stop_kernel(n.kid)

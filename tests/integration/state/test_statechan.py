@@ -246,7 +246,7 @@ def test_questions(daemon, peer):
     assert "kept" in cli(daemon, "log", p.kernel)
     assert "x.append(2)" in cli(daemon, "show", p.kernel, "kept")
     assert "no version nothing" in cli(daemon, "show", p.kernel, "nothing", rc=1)
-    assert "no version of it" in cli(daemon, "log", "none.ipynb", rc=1)
+    assert "no saved versions" in cli(daemon, "log", "none.ipynb", rc=1)
 
 
 def age_versions(data, days):
@@ -300,7 +300,7 @@ def test_collection_beside_saves(daemon_factory):
         assert p.recv()[0]["version"] == i + 1
     assert p.ask("verify", version=1)[0]["missing"] == []
     p.close()
-    assert "all sound" in cli(d, "store", "verify")
+    assert "no errors" in cli(d, "store", "verify")
 
 
 def test_quota(daemon_factory):

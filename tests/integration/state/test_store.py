@@ -53,7 +53,7 @@ def test_example(keep, store):
 def test_du_and_verify(store):
     folder, _ = store
     assert json.loads(run(BUILD / "reitos", "store", "du", folder, "-o", "json"))["chunks"] == 3
-    assert run(BUILD / "reitos", "store", "verify", folder) == "3 chunks, all sound\n"
+    assert run(BUILD / "reitos", "store", "verify", folder) == "3 chunks, no errors\n"
     assert "CHUNKS" in run(BUILD / "reitos", "store", "du", folder)
 
 
@@ -66,12 +66,12 @@ def test_damage_is_named(store):
     done = subprocess.run([BUILD / "reitos", "store", "verify", folder, "-o", "json"],
                           capture_output=True, text=True)
     faults = json.loads(done.stdout)["faults"]
-    assert done.returncode == 1 and "faults found: 1" in done.stderr
+    assert done.returncode == 1 and "errors found: 1" in done.stderr
     assert [f["chunk"] for f in faults] == [names[0]] and "damaged" in faults[0]["fault"]
 
 
 def test_wrong_use(tmp_path):
-    assert "the actions are" in run(BUILD / "reitos", "store", "empty", tmp_path, status=2)
+    assert "unknown action" in run(BUILD / "reitos", "store", "empty", tmp_path, status=2)
     message = run(BUILD / "reitos", "store", "du", tmp_path, status=1)
     assert str(tmp_path / "format") in message
     assert list(tmp_path.iterdir()) == []  # looking makes nothing

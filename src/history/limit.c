@@ -1,0 +1,124 @@
+#include "history/limit.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "base/json.h"
+#include "base/sys.h"
+
+#define MIB_MAX ((int64_t)1 << 40)
+#define FILE_MAX 4096
+
+static int write_default(const char *path, struct err *e)
+{
+    autofree char *text = xasprintf("{\"mib\": %d, \"since\": %lld}\n", HISTORY_LIMIT_DEFAULT_MIB,
+                                    (long long)sys.wall_us());
+    return fs_write_path(path, text, strlen(text), 0600, e);
+}
+
+static bool is_absent(const char *path)
+{
+    return access(path, F_OK) < 0 && errno == ENOENT;
+}
+
+static int read_default(const char *path, struct history_limit *ret, struct err *e)
+{
+    autobuf struct buf text = BUF_INIT(FILE_MAX);
+    autojson json_t *value = NULL;
+    if (is_absent(path)) {
+        *ret = (struct history_limit){0};
+        return 0;
+    }
+    int rc = fs_read_path(path, FILE_MAX, &text, e);
+    if (rc < 0)
+        return rc;
+    rc = json_parse(buf_str(&text), text.len, &value, NULL);
+    int64_t mib = json_get_int(value, "mib", -1);
+    if (rc < 0 || mib < 0 || mib > MIB_MAX)
+        return err_set(e, ERR_INVALID, "%s is malformed; remove it or set --history-limit", path);
+    *ret = (struct history_limit){(uint64_t)mib << 20, json_get_int(value, "since", 0)};
+    return 0;
+}
+
+int history_limit_load(const char *data, const char *option, struct history_limit *ret,
+                       struct err *e)
+{
+    autofree char *path = xasprintf("%s/history-limit.json", data);
+    autofree char *store = xasprintf("%s/store/format", data);
+    int rc = is_absent(store) && is_absent(path) ? write_default(path, e) : 0;
+    if (rc < 0)
+        return rc;
+    if (!strcmp(option, "auto"))
+        return read_default(path, ret, e);
+    char *end;
+    long long mib = strtoll(option, &end, 10);
+    if (end == option || *end || mib < 0 || mib > MIB_MAX)
+        return err_set(e, ERR_INVALID, "--history-limit must be a number of MiB or auto");
+    *ret = (struct history_limit){.bytes = (uint64_t)mib << 20};
+    return 0;
+}
+
+struct share {
+    size_t first, end; /* the lineage's items that are still undecided */
+    uint64_t bytes;    /* granted so far */
+};
+
+static struct share *find_smallest_share(struct share *shares, size_t n)
+{
+    struct share *smallest = shares;
+    for (size_t i = 1; i < n; i++)
+        if (shares[i].bytes < smallest->bytes)
+            smallest = &shares[i];
+    return smallest;
+}
+
+/* The lineage with the fewest bytes so far adds its newest undecided version, if that fits. */
+static int distribute_bytes(struct store_tally *tally, uint64_t left, struct history_item *items,
+                            size_t n, struct err *e)
+{
+    autofree struct share *shares = xcalloc(n + 1, sizeof *shares);
+    size_t active = 0;
+    for (size_t i = 0; i < n; i++) {
+        if (i == 0 || items[i].lineage != items[i - 1].lineage)
+            shares[active++].first = i;
+        shares[active - 1].end = i + 1;
+    }
+    while (active > 0) {
+        struct share *share = find_smallest_share(shares, active);
+        struct history_item *item = &items[--share->end];
+        uint64_t bytes = 0;
+        int fits = item->exempt ? 1 : store_tally_add(tally, &item->body, left, &bytes, e);
+        if (fits < 0)
+            return fits;
+        assert(bytes <= left);
+        item->excess = !fits;
+        left -= bytes;
+        share->bytes += bytes;
+        if (share->end == share->first)
+            *share = shares[--active];
+    }
+    return 0;
+}
+
+int history_limit_select(struct store *s, uint64_t bytes, struct history_item *items, size_t n,
+                         struct err *e)
+{
+    struct store_usage usage;
+    store_usage(s, &usage);
+    if (usage.stored <= bytes)
+        return 0;
+    struct store_tally *tally = store_tally_begin(s);
+    uint64_t exempt_bytes;
+    int rc = 0;
+    for (size_t i = 0; i < n && rc >= 0; i++)
+        if (items[i].exempt)
+            rc = store_tally_add(tally, &items[i].body, UINT64_MAX, &exempt_bytes, e);
+    if (rc >= 0)
+        rc = distribute_bytes(tally, bytes, items, n, e);
+    store_tally_end(tally);
+    return rc;
+}

@@ -1,0 +1,40 @@
+/* The size limit of version history (--history-limit).
+ *
+ * The limit applies to chunks that only prunable versions refer to. Notebooks share it fairly, so
+ * that one large model does not displace the history of small notebooks.
+ *
+ * Any thread; calls block on the disk.
+ */
+#ifndef REITOS_HISTORY_LIMIT_H
+#define REITOS_HISTORY_LIMIT_H
+
+#include <stdbool.h>
+
+#include "store/store.h"
+
+#define HISTORY_LIMIT_DEFAULT_MIB 8192
+
+struct history_limit {
+    uint64_t bytes; /* 0: no limit */
+    /* Older versions are exempt, so a new node does not prune the past of an existing cluster. */
+    int64_t since_us;
+};
+
+/* Resolves `option`: MiB, or "auto" for the default in <data>/history-limit.json. That file is
+ * created only in a data folder without a store, so call this before store_open(). Errors:
+ * ERR_INVALID for a malformed option or file, and those of the disk. */
+int history_limit_load(const char *data, const char *option, struct history_limit *ret,
+                       struct err *e) WARN_UNUSED;
+
+struct history_item {
+    struct chunk_id body;
+    size_t lineage; /* any number that is equal within a lineage */
+    bool exempt;
+    bool excess; /* the result: the version does not fit */
+};
+
+/* Sets `excess`. Items are grouped by lineage, oldest first. Errors: those of store_get(). */
+int history_limit_select(struct store *s, uint64_t bytes, struct history_item *items, size_t n,
+                         struct err *e) WARN_UNUSED;
+
+#endif
