@@ -103,6 +103,8 @@ class Idle:
 
     async def answer(self, content):
         try:
+            if self.keeper.flush_large_saves():
+                return {"reason": "", "saving": True}
             reasons = self.reasons(content.get("wanted", False))
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()

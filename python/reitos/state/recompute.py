@@ -16,6 +16,7 @@ from io import open  # the notebook may wrap the builtin one
 from reitos import _state
 from reitos.state import ambient, modules
 from reitos.state.channel import memory_file
+from reitos.state.coalesce import expand_history
 from reitos.state.effects import ANYTHING, compiled, used
 from reitos.state.names import user_names
 
@@ -48,6 +49,8 @@ class Cell:
         reads = set(v.get("reads") or ())
         self.reads = reads - {ANYTHING} | self.words() if ANYTHING in reads or "writes" not in v else reads
         self.effects, self.notes = v.get("effects") or {}, v.get("notes") or ()
+        self.coalesced = bool(v.get("coalesced"))
+        self.shares_save = self.coalesced or bool(v.get("includes"))
         self.own = bool(OWN.fullmatch(self.source))
         self.gap = self.version - (self.parent or 0) > 1  # there may have been versions in between
 
@@ -67,7 +70,7 @@ class Cell:
 def cells_of(versions):
     """Of a line of versions, oldest first: one Cell for each that ran."""
     cells = []
-    for c in map(Cell, versions):
+    for c in map(Cell, expand_history(versions)):
         last = cells[-1] if cells else None
         if last and c.kind == "idle":
             last.add(c)
@@ -75,6 +78,7 @@ def cells_of(versions):
         elif last and last.kind == "savepoint" and (last.count, last.source) == (c.count, c.source):
             c.add(last)
             c.parent = last.parent
+            c.shares_save |= last.shares_save
             cells[-1] = c
         else:
             cells.append(c)
@@ -150,6 +154,11 @@ class Planner:
         chosen = {self.maker(n, len(self.cells)) for n in names}
         while True:
             first = min(chosen)
+            while first and self.cells[first - 1].coalesced:  # it has no state to start from
+                first -= 1
+                chosen.add(first)
+            if not first and not self.whole and self.cells[0].shares_save:
+                raise Earlier
             self.add_concerned(chosen, names, first)
             lacking = self.lacking(chosen, first)
             if not lacking:

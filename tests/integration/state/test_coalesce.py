@@ -123,7 +123,7 @@ def test_saves_at_once(nb, how):
         nb.run("%reitos tag t")
         version = "t"
     elif how == "command":
-        reitos(nb.d, "tag", "t", nb.name)
+        reitos(nb.d, "tag", nb.name, "t")
         version = "t"
     elif how == "savepoint":
         version = nb.text("import reitos; print(reitos.savepoint())")
@@ -189,5 +189,5 @@ def test_resumable_run_saves_every_cell(shared):
     Path(shared.root, "run.ipynb").write_text(
         json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 4}))
     reitos(shared, "run", "run.ipynb", "--resume")
-    versions = json.loads(reitos(shared, "log", "run.out.ipynb", "--json"))["versions"]
-    assert {v["execution_count"] for v in versions if not v.get("coalesced")} >= {1, 2, 3}
+    log = reitos(shared, "log", "run.out.ipynb").decode()
+    assert "x += 2" in log and "ok, coalesced" not in log
