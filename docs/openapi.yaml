@@ -329,7 +329,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"
@@ -391,7 +391,7 @@ paths:
     get:
       summary: "List cluster nodes, this one first; empty without --nodes"
       responses:
-        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time"}
+        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time, under_replicated (kernels), heartbeat_timeout (peers only)"}
   /reitos/api/nodes/{name}:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
@@ -426,7 +426,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"

@@ -217,6 +217,24 @@ def copies(hosts, rounds, mib=256):
     return statistics.median(found)
 
 
+def shutdown_times(hosts, rounds):
+    """Seconds from SIGTERM until a node exits, while one of its kernels runs an endless cell."""
+    node, samples = hosts.all[1].daemon, []
+    for i in range(rounds):
+        nb = notebook_at(hosts, hosts.all[0].daemon, node, f"shutdown{i}")
+        nb.c.execute_async("import time; print(flush=True); time.sleep(3600)")
+        while nb.c.recv()["header"]["msg_type"] != "stream":
+            pass
+        began = time.monotonic()
+        node.process.terminate()
+        node.process.wait(120)
+        samples.append(time.monotonic() - began)
+        node.start(wait=60)
+        Cluster.until(lambda: all(Cluster.up(d) == 3 for d in hosts.nodes), 60)
+        nb.server.stop_kernel(nb.kid)
+    return samples
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("-n", "--rounds", type=int, default=10)
@@ -242,6 +260,7 @@ def main():
         nothing, each = idle(hosts, 40)
         rows["Background traffic of three nodes and etcd"] = f"{nothing / 1e3:.0f} KB/s over 10 s"
         rows["Additional traffic per idle kernel (40 kernels)"] = format_increase(each, "B/s", 0)
+        rows["Node shutdown with a busy kernel"] = format_distribution(shutdown_times(hosts, min(rounds, 3)), "s")
     finally:
         hosts.close()
     (REPO / "build/bench-cluster.json").write_text(json.dumps(rows, indent=1))

@@ -113,7 +113,8 @@ def faults(cluster, seconds, begin):
 
 
 def measure(seconds):
-    cluster, cells = Cluster(3, members=3, simulated_devices=DEVICES), work(seconds)
+    cluster = Cluster(3, members=3, simulated_devices=DEVICES, heartbeat_timeout=None)
+    cells = work(seconds)
     try:
         cluster.start()
         with ThreadPoolExecutor(4) as pool:
