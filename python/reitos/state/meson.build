@@ -1,6 +1,7 @@
 state_files = files(
   '__init__.py',
   'ambient.py',
+  'cell_files.py',
   'changes.py',
   'channel.py',
   'checkout.py',
