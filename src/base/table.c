@@ -161,6 +161,12 @@ void table_declare_numeric(struct table *t, int column, const char *units)
     t->columns[column].units = units;
 }
 
+void table_declare_whole(struct table *t, int column)
+{
+    assert(column >= 0 && column < t->header.count && t->columns[column].units);
+    t->columns[column].is_whole = true;
+}
+
 void table_declare_text(struct table *t, int column)
 {
     assert(column >= 0 && column < t->header.count && !t->has_data);

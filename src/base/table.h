@@ -29,9 +29,11 @@ const char *table_column_name(const struct table *t, int column);
  * spaces and punctuation are ignored. */
 int table_find_column(const struct table *t, const char *name, int from);
 
-/* The next three functions are called before the first table_next(). */
+/* The next four functions are called before the first table_next(). */
 /* Declares a numeric column. `units` ("s|seconds", static) may appear in a row of units. */
 void table_declare_numeric(struct table *t, int column, const char *units);
+/* Declares that a numeric column has no fractions, which helps to read "32,000". */
+void table_declare_whole(struct table *t, int column);
 /* Declares a column in which "Total" could be an ordinary value. */
 void table_declare_text(struct table *t, int column);
 /* For a file without column names: the first row returned is the supposed header. */

@@ -22,7 +22,7 @@ struct table_row {
 
 struct table_column {
     const char *units; /* NULL unless numeric */
-    bool is_text;
+    bool is_whole, is_text;
     unsigned evidence; /* see table_value.c */
 };
 

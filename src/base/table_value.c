@@ -128,8 +128,8 @@ static int is_decimal_mark(struct table *t, int column, char mark)
         return -1;
     if (marks)
         return (marks == DECIMAL_POINT) == (mark == '.');
-    if (mark == '.' && t->cursor.separator == ',')
-        return 1;
+    if (t->cursor.separator == ',' && (mark == '.' || t->columns[column].is_whole))
+        return mark == '.';
     bool ungrouped = own & UNGROUPED_INTEGER;
     return grouped == ungrouped ? -1 : ungrouped;
 }

@@ -122,7 +122,9 @@ static int bind_columns(struct trace_reader *r, struct err *e)
             return table_error(r->table, e, "column %s appears more than once", name);
         if (i < TRACE_NUMBERS)
             table_declare_numeric(r->table, column, field_units(r, i));
-        else if (i == TRACE_USER)
+        if (i > TRACE_DEVICES && i < TRACE_NUMBERS)
+            table_declare_whole(r->table, column);
+        if (i == TRACE_USER)
             table_declare_text(r->table, column);
     }
     if (missing.len)

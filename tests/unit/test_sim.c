@@ -139,7 +139,7 @@ static void test_nodes(void **state)
     uint32_t n;
     struct err e;
     (void)state;
-    autofree char *good = xasprintf("%sa,32000,1024,0,\nb,96000,2048,8,A10\n", head);
+    autofree char *good = xasprintf("%sa,\"32,000\",1024,0,\nb,\"96,000\",2048,8,A10\n", head);
     assert_int_equal(trace_parse_nodes("n.csv", good, strlen(good), &nodes, &n, &e), 0);
     assert_int_equal(n, 2);
     assert_int_equal(nodes[1].devices, 8);

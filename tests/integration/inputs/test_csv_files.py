@@ -23,7 +23,8 @@ def test_spreadsheet_trace(cli, encoding):
     (cli.work / "sheet.csv").write_text(
         "GPU jobs, March;;;;;\r\n\r\nSession;Start (s);Duration (s);GPUs;User;Notes\r\n"
         "17;04.03.2026 09:00:00;1.200,0;1;Zoë;\r\n4;04.03.2026 09:00:10;00:50:00;2;ben;\"a;\r\nb\"\r\n"
-        "17;04.03.2026 09:25:00;5E+01;1,0;Zoë;\r\n9;04.03.2026 09:33:20;2 h;2;cy;\r\n;;;;;\r\nTotal;;11.450;6;;\r\n",
+        "17;04.03.2026 09:25:00;5E+01;1,0;Zoë;\r\n9;04.03.2026 09:33:20;2 h;2;cy;\r\n"
+        ";;;;;\r\nTotal;;11.450;6;;\r\n",
         encoding=encoding)
     assert simulated_cells(cli, "sheet.csv") == simulated_cells(cli, "trace.csv")
     assert "ignoring unknown columns: Notes" in cli(*SIM, "--trace", "sheet.csv").err
@@ -37,7 +38,8 @@ def test_output_keeps_session_identifiers(cli):
 
 
 def test_total_row_is_not_a_node(cli):
-    (cli.work / "nodes.csv").write_text("SN\tGPU\tcpu_milli\tmemory_mib\na\t2\t8000\t4Gi\nTotal\t2\t8000\t4096\n")
+    (cli.work / "nodes.csv").write_text(
+        "SN\tGPU\tcpu_milli\tmemory_mib\na\t2\t8000\t4Gi\nTotal\t2\t8000\t4096\n")
     (result,) = cli.json("sim", "--trace", "trace.csv", "--nodes", "nodes.csv", "--policy", "on-demand")
     assert (result["hosts"], result["refused"]) == (1, 0)
 
@@ -59,7 +61,8 @@ def test_carbon_file(cli, text):
 
 
 @pytest.mark.parametrize(("text", "message"), [
-    ("session;start_s;duration_s;gpus\n1;0;1.234;1\n", 'bad.csv:2: column 3 (duration_s): "1.234" is ambiguous'),
+    ("session;start_s;duration_s;gpus\n1;0;1.234;1\n",
+     'bad.csv:2: column 3 (duration_s): "1.234" is ambiguous'),
     ("session,start_s,duration_s,gpus\n1,01/02/2026,1,1\n", "order of day and month"),
     ("Jobs\nsession,start_s,gpus\n1,0,1\n", "bad.csv:2: the header lacks required columns: duration_s"),
     ("session,start_s,duration_s,gpus,GPUs\n1,0,1,1,2\n", "column gpus appears more than once"),
