@@ -43,7 +43,7 @@ def test_extension_is_built_once(package, tmp_path):
 
 @pytest.mark.parametrize("variables, what", [
     ({"PATH": "/nowhere"}, "no C compiler found. Install one"),
-    ({"XDG_CACHE_HOME": "/proc"}, "Set XDG_CACHE_HOME to a folder that can be written"),
+    ({"XDG_CACHE_HOME": "/proc"}, "Set XDG_CACHE_HOME to a writable directory"),
     ({"HOME": "here"}, "no home directory found. Set XDG_CACHE_HOME")])
 def test_what_is_missing_is_said(package, tmp_path, variables, what):
     said = python("-c", LOAD, package, cwd=tmp_path, **{"HOME": str(tmp_path), **variables}).stdout
@@ -61,7 +61,7 @@ def test_free_threaded_python_stays_so(package):
     """The extension would switch on its lock."""
     change = "sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1; extension.main()"
     done = python("-c", CALL + change, package, check=False)
-    assert done.returncode == 1 and "none of them free-threaded" in done.stderr
+    assert done.returncode == 1 and "except free-threaded" in done.stderr
 
 
 def test_compiler_of_the_environment(tmp_path):

@@ -10,8 +10,8 @@ from daemon import REPO, Daemon
 from test_idle import Sleeper
 from waiting import wait_until
 
-HABITS = {case["name"]: (case["cells"], case["check"])
-          for case in json.loads((REPO / "tests/data/ml-habits.json").read_text())}
+HABITS = {habit["name"]: (habit["cells"], habit["check"])
+          for habit in json.loads((REPO / "tests/data/ml-habits.json").read_text())}
 LOADER = "import torch\nfrom torch.utils.data import DataLoader\n"
 HABITS |= {
     "bars_in_variables": ([LOADER + """
@@ -68,10 +68,13 @@ UNSAVED = {
 }
 SLOW_IMPORTS = {"boosters_sklearn_api", "gridsearch_n_jobs", "hf_from_pretrained", "statsmodels_formula",
                 "torch_compile", "xgboost_dmatrix", "seaborn_theme_colors", "summary_writer", "hf_training"}
+# The quick suite interrupts each case once: these by sleep, which they could prevent, and the rest by a crash.
+QUICK_SLEEP = {"top_level_loss", "loader_workers_finished", "loader_persistent_workers", "tqdm_auto_finished",
+               "tokenizers_parallelism_env", "bars_in_variables", "unflushed_events", "displayed_graph"}
 
 
-def cases(names):
-    return [pytest.param(name, marks=[pytest.mark.extended] * (name in SLOW_IMPORTS)) for name in names]
+def case(name, *args, quick=True):
+    return pytest.param(name, *args, marks=() if quick and name not in SLOW_IMPORTS else pytest.mark.extended)
 
 
 @pytest.fixture(scope="module")
@@ -109,8 +112,9 @@ def sleep(nb):
     nb.sleeps()
 
 
-@pytest.mark.parametrize("interruption", [crash, sleep])
-@pytest.mark.parametrize("name", cases(name for name in HABITS if name not in UNSAVED))
+@pytest.mark.parametrize(("name", "interruption"), [
+    case(name, how, quick=(how is sleep) == (name in QUICK_SLEEP))
+    for name in HABITS if name not in UNSAVED for how in (crash, sleep)])
 def test_survives(nb, name, interruption):
     cells, check = HABITS[name]
     run_cells(nb, cells)
@@ -122,7 +126,7 @@ def test_survives(nb, name, interruption):
     assert not any(word in notice.lower() for word in ("not ", "missing", "without")), notice
 
 
-@pytest.mark.parametrize("name", cases(UNSAVED))
+@pytest.mark.parametrize("name", [case(name) for name in UNSAVED])
 def test_unsaved_state_is_named(nb, name):
     reason, notice = UNSAVED[name]
     run_cells(nb, HABITS[name][0])

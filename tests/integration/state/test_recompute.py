@@ -51,7 +51,7 @@ def test_generator_with_what_happened_to_it(nb):
           "time.sleep(0.2)\ng = (f(x) for x in data)", "first = next(g)",
           "other = 'not needed'", "data.append(5)")
     said = crash(nb)
-    assert "g (generator)" in said and "%reitos recompute NAME" in said
+    assert "g (generator)" in said and "`%reitos recompute g`" in said
     said = nb.text("%reitos recompute g")
     assert "3 cells would run, starting from version 2" in said
     assert "[3]" in said and "[4]" in said and "[6]" in said and "[5]" not in said and "[1]" not in said
