@@ -89,6 +89,8 @@ class Host:
         if self.daemon.process:
             self.daemon.process.wait()
         log = self.daemon.log
+        if self.daemon in Daemon.running:
+            Daemon.running.remove(self.daemon)
         shutil.rmtree(self.daemon.home, ignore_errors=True)
         ip("netns", "del", self.space)
         assert "Sanitizer" not in log and "runtime error" not in log, log[-6000:]

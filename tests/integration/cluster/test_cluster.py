@@ -582,6 +582,7 @@ def test_expired_certificate(tmp_path):
         c.close()
 
 
+@pytest.mark.extended
 def test_node_with_a_full_disk_gets_no_kernels():
     """Though it has fewer. What it had goes on there."""
     c = Cluster(2)

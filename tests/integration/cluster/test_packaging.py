@@ -76,6 +76,7 @@ def test_flags_exist():
     assert flags(hook) <= flags_of("reitos", "help", "drain")
 
 
+@pytest.mark.extended
 def test_a_pod_starts_serves_and_leaves(tmp_path):
     """Its command, probes and hook, run here as the kubelet does."""
     c, port = Cluster(1), free_port()
