@@ -29,7 +29,8 @@ import threading
 import time
 import warnings
 
-from reitos.state import cuda_random, jax_parts, modules, names, settings, tensors, torch_options, traits
+from reitos.state import (cell_files, cuda_random, jax_parts, modules, names, settings, tensors, torch_options,
+                          traits)
 from reitos.state.errors import capture_errors, capture_setting
 from reitos.state.mark import import_module
 from reitos.state.save import class_name, find
@@ -694,7 +695,7 @@ def capture_shell(shell):
     return {"aliases": own_aliases(shell), "future": getattr(shell.compile, "flags", 0) & FUTURE,
             "folders": ([*map(str, shell.user_ns.get("_dh", ()))], [*map(str, shell.dir_stack)]),
             "failed": hasattr(sys, "last_traceback"),
-            "files": dict(getattr(shell.compile, "_filename_map", ())),
+            "files": cell_files.capture(shell),
             "count": shell.execution_count, "last": last, "in": list(shell.user_ns.get("_ih", ()))}
 
 
