@@ -4,7 +4,7 @@ One session of 14 cells under REITOS and under others that save after each cell,
 given all cells at once. What a cell costs is the time until the next one begins, less what the same cell costs
 in the same kind of kernel that saves nothing. Then every kernel is killed and its state restored in another;
 who does not come back with equal names has no figures. docs/benchmarks.md says more.
-    state.py [--quick] [--rounds N] [--no-docs] [--only session|sweeps|training|week]
+    state.py [--quick] [--rounds N] [--no-docs] [--no-peers] [--only session|sweeps|training|week]
 """
 import argparse
 import json
@@ -19,6 +19,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
+from figures import format_increase, format_machine, format_overhead  # noqa: E402
 from servers import REPO, VENV, Daemon, free_port, machine  # noqa: E402
 
 sys.path.insert(0, str(REPO / "tests/lib"))
@@ -33,6 +34,7 @@ PEERS = {"dill, all after each cell": ("dill", VENV / "bin/python"),
          "IPython's %store, all after each cell": ("%store", VENV / "bin/python"),
          "Kishu 0.3.4": ("kishu", KISHU), "Kishu 0.3.4, experimental tracker": ("kishu,experimental", KISHU)}
 NAMES = ["df", "items", "X", "y", "forest", "guess", "config", "model"]
+EVERY_SAVE = {"save_every_cell": True, "history_limit": 0}  # so that time and bytes belong to one cell
 PRINTS = 12  # the cell that changes nothing
 
 
@@ -237,13 +239,14 @@ def measure_session(args, daemon, silent):
     """Rounds are interleaved, so that all see the same machine."""
     cells = session(0.1 if args.quick else 1)
     run_plain(session(0.01))  # so that all find the libraries in memory
-    rounds = {name: [] for name in ("plain kernel", "REITOS without state", "REITOS", *PEERS)}
+    peers = {} if args.no_peers else PEERS
+    rounds = {name: [] for name in ("plain kernel", "REITOS without state", "REITOS", *peers)}
     for i in range(args.rounds):
         times, expected = run_plain(cells)
         rounds["plain kernel"].append({"times": times, "wrong": ""})
         rounds["REITOS without state"].append(run_ours(silent, f"s{i}.ipynb", cells))
         rounds["REITOS"].append(attempt(run_ours, daemon, f"s{i}.ipynb", cells, expected))
-        for name, (system, python) in PEERS.items():
+        for name, (system, python) in peers.items():
             if python.exists():
                 rounds[name].append(attempt(run_peer, system, python, cells, expected))
     return {name: summary(name, runs, rounds) for name, runs in rounds.items()}
@@ -260,11 +263,13 @@ def summary(name, runs, rounds):
     wrong = next((r["wrong"] for r in runs if r.get("wrong")), "")
     if wrong:
         return {"wrong": wrong}
-    base = medians(rounds["REITOS without state" if name.startswith("REITOS") else "plain kernel"])
+    plain = rounds["REITOS without state" if name.startswith("REITOS") else "plain kernel"]
+    base = medians(plain)
+    pairs = [[1000 * (t - b) for t, b in zip(r["times"], p["times"])] for r, p in zip(runs, plain)]
     added = [1000 * (t - b) for t, b in zip(medians(runs), base)]
     out = {"session ms": 1000 * sum(medians(runs)), "added ms": sum(added),
            "median ms": statistics.median(added), "worst ms": max(added), "print ms": added[PRINTS],
-           "cells ms": added}
+           "cells ms": added, "rounds ms": pairs}
     for key, unit, scale in (("bytes", "MB", 1 / MB), ("restore", "restore ms", 1000),
                              ("durable", "durable ms", 1000)):
         if key in runs[0]:
@@ -275,7 +280,13 @@ def summary(name, runs, rounds):
 # ---- sweeps: one thing grows ----
 
 
-def steps(daemon, silent, name, setup, edits):
+def steps(rounds, daemon, silent, name, setup, edits):
+    """For each edit: (added ms of each round, median added KB). Each round has fresh kernels and data."""
+    runs = [steps_once(daemon, silent, f"{i}-{name}", f"seed = {i}; {setup}", edits) for i in range(rounds)]
+    return [([ms for ms, _ in edit], statistics.median(kb for _, kb in edit)) for edit in zip(*runs)]
+
+
+def steps_once(daemon, silent, name, setup, edits):
     """For each edit: (ms that it adds until the next cell begins, KB that it adds to the store)."""
     ours, plain = Ours(daemon, name), Ours(silent, name)
     out = []
@@ -302,18 +313,19 @@ def measure_sweeps(args, daemon, silent):
     counts = (1000, 10_000, 100_000) if args.quick else (1000, 10_000, 100_000, 1_000_000)
     out = {"columns": ["first save", "small edit", "print"], "buffer of n MB": {}, "n dicts": {}, "changed": {}}
     for n in sizes:
-        out["buffer of n MB"][n] = steps(daemon, silent, f"b{n}.ipynb", f"x = np.random.rand({n * MB // 8})",
+        out["buffer of n MB"][n] = steps(args.rounds, daemon, silent, f"b{n}.ipynb",
+                                         f"x = np.random.rand({n * MB // 8})",
                                          ["x[len(x) // 2:][:3] = 5", "print(1)"])
     for n in counts:
-        out["n dicts"][n] = steps(daemon, silent, f"d{n}.ipynb",
-                                  f"x = [{{'id': i, 'v': i / 2}} for i in range({n})]",
+        out["n dicts"][n] = steps(args.rounds, daemon, silent, f"d{n}.ipynb",
+                                  f"x = [{{'id': i, 'v': i / 2 + seed}} for i in range({n})]",
                                   ["x[len(x) // 2]['v'] = -1", "print(1)"])
     size = (20 if args.quick else 200) * MB // 8
     shares = (0, 0.001, 0.1, 1)
     edits = [f"x[:{int(size * share)}] += 1" for share in shares]
-    hashing = Daemon(python=str(VENV / "bin/python"), env={"REITOS_STATE_PAGES": "off"})
+    hashing = Daemon(python=str(VENV / "bin/python"), env={"REITOS_STATE_PAGES": "off"}, **EVERY_SAVE)
     try:
-        found = [steps(d, silent, "changed.ipynb", f"x = np.random.rand({size})", edits)[1:]
+        found = [steps(args.rounds, d, silent, "changed.ipynb", f"x = np.random.rand({size})", edits)[1:]
                  for d in (daemon, hashing.start())]
     finally:
         hashing.close()
@@ -398,8 +410,8 @@ def measure_week(daemon):
 
 
 def session_table(found):
-    yield ("| 14 cells | added, all | median cell | worst cell | cell that prints | stored | restore "
-           "| random numbers go on |")
+    yield ("| 14 cells | Total overhead | Median cell | Worst cell | Print-only cell | Stored | Restore "
+           "| RNG state restored |")
     yield "|---|---|---|---|---|---|---|---|"
     for name, r in found.items():
         if name in ("plain kernel", "REITOS without state"):
@@ -407,8 +419,10 @@ def session_table(found):
         if "wrong" in r:
             yield f"| {name} | - | - | - | - | - | - | {r['wrong']} |"
             continue
-        yield (f"| {name} | {r['added ms']:.0f} ms | {r['median ms']:.1f} ms | {r['worst ms']:.0f} ms "
-               f"| {r['print ms']:.1f} ms | {r['MB']:.1f} MB | {r['restore ms']:.0f} ms "
+        total, median, prints = (format_overhead([*map(f, r["rounds ms"])], "ms")
+                                 for f in (sum, statistics.median, lambda cells: cells[PRINTS]))
+        yield (f"| {name} | {total} | {median} | {format_increase(r['worst ms'], 'ms', 0)} "
+               f"| {prints} | {r['MB']:.1f} MB | {r['restore ms']:.0f} ms "
                f"| {'yes' if r['random'] else 'no'} |")
 
 
@@ -423,20 +437,19 @@ def table(result):
         for what, rows in list(result["sweeps"].items())[1:]:
             titles = result["sweeps"]["columns"] if what != "changed" else ["save", "without page tracking"]
             lines += ["", f"| {what} | " + " | ".join(titles) + " |", "|---" * (len(titles) + 1) + "|"]
-            lines += [f"| {n} | " + " | ".join(f"{ms:.1f} ms, {kb:.0f} KB" for ms, kb in row) + " |"
-                      for n, row in rows.items()]
+            lines += [f"| {n} | " + " | ".join(f"{format_overhead(ms, 'ms')}, {kb:.0f} KB" for ms, kb in row)
+                      + " |" for n, row in rows.items()]
     if "training" in result:
         t = result["training"]
         lines += ["", f"Training runs at {100 * t['throughput']:.1f} % of the speed in a plain kernel "
                   f"({100 * t['range'][0]:.1f} to {100 * t['range'][1]:.1f} %)."]
     if "week" in result:
         w = result["week"]
-        lines += ["", f"A made-up week of work in one notebook, {w['cells']} cells on 64 MB of new data each "
+        lines += ["", f"A synthetic week of work in one notebook, {w['cells']} cells on 64 MB of new data each "
                   f"day, stores {w['MB'][0]:.0f} MB on the first day and {w['MB'][-1]:.0f} MB in all; "
-                  f"{w['collected']:.0f} MB after collection."]
+                  f"{w['collected']:.0f} MB after garbage collection."]
     m = result["machine"]
-    lines += ["", f"{m['cores']} cores of {m['cpu']}, Linux {m['kernel']}, load {m['load']:.1f} at the start; "
-              f"{m['date']}, `{m['command']}`."]
+    lines += ["", f"Rounds: {result['rounds']}. {format_machine(m, m['command'])}"]
     return "\n".join(lines)
 
 
@@ -445,11 +458,13 @@ def main():
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--no-docs", action="store_true")
+    parser.add_argument("--no-peers", action="store_true")
     parser.add_argument("--only", choices=("session", "sweeps", "training", "week"))
     args, _ = parser.parse_known_args()
     args.rounds = args.rounds or (1 if args.quick else 5)
-    result = {"machine": machine()}
-    daemon, silent = (Daemon(python=str(VENV / "bin/python"), state=state) for state in (True, False))
+    result = {"machine": machine(), "rounds": args.rounds}
+    daemon, silent = (Daemon(python=str(VENV / "bin/python"), state=state, **EVERY_SAVE)
+                      for state in (True, False))
     try:
         daemon.start(), silent.start()
         if args.only in (None, "session"):
@@ -467,7 +482,7 @@ def main():
     text = table(result)
     print(text)
     docs = REPO / "docs/benchmarks.md"
-    if not (args.no_docs or args.quick or args.only):
+    if not (args.no_docs or args.no_peers or args.quick or args.only):
         begin, end = "<!-- state begin -->", "<!-- state end -->"
         head, rest = docs.read_text().split(begin)
         docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")

@@ -78,5 +78,20 @@ class Notebook:
             time.sleep(0.03)
         return said
 
+    def file(self, name):
+        """In the kernel's folder."""
+        return Path(self.d.data, "kernels", self.kid, name)
+
+    def wait_queued(self):
+        """Until the shim has all requests sent so far: it answers kernel_info itself, in order. Messages of
+        other requests that arrive meanwhile are discarded."""
+        request = self.c.request("kernel_info_request")
+        while self.c.recv(60)["parent_header"].get("msg_id") != request:
+            pass
+
+    def wait_log(self, text):
+        log = self.file("stderr.log")
+        wait_until(lambda: log.exists() and text in log.read_text(), f"{text} in the kernel's log")
+
     def kill(self, pid, sig=signal.SIGKILL):
         os.kill(pid, sig)

@@ -5,11 +5,12 @@ from lib_state import HERE, python
 
 
 @pytest.mark.parametrize("how", ["watch", "hash"])
-def test_random_notebooks(how):
-    done = python("-W", "ignore", HERE / "edits.py", 0, 40, how)
+@pytest.mark.parametrize("seeds, partial_saves", [(8, 50), pytest.param(40, 500, marks=pytest.mark.extended)])
+def test_random_notebooks(how, seeds, partial_saves):
+    done = python("-W", "ignore", HERE / "edits.py", 0, seeds, how)
     if "cannot watch" in done.stdout:
         pytest.skip("this system cannot watch pages")
-    assert int(done.stdout) > 500  # saves that left names out
+    assert int(done.stdout) > partial_saves  # saves that left names out
 
 
 STILL = """

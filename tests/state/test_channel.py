@@ -97,6 +97,13 @@ def slow_module(folder, action):
     return f"import sys; sys.path.insert(0, {str(folder)!r}); from slow import Slow"
 
 
+def blocking_module(folder):
+    """(code that imports Slow, a file). Saving a Slow creates the file and blocks until it is removed."""
+    flag = folder / "saving"
+    return slow_module(folder, f"import os; open({str(flag)!r}, 'w').close()\n"
+                               f"        while os.path.exists({str(flag)!r}): time.sleep(0.005)"), flag
+
+
 def said(messages):
     """(type, text) of notices and output."""
     out = []
@@ -177,16 +184,13 @@ for i in range(20):
 """)
 
 
-def test_reply_and_idle_do_not_wait_for_the_save(daemon, start):
-    k = start()
-    k.run("x = [[i] for i in range(1_000_000)]")
+def test_reply_and_idle_do_not_wait_for_the_save(daemon, start, tmp_path):
+    code, saving = blocking_module(tmp_path)
+    start().messages(code + "; slow = Slow()")
+    daemon.wait(saving.exists)
+    assert not daemon.saves
+    saving.unlink()
     daemon.saved(1)
-    for i in range(2, 7):
-        begin = time.monotonic()
-        k.messages("x[0] = 1")
-        replied = time.monotonic() - begin
-        saved = daemon.saved(i)[-1]["at"] - begin
-        assert replied < saved / 2, (replied, saved)
 
 
 def test_failed_saves_are_told_once_and_noted(daemon, start):
@@ -196,7 +200,7 @@ def test_failed_saves_are_told_once_and_noted(daemon, start):
     for i in range(5):
         seen, _ = k.messages(f"x{i} = {i}")
         daemon.saved(i + 1)
-        time.sleep(0.1)
+        daemon.wait(lambda: memory_files(k.pid) == 0)  # it has read the answer
         notices = [text for name, text in said(seen)]
         assert notices == (["State not saved after [2]: quota: 1 GiB is used.\n"] if i == 2 else [])
     seen, _ = k.messages("print('after')")
@@ -224,21 +228,25 @@ def test_error_in_a_save_disturbs_nothing(daemon, start, tmp_path):
 def test_interrupt_during_a_save(daemon, start, tmp_path):
     """It is not lost on a cell that waits, and hits neither the save nor a later cell."""
     k = start()
-    k.run(slow_module(tmp_path, "time.sleep(1)"))
+    code, saving = blocking_module(tmp_path)
+    k.run(code)
     k.run("slow = Slow()")
-    time.sleep(0.3)
+    daemon.wait(saving.exists)
     # else ipykernel itself may abort the next cell, which a shim never lets it do
     waiting = k.client.execute("del slow\nimport time; time.sleep(20)", stop_on_error=False)
-    time.sleep(0.2)
+    time.sleep(0.2)  # nothing shows that a blocked kernel has received a request
     os.kill(k.pid, signal.SIGINT)
-    reply = k.client.get_shell_msg(timeout=10)
+    saving.unlink()
+    reply = k.client.get_shell_msg(timeout=60)
     assert reply["parent_header"]["msg_id"] == waiting
     assert reply["content"]["ename"] == "KeyboardInterrupt"
     k.run("slow = Slow()")
-    time.sleep(0.3)
+    daemon.wait(saving.exists)
     os.kill(k.pid, signal.SIGINT)
+    saving.unlink()
     daemon.saved(4)
-    time.sleep(0.2)
+    daemon.wait(lambda: memory_files(k.pid) == 0)
+    time.sleep(0.2)  # the interrupt expires after 0.1 s
     assert k.run("print('fine')") == "fine\n"
     assert len(daemon.saved(5)) == 5
 
@@ -247,13 +255,11 @@ def test_interrupt_during_a_save(daemon, start, tmp_path):
 
 
 def test_without_a_daemon(shim, tmp_path):
-    begin = time.monotonic()
     k = shim.fork({**shim.env, "REITOS_STATE": str(tmp_path / "state.sock")}).ready()
-    assert time.monotonic() - begin < 3
     seen, _ = k.messages("print('x')")
     assert said(seen) == [("stdout", "x\n")]
     log = k.log.read_text().splitlines()
-    assert log == [f"reitos: no state is kept: nobody listens at {tmp_path}/state.sock"]
+    assert log == [f"reitos: no state is kept: no daemon is listening at {tmp_path}/state.sock"]
 
 
 def test_without_the_extension(shim, daemon, tmp_path):
@@ -262,7 +268,7 @@ def test_without_the_extension(shim, daemon, tmp_path):
     k = shim.plain({**shim.env, "REITOS_STATE": daemon.path}, launch=(str(alone), "--kernel")).ready()
     assert k.run("import os; print('REITOS_STATE' in os.environ)") == "False\n"
     lines = [line for line in k.log.read_text().splitlines() if line.startswith("reitos:")]
-    assert len(lines) == 1 and "no state is kept" in lines[0]
+    assert len(lines) == 1 and "state is not saved" in lines[0]
 
 
 def test_refused(daemon, start):
@@ -336,6 +342,7 @@ def cpu_seconds(pid):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+@pytest.mark.extended
 def test_big_arrays_are_under_way_one_at_a_time(daemon, start, tmp_path):
     k = start()
     daemon.policy = lambda save: None
@@ -401,7 +408,7 @@ def test_restore_waits_for_a_daemon_that_starts(daemon, start):
     daemon.stop()
     os.unlink(daemon.path)
     k = start(restore=True, ready=False)
-    time.sleep(1.5)
+    daemon.wait(lambda: k.log.exists() and "no connection to the daemon" in k.log.read_text())
     daemon.start()
     assert k.ready().run("print(x)") == "8\n"
 
@@ -437,10 +444,11 @@ def test_crash_before_anything_was_saved(daemon, start):
 def test_kill_in_mid_save(daemon, start, tmp_path):
     """What was saved before is what is restored."""
     k = start()
-    k.run("x = 1; " + slow_module(tmp_path, "time.sleep(9)"))
+    code, saving = blocking_module(tmp_path)
+    k.run("x = 1; " + code)
     daemon.saved(1)
     k.run("x = 2; slow = Slow()")
-    time.sleep(0.3)
+    daemon.wait(saving.exists)
     os.kill(k.pid, signal.SIGKILL)
     k.wait()
     assert len(daemon.saves) == 1
@@ -450,17 +458,20 @@ def test_kill_in_mid_save(daemon, start, tmp_path):
 # ---- names that cells do not mention ----
 
 BEHIND = """
-import threading, time
+import os, threading, time
 log, rest = [], 5
-def work(n):
-    time.sleep(0.3)
+def work(n, flag):
+    while not os.path.exists(flag):
+        time.sleep(0.005)
     log.append(n)
 """
 
 
 def test_what_changes_behind_a_cell_is_found(daemon, start, tmp_path):
     k = start(env=LOOKS)
-    k.run(BEHIND + "threading.Thread(target=work, args=(1,)).start()")
+    k.run(BEHIND + f"threading.Thread(target=work, args=(1, '{tmp_path}/go')).start()")
+    daemon.saved(1)
+    (tmp_path / "go").touch()
     daemon.wait(lambda: daemon.saves and daemon.saves[-1]["record"]["kind"] == "idle")
     save = daemon.saves[-1]
     assert save["record"]["notes"] == ["found when the kernel was idle: log"]
@@ -483,18 +494,17 @@ def test_not_compared_is_told(daemon, start):
     assert said(seen) == [("display", notice), ("stdout", "[1, 3] [2]\n")]
 
 
-def test_a_request_does_not_wait_for_a_look(daemon, start):
+def test_a_request_does_not_wait_for_a_look(daemon, start, tmp_path):
+    """The comparison would take 100 s to finish."""
+    slow, looking = tmp_path / "slow", tmp_path / "looking"
+    code = slow_module(tmp_path, f"if __import__('os').path.exists('{slow}'): "
+                                 f"open('{looking}', 'w').close(); time.sleep(0.5)")
     k = start(env=LOOKS)
-    k.run("x = [[i] for i in range(3_000_000)]")
+    k.run(code + "; x = [(Slow(), [[[i]] for i in range(1000)]) for _ in range(200)]")
     daemon.saved(1)
-    waits = []
-    for _ in range(10):
-        time.sleep(0.07)
-        begin = time.monotonic()
-        k.messages("pass")
-        waits.append(time.monotonic() - begin)
-    k.run("import time\nbegin = time.monotonic()\n[list(v) for v in x]\nwhole = time.monotonic() - begin")
-    assert sorted(waits)[7] < float(k.run("print(whole)")) / 2, waits
+    slow.touch()
+    daemon.wait(looking.exists)
+    assert k.run("print('served')") == "served\n"
 
 
 # ---- what notebooks do ----

@@ -8,6 +8,7 @@ import sys
 import pytest
 from daemon import REPO
 from live_notebook import Notebook
+from variations import quick_and_extended
 
 sys.path.insert(0, str(REPO / "tests/state"))
 
@@ -33,7 +34,7 @@ def difference(a, b):
     return names or a[1] != b[1] and (a[1], b[1])
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", quick_and_extended(range(3), [0]))
 def test_random_notebook(daemon, seed):
     r, nb, found = random.Random(seed), Notebook(daemon, f"{seed}.ipynb"), {}
     nb.run(cells.START)

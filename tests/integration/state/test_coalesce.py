@@ -189,5 +189,5 @@ def test_resumable_run_saves_every_cell(shared):
     Path(shared.root, "run.ipynb").write_text(
         json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 4}))
     reitos(shared, "run", "run.ipynb", "--resume")
-    log = reitos(shared, "log", "run.out.ipynb").decode()
-    assert "x += 2" in log and "ok, coalesced" not in log
+    for version in "2", "3":  # refused for a coalesced version
+        assert f"version {version}:" in reitos(shared, "verify", "run.out.ipynb", version).decode()

@@ -97,7 +97,7 @@ def test_name_is_gone_from_disk(nb):
     assert not found(nb.d.data, SMALL)  # nor saved again
     assert nb.text("print(len(key))") == str(len(SMALL) + 1)
     said = cli(nb, "forget", "text", nb.name)
-    assert "text is erased from" in said
+    assert "Erased text from" in said
     nb.run("%reitos checkout 2")
     assert nb.text("print(a, 'text' in globals())") == "[1, 2] False"  # key is not saved, and so stays
     nb.run("%reitos checkout 5")
@@ -110,9 +110,9 @@ def test_without_a_daemon(nb):
     run(nb, *SESSION)
     nb.server.stop_kernel(nb.kid)
     nb.d.stop()
-    assert "text is erased from 4 versions" in cli(nb, "forget", "text", nb.name)
+    assert "Erased text from 4 versions" in cli(nb, "forget", "text", nb.name)
     assert not found(nb.d.data, LARGE) and found(nb.d.data, SMALL)
-    assert "key is erased" in cli(nb, "forget", nb.name, "key")
+    assert "Erased key" in cli(nb, "forget", nb.name, "key")
     assert not found(nb.d.data, SMALL)
 
 

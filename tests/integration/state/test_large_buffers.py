@@ -43,7 +43,9 @@ def hashed_buffers():
     assert cuda.cuInit(0) == cuda.cuDevicePrimaryCtxRetain(ctypes.byref(context), 0) == 0
     assert cuda.cuCtxSetCurrent(context) == 0
     yield is_hashed()
-    assert cuda.cuMemHostRegister_v2(ctypes.c_void_p(x[1 << 16:].ctypes.data), ctypes.c_size_t(1 << 16), 0) == 0
+    pinned = ctypes.c_void_p()
+    assert cuda.cuMemHostAlloc(ctypes.byref(pinned), ctypes.c_size_t(x.nbytes), 0) == 0
+    x = _state.memory(pinned.value, x.nbytes, pinned, False, np.dtype("u1"))  # as for a tensor
     yield is_hashed()
 print(*hashed_buffers())
 """

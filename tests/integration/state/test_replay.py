@@ -11,6 +11,7 @@ import pytest
 from daemon import BUILD, VENV, Daemon
 from jupyter_ws import Server
 from live_notebook import Notebook
+from waiting import wait_until
 
 SITE = Path(pytest.__file__).parents[1]
 GONE = "ALL VARIABLES ARE GONE"
@@ -117,7 +118,7 @@ def test_loss_is_told_and_replay_is_on_request(nb):
     nb.run("x=5; echo once >> effects-" + nb.name)
     nb.run("x=$((x+1))")
     nb.settle(2)
-    time.sleep(0.1)
+    nb.wait_queued()  # reaches the shim after the notice for these versions
     nb.die()
     r = nb.run("echo \"x is $x\"")
     assert r.text == "x is \n"
@@ -195,26 +196,26 @@ def test_killed_daemon_misses_no_cell(daemon_factory):
     n = Bash(d, "a.ipynb")
     n.run("x=5")
     n.settle(1)
-    n.c.execute_async("sleep 0.5; x=6")
-    n.c.execute_async("x=7")
-    time.sleep(0.2)
+    blocked = "until [ -e go ]; do sleep 0.02; done; x=6"
+    n.c.execute_async(blocked)
+    n.c.execute_async("touch last")
+    n.wait_queued()
     d.kill()
-    time.sleep(0.8)
+    Path(d.root, "go").touch()
+    wait_until(Path(d.root, "last").exists, "the last cell")
     d.start()
     n.settle(3)
-    assert n.cells() == [(1, None, "ok", "x=5"), (2, 1, "ok", "sleep 0.5; x=6"), (3, 2, "ok", "x=7")]
+    assert n.cells() == [(1, None, "ok", "x=5"), (2, 1, "ok", blocked), (3, 2, "ok", "touch last")]
 
 
 def test_python_without_extension(shared):
     n = Bash(shared, "plain.ipynb", "plain")
     n.run("x = [1]")
-    waits = n.c.execute_async("import time; x.append(2); time.sleep(60)")
-    time.sleep(1)
+    waits, _ = n.start_blocked("x.append(2)")
     n.server.api("POST", f"api/kernels/{n.kid}/interrupt")
     assert n.collect(waits).reply["ename"] == "KeyboardInterrupt"
     n.run("x.append(3)")
     n.settle(3)
-    time.sleep(0.1)
     crash = n.c.execute_async("import os; os.kill(os.getpid(), 9)")
     assert n.collect(crash).reply["ename"] == "KernelDied"
     r = n.run("print('x' in globals())")

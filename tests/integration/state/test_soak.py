@@ -2,6 +2,7 @@
 
 import sys
 
+import pytest
 from daemon import REPO
 
 sys.path.insert(0, str(REPO / "tests/soak"))
@@ -9,11 +10,12 @@ sys.path.insert(0, str(REPO / "tests/soak"))
 from soak import Soak  # noqa: E402
 
 
-def test_random_kills():
+@pytest.mark.parametrize("kills, daemon_kills", [(4, 1), pytest.param(15, 4, marks=pytest.mark.extended)])
+def test_random_kills(kills, daemon_kills):
     s = Soak(seed=3)
     try:
-        s.play(kills=15, daemon_kills=4)
-        assert (s.daemon_kills, s.kills >= 15) == (4, True)
-        s.finish(samples=4)
+        s.play(kills=kills, daemon_kills=daemon_kills)
+        assert (s.daemon_kills, s.kills >= kills) == (daemon_kills, True)
+        s.finish(samples=daemon_kills)
     finally:
         s.close()

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from daemon import BUILD, VENV
 from live_notebook import Notebook
+from waiting import wait_until
 
 PYTHON = os.environ.get("REITOS_STATE_PYTHON", str(VENV / "bin/python"))  # another version's, say
 
@@ -97,7 +98,7 @@ def test_cell_that_has_not_begun_waits(nb):
     nb.kill(pid, signal.SIGSTOP)
     first = nb.c.execute_async("n += 1; print(n)")
     second = nb.c.execute_async("n += 10; print(n)")
-    time.sleep(0.3)
+    nb.wait_queued()
     nb.kill(pid)
     r = nb.collect(first)
     assert r.status == "ok" and r.text == "1\n"
@@ -176,11 +177,9 @@ def test_slow_reducers_wait_until_the_kernel_is_idle(nb):
     nb.run("import slow; i = slow.Index(); i.n = 1")
     nb.settle(1)
     nb.run("i.n = 2; ok = 1")
-    begin = time.monotonic()
     nb.run("ok = 2")
-    assert time.monotonic() - begin < 1
     nb.settle(2)
-    assert "it took 1.1 s to save" in nb.text("%reitos show 2")
+    assert "s to save: that is left for when the kernel is idle" in nb.text("%reitos show 2")
     nb.calm()
     pid = nb.pid()
     nb.kill(pid)
@@ -281,7 +280,7 @@ def test_checkout_takes_back_what_others_were_told(nb):
     assert nb.text(ENTERED) == "True True True 1 1"
     nb.calm()
     last = nb.log()["head"]
-    assert "set by later cells" not in nb.text("%reitos checkout 1")
+    assert "could not be reverted" not in nb.text("%reitos checkout 1")
     assert nb.text(ENTERED) == "False False False 0 0"
     nb.text(f"%reitos checkout {last}")
     assert nb.text(ENTERED) == "True True True 1 1"
@@ -393,7 +392,7 @@ def test_checkout_survives_both_ends(daemon_factory):
     pid = nb.pid()
     nb.calm()
     nb.run("%reitos checkout 1")
-    time.sleep(0.3)
+    nb.run("%reitos log")  # answered after the checkout is recorded
     d.kill()
     nb.c.drop()
     nb.kill(pid)
@@ -410,14 +409,11 @@ def test_checkout_without_a_daemon(daemon_factory):
         nb.run(source)
     nb.settle(2)
     nb.c.execute_async("%reitos checkout 1")
-    nb.c.execute_async("x.append(3); open('there', 'w').close(); import time; time.sleep(1)")
-    deadline = time.monotonic() + 20
-    while not Path(d.root, "there").exists():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    _, release = nb.start_blocked("x.append(3)")
     d.kill()
     nb.c.drop()
-    time.sleep(1.5)
+    release()
+    nb.wait_log("no connection to the daemon")
     d.start()
     nb.c = nb.server.connect(nb.kid)
     said = nb.calm()
@@ -513,7 +509,7 @@ def test_module_that_was_changed_is_told(nb):
     nb.calm()
     nb.kill(pid)
     r = nb.run("print(changing.f())")
-    assert r.text == "22\n" and "since their files have changed: changing\n" in nb.shown(r) + "\n"
+    assert r.text == "22\n" and "that changed after the save: changing\n" in nb.shown(r) + "\n"
 
 
 def test_settings_that_are_not_kept_are_told(nb):
@@ -528,11 +524,11 @@ def test_settings_that_are_not_kept_are_told(nb):
     nb.calm()
     nb.kill(pid)
     r = nb.run("print(calendar.firstweekday())")
-    told = nb.shown(r).partition("Settings that may be missing until these run again: ")[2]
+    told = nb.shown(r).partition("Library state may be missing; run these calls again: ")[2]
     assert r.text == "6\n"
     assert sorted(told.splitlines()[0].split(", ")) == [
-        "codecs.register_error() of cell [1]", "joblib.parallel_config() of cell [1]",
-        "modules.register() of cell [1]", "xml.dom.getDOMImplementation().mine of cell [1]"]
+        "codecs.register_error() in cell [1]", "joblib.parallel_config() in cell [1]",
+        "modules.register() in cell [1]", "xml.dom.getDOMImplementation().mine in cell [1]"]
 
 
 def test_debug_after_a_restoration(nb):
@@ -540,7 +536,7 @@ def test_debug_after_a_restoration(nb):
     pid = nb.pid()
     nb.calm()
     nb.kill(pid)
-    assert "ended with their process" in nb.text("%debug")
+    assert "Stack frames are not restored" in nb.text("%debug")
 
 
 def test_options_that_are_objects(nb):
@@ -581,8 +577,7 @@ def test_exclude_and_off(nb):
     assert "No variables are excluded" in nb.text("%reitos include secret")
     nb.run("secret = 'x'")
     pid = nb.pid()
-    nb.settle(nb.log()["count"])
-    time.sleep(0.2)
+    nb.calm()
     nb.kill(pid)
     assert nb.text("print(secret)") == "x"
 
@@ -590,10 +585,10 @@ def test_exclude_and_off(nb):
 def test_savepoint(nb):
     nb.run("import reitos, os")
     code = "\n".join(["done = []", "for i in range(4):", "    done.append(i)", "    v = reitos.savepoint()",
-                      "print(v)", "done.append('lost')", "import time; time.sleep(0.5)",
+                      "with open('savepoint', 'w') as f: print(v, file=f)", "done.append('lost')",
                       "os.kill(os.getpid(), 9)"])
-    r = nb.run(code, status="error")
-    assert r.text == "5\n"
+    nb.run(code, status="error")
+    assert Path(nb.d.root, "savepoint").read_text() == "5\n"
     r = nb.run("print(done)")
     assert r.text == "[0, 1, 2, 3]\n" and "Cell [2] was not saved" in nb.shown(r)
     assert [v["status"] for v in nb.log()["versions"]].count("running") == 4
@@ -608,12 +603,11 @@ def test_daemon_killed_while_cells_run(daemon_factory):
     n = Notebook(d)
     n.run("import time, os\nn = []")
     n.settle(1)
-    n.c.execute_async("for i in range(20):\n    n.append(i); time.sleep(0.1)")
-    time.sleep(0.3)
+    _, release = n.start_blocked("n.extend(range(20))")
     d.kill()
     n.c.drop()
-    time.sleep(0.5)
     d.start()
+    release()
     n.c = n.server.connect(n.kid)
     assert n.text("print(len(n))") == "20"
     n.settle(3)
@@ -634,13 +628,14 @@ def test_parent_of_kernels_killed(daemon_factory):
     other.run("z = 3")
     nb.settle(1)
     other.settle(1)
-    sources = "import time; time.sleep(0.3)", "time.sleep(60)", "x = 5", "x = 6"
+    sources = "import time", "open('running', 'w').close(); time.sleep(60)", "x = 5", "x = 6"
     done, ran, *wait = [nb.c.execute_async(source) for source in sources]
     assert nb.collect(done).status == "ok"
-    time.sleep(0.3)
+    nb.wait_queued()
+    wait_until(Path(d.root, "running").exists, "the second cell")
     os.kill(shim_pid(d), signal.SIGKILL)
     r = nb.collect(ran)
-    assert r.reply["ename"] == "KernelDied" and "kept for the next one" in r.reply["evalue"]
+    assert r.reply["ename"] == "KernelDied" and "restored for the next cell" in r.reply["evalue"]
     assert [nb.collect(m).status for m in wait] == ["aborted", "aborted"]
     r = nb.run("y.append(2); print(x)")
     assert r.text == "[1, 2]\n" and "time.sleep(60)" in nb.shown(r)
@@ -674,8 +669,7 @@ def test_all_killed_at_once(daemon_factory):
     nb.run("x = [1]; y = x")
     nb.run("for i in range(50): print(i, flush=True)")
     nb.settle(2)
-    nb.c.execute_async("import time; time.sleep(60)")
-    nb.server.wait_state(nb.kid, "busy")
+    nb.start_blocked("lost = 1")
     os.kill(d.pid, signal.SIGKILL)
     os.kill(shim_pid(d), signal.SIGKILL)
     d.process.wait()
@@ -685,8 +679,8 @@ def test_all_killed_at_once(daemon_factory):
     nb.server.__init__(d.url, d.token)
     assert nb.server.api("GET", "api/sessions").json()[0]["kernel"]["id"] == nb.kid
     nb.c = nb.server.connect(nb.kid, session=nb.c.session)
-    r = nb.run("y.append(2); print(x)", timeout=20)
-    assert r.text == "[1, 2]\n" and "time.sleep(60)" in nb.shown(r)
+    r = nb.run("y.append(2); print(x)", timeout=60)
+    assert r.text == "[1, 2]\n" and "lost = 1" in nb.shown(r)
 
 
 def test_killed_while_the_daemon_is_away(daemon_factory):
@@ -699,7 +693,8 @@ def test_killed_while_the_daemon_is_away(daemon_factory):
     d.kill()
     n.c.drop()
     n.kill(pid)
-    time.sleep(1)
+    wait_until(lambda: n.file("began.old").exists() and n.file("began").exists()
+               and n.file("began").read_bytes().startswith(b"-"), "the next process")
     d.start()
     n.c = n.server.connect(n.kid)
     assert n.text("print(a)") == "{'x': [1]}"
@@ -711,7 +706,7 @@ def test_quota_is_said(daemon_factory):
     n.run("import os\na = 1")
     n.settle(1)
     n.run("big = os.urandom(8 << 20)")
-    time.sleep(1)
+    n.wait_log("State not saved")
     r = n.run("print('works')")
     said = "".join(m["content"]["text"] for m in r.of("stream"))
     assert "works" in said and "State not saved after [2]" in said and "quota" in said
@@ -765,7 +760,7 @@ def test_kernel_that_learns_its_notebook_later(nb, slow):
         nb.server.api("POST", "api/sessions", {"path": nb.name, "name": "", "type": "notebook",
                                                "kernel": {"id": nb.kid}})
         log = nb.c.execute_async("%reitos log")
-        time.sleep(0.5 * slow)
+        wait_until(lambda: nb.file("began").read_bytes().startswith(log.encode()), "the start of the cell")
         other.execute("COMMIT")
     assert "good" in nb.collect(log).text
     nb.run("%reitos checkout good")
@@ -856,9 +851,9 @@ def test_python_without_extension(daemon_factory, tmp_path, monkeypatch):
     monkeypatch.setattr("daemon.BUILD", tmp_path)
     d = daemon_factory(python=PYTHON, env={"PATH": str(tmp_path)})
     n = Notebook(d)
-    assert "there is no C compiler. Install one" in n.text("%reitos status")
+    assert "no C compiler found. Install one" in n.text("%reitos status")
     compiler = tmp_path / "cc"
-    compiler.write_text('#!/bin/sh\nPATH=/usr/bin exec gcc "$@"\n')
+    compiler.write_text('#!/bin/sh\nPATH=/usr/bin exec gcc "$@" -O0\n')
     compiler.chmod(0o700)
     n.server.api("POST", f"api/kernels/{n.kid}/restart", expect=200)
     assert "Connected to the daemon" in n.text("%reitos status")

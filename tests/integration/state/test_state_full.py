@@ -111,7 +111,7 @@ def comes_back(d, begin, end, seconds):
     begin(nb)
     nb.kill(pid)
     cell = nb.c.execute_async("print(len(x), same is d['k'])")
-    time.sleep(seconds)
+    time.sleep(seconds)  # the length of the outage; any length must work
     end()
     r = nb.collect(cell)
     assert r.text == "400000 True\n", (r.text, r.reply)
@@ -129,6 +129,7 @@ def test_daemon_without_descriptors(daemon_factory):
     comes_back(d, begin, lambda: resource.prlimit(d.pid, resource.RLIMIT_NOFILE, limit), 2)
 
 
+@pytest.mark.extended
 def test_records_are_locked(daemon_factory):
     """By somebody who makes a backup of them, for longer than the daemon waits for one answer."""
     d = daemon_factory(python=PYTHON)

@@ -195,7 +195,7 @@ def test_questions(daemon, peer):
     assert {n["name"] for n in p.ask("diff", **{"from": "head~2", "to": "head"})[0]["added"]} == {"z"}
     assert p.ask("why", name="x")[0]["version"] == 2
     assert p.ask("why", name="z")[0]["cell"]["source"] == "z = 3.5"
-    with pytest.raises(LookupError, match="no name y"):
+    with pytest.raises(LookupError, match="no variable y"):
         p.ask("why", name="y")
     with pytest.raises(LookupError, match="no version 9"):
         p.ask("show", version=9)
