@@ -98,9 +98,11 @@ static void poll_flush(void *arg)
     ask_failed(c, &e);
 }
 
-static int names_head(const json_t *question)
+static int needs_flush(const json_t *question)
 {
     const char *what = json_get_str(question, "what", "");
+    if (!strcmp(what, "flush"))
+        return 1;
     return (!strcmp(what, "tag") || !strcmp(what, "branch")) &&
            !strcmp(json_get_str(question, "version", ""), "head");
 }
@@ -114,7 +116,7 @@ static void ask_lineage(void *arg, const struct err *e, const char *lineage, uin
     }
     c->lineage = xstrdup(lineage);
     c->received_us = sys.mono_us();
-    if (!names_head(c->question) || !statechan_flush(c->gw->statechan, lineage, c->received_us)) {
+    if (!needs_flush(c->question) || !statechan_flush(c->gw->statechan, lineage, c->received_us)) {
         run_query(c, at);
         return;
     }

@@ -627,6 +627,12 @@ void stateask_unmap(struct stateask_image *i)
     i->fd = -1;
 }
 
+/* The daemon has waited for pending saves before it asks. */
+static void do_flush(struct ask *a)
+{
+    a->answer = json_object();
+}
+
 /* ---- from question to answer ---- */
 
 static const struct {
@@ -635,7 +641,8 @@ static const struct {
 } questions[] = {{"log", do_log},         {"show", do_show},     {"diff", do_diff},
                  {"why", do_why},         {"verify", do_verify}, {"checkout", do_checkout},
                  {"tag", NULL},           {"branch", NULL},      {"history", do_history},
-                 {"sharing", do_sharing}, {"cells", do_cells},   {"forget", NULL}};
+                 {"sharing", do_sharing}, {"cells", do_cells},   {"forget", NULL},
+                 {"flush", do_flush}};
 
 static void work(void *arg)
 {

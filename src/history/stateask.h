@@ -15,6 +15,7 @@
  *   checkout  {version, here}  -> {version, same} and an image. `same`: names that a kernel which
  *                                 has the state of version `here` need not take from it
  *   tag, branch {name, version} -> names a version; without a version: takes the name away
+ *   flush                      -> {}: over REST, once the cells completed so far are durable
  *   forget    {name, sources, force} or {version} -> erases; see history/forget.h
  *
  * Loop thread only; the callback runs once, and never inside the call.
