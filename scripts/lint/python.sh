@@ -19,5 +19,5 @@ sys.exit(bad)
 PY
 if [ -x build/venv-test/bin/ruff ]; then
     # shellcheck disable=SC2086
-    build/venv-test/bin/ruff check --quiet --no-cache --config scripts/lint/ruff.toml $files
+    build/venv-test/bin/ruff check --quiet --no-cache --output-format=concise --config scripts/lint/ruff.toml $files
 fi
