@@ -22,6 +22,12 @@ def children(pid):
     return below + [g for c in below if Path(f"/proc/{c}").exists() for g in children(c)]
 
 
+def has_steady_descriptors(pid):
+    before = vitals(pid)[0]
+    time.sleep(0.3)
+    return vitals(pid)[0] == before
+
+
 def ids(server):
     return {k["id"] for k in server.api("GET", "api/kernels", expect=200).json()}
 
@@ -178,13 +184,15 @@ def test_starts_stops_and_restarts_leave_nothing(daemon_factory):
         with ThreadPoolExecutor(3) as pool:
             list(pool.map(life, range(n)))
         wait_until(lambda: len(children(shim)) == 2, "only the zygote and a spare to remain")
-        wait_until_blocked(shim)
+        for pid in [*children(shim), shim]:
+            wait_until_blocked(pid)
+        wait_until(lambda: has_steady_descriptors(shim), "the descriptors of the shim to settle")
     lives(10)
     before = [vitals(p) for p in (daemon.pid, shim)]
     lives(30 * ROUNDS)
-    for (fds, kib), (fds_after, kib_after) in zip(before, map(vitals, (daemon.pid, shim))):
-        assert fds_after <= fds + 2
-        assert kib_after <= kib + 1500
+    for pid, (fds, kib) in zip((daemon.pid, shim), before):
+        wait_until(lambda pid=pid, fds=fds: vitals(pid)[0] <= fds + 2, "descriptors to be closed")
+        assert vitals(pid)[1] <= kib + 1500
     assert ids(server) == before_ids
 
 
