@@ -782,9 +782,10 @@ def test_big_download(api):
     assert r.content == data[20000000:40000000]
 
 
-def test_client_that_leaves(api):
-    (api.root / "big.bin").write_bytes(bytes(30 << 20))
-    for _ in range(5):
+@pytest.mark.parametrize("size, clients", [(8 << 20, 1), pytest.param(30 << 20, 5, marks=pytest.mark.extended)])
+def test_client_that_leaves(api, size, clients):
+    (api.root / "big.bin").write_bytes(bytes(size))
+    for _ in range(clients):
         with api.http.get(api.url + "files/big.bin", stream=True) as r:
             next(r.iter_content(1000))
         u = urlsplit(api.url)
@@ -792,4 +793,4 @@ def test_client_that_leaves(api):
         c.request("GET", "/api/contents/big.bin",
                   headers={"Authorization": api.http.headers["Authorization"]})
         c.close()
-    assert api.get("big.bin", content=0)["size"] == 30 << 20
+    assert api.get("big.bin", content=0)["size"] == size
