@@ -21,6 +21,7 @@ _REQUEST = re.compile(
     rf"(?P<line>{_SPACE}*(?:%%reitos|%reitos{_SPACE}+(?:need|hold))\b[^\r\n]*)",
     re.IGNORECASE,
 )
+_NEEDS_NO_LEASE = re.compile(r"\s*%+reitos(?: need| hold +off)?(?:[\s,]+(?:\w+=0|deferrable=[\w.]+))*\s*")
 
 
 def without_request(source: str) -> str:
@@ -39,7 +40,9 @@ def _granted_request() -> dict[str, str]:
     # A 0.1.0 shim can outlive an upgrade. It reads only the first line and sends only the lease.
     code = message.get("content", {}).get("code", "")
     found = _REQUEST.match(code)
-    if found and "cores" in metadata.get("reitos", {}) and not code[: found.start("line")].strip():
+    if not found or code[: found.start("line")].strip() or message["header"].get("subshell_id"):
+        return {}
+    if "cores" in metadata.get("reitos", {}) or _NEEDS_NO_LEASE.fullmatch(found["line"]):
         return {"line": found["line"], "magic": "" if "%%" in found["line"] else found["line"].strip()}
     return {}
 
