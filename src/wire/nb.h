@@ -34,6 +34,8 @@ int nb_outputs_prefix(const json_t *saved, const json_t *full);
 /* Parses a notebook file (UTF-8, or UTF-16 with a byte-order mark) with json_parse_lenient and
  * upgrades formats 2 and 3. Does not check the structure. New reference in *ret. */
 int nb_parse(const char *text, size_t len, json_t **ret, struct err *e) WARN_UNUSED;
+/* The same for any JSON file, without the upgrade. */
+int nb_parse_json(const char *text, size_t len, json_t **ret, struct err *e) WARN_UNUSED;
 /* Like nb_check, but accepts unknown cell types, which readers must preserve. */
 int nb_check_structure(const json_t *notebook, struct err *e) WARN_UNUSED;
 /* A notebook of format 2 or 3 becomes 4.4 in place; 1 when it did, else 0. */

@@ -50,7 +50,7 @@ static const char *diagnose_syntax_error(const char *text, size_t len)
     return NULL;
 }
 
-int nb_parse(const char *text, size_t len, json_t **ret, struct err *e)
+int nb_parse_json(const char *text, size_t len, json_t **ret, struct err *e)
 {
     autobuf struct buf decoded = BUF_INIT(2 * JSON_TEXT_MAX);
     if (has_prefix(text, len, "\xff\xfe") || has_prefix(text, len, "\xfe\xff")) {
@@ -64,8 +64,12 @@ int nb_parse(const char *text, size_t len, json_t **ret, struct err *e)
         text += 3;
     int rc = json_parse_lenient(text, len, ret, e);
     const char *cause = rc == ERR_PARSE && e ? diagnose_syntax_error(text, len) : NULL;
-    if (cause)
-        return err_wrap(e, "%s", cause);
+    return cause ? err_wrap(e, "%s", cause) : rc;
+}
+
+int nb_parse(const char *text, size_t len, json_t **ret, struct err *e)
+{
+    int rc = nb_parse_json(text, len, ret, e);
     if (rc == 0)
         nb_upgrade(*ret);
     return rc;

@@ -123,7 +123,7 @@ static void test_bad_arguments(void **state)
         const char *command, *a, *b, *says;
     } cases[] = {
         {"run", NULL, NULL, "needs NOTEBOOK"},
-        {"run", "a", "b", "unexpected argument b"},
+        {"help", "a", "b", "unexpected argument b"},
         {"run", "--time-out", "3", "did you mean --timeout?"},
         {"run", "-z", NULL, "unknown option -z"},
         {"run", "a", "--timeout", "--timeout needs a value: SECONDS"},

@@ -14,21 +14,33 @@ static const struct cli_option no_options[] = {CLI_OPTIONS_END};
 static const struct cli_option version_options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 
 const struct cli_command cli_builtin_help = {
-    "help",      "[COMMAND]", "show help for a command", NULL, NULL, no_options, 0, 1,
-    CLI_NO_CONF, run_help};
+    .name = "help",
+    .operands = "[COMMAND]",
+    .summary = "show help for a command",
+    .options = no_options,
+    .max = 1,
+    .flags = CLI_NO_CONF,
+    .run = run_help,
+};
 const struct cli_command cli_builtin_version = {
-    "version", "", "print the version", NULL,       NULL, version_options,
-    0,         0,  CLI_NO_CONF,         run_version};
-const struct cli_command cli_builtin_completion = {"completion",
-                                                   "bash",
-                                                   "print shell completion",
-                                                   NULL,
-                                                   "eval \"$(reitos completion bash)\"",
-                                                   no_options,
-                                                   1,
-                                                   1,
-                                                   CLI_NO_CONF,
-                                                   run_completion};
+    .name = "version",
+    .operands = "",
+    .summary = "print the version",
+    .options = version_options,
+    .flags = CLI_NO_CONF,
+    .run = run_version,
+};
+const struct cli_command cli_builtin_completion = {
+    .name = "completion",
+    .operands = "bash",
+    .summary = "print shell completion",
+    .examples = "eval \"$(reitos completion bash)\"",
+    .options = no_options,
+    .min = 1,
+    .max = 1,
+    .flags = CLI_NO_CONF,
+    .run = run_completion,
+};
 
 /* --- small commands ------------------------------------------------------------------------ */
 
@@ -136,8 +148,7 @@ static int run_command(struct cli *c, int argc, char **argv, struct err *e)
  * command's name, argc when there is none. */
 static int leading_options(struct cli *c, int argc, char **argv, struct err *e)
 {
-    static const struct cli_command none = {"",         "", "", NULL,        NULL,
-                                            no_options, 0,  0,  CLI_NO_CONF, NULL};
+    static const struct cli_command none = {.name = "", .options = no_options};
     int i = 1;
     c->command = &none;
     while (i < argc && argv[i][0] == '-' && argv[i][1]) {

@@ -1,5 +1,6 @@
 /* reitos run: a notebook from top to bottom, without a page. */
 #include <errno.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdio.h>
@@ -9,12 +10,16 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/loop.h"
+#include "cli/commands/run_options.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
 #include "cli/runner/keep.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/nbrun.h"
+#include "cli/runner/params.h"
+#include "cli/runner/resume_log.h"
+#include "cli/runner/run_io.h"
 #include "wire/nb.h"
 
 #define HISTORY_MAX 10000 /* versions that are looked through for what is missing */
@@ -28,42 +33,10 @@ struct run {
     json_t *notebook;
     char *in, *out, *folder;
     int code;
+    int has_params;
 };
 
 /* --- input and output ---------------------------------------------------------------------- */
-
-static int read_notebook(const char *path, json_t **ret, struct err *e)
-{
-    autobuf struct buf text = BUF_INIT(JSON_TEXT_MAX);
-    autojson json_t *notebook = NULL;
-    struct err why = {0};
-    int rc = fs_read_path(path, JSON_TEXT_MAX, &text, &why);
-    if (rc < 0)
-        return err_set(e, ERR_INVALID, "%s", why.msg);
-    rc = json_parse(buf_str(&text), text.len, &notebook, &why);
-    if (rc >= 0) {
-        nb_upgrade(notebook);
-        rc = nb_check(notebook, &why);
-    }
-    /* whatever is wrong with it, naming this notebook was wrong use */
-    if (rc < 0)
-        return err_set(e, ERR_INVALID, "%s: %s", path, why.msg);
-    *ret = STEAL(notebook);
-    return 0;
-}
-
-static int collect_params(const struct cli *c, json_t *params, struct err *e)
-{
-    for (int i = 0;; i++) {
-        autofree char *name = NULL;
-        autofree char *literal = NULL;
-        const char *text = cli_nth(c, "param", i);
-        int rc = text ? nbprep_param(text, &name, &literal, e) : 0;
-        if (!text || rc < 0)
-            return rc;
-        json_object_set_new(params, name, json_string(literal));
-    }
-}
 
 /* "x.ipynb" becomes "x.out.ipynb". */
 static char *default_out(const char *in)
@@ -74,32 +47,94 @@ static char *default_out(const char *in)
     return xasprintf("%.*s.out.ipynb", (int)n, in);
 }
 
-/* The kernel's working directory is the notebook's folder, as under Jupyter. */
-static int find_folder(struct run *r, struct err *e)
+static int choose_output(struct run *r, const struct cli *c, const struct params *params,
+                         struct err *e)
 {
-    char *real = realpath(r->in, NULL);
-    if (!real)
-        return err_errno(e, errno, "%s", r->in);
-    free(r->in);
-    r->in = real;
-    char *slash = strrchr(real, '/');
-    r->folder = slash == real ? xstrdup("/") : xstrndup(real, (size_t)(slash - real));
+    const char *in = c->operands[0], *out = cli_value(c, "output");
+    if (c->noperands == 1) {
+        r->out = out ? xstrdup(out) : run_io_is_stream(in) ? xstrdup("-") : default_out(in);
+        return 0;
+    }
+    if (out)
+        return err_set(e, ERR_INVALID, "unexpected argument %.64s: -o already sets the output",
+                       c->operands[1]);
+    out = c->operands[1];
+    if (fnmatch("*.ipynb", out, 0) && fnmatch("*.json", out, 0) && !run_io_is_stream(out)) {
+        if (strchr(out, '='))
+            return err_set(e, ERR_INVALID,
+                           "unexpected argument %.64s; put -p before each parameter", out);
+        fprintf(stderr, "Warning: the output file %s does not end in .ipynb\n", out);
+    }
+    return params_expand_path(params, out, &r->out, e);
+}
+
+/* By default the kernel's working directory is the notebook's folder, as under Jupyter. */
+static int find_folder(struct run *r, const struct cli *c, struct err *e)
+{
+    const char *in = c->operands[0], *cwd = cli_value(c, "cwd");
+    int stream = run_io_is_stream(in);
+    r->in = stream ? xstrdup(in) : realpath(in, NULL);
+    if (!r->in)
+        return err_errno(e, errno, "%s", in);
+    if (!cwd && !stream) {
+        char *slash = strrchr(r->in, '/');
+        r->folder = slash == r->in ? xstrdup("/") : xstrndup(r->in, (size_t)(slash - r->in));
+        return 0;
+    }
+    autofree char *folder = xasprintf("%s/", cwd && *cwd ? cwd : "."); /* "/" rejects a file */
+    r->folder = realpath(folder, NULL);
+    if (!r->folder || access(r->folder, X_OK) < 0)
+        return err_set(e, ERR_INVALID, "--cwd %s: %s", folder, strerror(errno));
     return 0;
+}
+
+static int add_path_params(const struct run *r, const struct cli *c, struct params *params,
+                           struct err *e)
+{
+    const struct {
+        const char *option, *name, *path;
+    } paths[] = {
+        {"inject-input-path", "PAPERMILL_INPUT_PATH", c->operands[0]},
+        {"inject-output-path", "PAPERMILL_OUTPUT_PATH", r->out},
+    };
+    int rc = 0;
+    for (size_t i = 0; i < COUNTOF(paths) && rc == 0; i++)
+        if ((cli_given(c, "inject-paths") || cli_given(c, paths[i].option)) &&
+            !json_object_get(params->values, paths[i].name))
+            rc = params_set(params, paths[i].name, json_string(paths[i].path), e);
+    return rc;
 }
 
 static int prepare(struct run *r, const struct cli *c, struct err *e)
 {
-    autojson json_t *params = json_object();
-    const char *out = cli_value(c, "output");
-    r->in = xstrdup(c->operands[0]);
-    int rc = collect_params(c, params, e);
-    if (rc < 0 || (rc = read_notebook(r->in, &r->notebook, e)) < 0 || (rc = find_folder(r, e)) < 0)
+    autojson json_t *values = json_object(), *literals = json_object();
+    struct params params = {values, literals};
+    struct err unknown_type = {0};
+    int rc = params_collect(&params, c, e);
+    if (rc < 0 || (rc = choose_output(r, c, &params, e)) < 0 ||
+        (rc = add_path_params(r, c, &params, e)) < 0)
         return rc;
-    r->out = out ? xstrdup(out) : default_out(c->operands[0]);
+    if (cli_given(c, "resume") && run_io_is_stream(r->out))
+        return err_set(e, ERR_INVALID, "--resume requires an output file; use -o FILE");
+    if ((rc = run_io_read_notebook(c->operands[0], &r->notebook, e)) < 0 ||
+        (rc = find_folder(r, c, e)) < 0)
+        return rc;
+    if (nb_check(r->notebook, &unknown_type) < 0)
+        fprintf(stderr, "Warning: %s; such cells are kept but not run\n", unknown_type.msg);
     nbprep_upgrade(r->notebook);
-    if (json_object_size(params))
-        nbprep_inject(r->notebook, params);
-    return 0;
+    r->has_params = json_object_size(values) > 0;
+    return params_apply(&params, r->notebook, e);
+}
+
+static int write_prepared(const struct run *r, struct err *e)
+{
+    const json_t *spec = json_object_get(json_object_get(r->notebook, "metadata"), "kernelspec");
+    const char *language = json_get_str(spec, "language", "python");
+    size_t bytes;
+    if (r->has_params && strcasecmp(language, "python") != 0)
+        return err_set(e, ERR_UNSUPPORTED,
+                       "parameters need a Python kernel; the notebook is for %s", language);
+    return run_io_write_notebook(r->out, r->notebook, &bytes, e);
 }
 
 /* --- going on where an earlier run ended ---------------------------------------------------------
@@ -163,8 +198,12 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
 {
     autojson json_t *old = NULL, *answer = NULL;
     size_t same = 0, done = 0;
-    if (read_notebook(r->out, &old, NULL) >= 0)
+    if (run_io_read_notebook(r->out, &old, NULL) >= 0) {
+        int rc = resume_log_replay(r->out, old, e);
+        if (rc < 0)
+            return rc;
         same = nbresume_same(r->notebook, old);
+    }
     if (same) {
         int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
         if (rc < 0)
@@ -271,7 +310,7 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
                            .cwd = r->folder,
                            .annotation = annotation,
                            .env = env,
-                           .needs_python = cli_given(c, "param") || r->keep};
+                           .needs_python = r->has_params || r->keep};
     int rc = kern_open(&r->loop, c, &kc, &ops, r, &r->kern, e);
     if (rc != ERR_NOT_FOUND)
         return rc;
@@ -286,6 +325,8 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
     struct nbrun_conf nc = {.notebook = r->notebook,
                             .out = r->out,
                             .allow_errors = cli_given(c, "allow-errors"),
+                            .log_output = cli_given(c, "log-output"),
+                            .hide_progress = cli_given(c, "no-progress-bar"),
                             .send = on_send,
                             .interrupt = on_interrupt,
                             .done = on_done,
@@ -323,9 +364,10 @@ static int run_run(struct cli *c, struct err *e)
     struct run r = {0};
     int rc = prepare(&r, c, e);
     if (rc >= 0)
-        rc = run_notebook(&r, c, e);
+        rc = cli_given(c, "prepare-only") ? write_prepared(&r, e) : run_notebook(&r, c, e);
     if (rc >= 0)
-        fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped", r.out);
+        fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped",
+                strcmp(r.out, "-") ? r.out : "standard output");
     json_decref(r.notebook);
     free(r.in);
     free(r.out);
@@ -333,41 +375,28 @@ static int run_run(struct cli *c, struct err *e)
     return rc;
 }
 
-static const struct cli_option options[] = {
-    {"output", 'o', "FILE", "notebook to write (default: NAME.out.ipynb beside the input)"},
-    {"param", 'p', "NAME=VALUE",
-     "set a parameter; may be repeated. VALUE: number, true, false, none, a JSON list or object, "
-     "else text"},
-    {"timeout", 't', "SECONDS", "interrupt a cell that runs longer, and stop with exit code 1"},
-    {"allow-errors", 0, NULL, "go on after a cell that raised an error"},
-    {"resume", 'r', NULL,
-     "keep the kernel's state, and go on where the last run with this option ended"},
-    {"kernel", 'k', "NAME", "kernelspec to use (default: the notebook's, else the configured one)"},
-    CLI_OPTIONS_END,
-};
-
 const struct cli_command cli_run = {
     .name = "run",
-    .operands = "NOTEBOOK",
+    .operands = "NOTEBOOK [OUTPUT]",
     .summary = "run a notebook from top to bottom",
-    .description =
-        "Starts a kernel in the notebook's folder, runs its code cells in order and stops the "
-        "kernel. No daemon is needed. NOTEBOOK stays as it is; the output file is replaced after "
-        "each cell, so that what was done is kept when the run is cut short.\n"
-        "Parameters are put into a new cell tagged injected-parameters, after the cell tagged "
-        "parameters or at the top. The first cell that raises an error ends the run with exit "
-        "code 1, unless --allow-errors is given or the cell is tagged raises-exception. Ctrl-C "
-        "interrupts the cell, saves, and exits with 130.\n"
-        "With --resume, a run that failed, was killed or ran out of time goes on with the cell "
-        "that it did not finish; give the option from the first time on. What earlier cells have "
-        "said is kept in the output file, and their state in the data folder. The first cell that "
-        "differs from the run before, parameters included, is where it begins.",
+    .description = "Starts a kernel, runs the code cells in order and writes the result to OUTPUT. "
+                   "No daemon is needed. Use - for standard input or output. The output file is "
+                   "saved periodically and when the run stops.\n"
+                   "Parameters are injected after the cell tagged parameters, or at the top. "
+                   "Parameter options can be repeated. Cells tagged skip-execution are not run.\n"
+                   "The first error stops the run with exit code 1, unless --allow-errors is given "
+                   "or the cell is tagged raises-exception. sys.exit(0) stops it with exit code 0. "
+                   "Ctrl-C interrupts the cell, saves the notebook and exits with code 130.\n"
+                   "With --resume, a run that failed, timed out or was killed continues at the "
+                   "first unfinished or changed cell. The first run must also use --resume.",
     .examples = "reitos run train.ipynb\n"
                 "reitos run train.ipynb -o out/lr3.ipynb -p lr=0.001 -p layers='[64, 32]'\n"
+                "reitos run train.ipynb out.ipynb -p lr 0.001 -r tag 007 -f params.yaml\n"
                 "reitos run report.ipynb --timeout 600 --allow-errors\n"
                 "reitos run overnight.ipynb --resume",
-    .options = options,
+    .options = run_options,
+    .parse_option = run_options_parse,
     .min = 1,
-    .max = 1,
+    .max = 2,
     .run = run_run,
 };

@@ -125,7 +125,8 @@ int cli_parse(struct cli *c, int argc, char **argv, struct err *e)
         } else if (only_operands || argv[i][0] != '-' || !argv[i][1]) {
             c->operands[c->noperands++] = argv[i++];
         } else {
-            int used = cli_parse_option(c, argc, argv, i, e);
+            int used = c->command->parse_option ? c->command->parse_option(c, argc - i, argv + i, e)
+                                                : cli_parse_option(c, argc, argv, i, e);
             if (used < 0)
                 return used;
             i += used;

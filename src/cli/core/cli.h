@@ -49,21 +49,26 @@ struct cli_command {
     int min, max; /* operands; max -1: any number */
     int flags;
     cli_run_fn run;
+    /* Optional replacement for cli_parse_option; the option is argv[0]. */
+    int (*parse_option)(struct cli *c, int argc, char **argv, struct err *e);
 };
 
 extern const struct cli_option cli_globals[];
 
 #define CLI_VALUES_MAX 256
 
+struct cli_argument {
+    const struct cli_option *option;
+    const char *value;  /* "" for switches */
+    const char *second; /* for an option with two values, otherwise NULL */
+};
+
 struct cli {
     const struct cli_command *command;
     char **operands;
     int noperands;
-    struct conf conf; /* of commands without CLI_NO_CONF */
-    struct {          /* options as given, in order */
-        const struct cli_option *option;
-        const char *value; /* "" for switches */
-    } values[CLI_VALUES_MAX];
+    struct conf conf;                           /* of commands without CLI_NO_CONF */
+    struct cli_argument values[CLI_VALUES_MAX]; /* options as given, in order */
     int nvalues;
     int json; /* -o json */
 };

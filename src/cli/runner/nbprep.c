@@ -1,12 +1,13 @@
 #include "cli/runner/nbprep.h"
 
+#include <ctype.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "wire/nb.h"
 
 #define ID_MAX 64
-#define LITERAL_MAX ((size_t)1 << 24)
 
 /* --- format -------------------------------------------------------------------------------- */
 
@@ -41,6 +42,9 @@ void nbprep_upgrade(json_t *notebook)
     json_t *cells = json_object_get(notebook, "cells"), *cell;
     autojson json_t *seen = json_object();
     size_t i;
+    for (i = json_array_size(cells); i > 0; i--)
+        if (nbprep_tagged(json_array_get(cells, i - 1), "papermill-error-cell-tag"))
+            json_array_remove(cells, i - 1);
     json_array_foreach(cells, i, cell)
     {
         while (!valid_id(json_get_str(cell, "id", "")) ||
@@ -64,9 +68,45 @@ const char *nbprep_kernel(const json_t *notebook)
 
 /* --- parameters ---------------------------------------------------------------------------- */
 
+/* -p NAME=VALUE keeps jansson's spelling of reals, because --resume compares the injected source
+ * with that of runs by earlier releases. */
+enum scalar_style { STYLE_PYTHON, STYLE_JANSSON };
+
+static int put_json_scalar(struct buf *b, const json_t *v, enum scalar_style style)
+{
+    /* IPython splits a cell at Unicode line separators, even inside a string. */
+    static const char *const separators[][2] = {
+        {"\xc2\x85", "\\x85"}, {"\xe2\x80\xa8", "\\u2028"}, {"\xe2\x80\xa9", "\\u2029"}};
+    autobuf struct buf text = BUF_INIT(NBPREP_LITERAL_MAX);
+    int rc = style == STYLE_PYTHON ? nb_write_json(v, &text) : json_write(v, &text);
+    for (const char *p = buf_str(&text); *p && rc == 0;) {
+        size_t i = 0, n = COUNTOF(separators);
+        while (i < n && strncmp(p, separators[i][0], strlen(separators[i][0])))
+            i++;
+        rc = i < n ? buf_puts(b, separators[i][1]) : buf_append(b, p, 1);
+        p += i < n ? strlen(separators[i][0]) : 1;
+    }
+    return rc;
+}
+
+static int put_scalar(struct buf *b, const json_t *v, enum scalar_style style)
+{
+    const char *number = json_number_text(v);
+    if (json_is_boolean(v))
+        return buf_puts(b, json_is_true(v) ? "True" : "False");
+    if (json_is_null(v))
+        return buf_puts(b, "None");
+    if (number && strpbrk(number, "NI"))
+        return buf_printf(b, "float('%s')",
+                          *number == 'N'   ? "nan"
+                          : *number == '-' ? "-inf"
+                                           : "inf");
+    return put_json_scalar(b, v, style);
+}
+
 /* Objects and lists in Python's spelling. JSON strings are Python strings when nothing but what
  * must be is escaped. */
-static int put_literal(struct buf *b, const json_t *v)
+static int put_literal(struct buf *b, const json_t *v, enum scalar_style style)
 {
     const char *key, *sep = "";
     json_t *item;
@@ -77,8 +117,8 @@ static int put_literal(struct buf *b, const json_t *v)
         json_object_foreach((json_t *)v, key, item)
         {
             autojson json_t *name = json_string(key);
-            if (r < 0 || (r = buf_puts(b, sep)) < 0 || (r = put_literal(b, name)) < 0 ||
-                (r = buf_puts(b, ": ")) < 0 || (r = put_literal(b, item)) < 0)
+            if (r < 0 || (r = buf_puts(b, sep)) < 0 || (r = put_literal(b, name, style)) < 0 ||
+                (r = buf_puts(b, ": ")) < 0 || (r = put_literal(b, item, style)) < 0)
                 return r;
             sep = ", ";
         }
@@ -88,28 +128,35 @@ static int put_literal(struct buf *b, const json_t *v)
         r = buf_puts(b, "[");
         json_array_foreach(v, i, item)
         {
-            if (r < 0 || (r = buf_puts(b, sep)) < 0 || (r = put_literal(b, item)) < 0)
+            if (r < 0 || (r = buf_puts(b, sep)) < 0 || (r = put_literal(b, item, style)) < 0)
                 return r;
             sep = ", ";
         }
         return r < 0 ? r : buf_puts(b, "]");
     }
-    if (json_is_boolean(v))
-        return buf_puts(b, json_is_true(v) ? "True" : "False");
-    if (json_is_null(v))
-        return buf_puts(b, "None");
-    autofree char *text = json_dumps(v, JSON_ENCODE_ANY);
-    return text ? buf_puts(b, text) : ERR_MEMORY;
+    return put_scalar(b, v, style);
 }
 
-static char *literal_of(const json_t *v)
+static char *literal_of(const json_t *v, enum scalar_style style)
 {
-    struct buf b = BUF_INIT(LITERAL_MAX);
-    if (put_literal(&b, v) < 0) {
+    struct buf b = BUF_INIT(NBPREP_LITERAL_MAX);
+    if (put_literal(&b, v, style) < 0) {
         buf_free(&b);
         return NULL;
     }
     return buf_steal(&b);
+}
+
+char *nbprep_literal(const json_t *value)
+{
+    return literal_of(value, STYLE_PYTHON);
+}
+
+char *nbprep_text(const json_t *value)
+{
+    if (json_is_string(value) && !json_number_text(value))
+        return xstrdup(json_string_value(value));
+    return nbprep_literal(value);
 }
 
 static const char *skip_digits(const char *p)
@@ -165,25 +212,35 @@ static int value_literal(const char *value, char **ret, struct err *e)
         v = json_string(value);
     if (!v)
         return err_set(e, ERR_INVALID, "the value is not UTF-8 text");
-    *ret = literal_of(v);
+    *ret = literal_of(v, STYLE_JANSSON);
     if (!*ret)
         return err_set(e, ERR_TOO_LARGE, "the value is too large");
     return 0;
 }
 
-static int is_identifier(const char *s, size_t n)
+/* No-break spaces, typographic punctuation and byte-order marks come with pasted text. The kernel
+ * checks all other non-ASCII characters. */
+static int is_pasted_punctuation(const char *p)
 {
-    if (!n || (*s >= '0' && *s <= '9'))
-        return 0;
-    return strspn(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") >= n;
+    return !strncmp(p, "\xc2\xa0", 2) || !strncmp(p, "\xe2\x80", 2) ||
+           !strncmp(p, "\xef\xbb\xbf", 3);
+}
+
+size_t nbprep_identifier_length(const char *text)
+{
+    const unsigned char *s = (const unsigned char *)text;
+    size_t n = 0;
+    while (isalnum(s[n]) || s[n] == '_' || (s[n] >= 0x80 && !is_pasted_punctuation(text + n)))
+        n++;
+    return isdigit(*s) ? 0 : n;
 }
 
 int nbprep_param(const char *text, char **ret_name, char **ret_literal, struct err *e)
 {
     const char *eq = strchr(text, '=');
-    if (!eq || !is_identifier(text, (size_t)(eq - text)))
-        return err_set(e, ERR_INVALID, "-p %.60s: give name=value, the name a Python identifier",
-                       text);
+    if (!eq || eq == text || text + nbprep_identifier_length(text) != eq)
+        return err_set(e, ERR_INVALID,
+                       "-p %.60s: use NAME=VALUE, where NAME is a Python identifier", text);
     int r = value_literal(eq + 1, ret_literal, e);
     if (r < 0)
         return err_wrap(e, "-p %.*s", (int)(eq - text), text);

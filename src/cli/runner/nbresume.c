@@ -8,7 +8,8 @@
 
 int nbresume_cell(const json_t *cell, char **ret)
 {
-    if (strcmp(json_get_str(cell, "cell_type", ""), "code") != 0)
+    if (strcmp(json_get_str(cell, "cell_type", ""), "code") != 0 ||
+        nbprep_tagged(cell, "skip-execution"))
         return 0;
     autofree char *source = nb_source(cell);
     if (!source || !source[strspn(source, " \t\r\n")])
@@ -68,21 +69,22 @@ size_t nbresume_same(const json_t *notebook, const json_t *old)
     return n;
 }
 
-static const json_t *by_number(const json_t *versions, int64_t number)
+/* An index is an object whose keys are the bytes of version numbers. */
+static void add_to_index(json_t *index, json_t *v)
 {
-    size_t i;
-    json_t *v;
-    json_array_foreach(versions, i, v)
-    {
-        if (json_get_int(v, "version", 0) == number)
-            return v;
-    }
-    return NULL;
+    int64_t number = json_get_int(v, "version", 0);
+    json_object_setn_nocheck(index, (const char *)&number, sizeof number, v);
+}
+
+static const json_t *by_number(const json_t *index, int64_t number)
+{
+    return json_object_getn(index, (const char *)&number, sizeof number);
 }
 
 /* Whether a version and all before it were left by the notebook's cells in their order. Its number
  * is the count of the cell, since a run begins with a fresh kernel. */
-static int is_line(const struct cells *c, const json_t *versions, const json_t *v)
+static int is_line(const struct cells *c, const json_t *versions, const json_t *verified,
+                   const json_t *v)
 {
     int64_t count = json_get_int(v, "execution_count", 0);
     while (v) {
@@ -90,7 +92,7 @@ static int is_line(const struct cells *c, const json_t *versions, const json_t *
         if (n < 1 || n > count || (size_t)n > c->n ||
             !has_source(c->list[n - 1], json_get_str(v, "source", "")))
             return 0;
-        if (!parent)
+        if (!parent || by_number(verified, json_get_int(v, "version", 0)))
             return 1;
         count = n;
         v = by_number(versions, parent);
@@ -117,12 +119,15 @@ uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t
     size_t i;
     json_t *v;
     *ret = 0;
+    autojson json_t *index = json_object(), *verified = json_object();
+    json_array_foreach(versions, i, v) add_to_index(index, v);
     json_array_foreach(versions, i, v)
     {
         size_t n = (size_t)json_get_int(v, "execution_count", 0);
-        if (n < 1 || n > most || n > c.n || n < *ret || !is_line(&c, versions, v) ||
-            !is_done(&c, versions, v, allow_errors))
+        if (n < 1 || n > most || n > c.n || n < *ret || !is_line(&c, index, verified, v) ||
+            !is_done(&c, index, v, allow_errors))
             continue;
+        add_to_index(verified, v);
         if (n > *ret || json_get_int(v, "version", 0) > best)
             best = json_get_int(v, "version", 0);
         *ret = n;

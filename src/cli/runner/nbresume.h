@@ -1,7 +1,8 @@
 /* Where a run of a notebook can go on: how many of its cells an earlier run has done, told by the
  * notebook that it wrote and by the versions that it left. Pure functions on JSON trees.
  *
- * Cells are those that a run counts: code cells with something in them, from 1.
+ * Cells are those that a run counts: code cells with something in them and without the tag
+ * skip-execution, from 1.
  */
 #ifndef REITOS_CLI_NBRESUME_H
 #define REITOS_CLI_NBRESUME_H

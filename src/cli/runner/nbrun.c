@@ -4,20 +4,21 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
 #include "base/loop.h"
 #include "base/sys.h"
+#include "cli/runner/autosave.h"
 #include "cli/runner/nbcapture.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/progress.h"
+#include "cli/runner/resume_log.h"
+#include "cli/runner/run_io.h"
 #include "wire/nb.h"
 #include "wire/nb_widgets.h"
 
 #define INFO_MS 60000      /* for the kernel to answer its first request */
 #define INTERRUPT_MS 10000 /* for a cell to end after an interrupt */
 #define TICK_MS 200        /* of the progress line */
-#define SAVE_US 5000000    /* between saves inside a cell */
 
 struct run_cell {
     json_t *cell; /* borrowed from the notebook */
@@ -36,15 +37,27 @@ struct nbrun {
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
     int replied, idle, failed;
-    int64_t started_us, saved_us;
-    int dirty;      /* outputs arrived since the last save */
-    int ending;     /* exit code once the cell has ended; 0: goes on */
-    int over;       /* `done` was called */
-    char *headline; /* source of the running cell */
+    int64_t started_us;
+    struct autosave autosave;
+    int streaming;    /* the output can be written only once */
+    int shared_dirty; /* widgets or earlier cells changed, which the resume log does not record */
+    int dirty;        /* outputs arrived since the last save */
+    int ending;       /* exit code once the cell has ended; 0: goes on */
+    int over;         /* `done` was called */
+    char *headline;   /* source of the running cell */
     struct loop_timer *tick, *deadline;
 };
 
 static void next_cell(struct nbrun *r);
+
+/* For cells that a successful run leaves out, whose old output would pass for a result. */
+static void clear_outputs(json_t *cell)
+{
+    if (strcmp(json_get_str(cell, "cell_type", ""), "code") != 0)
+        return;
+    json_object_set_new(cell, "outputs", json_array());
+    json_object_set_new(cell, "execution_count", json_null());
+}
 
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
 {
@@ -61,9 +74,14 @@ struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
     {
         if (nbresume_cell(cell, NULL))
             r->cells[r->ncells++].cell = cell;
+        else if (nbprep_tagged(cell, "skip-execution"))
+            clear_outputs(cell);
     }
     r->at = r->done = conf->skip;
     progress_init(&r->progress, r->ncells);
+    r->progress.hidden = conf->hide_progress;
+    r->progress.terminal &= !conf->log_output; /* redrawing the line would erase cell output */
+    r->streaming = run_io_is_stream(conf->out);
     return r;
 }
 
@@ -94,13 +112,15 @@ struct nbrun *nbrun_free(struct nbrun *r)
 static void take_outputs(struct run_cell *c)
 {
     int count = nb_cell_execution_count(c->fold);
-    json_object_set_new(c->cell, "outputs", json_deep_copy(nb_cell_outputs(c->fold)));
+    json_object_set(c->cell, "outputs", nb_cell_outputs(c->fold));
     json_object_set_new(c->cell, "execution_count", count ? json_integer(count) : json_null());
 }
 
 int nbrun_save(struct nbrun *r, struct err *e)
 {
-    autobuf struct buf b = BUF_INIT(JSON_TEXT_MAX);
+    size_t bytes = 0;
+    if (r->streaming && !r->over)
+        return 0;
     if (r->at < r->ncells && r->cells[r->at].fold)
         take_outputs(&r->cells[r->at]);
     nbcapture_put(r->capture);
@@ -111,13 +131,27 @@ int nbrun_save(struct nbrun *r, struct err *e)
         nbresume_widgets(r->conf.notebook, before);
     if (r->conf.keep)
         nbresume_mark(r->conf.notebook, r->done);
-    int rc = nb_write(r->conf.notebook, &b);
-    if (rc < 0)
-        return err_set(e, rc, "%s: the notebook is too large", r->conf.out);
-    rc = fs_write_path(r->conf.out, buf_str(&b), b.len, 0, e);
-    r->saved_us = sys.mono_us();
-    r->dirty = 0;
+    int rc = run_io_write_notebook(r->conf.out, r->conf.notebook, &bytes, e);
+    if (rc >= 0 && !r->streaming)
+        resume_log_remove(r->conf.out);
+    autosave_record_save(&r->autosave, sys.mono_us(), bytes);
+    r->dirty = r->shared_dirty = 0;
     return rc;
+}
+
+static int save_finished_cell(struct nbrun *r, struct run_cell *c, struct err *e)
+{
+    int64_t now = sys.mono_us();
+    take_outputs(c);
+    r->dirty = 1;
+    autosave_record_cell(&r->autosave, nb_cell_bytes(c->fold));
+    if (r->done <= r->at || (r->done == r->ncells && !r->conf.keep))
+        return 0; /* the final save follows */
+    int due = autosave_is_due(&r->autosave, now, now - r->started_us, 0);
+    /* If the log cannot be written, as in a read-only folder, a full save replaces it. */
+    if (!due && r->conf.keep)
+        due = r->shared_dirty || resume_log_append(r->conf.out, r->done, c->cell, NULL) < 0;
+    return due ? nbrun_save(r, e) : 0;
 }
 
 static int is_running(const struct nbrun *r)
@@ -177,7 +211,8 @@ static void on_tick(void *arg)
     if (r->step != RUN_CELLS)
         return;
     progress_cell(&r->progress, r->at + 1, now - r->started_us, r->headline, 0);
-    if (!r->dirty || now - r->saved_us < SAVE_US)
+    if (!r->dirty || !autosave_is_due(&r->autosave, now, now - r->started_us,
+                                      nb_cell_bytes(r->cells[r->at].fold)))
         return;
     if (nbrun_save(r, &e) < 0) {
         progress_note(&r->progress, e.msg);
@@ -270,6 +305,23 @@ static int judge_failure(const struct nbrun *r, const struct run_cell *c)
     return died || !is_tolerated(r, c);
 }
 
+static int is_clean_exit(const struct nbrun *r, const struct run_cell *c)
+{
+    const json_t *error = error_output(c->fold);
+    const char *status = json_get_str(error, "evalue", "");
+    return !is_tolerated(r, c) && !strcmp(json_get_str(error, "ename", ""), "SystemExit") &&
+           (!*status || !strcmp(status, "0"));
+}
+
+static void skip_remaining_cells(struct nbrun *r)
+{
+    autofree char *text =
+        xasprintf("Cell %zu called sys.exit(0); skipping the remaining cells.", r->at + 1);
+    progress_note(&r->progress, text);
+    while (r->ncells > r->at + 1)
+        clear_outputs(r->cells[--r->ncells].cell);
+}
+
 /* As a page does: a later cell may read what a widget shows. */
 static void tell_captured(struct nbrun *r)
 {
@@ -287,11 +339,14 @@ static void cell_ended(struct nbrun *r)
     struct err e = {0};
     r->deadline = loop_timer_stop(r->deadline);
     progress_cell(&r->progress, r->at + 1, sys.mono_us() - r->started_us, r->headline, 1);
-    if (r->failed && !r->ending)
+    int exited = r->failed && !r->ending && is_clean_exit(r, c);
+    if (exited)
+        skip_remaining_cells(r);
+    else if (r->failed && !r->ending)
         r->ending = judge_failure(r, c);
-    if (!r->ending)
+    if (!r->ending && !exited) /* --resume must evaluate the exit condition again */
         r->done = r->at + 1;
-    int rc = nbrun_save(r, &e);
+    int rc = save_finished_cell(r, c, &e);
     if (rc < 0) {
         progress_note(&r->progress, e.msg);
         r->ending = r->ending ? r->ending : err_exit(rc);
@@ -371,8 +426,18 @@ static void update_displays(struct nbrun *r, const struct jmsg *m)
     for (size_t i = 0; id && i < r->at; i++)
         if (r->cells[i].fold &&
             nb_cell_update_display(r->cells[i].fold, id, json_object_get(content, "data"),
-                                   json_object_get(content, "metadata")) > 0)
+                                   json_object_get(content, "metadata")) > 0) {
             take_outputs(&r->cells[i]);
+            r->dirty = r->shared_dirty = 1;
+        }
+}
+
+static void log_output(struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    if ((jmsg_is(m, "stream") || jmsg_is(m, "execute_result") || jmsg_is(m, "display_data")) &&
+        jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0)
+        progress_output(content);
 }
 
 static void take_iopub(struct nbrun *r, struct jmsg *m)
@@ -381,8 +446,12 @@ static void take_iopub(struct nbrun *r, struct jmsg *m)
     if (jmsg_is(m, "update_display_data"))
         update_displays(r, m);
     int changed = nb_widgets_feed(r->widgets, m);
-    if (nbcapture_feed(r->capture, m) || changed || (fold && nb_cell_feed(fold, m) > 0))
+    if (nbcapture_feed(r->capture, m) || changed)
+        r->dirty = r->shared_dirty = 1;
+    else if (fold && nb_cell_feed(fold, m) > 0)
         r->dirty = 1;
+    if (fold && r->conf.log_output)
+        log_output(m);
     if (jmsg_is(m, "status")) {
         autojson json_t *content = NULL;
         if (jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0 &&

@@ -1,9 +1,9 @@
 /* Runs the code cells of a notebook, one after the other, in a kernel.
  *
  * A state machine on the loop: it is fed with the kernel's messages and sends requests. The output
- * file is replaced atomically after each cell, and every few seconds inside a long one, so that a
- * kill at any moment leaves a valid notebook with what had been done. Cells that are not reached
- * stay as they were.
+ * file is replaced atomically when autosave.h says so and at the end, so a kill at any moment
+ * leaves a valid notebook. A stream is written only at the end. Cells after a failure are
+ * unchanged.
  */
 #ifndef REITOS_CLI_NBRUN_H
 #define REITOS_CLI_NBRUN_H
@@ -18,6 +18,7 @@ struct nbrun_conf {
     const char *out;   /* path of the output file */
     int64_t timeout_s; /* of one cell; 0: none */
     int allow_errors;
+    int log_output, hide_progress;
     int keep;    /* the kernel's state is kept; the notebook tells how many cells are done */
     size_t skip; /* cells that are done, with what they have said in the notebook */
     const char *restore; /* code that takes a fresh kernel to where they left it; NULL: none */

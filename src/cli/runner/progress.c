@@ -35,7 +35,7 @@ static char *headline(const char *source)
 void progress_cell(const struct progress *p, size_t n, int64_t elapsed_us, const char *source,
                    int done)
 {
-    if (!done && !p->terminal)
+    if (p->hidden || (!done && !p->terminal))
         return;
     autofree char *line = headline(source);
     autofree char *total = xasprintf("%zu", p->total);
@@ -63,6 +63,15 @@ static void put_plain(const char *text)
         text++;
     }
     fputc('\n', stderr);
+}
+
+void progress_output(const json_t *content)
+{
+    const char *result = json_get_str(json_object_get(content, "data"), "text/plain", NULL);
+    if (result)
+        fprintf(stderr, "%s\n", result);
+    else
+        fputs(json_get_str(content, "text", ""), stderr);
 }
 
 static const char *last_lines(const char *text, int lines)

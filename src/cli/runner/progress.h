@@ -11,6 +11,7 @@
 struct progress {
     int terminal;
     size_t total;
+    int hidden; /* print no line per cell */
 };
 
 void progress_init(struct progress *p, size_t total);
@@ -19,6 +20,8 @@ void progress_cell(const struct progress *p, size_t n, int64_t elapsed_us, const
                    int done);
 /* The last lines of an error output's traceback. */
 void progress_error(const struct progress *p, size_t n, const json_t *output);
+/* Prints the text of a stream, result or display message, given its content. */
+void progress_output(const json_t *content);
 /* A line of its own. */
 void progress_note(const struct progress *p, const char *text);
 
