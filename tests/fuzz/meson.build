@@ -13,6 +13,7 @@ fuzz_targets = {
   'login': gateway,
   'pack': store,
   'request': sched,
+  'run_input': cli,
   'state_image': state,
   'state_tree': state,
   'usage': device,

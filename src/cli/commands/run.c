@@ -305,6 +305,8 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
     const char *spec = cli_value(c, "kernel");
     autojson json_t *annotation = json_pack("{s:s,s:s}", "path", r->in, "owner", "reitos run");
     autojson json_t *env = kern_environ();
+    if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
+        json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
     struct kern_conf kc = {.id = r->keep ? keep_kernel(r->keep) : NULL,
                            .spec = spec ? spec : nbprep_kernel(r->notebook),
                            .cwd = r->folder,

@@ -103,6 +103,8 @@ static int is_line(const struct cells *c, const json_t *versions, const json_t *
 static int is_done(const struct cells *c, const json_t *versions, const json_t *v, int allow_errors)
 {
     size_t n = (size_t)json_get_int(v, "execution_count", 0);
+    if (json_get_bool(v, "coalesced", 0))
+        return 0;                                             /* has no state of its own */
     while (v && !strcmp(json_get_str(v, "kind", ""), "idle")) /* what changed behind a cell */
         v = by_number(versions, json_get_int(v, "parent", 0));
     if (strcmp(json_get_str(v, "kind", ""), "cell") != 0)

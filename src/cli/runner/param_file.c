@@ -136,8 +136,8 @@ static int read_sequence(struct reader *r, int depth, json_t **ret)
 static int merge_mappings(struct reader *r, json_t *merged, json_t *value)
 {
     int rc = json_is_array(value) ? 0 : json_object_update(merged, value);
-    for (size_t i = json_array_size(value); i > 0 && rc == 0; i--)
-        rc = json_object_update(merged, json_array_get(value, i - 1));
+    for (size_t i = 0; i < json_array_size(value) && rc == 0; i++)
+        rc = json_object_update_missing(merged, json_array_get(value, i));
     return rc < 0 ? fail_at_event(r, "<< requires a mapping or a list of mappings") : 0;
 }
 

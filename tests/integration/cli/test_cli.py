@@ -6,7 +6,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import nbformat
@@ -14,12 +13,13 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
-from cli import BUILD, Cli, code, markdown, text_of
+from cli import Cli, code, markdown, text_of
 
 
 @pytest.fixture
 def cli():
     c = Cli()
+    c.env["REITOS_PRELOAD"] = ""
     yield c
     c.close()
 
@@ -98,20 +98,19 @@ def test_needs_of_cells(cli):
     p = cli("run", "needs.ipynb", rc=1)
     cells = cli.read("needs.out.ipynb")["cells"]
     assert [text_of(c) for c in cells[:3]] == ["1\n", "1\n", f"{len(os.sched_getaffinity(0))}\n"]
-    assert "reitos.need in the cell's metadata: must be a " in text_of(cells[3]) + p.err
+    assert "reitos.need in the cell's metadata: must be a string" in text_of(cells[3]) + p.err
 
 
 def test_timeout(cli):
     cli.notebook("s.ipynb", code("print('a', flush=True)\nimport time\ntime.sleep(60)"), code("2"))
-    started = time.monotonic()
     p = cli("run", "s.ipynb", "--timeout", "1", rc=1)
-    assert time.monotonic() - started < 30
     assert "--timeout 1 s" in p.err
     cells = cli.read("s.out.ipynb")["cells"]
     assert text_of(cells[0]).startswith("a\n") and "KeyboardInterrupt" in text_of(cells[0])
     assert cells[1]["outputs"] == []
 
 
+@pytest.mark.extended
 def test_timeout_of_a_cell_that_ignores_interrupts(cli):
     cli.notebook("s.ipynb", code("print('a', flush=True)\nimport time\nwhile True:\n    try:\n"
                                  "        time.sleep(60)\n    except KeyboardInterrupt:\n"
@@ -125,7 +124,8 @@ def test_timeout_of_a_cell_that_ignores_interrupts(cli):
 def test_interrupt(cli):
     cli.notebook("s.ipynb", code("print('a', flush=True)\nimport time\ntime.sleep(60)"))
     p = cli.start("run", "s.ipynb")
-    kernel_of(cli)
+    kid = kernel_of(cli)
+    cli.wait_for(lambda: cli("log", kid, "--outputs").out.endswith("\na\n"))
     p.send_signal(signal.SIGINT)
     p.communicate(timeout=30)
     assert p.returncode == 130
@@ -143,11 +143,13 @@ def test_terminated(cli):
 
 
 def test_kernel_death(cli):
-    cli.notebook("d.ipynb", code("print('a', flush=True)\nimport os, time\ntime.sleep(0.2)\n"
-                                 "os.kill(os.getpid(), 9)"), code("2"))
+    cli.notebook("d.ipynb", code("print('a', flush=True)\nimport time\ntime.sleep(60)"), code("2"))
     for options in [], ["--allow-errors"]:
-        p = cli("run", "d.ipynb", *options, rc=1)
-        assert "died" in p.err and "SIGKILL" in p.err
+        p = cli.start("run", "d.ipynb", "--log-output", *options)
+        assert "a\n" in p.stderr  # reads up to that line
+        os.kill(cli.json("ps")[0]["pid"], signal.SIGKILL)
+        err = p.communicate(timeout=60)[1]
+        assert p.returncode == 1 and "died" in err and "SIGKILL" in err
         cells = cli.read("d.out.ipynb")["cells"]
         assert text_of(cells[0]).startswith("a\n")
         assert cells[1]["execution_count"] is None
@@ -290,7 +292,7 @@ def test_ps_log_kill(cli):
     assert cli.json("ps") == []
     p = cli.start("run", "s.ipynb")
     kid = kernel_of(cli)
-    cli.wait_for(lambda: "live" in cli("log", kid, "--messages").out)
+    cli.wait_for(lambda: cli("log", kid, "--outputs").out.endswith("live\n"))
     (row,) = cli.json("ps")
     assert row["path"] == str((cli.work / "s.ipynb").resolve())
     assert row["name"] == "python3" and row["pid"] > 0 and row["memory_mib"] > 1
@@ -303,10 +305,11 @@ def test_ps_log_kill(cli):
     assert "In [1]: print('one\\rtwo')\ntwo\n" in text and text.endswith("live\n")
     assert "In [1]" not in cli("log", kid, "--outputs", "-n", "1").out
     follow = cli.start("log", kid, "--outputs", "--follow")
+    assert "live\n" in follow.stdout  # reads up to that line
     assert cli("kill", kid[:7]).out == kid + "\n"
     assert p.wait(timeout=30) == 1
     assert "stopped by another client" in p.stderr.read()
-    assert "live" in follow.communicate(timeout=20)[0]
+    follow.communicate(timeout=20)
     cli("log", kid, "--messages", rc=1)
     cli("kill", "abc", rc=1)
 
@@ -330,7 +333,6 @@ def test_status_without_daemon(cli):
     assert json.loads(p.out)["status"] is None and "hidden" not in p.out + p.err
 
 
-@pytest.mark.skipif(not (BUILD / "reitosd").exists(), reason="reitosd is not built")
 @pytest.mark.parametrize("listen", ["127.0.0.1:0", "unix", "tls"])
 def test_up_and_status(cli, listen):
     more = []

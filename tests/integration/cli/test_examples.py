@@ -11,9 +11,11 @@ from daemon import BUILD, REPO
 FASTER = {"close-the-page": ["-p", "pause=0.01"]}
 # not what `reitos run` wrote beside them
 EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match("*.out.ipynb"))
+# gpu-sharing needs PyTorch and runs in tests/integration/gpu.
+CPU_EXAMPLES = [p for p in EXAMPLES if p.stem != "gpu-sharing"]
 
 
-@pytest.mark.parametrize("path", EXAMPLES, ids=lambda p: p.stem)
+@pytest.mark.parametrize("path", CPU_EXAMPLES, ids=lambda p: p.stem)
 def test_example(path, tmp_path):
     out = tmp_path / "out.ipynb"
     command = [BUILD / "reitos", "run", path, "-o", out, *FASTER.get(path.stem, []),

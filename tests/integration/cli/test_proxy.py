@@ -25,6 +25,7 @@ SECONDS = 20
 @pytest.fixture(scope="module")
 def cli():
     c = Cli()
+    c.env["REITOS_PRELOAD"] = ""
     c("kernelspec", "install", "--prefix", c.home / "env")
     yield c
     c.close()
@@ -110,6 +111,11 @@ def wait_for(what, seconds=SECONDS):
     raise AssertionError("it did not come true in time")
 
 
+def blocked_until(path):
+    """Source of a cell that runs until the file exists."""
+    return f"import os, time\nwhile not os.path.exists({str(path)!r}): time.sleep(0.01)\n"
+
+
 def ended(pid):
     """Whoever has it as a child now may not have looked yet."""
     try:
@@ -130,9 +136,12 @@ def test_execute(shared, cli):
     assert shared.text("print(os.getcwd())") == f"{cli.work.resolve()}\n"
 
 
-def test_error_and_stop_on_error(shared):
-    failing = shared.kc.execute("import time; time.sleep(0.5); 1 / 0")  # both are queued by then
+def test_error_and_stop_on_error(shared, cli, tmp_path):
+    failing = shared.kc.execute(blocked_until(tmp_path / "go") + "1 / 0")
     waiting = shared.kc.execute("print('never')")
+    kernels = [row["id"] for row in cli.json("ps") if row["state"] != "dead"]
+    wait_for(lambda: any("print('never')" in cli("log", k, "--messages").out for k in kernels))
+    (tmp_path / "go").touch()
     assert shared.shell(failing)["content"]["ename"] == "ZeroDivisionError"
     assert shared.shell(waiting)["content"]["status"] == "aborted"
     assert shared.text("print('again')") == "again\n"
@@ -164,14 +173,11 @@ def test_completion_inspection_history(shared):
 
 def test_kernel_info_has_status(shared):
     """Clients nudge: they wait for both the reply and status messages of their request."""
-    time.sleep(0.3)
-    while shared.kc.iopub_channel.msg_ready():
-        shared.kc.get_iopub_msg(timeout=1)
     msg_id = shared.kc.kernel_info()
     assert shared.shell(msg_id)["content"]["language_info"]["name"] == "python"
     states = []
     while states != ["busy", "idle"]:
-        m = shared.kc.get_iopub_msg(timeout=5)
+        m = shared.kc.get_iopub_msg(timeout=SECONDS)
         if m["parent_header"].get("msg_id") == msg_id:
             states.append(m["content"]["execution_state"])
 
@@ -208,11 +214,11 @@ def test_debugger(shared):
     assert "hashMethod" in reply["body"]
 
 
-def test_subshell(shared):
+def test_subshell(shared, tmp_path):
     reply = shared.control("create_subshell_request", {})
     assert reply["status"] == "ok"
     sub = reply["subshell_id"]
-    busy = shared.kc.execute("import time\ntime.sleep(3)")
+    busy = shared.kc.execute(blocked_until(tmp_path / "go"))
     msg = shared.kc.session.msg("execute_request", {
         "code": "print('in the subshell')", "silent": False, "store_history": False,
         "user_expressions": {}, "allow_stdin": False, "stop_on_error": True})
@@ -220,6 +226,7 @@ def test_subshell(shared):
     shared.kc.shell_channel.send(msg)
     first = shared.kc.get_shell_msg(timeout=SECONDS)
     assert first["parent_header"]["msg_id"] == msg["header"]["msg_id"]
+    (tmp_path / "go").touch()
     assert shared.shell(busy)["content"]["status"] == "ok"
     assert sub in shared.control("list_subshell_request", {})["subshell_id"]
     assert shared.control("delete_subshell_request", {"subshell_id": sub})["status"] == "ok"
@@ -306,12 +313,13 @@ def test_restart(own):
     assert reply["ename"] == "NameError"
 
 
-def test_kernel_info_keeps_its_place(shared):
+def test_kernel_info_keeps_its_place(shared, tmp_path):
     """The answer is cached, but comes after the reply to the client's own running cell."""
-    first = shared.kc.execute("import time\ntime.sleep(1)")
+    first = shared.kc.execute(blocked_until(tmp_path / "go"))
     second = shared.kc.kernel_info()
     other = shared.client()  # another client does not wait
     other.stop_channels()
+    (tmp_path / "go").touch()
     got = [shared.kc.get_shell_msg(timeout=SECONDS)["parent_header"]["msg_id"] for _ in range(2)]
     assert got == [first, second]
 

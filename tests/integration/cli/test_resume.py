@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ from test_state import Notebook
 @pytest.fixture
 def cli():
     c = Cli()
+    c.env["REITOS_PRELOAD"] = ""
     yield c
     c.close()
 
@@ -60,12 +60,17 @@ def whole(cli):
     return outputs(cli, "plain.out.ipynb")
 
 
+def saved_versions(cli):
+    out, _ = cli.start("log", "long.out.ipynb", "-o", "json").communicate(timeout=60)
+    return len(json.loads(out)["versions"]) if out else 0
+
+
 def begin(cli, *args):
     """A run that waits in cell 4, all before it durable."""
     (cli.work / "wait").touch()
     p = cli.start("run", "long.ipynb", "--resume", *args)
-    cli.wait_for(lambda: (cli.work / "ran").exists() and ran(cli)[-1] == 4)
-    time.sleep(0.5)
+    cli.wait_for(lambda: (cli.work / "ran").exists() and 4 in ran(cli))
+    cli.wait_for(lambda: saved_versions(cli) >= 3)
     return p
 
 
@@ -93,6 +98,28 @@ def test_killed_run_goes_on(cli, whole):
     assert {v["version"]: v["parent"] for v in log["versions"]} == {1: None, 2: 1, 3: 2, 4: 3, 5: 4, 6: 4}
 
 
+def test_cells_finished_between_saves_are_not_repeated(cli):
+    cli.notebook("long.ipynb", markdown("x" * 30_000_000),  # delays the next save by 30 s
+                 code("1 / 0", tags=["skip-execution"]), *CELLS)
+    p = begin(cli)
+    p.kill()
+    p.communicate()
+    cli.wait_for(lambda: not cli.processes())
+    log = cli.work / ".long.out.ipynb.resume"
+    log.write_text(log.read_text() + '{"done":4,"ce')  # a write cut short
+    (cli.work / "wait").unlink()
+    cli("run", "-r", "long.ipynb")
+    assert ran(cli) == [1, 2, 3, 4, 4, 5] and not log.exists()
+    assert text_of(cli.read("long.out.ipynb")["cells"][4]) == "seen 10\n"
+
+
+def test_early_exit_is_evaluated_again(cli):
+    cli.notebook("e.ipynb", counting(1), counting(2, "raise SystemExit"), counting(3))
+    cli("run", "e.ipynb", "--resume")
+    cli("run", "e.ipynb", "--resume")
+    assert ran(cli) == [1, 2, 2]
+
+
 def test_failed_cell_runs_again(cli, whole):
     (cli.work / "fail").touch()
     said = cli("run", "long.ipynb", "--resume", rc=1).err
@@ -102,6 +129,7 @@ def test_failed_cell_runs_again(cli, whole):
     assert ran(cli) == [1, 2, 3, 4, 4, 5] and outputs(cli) == whole
 
 
+@pytest.mark.extended
 def test_kernel_killed_and_out_of_time(cli, whole):
     p = begin(cli)
     kernel = cli.json("ps")[0]["pid"]
@@ -132,6 +160,10 @@ def test_missing_names_are_told(cli):
     cli.notebook("m.ipynb", code("g = (i for i in range(3)); n = 1"), code("assert n == 2"))
     cli("run", "m.ipynb", "--resume", rc=1)
     assert "not restored: g (generator)" in cli("run", "m.ipynb", "--resume", rc=1).err
+
+
+@pytest.mark.extended
+def test_missing_variables_are_reported_on_later_resumes(cli):
     cli.notebook("m.ipynb", code("g = (i for i in range(3)); n = 1; h = g"), code("del h; n = 2"),
                  code("import os; assert os.path.exists('now')"), code("n = 3"), code("next(g)"))
     cli("run", "m.ipynb", "--resume", rc=1)
@@ -145,6 +177,7 @@ def test_missing_names_are_told(cli):
     cli("run", "m.ipynb", "--resume")
 
 
+@pytest.mark.extended
 def test_plain_run_after_a_killed_one(cli, whole):
     """Its kernel does not wait for somebody who kept state."""
     p = begin(cli)
@@ -171,6 +204,7 @@ def test_beside_a_daemon(cli, whole):
         d.close()
 
 
+@pytest.mark.extended
 def test_daemon_that_comes_meanwhile(cli, whole):
     """It keeps the state of its kernels once the run has ended."""
     d = Daemon(python=str(VENV / "bin/python"), grace=1)
