@@ -376,8 +376,21 @@ static int run_verify(struct cli *c, struct err *e)
     return json_array_size(missing) ? 1 : 0;
 }
 
+/* Makes the latest cells durable, so that `head` includes them. */
+static int flush_saves(const struct cli *c, struct err *e)
+{
+    autojson json_t *daemon = NULL, *answer = NULL;
+    struct err why = {0};
+    if (api_daemon(c, &daemon, &why) < 0)
+        return 0; /* saves are deferred only under a daemon */
+    return versions_ask(c, c->operands[0], json_pack("{s:s}", "what", "flush"), 1, &answer, e);
+}
+
 static int name_version(struct cli *c, const char *what, struct err *e)
 {
+    int of_head = !cli_given(c, "delete") && (c->noperands < 3 || !strcmp(c->operands[2], "head"));
+    if (of_head && flush_saves(c, e) < 0)
+        return e->code;
     autojson json_t *answer = NULL;
     json_t *q = json_pack("{s:s,s:s}", "what", what, "name", c->operands[1]);
     if (!cli_given(c, "delete"))

@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/sys.h"
+#include "history/limit.h"
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
@@ -22,6 +23,7 @@ struct keep {
     struct store *store;
     struct lineages *lineages;
     struct statechan *chan;
+    struct history_limit limit;
     int ours; /* the store is: nobody else writes to it */
     /* of the operation that is waited for */
     int done;
@@ -50,7 +52,10 @@ static int open_store(struct keep *k, const struct cli *c, struct err *e)
 {
     autofree char *path = xasprintf("%s/store", k->data);
     struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20};
-    int rc = store_open(path, &o, &k->store, e);
+    int rc = history_limit_load(k->data, c->conf.history_limit, &k->limit, e);
+    if (rc < 0)
+        return rc;
+    rc = store_open(path, &o, &k->store, e);
     k->ours = rc >= 0;
     o.read_only = 1;
     return rc == ERR_BUSY ? store_open(path, &o, &k->store, e) : rc;
@@ -122,7 +127,8 @@ static void on_thinned(void *arg, const struct err *e, const json_t *result)
 /* Without a daemon nobody else drops old versions. */
 static void thin(struct keep *k)
 {
-    struct retention_conf c = {.loop = k->loop, .store = k->store, .lineages = k->lineages};
+    struct retention_conf c = {
+        .loop = k->loop, .store = k->store, .lineages = k->lineages, .limit = k->limit};
     retention_run(&c, on_thinned, NULL);
     while (!retention_idle())
         uv_run(k->loop, UV_RUN_ONCE);

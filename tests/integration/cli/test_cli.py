@@ -274,7 +274,7 @@ def test_wrong_use(cli):
         (["run", "a.ipynb"], "--kernel NAME"), (["run", "a.ipynb", "--kernel", "nope"], "nope"),
         (["run", "a.ipynb", "-p", "1=2"], "-p 1=2"), (["run", "a.ipynb", "--timeout", "x"], "x"),
         (["rum"], "did you mean run?"), (["run", "--paran", "x=1"], "did you mean --param?"),
-        (["checkout", "a.ipynb"], "in the notebook: %reitos checkout"),
+        (["checkout", "a.ipynb"], "in a cell: %reitos checkout"),
         (["kill"], "--all"), (["ps", "-o", "xml"], "json|table"), (["--dat", "x"], "--data"),
     ]:
         p = cli(*args, rc=2)

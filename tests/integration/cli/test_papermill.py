@@ -70,7 +70,7 @@ def run_both(cli, source, output, *options, rc=0, stdin=None):
         for path in cli.work.glob("out*.ipynb"):
             stdout = path.read_text()
             path.unlink()
-        unknown = [line.split()[-1] for line in stderr.splitlines() if "Passed unknown" in line]
+        unknown = {line.split()[-1] for line in stderr.splitlines() if "Passed unknown" in line}
         parameters = json.loads(stdout)["metadata"].get("papermill", {}).get("parameters", {})
         return summarize(stdout), unknown, "cell with tag 'parameters'" in stderr, parameters
 

@@ -137,11 +137,14 @@ def test_execute(shared, cli):
 
 
 def test_error_and_stop_on_error(shared, cli, tmp_path):
-    failing = shared.kc.execute(blocked_until(tmp_path / "go") + "1 / 0")
-    waiting = shared.kc.execute("print('never')")
-    kernels = [row["id"] for row in cli.json("ps") if row["state"] != "dead"]
-    wait_for(lambda: any("print('never')" in cli("log", k, "--messages").out for k in kernels))
-    (tmp_path / "go").touch()
+    failing = shared.kc.execute(f"open('{tmp_path}/started', 'w').close()\n"
+                                + blocked_until(tmp_path / "go") + "1 / 0")
+    try:
+        wait_for((tmp_path / "started").exists)
+        waiting = shared.kc.execute("print('never')")
+        wait_for(lambda: any(row["waiting"] for row in cli.json("ps")))
+    finally:
+        (tmp_path / "go").touch()
     assert shared.shell(failing)["content"]["ename"] == "ZeroDivisionError"
     assert shared.shell(waiting)["content"]["status"] == "aborted"
     assert shared.text("print('again')") == "again\n"
