@@ -196,7 +196,7 @@ static int check_notebook(const json_t *notebook, int strict, struct err *e)
     const json_t *metadata = json_object_get(notebook, "metadata");
     int64_t version = json_get_int(notebook, "nbformat", -1);
     if (version < 0)
-        return err_set(e, ERR_INVALID, "notebook: nbformat is missing");
+        return err_set(e, ERR_INVALID, "notebook: nbformat is missing or not an integer");
     if (version < 4)
         return err_set(e, ERR_INVALID, "notebook: nbformat %d is older than 4", (int)version);
     if (!json_is_array(cells))

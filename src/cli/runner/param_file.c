@@ -240,6 +240,15 @@ static int read_stream(struct reader *r, json_t **ret)
     return rc;
 }
 
+static const char *diagnose_pasted_text(const char *text, size_t len)
+{
+    if (len >= 3 && !memcmp(text, "```", 3))
+        return "remove the Markdown code fence";
+    if (len >= 2 && !memcmp(text, "//", 2))
+        return "remove the // comment";
+    return memmem(text, len, ":\xc2\xa0", 3) ? "replace the no-break space after a colon" : NULL;
+}
+
 int param_file_parse(const char *text, size_t len, json_t *warnings, json_t **ret, struct err *e)
 {
     autojson json_t *anchors = json_object(), *json = NULL;
@@ -255,6 +264,9 @@ int param_file_parse(const char *text, size_t len, json_t *warnings, json_t **re
         return fail_at_event(&r, "out of memory");
     yaml_parser_set_input_string(&r.parser, (const unsigned char *)text, len);
     int rc = read_stream(&r, ret);
+    const char *cause = rc < 0 && e ? diagnose_pasted_text(text, len) : NULL;
+    if (cause)
+        rc = err_wrap(e, "%s", cause);
     yaml_event_delete(&r.event);
     yaml_parser_delete(&r.parser);
     return rc;

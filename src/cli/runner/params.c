@@ -55,6 +55,8 @@ static int add_document(struct params *p, const char *origin, const char *text, 
     json_t *value;
     if (param_file_parse(text, len, warnings, &mapping, e) < 0)
         return err_wrap(e, "%s", origin);
+    if (!json_object_size(mapping))
+        fprintf(stderr, "Warning: %s contains no parameters\n", origin);
     size_t count = json_array_size(warnings);
     for (size_t i = 0; i < count && i < WARNINGS_MAX; i++)
         fprintf(stderr, "Warning: %s: %s\n", origin,

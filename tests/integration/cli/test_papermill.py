@@ -174,7 +174,7 @@ def test_lone_r_means_resume(cli, args):
 @pytest.mark.parametrize(("options", "warning"), [
     (["-p", "x=['a']"], "not a JSON list"), (["-p", "x", "false"], "as a string"),
     (["-y", "x: 1e-3"], "1.0e-3"), (["-y", "x: 010"], "octal"), (["-y", "x: 12:30"], "base-60"),
-    (["-y", "x: 1\nx: 2"], "line 2: x is set more than once"),
+    (["-y", "x: 1\nx: 2"], "line 2: x is set more than once"), (["-y", ""], "no parameters"),
 ])
 def test_warnings(cli, options, warning):
     assert warning in cli("run", "in.ipynb", "--prepare-only", *options).err
@@ -197,7 +197,8 @@ ALIASES = "a0: &a0 [1]\n" + "".join(f"a{i + 1}: &a{i + 1} [*a{i}, *a{i}]\n" for 
     (["-y", "x: !env HOME"], "tag"), (["-y", "x: " + "[" * 999], "64 levels"),
     (["-y", ALIASES], "16 MiB"), (["-f", "absent.yaml"], "No such file"), (["-b", "?"], "base64"),
     (["--cwd", "in.ipynb"], "Not a directory"), (["a.ipynb", "-o", "b.ipynb"], "-o already"),
-    (["out-{y}.ipynb"], "{y} is not a parameter"),
+    (["out-{y}.ipynb"], "{y} is not a parameter"), (["-y", "x:\u00a01"], "no-break space"),
+    (["-y", "```yaml\nx: 1\n```"], "code fence"),
 ])
 def test_invalid_arguments_write_nothing(cli, options, message):
     assert message in cli("run", "in.ipynb", *options, rc=2).err
