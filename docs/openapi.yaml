@@ -332,7 +332,7 @@ paths:
         "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
-      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
       requestBody:
         content:
           application/json:
@@ -429,7 +429,7 @@ paths:
         "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
-      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version)"
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
       requestBody:
         content:
           application/json:

@@ -260,7 +260,8 @@ def main():
         nothing, each = idle(hosts, 40)
         rows["Background traffic of three nodes and etcd"] = f"{nothing / 1e3:.0f} KB/s over 10 s"
         rows["Additional traffic per idle kernel (40 kernels)"] = format_increase(each, "B/s", 0)
-        rows["Node shutdown with a busy kernel"] = format_distribution(shutdown_times(hosts, min(rounds, 3)), "s")
+        times = shutdown_times(hosts, min(rounds, 3))
+        rows["Node shutdown with a busy kernel"] = format_distribution(times, "s")
     finally:
         hosts.close()
     (REPO / "build/bench-cluster.json").write_text(json.dumps(rows, indent=1))
