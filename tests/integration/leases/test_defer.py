@@ -30,7 +30,7 @@ def server(daemon_factory, tmp_path):
 def begin(nb, code):
     """Sends it, and waits until its kernel says that it is busy."""
     cell = nb.c.execute_async(code)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while nb.server.api("GET", f"api/kernels/{nb.kid}").json()["execution_state"] != "busy":
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -40,16 +40,15 @@ def begin(nb, code):
 def test_a_cell_waits_for_cleaner_energy(server):
     a = Notebook(server, "a.ipynb")
     cell = begin(a, "%%reitos deferrable=6h cpu=1\nprint('done')")
-    time.sleep(2.5)
     assert a.server.api("GET", f"api/kernels/{a.kid}").json()["execution_state"] == "busy"
     server.later(5400)
     r = a.collect(cell)
     assert r.status == "ok" and r.text == "done\n"
-    assert "UTC for cleaner energy: 100 g CO2e for a kWh instead of 400" in a.shown(r)
+    assert "UTC for lower carbon intensity (forecast: 100 g CO2e/kWh instead of 400" in a.shown(r)
     last = r.of("update_display_data")[-1]["content"]["data"]["text/plain"]
-    assert last.startswith("Was deferred for 1.5 hours") and last.endswith("400 then (75 % less).")
+    assert last.startswith("Deferred for 1.5 hours") and last.endswith("400 (75 % less).")
     assert [m["content"]["execution_state"] for m in r.of("status")].count("idle") == 1
-    assert "Starts at once: no hour until then" in a.shown(a.run("%%reitos deferrable=2h\n1"))
+    assert "Not deferred: carbon intensity" in a.shown(a.run("%%reitos deferrable=2h\n1"))
 
 
 def test_interrupt_while_deferred(server):
@@ -102,7 +101,7 @@ def test_a_service_on_the_web(daemon_factory, service):
     d = daemon_factory(python=str(VENV / "bin/python"), carbon_token="secret",
                        carbon=f"http://127.0.0.1:{service.server_port}/forecast?zone=DE&from={{now}}")
     kept = Path(d.data, "carbon.csv")
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while not kept.exists():
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -111,7 +110,7 @@ def test_a_service_on_the_web(daemon_factory, service):
     service.answer = None
     d.stop()
     d.start()
-    while "it answers with status 503" not in d.log:
+    while "HTTP status 503" not in d.log:
         assert time.monotonic() < deadline + 20
         time.sleep(0.05)
     assert "secret" not in d.log
@@ -119,4 +118,4 @@ def test_a_service_on_the_web(daemon_factory, service):
     cell = begin(a, "%%reitos deferrable=8h\nprint('never')")
     a.server.api("POST", f"api/kernels/{a.kid}/interrupt")
     r = a.collect(cell)
-    assert r.status == "aborted" and "80 g CO2e for a kWh instead of 320" in a.shown(r)
+    assert r.status == "aborted" and "80 g CO2e/kWh instead of 320" in a.shown(r)

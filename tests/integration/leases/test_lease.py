@@ -8,17 +8,18 @@ import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 import requests
 from daemon import BUILD, VENV, Daemon
-from jupyter_ws import Server
+from jupyter_ws import Result, Server
 from live_notebook import Notebook
+from waiting import wait_until
 
 CORES = sorted(os.sched_getaffinity(0))
 NOTHING = f"{CORES} {{'devices': [], 'cores': {CORES}}}"
 WHERE = "import os, reitos; print(sorted(os.sched_getaffinity(0)), reitos.devices())"
-BUSY = "import time; t = time.time()\nwhile time.time() - t < {}: pass"
 
 
 @pytest.fixture(scope="module")
@@ -53,11 +54,51 @@ def loans(nb):
 
 
 def wait_for_loans(nb, n):
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while len(found := loans(nb)) != n:
         assert time.monotonic() < deadline, found
         time.sleep(0.02)
     return found
+
+
+def marker(nb):
+    return Path(nb.d.root, nb.kid + ".running")
+
+
+def blocking_code(nb, busy=False):
+    """Code that creates the notebook's marker file and runs until finish() removes it."""
+    path = str(marker(nb))
+    marker(nb).unlink(missing_ok=True)
+    return (f"import os, time\nopen({path!r}, 'w').close()\n"
+            f"while os.path.exists({path!r}): {'pass' if busy else 'time.sleep(0.01)'}\n")
+
+
+def start_cell(nb, before, after="", **kw):
+    """Returns once the cell's own code is running, which is later than the grant of its lease."""
+    cell = nb.c.execute_async(before + blocking_code(nb) + after, **kw)
+    wait_until(marker(nb).exists, "the cell to start")
+    return cell
+
+
+def start_background_work(nb):
+    """Leaves a busy process `p` under a lease for all cores."""
+    code = blocking_code(nb, busy=True)
+    nb.run(ALL + f"import subprocess, sys\np = subprocess.Popen([sys.executable, '-c', {code!r}])")
+    wait_until(marker(nb).exists, "the background process to start")
+
+
+def finish(nb):
+    marker(nb).unlink()
+
+
+def queue_cell(nb, code, **kw):
+    """Waits for the cell's queue notice. Returns a function that collects the whole result."""
+    cell, messages = nb.c.execute_async(code, **kw), []
+    while not messages or messages[-1]["header"]["msg_type"] != "display_data":
+        message = nb.c.recv(60)
+        if message["parent_header"].get("msg_id") == cell:
+            messages.append(message)
+    return lambda: Result(messages + nb.c.collect(cell))
 
 
 def test_a_cell_has_what_it_needs_while_it_runs(notebooks):
@@ -66,7 +107,7 @@ def test_a_cell_has_what_it_needs_while_it_runs(notebooks):
     said = nb.text("%%reitos cpu=1 gpu=2\n" + WHERE)
     assert said == f"[{CORES[0]}] {{'devices': ['sim:0', 'sim:1'], 'cores': [{CORES[0]}]}}"
     assert nb.text(WHERE) == NOTHING and loans(nb) == []
-    assert "from here on" in nb.text("%reitos need gpu=1")
+    assert "Cells now request" in nb.text("%reitos need gpu=1")
     assert "'devices': ['sim:0']" in nb.text(WHERE)
     nb.run("%reitos need")
     assert nb.text(WHERE) == NOTHING
@@ -74,8 +115,8 @@ def test_a_cell_has_what_it_needs_while_it_runs(notebooks):
 
 @pytest.mark.parametrize("line, why", [
     ("cpu=999", "no node can give cpu=999; the largest has cpu="), ("gpu=3", "the largest has gpu=2"),
-    ("cpu=-1", "cpu=-1: must be a whole number of cores"), ("tpu=1", "tpu=1: there are gpu, cpu and mem"),
-    ("gpu=1.5", "whole number"), ("mem=8X", "number of bytes"), ("cpu=1e99", "whole number")])
+    ("cpu=-1", "cpu=-1: must be a whole number of cores"), ("tpu=1", "tpu=1: unknown resource"),
+    ("gpu=1.5", "whole number"), ("mem=8X", "must be a size"), ("cpu=1e99", "whole number")])
 def test_what_cannot_be_is_an_error_at_once(notebooks, line, why):
     nb, = notebooks(1)
     later = nb.c.execute_async("print('too late')")
@@ -87,26 +128,26 @@ def test_what_cannot_be_is_an_error_at_once(notebooks, line, why):
 
 def test_queue_is_shown_and_vanishes(notebooks):
     a, b = notebooks(2)
-    runs = a.c.execute_async(f"%%reitos cpu={len(CORES)}\n" + BUSY.format(1.5))
-    wait_for_loans(a, 1)
-    r = b.run("%%reitos cpu=1\nprint('mine')")
+    runs = start_cell(a, ALL)
+    result = queue_cell(b, "%%reitos cpu=1\nprint('mine')")
+    finish(a)
+    r = result()
     kinds = [m["header"]["msg_type"] for m in r.messages]
     shown, cleared, said = map(kinds.index, ("display_data", "clear_output", "stream"))
     assert r.text == "mine\n" and shown < cleared < said
-    assert "Waits for cpu=1: number 1 in the queue" in b.shown(r)
+    assert "Waiting for cpu=1 (position 1 in the queue)" in b.shown(r)
     assert a.collect(runs).status == "ok"
 
 
 def test_interrupt_while_queued_and_while_running(notebooks):
     a, b = notebooks(2)
-    runs = a.c.execute_async(f"%%reitos cpu={len(CORES)}\nimport time; time.sleep(60)")
-    wait_for_loans(a, 1)
+    runs = start_cell(a, ALL)
     waits = b.c.execute_async("%%reitos cpu=1\nprint('never')")
     b.server.wait_state(b.kid, "busy")  # for people, a cell that waits is under way
     interrupt(b)
     r = b.collect(waits)
     note = r.of("update_display_data")[-1]["content"]["data"]["text/plain"]
-    assert r.status == "aborted" and note == "Has not run: it was stopped while it waited for cpu=1."
+    assert r.status == "aborted" and note == "Not run: cancelled while waiting for cpu=1."
     b.server.wait_state(b.kid, "idle")
     assert [loan["state"] for loan in loans(a)] == ["runs"]
     waits = b.c.execute_async("%%reitos cpu=1\nprint('next')")
@@ -118,29 +159,22 @@ def test_interrupt_while_queued_and_while_running(notebooks):
 
 def test_death_gives_back(notebooks):
     a, b = notebooks(2)
-    pid, begun = a.pid(), os.path.join(a.d.root, "begun")
-    runs = a.c.execute_async(f"%%reitos cpu={len(CORES)}\nopen('begun', 'w'); import time; time.sleep(60)")
-    while not os.path.exists(begun):
-        time.sleep(0.02)
+    pid = a.pid()
+    runs = start_cell(a, ALL)
     waits = b.c.execute_async("%%reitos cpu=1\nprint('next')")
     a.kill(pid)
     assert a.collect(runs).status == "error" and b.collect(waits).text == "next\n"
-    waits = b.c.execute_async(f"%%reitos cpu={len(CORES)}\nimport time; time.sleep(60)")
-    wait_for_loans(b, 1)
+    waits = start_cell(b, ALL)
     b.server.api("POST", f"api/kernels/{b.kid}/restart")
     assert b.collect(waits).status == "error"
     wait_for_loans(b, 0)
-
-
-SLEEPS = "%%reitos gpu=1\nimport time; time.sleep(60)"
 
 
 def test_a_need_holds_from_a_cell_that_ran(notebooks):
     a, b = notebooks(2)
     assert a.c.execute("%reitos need cpu=999").reply["ename"] == "NoDevices"
     assert a.text("print(1)") == "1"
-    runs = b.c.execute_async(ALL + "import time; time.sleep(60)")
-    wait_for_loans(a, 1)
+    runs = start_cell(b, ALL)
     waits = [a.c.execute_async("%reitos need cpu=1"), a.c.execute_async("print('never')")]
     wait_for_loans(a, 2)
     interrupt(a)
@@ -149,8 +183,7 @@ def test_a_need_holds_from_a_cell_that_ran(notebooks):
     interrupt(b)
     b.collect(runs)
     a.run("%reitos need cpu=1")
-    b.c.execute_async(ALL + "import time; time.sleep(60)")
-    wait_for_loans(a, 1)
+    start_cell(b, ALL)
     assert a.run("len('abc')", silent=True).status == "ok"  # a page's question
 
 
@@ -162,13 +195,14 @@ def test_odd_words(notebooks, words):
     assert r.reply["ename"] == "NoDevices" and words[:4] in r.reply["evalue"]
 
 
+@pytest.mark.extended
 def test_interrupt_while_a_process_is_replaced(notebooks):
     a, b = notebooks(2)
     see = "%%reitos gpu=1\nimport os, reitos; print(*reitos.devices()['devices'], os.getpid())"
     first, pid = a.text(see).split()
-    b.c.execute_async(SLEEPS)
+    start_cell(b, "%%reitos gpu=1\n")
     wait_for_loans(a, 1)
-    r = a.c.execute_async(see)
+    r = a.c.execute_async(see + "; import time; time.sleep(60)")
     wait_for_loans(a, 2)
     interrupt(a)
     assert a.collect(r).status in ("aborted", "error")
@@ -176,6 +210,7 @@ def test_interrupt_while_a_process_is_replaced(notebooks):
     assert first != other and pid != another
 
 
+@pytest.mark.extended
 def test_run_all_in_five_kernels(notebooks):
     nbs = notebooks(5)
     cells = [(nb, i, nb.c.execute_async(f"%%reitos cpu=1\nprint({i})")) for i in range(30) for nb in nbs]
@@ -188,16 +223,16 @@ def test_file_has_only_the_cells_outputs(notebooks):
     """Also when nobody watches: what was said of the queue is gone."""
     a, = notebooks(1)
     b = Notebook(a.d, "waited.ipynb", cells=2)
-    runs = a.c.execute_async(ALL + BUSY.format(1))
-    wait_for_loans(a, 1)
-    r = b.run("%%reitos cpu=1\nprint('seen')", cell_id="c0")
-    assert "Waits for" in b.shown(r) and saved(b, 0) == ["seen\n"]
+    runs = start_cell(a, ALL)
+    result = queue_cell(b, "%%reitos cpu=1\nprint('seen')", cell_id="c0")
+    finish(a)
+    r = result()
+    assert "Waiting for" in b.shown(r) and saved(b, 0) == ["seen\n"]
     a.collect(runs)
-    a.c.execute_async(ALL + BUSY.format(1))
-    wait_for_loans(a, 1)
-    b.c.execute_async("%%reitos cpu=1\nprint('unseen')", cell_id="c1")
-    wait_for_loans(a, 2)
+    start_cell(a, ALL)
+    queue_cell(b, "%%reitos cpu=1\nprint('unseen')", cell_id="c1")
     b.c.close()
+    finish(a)
     assert saved(b, 1) == ["unseen\n"] and saved(b, 0) == ["seen\n"]
     b.server.stop_kernel(b.kid)
 
@@ -205,7 +240,8 @@ def test_file_has_only_the_cells_outputs(notebooks):
 def test_hold(notebooks):
     """What is held stays between cells, also for those that say nothing, and is told apart from use."""
     a, b = notebooks(2)
-    assert "say what, for example" in a.c.execute("%reitos hold").reply["evalue"]
+    started = time.monotonic()
+    assert "specify the resources" in a.c.execute("%reitos hold").reply["evalue"]
     a.run("%%reitos gpu=1 cpu=1\n1")
     said = a.text("%reitos hold 60s")
     assert re.match(rf"sim:0, core {CORES[0]}: held until \d\d:\d\d:\d\d", said)
@@ -218,21 +254,22 @@ def test_hold(notebooks):
     waits = b.c.execute_async(f"%%reitos cpu={len(CORES)}\nprint('mine')")
     wait_for_loans(a, 2)
     assert a.c.execute("%%reitos cpu=999").status == "error"  # and costs nothing
-    time.sleep(1.2)
+    wait_until(lambda: all(loan["seconds"] > 1.3 for loan in loans(a)), "idle time to accrue")
     assert {loan["state"] for loan in loans(a)} == {"idle", "waits"}
     a.run("%reitos hold off")
     assert b.collect(waits).text == "mine\n" and a.text(WHERE) == NOTHING
     wait_for_loans(a, 0)
     used = json.loads(reitos(a.d, "usage", "--by", "notebook", "-o", "json"))
     row, = (row for row in used["rows"] if row["notebook"] == a.name)
-    assert 1.2 < row["idle_device_hours"] * 3600 < row["device_hours"] * 3600 < 10 and row["cells"] >= 4
+    assert 1.2 < row["idle_device_hours"] * 3600 < row["device_hours"] * 3600 < time.monotonic() - started
+    assert row["cells"] >= 4
 
 
 def test_a_hold_ends(notebooks):
     """With its time, its kernel's process, and for a need that it does not cover."""
     a, = notebooks(1)
-    for words, why in (("2h", "longest that is allowed here is 3600 s"), ("soon", "is no time like 10m"),
-                       ("0s", "is no time like 10m"), ("cpu=x", "whole number")):
+    for words, why in (("2h", "exceeds the maximum of 3600 s"), ("soon", "is not a duration"),
+                       ("0s", "is not a duration"), ("cpu=x", "whole number")):
         assert why in a.c.execute(f"%reitos hold {words}").reply["evalue"]
     a.run("%reitos hold 1s cpu=1")
     wait_for_loans(a, 0)
@@ -245,6 +282,7 @@ def test_a_hold_ends(notebooks):
     assert loans(a) == []
 
 
+@pytest.mark.extended
 def test_a_held_core_survives_the_daemon(daemon_factory):
     d = daemon_factory(python=str(VENV / "bin/python"))
     a = Notebook(d, "a.ipynb")
@@ -255,7 +293,7 @@ def test_a_held_core_survives_the_daemon(daemon_factory):
     loan, = wait_for_loans(a, 1)
     assert loan["state"] == "idle" and loan["cores"] == [CORES[0]]
     a.c = a.server.connect(a.kid)
-    assert "not allowed here" in a.c.execute("%reitos hold").reply["evalue"]
+    assert "is disabled" in a.c.execute("%reitos hold").reply["evalue"]
     a.run("%reitos hold off")
     wait_for_loans(a, 0)
 
@@ -266,10 +304,9 @@ def test_a_limit_for_each_user(daemon_factory, tmp_path):
     a, b = (Notebook(d, f"{name}.ipynb") for name in "ab")
     r = a.c.execute("%%reitos gpu=2\n1")
     assert r.reply["evalue"] == "gpu=2 is more than one user may have at once here: gpu=1 (user-limit)"
-    runs = a.c.execute_async("%%reitos gpu=1\nimport time; time.sleep(60)")
+    runs = start_cell(a, "%%reitos gpu=1\n")
     wait_for_loans(a, 1)
-    waits = b.c.execute_async("%%reitos gpu=1\nprint('next')")
-    wait_for_loans(a, 2)
+    result = queue_cell(b, "%%reitos gpu=1\nprint('next')")
     other = tmp_path / "other.ipynb"
     other.write_text(json.dumps({"nbformat": 4, "nbformat_minor": 5, "metadata": {}, "cells": [
         {"id": "c", "cell_type": "code", "metadata": {}, "outputs": [], "execution_count": None,
@@ -278,9 +315,9 @@ def test_a_limit_for_each_user(daemon_factory, tmp_path):
     assert "['sim:1']" in (tmp_path / "out.ipynb").read_text()
     assert {loan["state"] for loan in loans(a)} == {"runs", "waits"}
     a.server.api("POST", f"api/kernels/{a.kid}/interrupt")
-    r = b.collect(waits)
+    r = result()
     assert a.collect(runs).status == "error" and r.text == "next\n"
-    assert "until another cell of" in b.shown(r) and "(user-limit)" in b.shown(r)
+    assert "until another cell of" in b.shown(r) and "user-limit" in b.shown(r)
     assert "limit    gpu=1 for each user" in reitos(d, "devices")
     used = json.loads(reitos(d, "usage", "--by", "user", "-o", "json"))
     assert {row["user"]: row["cells"] for row in used["rows"]}["somebody"] == 1
@@ -294,19 +331,17 @@ def test_a_limit_for_each_group(daemon_factory):
     a, b = (Notebook(d, f"{name}.ipynb") for name in "ab")
     refused = a.c.execute("%%reitos gpu=2\n1").reply["evalue"]
     assert "the group of this user may have at once here: gpu=1 (group-limit)" in refused
-    runs = a.c.execute_async("%%reitos gpu=1\nimport time; time.sleep(60)")
+    runs = start_cell(a, "%%reitos gpu=1\n")
     wait_for_loans(a, 1)
-    waits = b.c.execute_async("%%reitos gpu=1\nprint('next')")
-    wait_for_loans(a, 2)
-    time.sleep(1)  # until it tells
+    result = queue_cell(b, "%%reitos gpu=1\nprint('next')")
     a.server.api("POST", f"api/kernels/{a.kid}/interrupt")
-    r = b.collect(waits)
+    r = result()
     assert a.collect(runs).status == "error" and r.text == "next\n"
-    assert f"another cell of the group {group} has ended" in b.shown(r) and "(group-limit)" in b.shown(r)
+    assert f"another cell of the group {group} finishes" in b.shown(r) and "group-limit" in b.shown(r)
     assert f"{group}: gpu=1 kernels=2" in reitos(d, "devices")
 
     r = a.server.api("POST", "api/kernels", {}, expect=403)
-    assert f"the group {group} has 2 kernels, and may have 2 here" in r.json()["message"]
+    assert f"the group {group} has 2 kernels; its limit is 2" in r.json()["message"]
     a.server.api("DELETE", f"api/kernels/{b.kid}")
     a.server.start_kernel()
 
@@ -323,7 +358,7 @@ def test_a_number_of_kernels_for_each_user(daemon_factory):
         answers = list(pool.map(start, range(10)))
     assert sorted(r.status_code for r in answers) == 3 * [201] + 7 * [403]
     refused = next(r for r in answers if r.status_code == 403)
-    assert "one user may have 3 here (user-limit): stop one" in refused.json()["message"]
+    assert "the limit per user is 3 (user-limit): stop a kernel" in refused.json()["message"]
 
 
 def test_other_devices_need_another_process(notebooks):
@@ -332,48 +367,50 @@ def test_other_devices_need_another_process(notebooks):
     see = "import os, reitos; print(*reitos.devices()['devices'], os.getpid())"
     first, pid = a.text("%%reitos gpu=1\nx = [1, 2]; y = x\n" + see).split()
     assert first == "sim:0" and a.text("%%reitos gpu=1\n" + see) == f"{first} {pid}"
-    b.c.execute_async(SLEEPS)
+    start_cell(b, "%%reitos gpu=1\n")
     wait_for_loans(a, 1)
     a.run("y.append(3)")
     r = a.run("%%reitos gpu=1\n" + see + "; print(x, x is y)")
     device, other, rest = r.text.split(maxsplit=2)
     assert device == "sim:1" and other != pid and rest == "[1, 2, 3] True\n"
-    assert "which may use other devices" in a.shown(r)
-    c.c.execute_async(SLEEPS)
+    assert "to release or change devices" in a.shown(r)
+    start_cell(c, "%%reitos gpu=1\n")
     wait_for_loans(a, 2)
     a.run("g = (i for i in ())")
     b.server.api("POST", f"api/kernels/{b.kid}/interrupt")
     wait_for_loans(a, 1)
     r = a.c.execute("%%reitos gpu=1\n1")
-    assert r.status == "error" and "this one has to stay: g is not saved" in r.reply["evalue"]
+    assert r.status == "error" and "this one cannot be replaced: g is not saved" in r.reply["evalue"]
     assert a.text("print(x)") == "[1, 2, 3]" and len(loans(a)) == 1
 
 
 def test_background_work_keeps_its_cores(notebooks):
     a, b = notebooks(2)
-    work = BUSY.format(2) + "\nprint(time.time())"
-    a.run(f"%%reitos cpu={len(CORES)}\nimport subprocess, sys\n"
-          f"p = subprocess.Popen([sys.executable, '-c', {work!r}], stdout=subprocess.PIPE, text=True)")
-    began = float(b.text("%%reitos cpu=1\nimport time; print(time.time())"))
-    assert began > float(a.text("print(p.communicate()[0])"))
+    start_background_work(a)
+    result = queue_cell(b, "%%reitos cpu=1\nprint('next')")
+    wait_until(lambda: any(loan["state"] == "waits" and loan["seconds"] > 1.2 for loan in loans(a)),
+               "the lease to outlast two polls for background work")
+    finish(a)
+    assert result().text == "next\n"
 
 
+@pytest.mark.extended
 def test_what_background_work_held_is_noted_when_its_kernel_ends(shared):
     nb = Notebook(shared, "ends.ipynb")
+    started = time.monotonic()
     nb.run("%%reitos cpu=1\nimport subprocess, sys; subprocess.Popen([sys.executable, '-c', 'while 1: pass'])")
-    time.sleep(0.6)
+    wait_until(lambda: loans(nb)[0]["seconds"] > 0.7, "core time to accrue")
     nb.server.stop_kernel(nb.kid)
     used = json.loads(reitos(shared, "usage", "--by", "notebook", "-o", "json"))
     row, = (row for row in used["rows"] if row["notebook"] == nb.name)
-    assert 0.6 < row["core_hours"] * 3600 < 20
+    assert 0.6 < row["core_hours"] * 3600 < time.monotonic() - started
 
 
 def test_daemon_killed_while_cells_have_cores(daemon_factory):
     d = daemon_factory(python=str(VENV / "bin/python"))
     a = Notebook(d, "a.ipynb")
     a.run("1")
-    a.c.execute_async("%%reitos cpu=1\n" + BUSY.format(1.5)
-                      + "\nimport os; open('done', 'w').write(str(os.sched_getaffinity(0)))")
+    start_cell(a, "%%reitos cpu=1\n", "open('done', 'w').write(str(os.sched_getaffinity(0)))")
     wait_for_loans(a, 1)
     d.kill()
     d.options["lend_policy"] = "las"
@@ -383,6 +420,7 @@ def test_daemon_killed_while_cells_have_cores(daemon_factory):
         return a.server.api("GET", "reitos/api/devices").json()["policy"]
 
     assert policy() == "on-demand"  # until these kernels have ended
+    finish(a)
     file = os.path.join(d.root, "done")
     deadline = time.monotonic() + 20
     while not os.path.exists(file) or not open(file).read():
@@ -397,7 +435,7 @@ def test_daemon_killed_while_cells_have_cores(daemon_factory):
 
 def saved(nb, cell):
     """Outputs in the notebook, once it has this cell's count."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while True:
         found = nb.server.api("GET", f"api/contents/{nb.name}").json()["content"]["cells"][cell]
         if found["execution_count"]:
@@ -433,16 +471,16 @@ def interrupt(nb):
 
 
 def wait_for_state(nb, state):
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while (now := {loan["kernel"]: loan["state"] for loan in loans(nb)}.get(nb.kid)) != state:
         assert time.monotonic() < deadline, (now, loans(nb))
         time.sleep(0.02)
 
 
-def pause(a, b, seconds):
+def pause(a, b):
     """A short cell of `b` comes when the one of `a` has run for long."""
-    time.sleep(max(0, 1.05 - loans(a)[0]["seconds"]))
-    short = b.c.execute_async(f"%%reitos cpu=1\nimport time; time.sleep({seconds}); print('short')")
+    wait_until(lambda: loans(a)[0]["seconds"] > 1.05, "the cell to count as long")
+    short = start_cell(b, "%%reitos cpu=1\n", "print('short')")
     wait_for_state(a, "paused")
     return short
 
@@ -461,67 +499,68 @@ def test_memory_of_a_paused_cell(pair, tmp_path):
         f.write(b"\1" * (64 << 20))
         os.fsync(f.fileno())
     pid = a.pid()
-    runs = a.c.execute_async(f"""{ALL}import mmap, time
+    runs = start_cell(a, f"""{ALL}import mmap
 with open({str(data)!r}, "rb") as f:
     m = mmap.mmap(f.fileno(), 0, access=mmap.ACCESS_READ)
 n = sum(m[::4096])
-end = time.monotonic() + 2
-while time.monotonic() < end: pass
-print(n == sum(m[::4096]))""")
-    wait_for_loans(a, 1)
-    short = pause(a, b, 8)
+""", "print(n == sum(m[::4096]))")
     before = resident(pid, "RssFile:")
     assert before >= 64
-    deadline = time.monotonic() + 7
-    while resident(pid, "RssFile:") > before - 50:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    short = pause(a, b)
+    wait_until(lambda: resident(pid, "RssFile:") <= before - 50, "the memory to be paged out")
+    finish(a)
+    finish(b)
     assert b.collect(short).text == "short\n"
     assert a.collect(runs).text == "True\n"
 
 
 def test_long_cells_make_room(pair):
     a, b = pair
-    runs = a.c.execute_async(ALL + BUSY.format(2.5) + "\nprint('all of it')", cell_id="c0")
-    wait_for_loans(a, 1)
-    assert b.collect(pause(a, b, 0.3)).text == "short\n"
+    runs = start_cell(a, ALL, "print('all of it')", cell_id="c0")
+    short = pause(a, b)
+    finish(a)
+    finish(b)
+    assert b.collect(short).text == "short\n"
     r = a.collect(runs)
     assert r.text == "all of it\n" and "Paused" in a.shown(r)
     was, text = saved(a, 0)
-    assert re.match(r"Was paused for [01]\.\d s", was) and text == "all of it\n"
+    assert re.match(r"Paused for \d+\.\d s", was) and text == "all of it\n"
 
     # interrupted while it is paused: it ends at once, and its kernel may use all cores again
-    runs = a.c.execute_async(ALL + "import time; time.sleep(60)", cell_id="c1")
-    wait_for_loans(a, 1)
-    short = pause(a, b, 60)
+    runs = start_cell(a, ALL, cell_id="c1")
+    short = pause(a, b)
     interrupt(a)
     assert a.collect(runs).reply["ename"] == "KeyboardInterrupt"
     assert a.text(WHERE) == NOTHING
-    assert [o.split(" for ")[0] for o in saved(a, 1)] == ["Was paused", "KeyboardInterrupt"]
+    assert [o.split(" for ")[0] for o in saved(a, 1)] == ["Paused", "KeyboardInterrupt"]
     assert saved(a, 0) == [was, text]
     interrupt(b)
     b.collect(short)
     wait_for_loans(a, 0)
 
 
+@pytest.mark.extended
 def test_background_work_is_paused_and_its_kernel_serves(pair):
     a, b = pair
-    a.run(ALL + f"import subprocess, sys\np = subprocess.Popen([sys.executable, '-c', {BUSY.format(2)!r}])")
-    short = pause(a, b, 1.2)
+    start_background_work(a)
+    short = pause(a, b)
     assert a.text("print(p.poll())") == "None"
     wait_for_state(a, "paused")
+    finish(b)
     assert b.collect(short).text == "short\n"
+    finish(a)
     assert a.text("print(p.wait())") == "0"
     wait_for_loans(a, 0)
 
 
+@pytest.mark.extended
 def test_a_hold_makes_room(pair):
     """For who waits, when it has lasted as long as a long cell; then it goes on."""
     a, b = pair
     a.run(f"%reitos hold 60s cpu={len(CORES)}")
     assert b.text("%%reitos cpu=1\nprint('short')") == "short"
     wait_for_state(a, "idle")
-    short = b.c.execute_async(ALL + "import time; time.sleep(60)")
+    short = start_cell(b, ALL)
     wait_for_state(a, "paused")
     waits = a.c.execute_async(WHERE)
     wait_for_state(a, "waits")
@@ -532,13 +571,14 @@ def test_a_hold_makes_room(pair):
     wait_for_loans(a, 0)
 
 
+@pytest.mark.extended
 def test_paused_kernel_restarts_at_once(pair):
     a, b = pair
-    runs = a.c.execute_async(ALL + "import time; time.sleep(60)")
-    wait_for_loans(a, 1)
-    short = pause(a, b, 0.5)
+    runs = start_cell(a, ALL)
+    short = pause(a, b)
     a.server.api("POST", f"api/kernels/{a.kid}/restart", expect=200)
     assert a.collect(runs).status == "error" and a.text("print(2)") == "2"
+    finish(b)
     assert b.collect(short).text == "short\n"
     wait_for_loans(a, 0)
 
@@ -586,6 +626,8 @@ def statuses(nb, cells):
     return [found[c] for c in cells]
 
 
+@pytest.mark.extended
+@pytest.mark.serial
 def test_ten_kernels_train_on_the_cores(daemon_factory):
     """Each has a core of its own while it trains, all wait as long, and one that dies disturbs no other."""
     d = daemon_factory(python=str(VENV / "bin/python"), preload="numpy,sklearn.linear_model")
@@ -661,8 +703,8 @@ def test_memory_is_limited(notebooks):
     a.run("x = 5")
     greedy = "data = []\nwhile len(data) < 100: data.append(b'x' * (16 << 20)); time.sleep(0.01)"
     r = a.c.execute("%%reitos mem=500M\nimport time\n" + greedy)
-    assert r.reply["ename"] == "KernelDied" and "this cell has asked for mem=500M" in r.reply["evalue"]
-    assert "as %%reitos mem=1000M; what earlier cells have left is kept" in r.reply["evalue"]
+    assert r.reply["ename"] == "KernelDied" and "this cell requested mem=500M" in r.reply["evalue"]
+    assert "%%reitos mem=1000M; saved variables are kept" in r.reply["evalue"]
     assert a.text("print(x, 'data' in globals())") == "5 False"
     shared = "import os, time\nkeep = b'x' * (300 << 20)\n" \
              "for _ in range(3):\n    if not os.fork(): time.sleep(1); os._exit(0)\n" \

@@ -11,6 +11,8 @@ sys.path.insert(0, str(REPO / "tests/soak"))
 import leases  # noqa: E402
 
 
+@pytest.mark.extended
+@pytest.mark.serial
 @pytest.mark.parametrize("gpus", [False, True], ids=["simulated", "gpus"])
 def test_no_device_is_lost_or_lent_twice(gpus):
     if gpus and os.geteuid():

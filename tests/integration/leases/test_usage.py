@@ -59,12 +59,12 @@ def test_text(used):
     assert lines[0].split() == ["KERNEL", "CELLS", "WAITED(S)", "DEVICE-H", "CORE-H", "KWH", "CO2E(G)", "COST"]
     assert lines[1].split()[:5] == ["01234567", "2", "7", "4.00", "6.00"]
     assert lines[3].split()[0] == "(all)" and lines[3].split()[-1] == "12.00"
-    assert "Devices, in part SIMULATED, were held for 5.0 hours." in p.out
-    assert "56.0 (reserved from first to last cell) or 6.0 (given back after 30 idle minutes)" in p.out
+    assert "Devices, partly SIMULATED, were held for 5.0 hours." in p.out
+    assert "56.0 (reserved from first to last cell) or 6.0 (released after 30 idle minutes)" in p.out
     assert "Energy: 50% measured, the rest modelled" in p.out
     assert "France" in p.out and "Our World in Data, CC BY 4.0" in p.out
-    assert "Cost: 2 for a device-hour, 0.5 for a kWh" in p.out
-    assert "cannot be read, and are left out: 1" in p.err
+    assert "Cost: 2 per device-hour, 0.5 per kWh" in p.out
+    assert "/usage: 1" in p.err
 
 
 def test_hours_of_a_file(used):
@@ -77,17 +77,17 @@ def test_hours_of_a_file(used):
     assert grams["ada"] == pytest.approx((120 + 130) / 2 + (130 + 140) / 2 + 115)
     assert out["carbon_guessed_kwh"] == pytest.approx(1)
     p = used("usage", "--carbon", f"{grid}:DE")
-    assert "25% of the energy was drawn in hours that it does not have" in p.out
+    assert "25% of the energy was used in hours without carbon intensity data" in p.out
     assert "there are several columns" in used("usage", "--carbon", grid, rc=2).err
 
 
 def test_wrong_use(cli):
-    for args, says in [(["--since", "yesterday"], "no date"), (["--by", "moon"], "not one of"),
+    for args, says in [(["--since", "yesterday"], "not a date"), (["--by", "moon"], "not one of"),
                        (["--carbon", "Atlantis"], "neither a file"), (["more"], "unexpected argument")]:
         p = cli("usage", *args, rc=2 if says != "neither a file" else 1)
         assert says in p.err and not p.out
 
 
 def test_nothing_yet(cli):
-    assert "Nothing to sum up" in cli("usage").out
+    assert "No usage recorded" in cli("usage").out
     assert cli.json("usage")["rows"] == []
