@@ -33,3 +33,4 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
     '-C', '/usr/include', 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
 subdir('state')
+subdir('doctor')

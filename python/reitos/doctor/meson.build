@@ -1,0 +1,5 @@
+doctor_files = files('__init__.py', 'child.py', 'driver.py', 'probes.py', 'pytorch.py', 'scheduler.py')
+foreach f : doctor_files
+  fs.copyfile(f)
+endforeach
+install_data(doctor_files, install_dir: package_dir / 'doctor')

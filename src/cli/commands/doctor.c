@@ -1,0 +1,255 @@
+/* `reitos doctor`: installation checks. The GPU checks are in python/reitos/doctor. */
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <poll.h>
+#include <signal.h>
+#include <spawn.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/wait.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "cli/commands/table.h"
+#include "cli/core/kern.h"
+
+#define GATE_LIBRARY "libreitos-gate.so"
+#define OUTPUT_MAX (1 << 20)
+#define TIMEOUT_MAX_S 3600
+#define GPU_CALLS_MAX 200 /* each has its own deadline; together they bound the whole run */
+#define MESSAGE_COLUMN 22
+
+struct doctor {
+    const struct cli *cli;
+    json_t *checks;
+    char *python, *package, *gate; /* borrowed paths; the last two are NULL if missing */
+    int64_t timeout_s, mib;
+    bool failed;
+};
+
+/* Takes the reference. Text is printed at once, because the GPU checks take a while. */
+static void add_check(struct doctor *d, json_t *check)
+{
+    const char *status = json_get_str(check, "status", "failed");
+    d->failed |= strcmp(status, "failed") == 0;
+    if (!d->cli->json) {
+        autobuf struct buf text = BUF_INIT(OUTPUT_MAX);
+        buf_add(&text, "%-9s%-13s", status, json_get_str(check, "name", ""));
+        conf_wrap(&text, json_get_str(check, "message", ""), MESSAGE_COLUMN, MESSAGE_COLUMN, 100);
+        puts(buf_str(&text));
+        fflush(stdout);
+    }
+    json_array_append_new(d->checks, check);
+}
+
+/* Frees `message`. */
+static void add_result(struct doctor *d, const char *name, bool ok, char *message)
+{
+    json_t *text = json_string(message);
+    if (!text) { /* a path that is not UTF-8 */
+        for (char *c = message; *c; c++)
+            if (*c & 0x80)
+                *c = '?';
+        text = json_string(message);
+    }
+    add_check(d, json_pack("{s:s,s:s,s:o,s:{}}", "name", name, "status", ok ? "ok" : "failed",
+                           "message", text, "details"));
+    free(message);
+}
+
+static void consume_lines(struct doctor *d, struct buf *output)
+{
+    for (const char *end; (end = memchr(buf_str(output), '\n', output->len));) {
+        size_t length = (size_t)(end - buf_str(output)) + 1;
+        autojson json_t *check = NULL;
+        if (json_parse(buf_str(output), length, &check, NULL) >= 0 &&
+            json_object_get(check, "status"))
+            add_check(d, STEAL(check));
+        else /* from a wrapper script or sitecustomize */
+            fwrite(buf_str(output), 1, length, stderr);
+        buf_consume(output, length);
+    }
+}
+
+/* Reads until the child exits. On failure the child is still running. */
+static int read_checks(struct doctor *d, int fd, pid_t pid, int64_t seconds, int *ret_status,
+                       struct err *e)
+{
+    autobuf struct buf output = BUF_INIT(OUTPUT_MAX);
+    struct pollfd source = {.fd = fd, .events = POLLIN};
+    for (int64_t deadline = sys.mono_us() + seconds * 1000000; sys.mono_us() < deadline;) {
+        char bytes[4096];
+        if (source.fd < 0 && waitpid(pid, ret_status, WNOHANG) != 0)
+            return 0;
+        if (poll(&source, 1, 20) <= 0)
+            continue;
+        ssize_t n = read(fd, bytes, sizeof bytes);
+        if (n <= 0)
+            source.fd = -1;
+        else if (buf_append(&output, bytes, (size_t)n) < 0)
+            return err_set(e, ERR_INVALID, "%s printed too much output", d->python);
+        consume_lines(d, &output);
+    }
+    return err_set(e, ERR_UNAVAILABLE, "%s did not finish within %lld s", d->python,
+                   (long long)seconds);
+}
+
+/* Runs a Python program that prints one check per line. */
+static int run_python(struct doctor *d, const char *const *argv, int64_t seconds, struct err *e)
+{
+    int ends[2], status = 0;
+    pid_t pid;
+    posix_spawn_file_actions_t actions;
+    size_t before = json_array_size(d->checks);
+    if (pipe2(ends, O_CLOEXEC) < 0)
+        return err_set(e, ERR_UNAVAILABLE, "cannot create a pipe: %s", strerror(errno));
+    autofd int output = ends[0];
+    posix_spawn_file_actions_init(&actions);
+    int r = posix_spawn_file_actions_adddup2(&actions, ends[1], STDOUT_FILENO);
+    if (!r)
+        r = posix_spawnp(&pid, d->python, &actions, NULL, (char *const *)argv, environ);
+    posix_spawn_file_actions_destroy(&actions);
+    close(ends[1]);
+    if (r)
+        return err_set(e, ERR_UNAVAILABLE, "cannot run %s: %s", d->python, strerror(r));
+    r = read_checks(d, output, pid, seconds, &status, e);
+    if (r < 0)
+        kill(pid, SIGKILL);
+    else if (status || json_array_size(d->checks) == before)
+        r = err_set(e, ERR_UNAVAILABLE, "%s exited without completing the checks", d->python);
+    return r;
+}
+
+/* Looks beside this program (a build tree), then in the installation. Heap, or NULL. */
+static char *find_installed(const struct paths *paths, const char *name)
+{
+    autofree char *built = xasprintf("%s/%s", paths->dir, name);
+    autofree char *installed = xasprintf("%s/../lib/reitos/%s", paths->dir, name);
+    char *found = realpath(built, NULL);
+    return found ? found : realpath(installed, NULL);
+}
+
+static void check_files(struct doctor *d, const struct paths *paths)
+{
+    static const char *const names[] = {"reitosd", "reitos-shim", GATE_LIBRARY,
+                                        "python/reitos/zygote.py"};
+    autobuf struct buf missing = BUF_INIT(OUTPUT_MAX);
+    for (size_t i = 0; i < COUNTOF(names); i++) {
+        autofree char *found = find_installed(paths, names[i]);
+        if (!found)
+            buf_add(&missing, "%s%s", missing.len ? ", " : "", names[i]);
+    }
+    add_result(d, "installation", !missing.len,
+               missing.len ? xasprintf("cannot find %s; reinstall REITOS", buf_str(&missing))
+                           : xasprintf("REITOS " REITOS_VERSION " in %s", paths->dir));
+}
+
+/* A folder that does not exist yet needs a writable ancestor. */
+static void check_data_folder(struct doctor *d)
+{
+    const char *data = d->cli->conf.data;
+    autofree char *copy = xstrdup(data);
+    char *folder = copy;
+    while (access(folder, F_OK) < 0 && errno == ENOENT && strcmp(folder, ".") != 0)
+        folder = dirname(folder);
+    autofree char *inside = xasprintf("%s/.", folder);
+    if (access(inside, W_OK | X_OK) < 0)
+        add_result(d, "data", false,
+                   xasprintf("cannot write to %s: %s; select another folder with --data", folder,
+                             strerror(errno)));
+    else
+        add_result(
+            d, "data", true,
+            xasprintf("%s %s", data, strcmp(folder, data) != 0 ? "can be created" : "is writable"));
+}
+
+/* Returns whether the interpreter runs at all. */
+static bool check_python(struct doctor *d)
+{
+    static const char program[] =
+        "import sys; sys.path[:] = filter(None, sys.path)\n"
+        "import importlib.util, json\n"
+        "status, text = 'ok', 'Python %s (%s)' % (sys.version.split()[0], sys.executable)\n"
+        "if not importlib.util.find_spec('ipykernel'):\n"
+        "    status, text = 'failed', text + ' has no ipykernel; install it with pip'\n"
+        "print(json.dumps(dict(name='python', status=status, message=text, details={})))";
+    struct err e = {0};
+    int r = run_python(d, (const char *[]){d->python, "-c", program, NULL}, d->timeout_s, &e);
+    if (r < 0)
+        add_result(d, "python", false, xasprintf("%s; select an interpreter with --python", e.msg));
+    return r >= 0;
+}
+
+static void check_gpu(struct doctor *d)
+{
+    static const char program[] =
+        "import sys; sys.path[:] = filter(None, [sys.argv.pop(1), *sys.path])\n"
+        "if sys.version_info < (3, 10): sys.exit('the GPU checks need Python 3.10 or later')\n"
+        "from reitos.doctor.probes import main; main()";
+    enum { FIXED_ARGS = 7 };
+    autofree char *timeout = xasprintf("%lld", (long long)d->timeout_s);
+    autofree char *mib = xasprintf("%lld", (long long)d->mib);
+    const char *argv[FIXED_ARGS + CLI_VALUES_MAX + 1] = {
+        d->python, "-c", program, d->package, d->gate ? d->gate : "", timeout, mib};
+    for (int i = 0; i < CLI_VALUES_MAX; i++)
+        argv[FIXED_ARGS + i] = cli_nth(d->cli, "check", i);
+    struct err e = {0};
+    if (run_python(d, argv, d->timeout_s * GPU_CALLS_MAX, &e) < 0)
+        add_result(d, "gpu", false, xstrdup(e.msg));
+}
+
+static int run_doctor(struct cli *c, struct err *e)
+{
+    autojson json_t *checks = json_array();
+    struct doctor d = {.cli = c, .checks = checks};
+    if (cli_number(c, "timeout", 120, &d.timeout_s, e) < 0 ||
+        cli_number(c, "size", 256, &d.mib, e) < 0)
+        return e->code;
+    if (d.timeout_s < 1 || d.timeout_s > TIMEOUT_MAX_S)
+        return err_set(e, ERR_INVALID, "--timeout must be from 1 to %d seconds", TIMEOUT_MAX_S);
+    if (d.mib < 1 || d.mib > 1 << 20)
+        return err_set(e, ERR_INVALID, "--size must be from 1 to %d MiB", 1 << 20);
+    struct paths paths;
+    paths_find(&paths, &c->conf);
+    autofree char *python = xstrdup(cli_given(c, "python") ? cli_value(c, "python") : paths.python);
+    autofree char *package = find_installed(&paths, "python/reitos/..");
+    autofree char *gate = find_installed(&paths, GATE_LIBRARY);
+    d.python = python;
+    d.package = package;
+    d.gate = gate;
+    check_files(&d, &paths);
+    paths_free(&paths);
+    check_data_folder(&d);
+    if (check_python(&d) && package && (cli_given(c, "gpu") || cli_given(c, "check")))
+        check_gpu(&d);
+    if (c->json) {
+        autojson json_t *report = json_pack("{s:b,s:O}", "ok", !d.failed, "checks", checks);
+        cli_print_json(report);
+    }
+    return d.failed;
+}
+
+static const struct cli_option options[] = {
+    {"gpu", 0, NULL, "also test GPU sharing on the first visible GPU"},
+    {"check", 0, "driver|init|checkpoint|queries|gate|pytorch|remap",
+     "run only this GPU check (repeatable; implies --gpu)"},
+    {"python", 0, "FILE", "interpreter to test (default: that of the default kernel)"},
+    {"size", 0, "MIB", "device memory to checkpoint (default: 256)"},
+    {"timeout", 0, "SECONDS", "time limit for each step (default: 120)"},
+    CLI_OUTPUT,
+    CLI_OPTIONS_END};
+
+const struct cli_command cli_doctor = {
+    .name = "doctor",
+    .operands = "",
+    .summary = "check the installation and the GPU driver",
+    .description =
+        "Exits with status 1 if a check fails. No daemon is needed.\n"
+        "The GPU checks do not wait in the queue. Select idle GPUs with CUDA_VISIBLE_DEVICES.",
+    .examples = "reitos doctor\n"
+                "reitos doctor --gpu --python ~/venv/bin/python -o json",
+    .options = options,
+    .run = run_doctor,
+};

@@ -1,0 +1,110 @@
+"""`reitos doctor`, with the CUDA test doubles in place of a GPU."""
+
+import shutil
+import subprocess
+
+import pytest
+from cli import BUILD, Cli
+from cuda_double import ML_PYTHON, CudaDouble
+from waiting import wait_until
+
+
+@pytest.fixture
+def cli():
+    c = Cli()
+    yield c
+    c.close()
+
+
+def attach_gpus(cli, **knobs):
+    cuda = CudaDouble(cli.home, **knobs)
+    cli.env = {name: value for name, value in (cli.env | cuda.env).items() if value is not None}
+    return cuda
+
+
+def doctor(cli, *args, rc=0):
+    report = cli.json("doctor", "--size", 2, *args, rc=rc)
+    assert report["ok"] == (rc == 0)
+    return {check["name"]: check for check in report["checks"]}
+
+
+def test_installation(cli):
+    assert {name: check["status"] for name, check in doctor(cli).items()} == {
+        "installation": "ok", "data": "ok", "python": "ok"}
+    assert not cli.data.exists()
+    cli.data.write_text("")
+    checks = doctor(cli, "--python", cli.work / "absent", rc=1)
+    assert "Not a directory" in checks["data"]["message"] and "cannot run" in checks["python"]["message"]
+    assert doctor(cli, "--python", "true", rc=1)["python"]["status"] == "failed"
+    assert "--size must be" in cli("doctor", "--size", 0, rc=2).err
+    alone = subprocess.run([shutil.copy(BUILD / "reitos", cli.work), "doctor", "--gpu"], env=cli.env,
+                           capture_output=True, text=True)
+    assert alone.returncode == 1 and "cannot find reitosd, reitos-shim" in alone.stdout
+
+
+def test_no_gpu_or_no_driver(cli):
+    cuda = attach_gpus(cli, gpus=0)
+    assert "CUDA_ERROR_NO_DEVICE" in doctor(cli, "--gpu", rc=1)["driver"]["message"]
+    (cuda.folder / "libcuda.so.1").unlink()
+    (cuda.folder / "libcuda.so.1").touch()  # also hides a real driver
+    checks = doctor(cli, "--gpu", rc=1)
+    assert "cannot load the NVIDIA driver" in checks["driver"]["message"]
+    assert checks["checkpoint"]["status"] == "skipped"
+
+
+def test_two_gpus_without_pytorch(cli):
+    cuda = attach_gpus(cli, gpus=3, context_mib=5, queries_block=False, restore_ms=10)
+    cli.env["CUDA_VISIBLE_DEVICES"] = "2,1"
+    (cli.work / "json.py").write_text("raise SystemExit('imported from the working directory')")
+    subprocess.run(["python3", "-m", "venv", "--without-pip", cli.work / "empty"], check=True)
+    checks = doctor(cli, "--gpu", "--python", cli.work / "empty/bin/python", rc=1)
+    assert {name: check["status"] for name, check in checks.items() if check["status"] != "ok"} == {
+        "python": "failed", "driver": "warning", "pytorch": "skipped"}
+    assert "no ipykernel" in checks["python"]["message"] and checks["driver"]["details"]["test_double"]
+    init = checks["init"]["details"]
+    assert (init["init_mib"], init["context_mib"]) == (0, 5) and init["files"][0].startswith("@cuda-uvmfd-")
+    assert [(r["freed_mib"], r["restore_ms"] >= 10) for r in checks["checkpoint"]["details"]["rounds"]] == [
+        (7, True)] * 3
+    assert checks["queries"]["details"]["block"] == ["cuStreamIsCapturing", "cuMemGetInfo_v2"]
+    assert checks["remap"]["details"] == {"idle": True, "waiting": True}
+    assert (cuda.peak_processes(0), cuda.peak_processes(1), cli.processes()) == (0, 2, [])
+
+
+def test_pytorch_on_one_gpu(cli):
+    cuda = attach_gpus(cli)
+    text = " ".join(cli("doctor", "--check", "pytorch", "--check", "remap", "--python", ML_PYTHON).out.split())
+    assert "TEST DOUBLE" in text and "skipped remap needs two visible GPUs" in text
+    assert "ok pytorch" in text and "tensors survive a checkpoint" in text
+    assert (cuda.attempts("context"), cuda.restores()) == (1, 1)
+
+
+@pytest.mark.parametrize("knobs, status, message", [
+    ({"checkpoint_api": False}, "warning", "has no checkpoint API"),
+    ({"checkpoint": "refuse"}, "warning", "CUDA_ERROR_NOT_SUPPORTED"),
+    ({"corrupt_restore": True}, "failed", "device memory changed"),
+    pytest.param({"checkpoint": "fail"}, "failed", "CUDA_ERROR_UNKNOWN", marks=pytest.mark.extended),
+    pytest.param({"lock": "crash"}, "failed", "the test process died", marks=pytest.mark.extended),
+    pytest.param({"restore": "hang"}, "failed", "Restore' did not finish", marks=pytest.mark.extended)])
+def test_checkpoint_faults(cli, knobs, status, message):
+    attach_gpus(cli, **knobs)
+    checks = doctor(cli, "--check", "checkpoint", "--check", "queries", "--timeout", 10, rc=status == "failed")
+    assert checks["checkpoint"]["status"] == status and message in checks["checkpoint"]["message"]
+    assert checks["queries"]["status"] == "skipped" and cli.processes() == []
+
+
+def test_gate_that_intercepts_nothing_is_reported(cli):
+    attach_gpus(cli)
+    (cli.work / "python").symlink_to(BUILD / "python")
+    (cli.work / "libreitos-gate.so").touch()
+    done = subprocess.run([shutil.copy(BUILD / "reitos", cli.work), "doctor", "--check", "gate"], env=cli.env,
+                          capture_output=True, text=True)
+    assert "failed gate context creation bypassed the gate" in " ".join(done.stdout.split())
+
+
+def test_killing_the_command_frees_the_gpu(cli):
+    cuda = attach_gpus(cli, lock="hang")
+    command = cli.start("doctor", "--check", "checkpoint", "--size", 1)
+    wait_until(lambda: cuda.attempts("lock"), "the lock to hang")
+    command.kill()
+    command.communicate()
+    wait_until(lambda: not cli.processes() and not cuda.used(), "the test processes to exit")
