@@ -79,6 +79,14 @@ bool place_fits(const struct node *n, const struct sched_need *need,
     return need->devices <= available->devices;
 }
 
+bool place_has_share(const struct node *n, uint64_t devices, uint32_t share)
+{
+    for (; devices; devices &= devices - 1)
+        if (n->left[__builtin_ctzll(devices)] < share)
+            return false;
+    return true;
+}
+
 static void take_part(struct node *n, int i, uint32_t share)
 {
     n->left[i] = (uint16_t)(n->left[i] - share);

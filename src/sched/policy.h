@@ -24,6 +24,7 @@ struct cell {
     uint32_t number, kernel;
     uint32_t node; /* where it is, or what is being made free for it; SCHED_NONE */
     enum cell_state state;
+    bool preemptible;
     bool stays; /* when it has ended, its kernel's process is still on its devices */
 };
 
@@ -39,6 +40,7 @@ struct kernel {
     bool holding, lost;
     uint64_t left; /* devices on which its process still is, though none of its cells is there */
     uint32_t left_share;
+    uint64_t required; /* see sched_require() */
 };
 
 struct node {
@@ -124,6 +126,8 @@ struct sched_size place_promised(const struct node *n);
 bool place_owes(const struct node *n);
 bool place_fits(const struct node *n, const struct sched_need *need,
                 const struct sched_size *available);
+/* Whether `share` thousandths are free on each of these devices. */
+bool place_has_share(const struct node *n, uint64_t devices, uint32_t share);
 /* Takes devices, those in `prefer` first. */
 uint64_t place_take(struct node *n, const struct sched_need *need, uint64_t prefer);
 void place_give(struct node *n, const struct sched_need *need, uint64_t devices);
@@ -135,6 +139,9 @@ bool yield_long(const struct sched_conf *conf, const struct cell *c, int64_t now
  * their count, or -1 when that is not enough. */
 int yield_plan(const struct sched_conf *conf, const struct node *n, const struct sched_need *need,
                int64_t now, const struct cell *ret[SCHED_DEVICES]);
+/* The same for particular devices: the cells on them, or -1 if one of these cannot be paused. */
+int yield_devices(const struct sched_conf *conf, const struct node *n, uint64_t devices,
+                  int64_t now, const struct cell *ret[SCHED_DEVICES]);
 /* What it costs to pause these: little when they are few, and will run for long anyway. */
 double yield_loss(const struct sched_conf *conf, const struct cell *const *cells, int n,
                   int64_t now);

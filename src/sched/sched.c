@@ -441,32 +441,38 @@ static bool at_least(const struct sched_need *a, const struct sched_need *b)
 }
 
 /* A process that has been stopped still uses the devices that it has seen. */
-static bool is_bound(const struct sched *s, const struct cell *c)
+static uint64_t bound_devices(const struct sched *s, const struct cell *c)
 {
-    return s->conf.stays && c->state == CELL_PAUSED && c->devices;
+    return s->conf.stays && c->state == CELL_PAUSED ? c->devices : kernel_of(s, c)->required;
 }
 
 static uint32_t find_again(const struct sched *s, const struct cell *c)
 {
     uint32_t node = kernel_of(s, c)->node;
     const struct node *n = node_at(s, node);
-    bool free = (c->devices & ~n->free) == 0 && place_fits(n, &c->need, &n->available);
-    return free ? node : SCHED_NONE;
+    return place_fits(n, &c->need, &n->available) ? node : SCHED_NONE;
 }
 
 static bool place_free(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
+    bool is_long = yield_long(&s->conf, c, now);
+    uint64_t devices = bound_devices(s, c);
+    const struct node *home = devices ? node_at(s, kernel_of(s, c)->node) : NULL;
+    if (home && !place_has_share(home, devices, c->need.share)) {
+        const struct cell *plan[SCHED_DEVICES];
+        for (int n = is_long ? 0 : yield_devices(&s->conf, home, devices, now, plan); n > 0; n--)
+            pause_cell(s, now, plan[n - 1]->number);
+        return false;
+    }
     if (c->node != SCHED_NONE) {
         const struct node *n = node_at(s, c->node);
         if (place_fits(n, &c->need, &n->rest)) {
-            start(s, cell, c->node, 0);
+            start(s, cell, c->node, devices);
             return true;
         }
     }
-    bool is_long = yield_long(&s->conf, c, now);
-    uint64_t devices = 0;
-    uint32_t node = is_bound(s, c) ? find_again(s, c) : find(s, c, is_long, &devices);
+    uint32_t node = home ? find_again(s, c) : find(s, c, is_long, &devices);
     if (node != SCHED_NONE) {
         start(s, cell, node, devices);
         return true;
@@ -506,6 +512,8 @@ static bool impatient(const struct sched *s, int64_t now, uint32_t cell)
 static bool favour(struct sched *s, struct cell *c)
 {
     uint32_t best = SCHED_NONE;
+    if (c->need.devices == 1 && kernel_of(s, c)->required)
+        return false; /* reserving other devices would not help it */
     for (uint32_t i = 0; i < s->nodes.n; i++) {
         const struct node *n = node_at(s, i);
         struct sched_size size = n->size;
@@ -544,7 +552,7 @@ static void fill_from(struct sched *s, int64_t now, uint32_t first)
         s->waiting[left++] = cell;
         if (c->node != SCHED_NONE)
             continue;
-        if (!is_bound(s, c) && at_least(&failed, &c->need))
+        if (!bound_devices(s, c) && at_least(&failed, &c->need))
             failed = c->need;
         /* with one that has just started it is the first one's turn, in the next pass */
         if (!favours && s->favoured == SCHED_NONE && !at_least(&c->need, &hopeless) &&
@@ -858,6 +866,34 @@ void sched_paused(struct sched *s, int64_t now, uint32_t cell)
     c->node = SCHED_NONE;
     enqueue(s, now, cell);
     fill(s, now);
+}
+
+void sched_pause_failed(struct sched *s, int64_t now, uint32_t cell)
+{
+    struct cell *c = cell_at(s, cell);
+    place_subtract(&node_at(s, c->node)->coming, &c->need);
+    changed(s, c->node);
+    c->preemptible = false;
+    sched_began(s, now, cell);
+    for (uint32_t i = 0; i < s->nwaiting; i++) /* they may have counted on its devices */
+        keep_no_more(s, cell_at(s, s->waiting[i]));
+    fill(s, now);
+}
+
+void sched_set_preemptible(struct sched *s, uint32_t cell, bool preemptible)
+{
+    cell_at(s, cell)->preemptible = preemptible;
+}
+
+void sched_require(struct sched *s, uint32_t kernel, uint64_t devices)
+{
+    ((struct kernel *)s->kernels.items[kernel])->required = devices;
+}
+
+void sched_charge(struct sched *s, int64_t now, uint32_t kernel, uint32_t devices, int64_t us)
+{
+    account(s, now);
+    users_charge(&s->users, ((struct kernel *)s->kernels.items[kernel])->user, devices, us);
 }
 
 /* Its devices stay with the kernel, or are given back. */

@@ -95,7 +95,7 @@ struct sched_conf { /* see sched_defaults() */
     uint32_t spare; /* las: one node of so many is kept free for the next short cell; 0: none */
     struct sched_limit limit;
     bool stays; /* las: a paused cell keeps its process, so it goes on with the same devices */
-    bool memory_stays; /* its data would stay there: who has devices is not paused */
+    bool memory_stays; /* a cell with devices is paused only after sched_set_preemptible() */
 };
 
 /* Device-microseconds and counts since the beginning. */
@@ -110,7 +110,6 @@ struct sched_totals {
 enum sched_stage {
     SCHED_SIMULATED, /* the daemon does not offer it */
     SCHED_LIVE,      /* the daemon offers it */
-    SCHED_IN_PART,   /* it does, but takes no GPU from a running cell */
     SCHED_BOUND      /* it knows what nobody can know: the best that is possible */
 };
 
@@ -167,6 +166,14 @@ int64_t sched_submit(struct sched *s, int64_t now, uint32_t kernel, const struct
                      int64_t length_us, struct err *e);
 void sched_began(struct sched *s, int64_t now, uint32_t cell);
 void sched_paused(struct sched *s, int64_t now, uint32_t cell);
+/* Instead of sched_paused(): the cell keeps running, and is no longer preemptible. */
+void sched_pause_failed(struct sched *s, int64_t now, uint32_t cell);
+/* Whether the cell's device memory can be moved to the host; see conf.memory_stays. */
+void sched_set_preemptible(struct sched *s, uint32_t cell, bool preemptible);
+/* Before sched_submit(): the grant must include these devices of the kernel's node; 0: any. */
+void sched_require(struct sched *s, uint32_t kernel, uint64_t devices);
+/* Charges the kernel's user for holding `devices` GPUs without a cell during the last `us`. */
+void sched_charge(struct sched *s, int64_t now, uint32_t kernel, uint32_t devices, int64_t us);
 /* It has ended, or is not wanted any more, in whatever state. */
 void sched_ended(struct sched *s, int64_t now, uint32_t cell);
 /* Before sched_ended(): the kernel's process will still be on the cell's devices. They are not used

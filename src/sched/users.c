@@ -169,6 +169,18 @@ void users_had(struct users *u, uint32_t user, int64_t device_us)
     user_at(u, user)->here.spent += (double)device_us;
 }
 
+void users_charge(struct users *u, uint32_t user, uint32_t devices, int64_t us)
+{
+    for (uint32_t n = user; n != NOBODY; n = group_of(u, n)) {
+        struct account *w = &user_at(u, n)->here;
+        w->spent += (double)devices * (double)us;
+        if (u->half_life)
+            w->had +=
+                (u->weight - u->weight / power(fmin((double)us / (double)u->half_life, 900))) *
+                dominant(u, (uint64_t)devices * SCHED_WHOLE, 0, 0);
+    }
+}
+
 void users_take(struct users *u, uint32_t user, const struct sched_need *need)
 {
     for (uint32_t n = user; n != NOBODY; n = group_of(u, n)) {

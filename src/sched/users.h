@@ -24,6 +24,7 @@ void users_now(struct users *u, int64_t now);
 void users_had(struct users *u, uint32_t user, int64_t device_us);
 struct sched_use users_use(struct users *u, uint32_t user);
 void users_elsewhere(struct users *u, uint32_t user, const struct sched_use *use);
+void users_charge(struct users *u, uint32_t user, uint32_t devices, int64_t us);
 void users_take(struct users *u, uint32_t user, const struct sched_need *need);
 void users_give(struct users *u, uint32_t user, const struct sched_need *need);
 

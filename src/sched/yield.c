@@ -5,7 +5,7 @@
 
 bool yield_long(const struct sched_conf *conf, const struct cell *c, int64_t now)
 {
-    return conf->policy->remains && !(conf->memory_stays && c->need.devices) &&
+    return conf->policy->remains && !(conf->memory_stays && c->need.devices && !c->preemptible) &&
            conf->policy->remains(c, now) >= conf->threshold_us;
 }
 
@@ -27,6 +27,19 @@ static int list_long(const struct sched_conf *conf, const struct node *n, int64_
         ret[i] = c;
     }
     return count;
+}
+
+int yield_devices(const struct sched_conf *conf, const struct node *n, uint64_t devices,
+                  int64_t now, const struct cell *ret[SCHED_DEVICES])
+{
+    uint64_t freed = n->free;
+    int all = list_long(conf, n, now, ret), used = 0;
+    for (int i = 0; i < all; i++)
+        if (ret[i]->devices & devices) {
+            freed |= ret[i]->devices;
+            ret[used++] = ret[i];
+        }
+    return devices & ~freed ? -1 : used;
 }
 
 double yield_loss(const struct sched_conf *conf, const struct cell *const *cells, int n,

@@ -509,8 +509,7 @@ static void test_limits(void **state)
     assert_int_equal(sched_submit(s, 120 * MINUTE, k[0], &need, 0, &e), ERR_LIMIT);
     assert_string_equal(
         e.msg, "the GPU-hours are used up: 2.0 of the 1.5 that one user may have in "
-               "24.0 hours (user-limit). There are new ones in 22.0 hours; cells without GPUs "
-               "run as before");
+               "24.0 hours (user-limit). The quota resets in 22.0 hours; CPU cells still run");
     submit(s, 120 * MINUTE, k[0], 0);
     submit(s, 120 * MINUTE, k[3], 1);
     submit(s, 1440 * MINUTE, k[1], 1);
@@ -614,13 +613,13 @@ static void test_shares_of_a_cluster(void **state)
 static void test_limit_words(void **state)
 {
     static const char *const bad[][2] = {{"gpu=0", "more than 0"},
-                                         {"gpu=1.5", "a part of one"},
+                                         {"gpu=1.5", "a fraction of one"},
                                          {"gpu-hours=3", "gpu-hours=40/7d"},
                                          {"gpu-hours=3/", "gpu-hours=40/7d"},
                                          {"gpu-hours=0/1d", "gpu-hours=40/7d"},
                                          {"gpu-hours=1/5ms", "gpu-hours=40/7d"},
                                          {"kernels=0", "above 0"},
-                                         {"gpus=3", "there are gpu"}};
+                                         {"tpu=3", "unknown resource"}};
     struct sched_limit l = {0};
     struct err e;
     (void)state;

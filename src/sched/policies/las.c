@@ -26,7 +26,7 @@ const struct sched_policy sched_las = {
     .replicas = 3,
     .spare = 24,
     .param = PARAM_THRESHOLD,
-    .stage = SCHED_IN_PART,
+    .stage = SCHED_LIVE,
     .rank = rank,
     .remains = remains,
 };
