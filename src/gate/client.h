@@ -1,0 +1,39 @@
+/* The lease state of a gated process. Any thread. Results are CUresult codes; reasons go to stderr.
+ * Without GATE_ENV_SOCKET, and in a child forked after cuInit, every call passes. */
+#ifndef REITOS_GATE_CLIENT_H
+#define REITOS_GATE_CLIENT_H
+
+#include <stdbool.h>
+
+#include "gate/classify.h"
+#include "gate/protocol.h"
+
+#define GATE_EXPORT __attribute__((visibility("default")))
+#define GATE_THREAD_LOCAL __thread __attribute__((tls_model("initial-exec")))
+
+enum {
+    CUDA_ERROR_DEINITIALIZED = 4,
+    CUDA_ERROR_DEVICE_UNAVAILABLE = 46, /* PyTorch raises an exception, and can try again */
+    CUDA_ERROR_NOT_FOUND = 500
+};
+
+extern struct gate_page *_Atomic client_page; /* private to the process until cuInit */
+
+/* Calls the driver's cuInit with only the home GPUs visible. Does not wait for a lease. */
+int client_init_driver(int (*init)(unsigned), unsigned flags);
+/* Returns 0 when a call may enter the driver. Waits in the queue for as long as the shim runs, or
+ * until the wait is interrupted. */
+int client_admit(enum call_class kind);
+bool client_off_gpu(void); /* it is gated, and has no context or a checkpointed one */
+void client_report(const char *text);
+
+/* For the state code in kernels; python/reitos/gate.py describes them. */
+GATE_EXPORT unsigned reitos_gate_epoch(void);
+GATE_EXPORT unsigned reitos_gate_device_count(void); /* 0 before cuInit */
+GATE_EXPORT int reitos_gate_released(void);
+GATE_EXPORT int reitos_gate_wanted(void);
+GATE_EXPORT int reitos_gate_host_memory_mapped(void);
+GATE_EXPORT void reitos_gate_set_save_pending(int pending);
+GATE_EXPORT void reitos_gate_set_copying(int on);
+
+#endif

@@ -1,0 +1,147 @@
+#include "gate/connection.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#define REPLY_TIMEOUT_S 30 /* for requests that do not queue */
+
+static int shim_fd = -1;
+static ino_t shim_inode;
+
+/* The program may have closed the descriptor and reused its number. */
+static bool is_connected(void)
+{
+    struct stat st;
+    return shim_fd >= 0 && fstat(shim_fd, &st) == 0 && S_ISSOCK(st.st_mode) &&
+           st.st_ino == shim_inode;
+}
+
+void connection_close(void)
+{
+    if (is_connected())
+        close(shim_fd);
+    shim_fd = -1;
+}
+
+static bool send_message(enum gate_op op, unsigned value, const char *text, int fd)
+{
+    struct gate_message message = {.version = GATE_VERSION, .op = (uint16_t)op, .value = value};
+    snprintf(message.text, sizeof message.text, "%s", text);
+    union {
+        char bytes[CMSG_SPACE(sizeof fd)];
+        struct cmsghdr header;
+    } control = {{0}};
+    struct iovec data = {&message, sizeof message};
+    struct msghdr packet = {.msg_iov = &data, .msg_iovlen = 1};
+    if (fd >= 0) {
+        control.header = (struct cmsghdr){
+            .cmsg_len = CMSG_LEN(sizeof fd), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+        memcpy(CMSG_DATA(&control.header), &fd, sizeof fd);
+        packet.msg_control = &control;
+        packet.msg_controllen = sizeof control;
+    }
+    return is_connected() && sendmsg(shim_fd, &packet, MSG_NOSIGNAL | MSG_DONTWAIT) > 0;
+}
+
+/* Returns 0 or an errno value. Signals that do not ask the program to stop are deferred, so that
+ * EINTR means an interrupt. */
+static int receive_message(bool queued, struct gate_message *message)
+{
+    static const struct timespec timeout = {.tv_sec = REPLY_TIMEOUT_S};
+    sigset_t mask;
+    pthread_sigmask(SIG_BLOCK, NULL, &mask);
+    for (int sig = 1; sig <= SIGRTMAX; sig++)
+        if (sig != SIGINT && sig != SIGTERM && sig != SIGHUP && sig != SIGQUIT && sig != SIGTSTP)
+            sigaddset(&mask, sig);
+    struct pollfd ready = {.fd = shim_fd, .events = POLLIN};
+    int count = ppoll(&ready, 1, queued ? NULL : &timeout, &mask);
+    if (count <= 0)
+        return count < 0 && errno == EINTR ? EINTR : ETIMEDOUT;
+    if (recv(shim_fd, message, sizeof *message, MSG_DONTWAIT) != sizeof *message)
+        return ECONNRESET;
+    message->text[GATE_TEXT_MAX - 1] = '\0';
+    return 0;
+}
+
+static bool connect_to_shim(const char *path)
+{
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    struct timeval timeout = {.tv_sec = REPLY_TIMEOUT_S};
+    struct stat st;
+    struct ucred peer;
+    socklen_t size = sizeof peer;
+    snprintf(address.sun_path, sizeof address.sun_path, "%s", path ? path : "");
+    shim_fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
+    if (shim_fd < 0 || fstat(shim_fd, &st) < 0)
+        return false;
+    shim_inode = st.st_ino;
+    if (setsockopt(shim_fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout) < 0 ||
+        connect(shim_fd, (struct sockaddr *)&address, sizeof address) < 0 ||
+        getsockopt(shim_fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) < 0)
+        return false;
+    /* The shim's checkpoint helper needs ptrace rights. Without Yama this fails and is not needed.
+     */
+    prctl(PR_SET_PTRACER, (unsigned long)peer.pid, 0UL, 0UL, 0UL);
+    return true;
+}
+
+struct gate_page *connection_open(unsigned gpus, struct gate_message *reply)
+{
+    const char *tenant = getenv(GATE_ENV_TENANT);
+    struct gate_page *page = MAP_FAILED;
+    int fd = memfd_create("reitos-gate", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    if (fd >= 0 && ftruncate(fd, sizeof *page) == 0 && fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK) == 0)
+        page = mmap(NULL, sizeof *page, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    bool sent = page != MAP_FAILED && connect_to_shim(getenv(GATE_ENV_SOCKET)) &&
+                send_message(GATE_HELLO, gpus, tenant ? tenant : "", fd);
+    int error = sent ? EINTR : errno;
+    while (sent && error == EINTR)
+        error = receive_message(false, reply);
+    if (fd >= 0)
+        close(fd);
+    if (!sent || error)
+        snprintf(reply->text, sizeof reply->text,
+                 "cannot reach the GPU scheduler (%s); check that reitosd is running",
+                 strerror(error));
+    else if (reply->op == GATE_WELCOME)
+        return page;
+    if (page != MAP_FAILED)
+        munmap(page, sizeof *page);
+    connection_close();
+    return NULL;
+}
+
+bool connection_acquire(bool interruptible, void (*report)(const char *text),
+                        struct gate_message *reply)
+{
+    bool connected = send_message(GATE_ACQUIRE, interruptible, "", -1), cancelled = false;
+    while (connected) {
+        int error = receive_message(!cancelled, reply);
+        if (error == EINTR && interruptible && !cancelled)
+            connected = cancelled = send_message(GATE_CANCEL, 0, "", -1);
+        else if (error)
+            connected = error == EINTR;
+        else if (reply->op == GATE_STATUS)
+            report(reply->text);
+        else
+            return true;
+    }
+    connection_close();
+    return false;
+}
+
+void connection_notify_saved(void)
+{
+    send_message(GATE_SAVED, 0, "", -1); /* if this fails, the shim's next poll finds the flag */
+}

@@ -1,0 +1,23 @@
+/* CUDA_VISIBLE_DEVICES under the gate. Pure functions; `setting` is NULL if the variable is unset.
+ *
+ * A process starts with a placeholder: "00", or "00,01" for two GPUs. Libraries that parse the
+ * variable read ordinary indexes from it, and the leading zero distinguishes it from a value that
+ * the user has set.
+ */
+#ifndef REITOS_GATE_VISIBLE_H
+#define REITOS_GATE_VISIBLE_H
+
+#include "gate/protocol.h"
+
+#define VISIBLE_ENV "CUDA_VISIBLE_DEVICES"
+
+/* Writes the placeholder for 1 to GATE_DEVICES_MAX GPUs. Returns `out`. */
+const char *visible_placeholder(unsigned count, char out[GATE_TEXT_MAX]);
+/* How many GPUs to request: as many as a placeholder has entries, otherwise one. */
+unsigned visible_requested(const char *setting);
+/* Writes the value that the driver must see, a selection from the UUID list `leased`, and returns
+ * its number of entries. Indexes count within `leased`; an entry that names any other GPU selects
+ * the first unused one. As in CUDA, the list ends at the first invalid entry, such as "-1". */
+unsigned visible_map(const char *setting, const char *leased, char out[GATE_TEXT_MAX]);
+
+#endif
