@@ -31,6 +31,7 @@ cmocka = dependency('cmocka', required: false)
 py = import('python').find_installation('/usr/bin/python3')
 
 # One static library per layer; a layer links only itself and the rows above it.
+subdir('src/gate')
 subdir('src/base')
 subdir('src/store')
 subdir('src/state')
@@ -55,6 +56,11 @@ subdir('src/cli')
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.
 reitosd = executable('reitosd', 'src/main_reitosd.c', dependencies: daemon, install: true)
 executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true)
+executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
+  install: true, install_dir: 'lib/reitos')
+shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,
+  link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden',
+  override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: 'lib/reitos')
 reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true)
 subdir('python/reitos')
 subdir('docs')

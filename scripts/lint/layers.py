@@ -38,11 +38,10 @@ ALLOWED = {
     "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",
     "daemon": f"base store wire device history node {GATEWAY} cluster",
     "sim": "base device sched",
-    "doctor": "gate base wire device proc shimc",
     "cli/core": "base wire device journal shimc",
     "cli/runner": "base wire history cli/core",
     "cli/proxy": "base wire",
-    "cli/commands": "gate base store wire device sched journal history shimc sim doctor "
+    "cli/commands": "gate base store wire device sched journal history shimc sim "
                     "cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_shim.c": "base shim",

@@ -1,9 +1,10 @@
-cli_deps = [device, shimc, sim, history, dependency('yaml-0.1')]
+cli_deps = [device, gate_common, shimc, sim, history, dependency('yaml-0.1')]
 cli_lib = static_library('cli',
   'commands/cluster.c',
   'commands/devices.c',
   'commands/dispatch.c',
   'commands/doctor.c',
+  'commands/exec.c',
   'commands/forget.c',
   'commands/kernel_proxy.c',
   'commands/kernelspec.c',

@@ -8,43 +8,16 @@
 #include "base/sys.h"
 #include "device/device.h"
 #include "device/usage.h"
+#include "lease/lend_own.h"
+#include "lease/residency.h"
 #include "proc/kproc.h"
 #include "sched/groups.h"
 
-#define CORES_MAX 4096
 #define WAITS_MAX 100                /* cells that other nodes hear of */
 #define USERS_MAX 64                 /* those who have something, and who have had most */
 #define LEAVES_US (2 * SCHED_SECOND) /* who is still there then may never go: others are asked */
 #define WANTED_AGAIN_US (10 * SCHED_SECOND)
 #define MONDAY_US (4 * 86400 * SCHED_SECOND) /* the first after the epoch */
-
-enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
-
-struct lend {
-    uv_loop_t *loop;
-    struct lend_conf conf;
-    struct sched *sched;
-    uint32_t node; /* this machine */
-    struct devices *devices;
-    uint32_t ndevices; /* that the scheduler knows */
-    struct meter *meter;
-    struct loop_timer *often; /* counters of processors turn over */
-    uint32_t cores[CORES_MAX];
-    bool taken[CORES_MAX]; /* as `cores` */
-    size_t ncores;
-    json_t *users; /* their numbers by name */
-    struct groups *groups;
-    struct loan **loans; /* by the scheduler's number of their cells */
-    uint32_t nloans, nopen;
-    uint64_t changes; /* of what others hear of this machine */
-    struct loan *asking;
-    struct list told; /* loans with something to be told */
-    struct list
-        idle;     /* loans whose kernels' processes are on devices without a cell, longest first */
-    uint64_t bad; /* devices that are not lent */
-    struct loop_timer *soon;
-    struct loop_timer *begun; /* somebody has begun to use what he has */
-};
 
 /* ---- cores: the scheduler counts them, here they have numbers ---- */
 
@@ -98,7 +71,7 @@ static void measure_now(void *arg)
 }
 
 /* GPUs that are broken, or that others work on, are not lent. */
-static void look_at_devices(struct lend *l)
+void lend_poll_devices(struct lend *l)
 {
     uint64_t bad = 0;
     uint8_t island[SCHED_DEVICES];
@@ -125,7 +98,7 @@ static void look_at_idle(struct lend *l)
     for (struct list *i = l->idle.next, *next; i != &l->idle; i = next) {
         struct loan *loan = container_of(i, struct loan, idle);
         next = i->next;
-        if (!kproc_on_gpu((pid_t)loan->left_pid))
+        if (!loan->resident && !kproc_on_gpu((pid_t)loan->left_pid))
             lend_left(l, loan);
     }
 }
@@ -134,7 +107,7 @@ static void measure_often(void *arg)
 {
     struct lend *l = arg;
     measure(l);
-    look_at_devices(l);
+    lend_poll_devices(l);
     look_at_idle(l);
 }
 
@@ -169,6 +142,11 @@ static void tell_soon(struct lend *l, struct loan *loan, enum loan_event what)
         l->soon = loop_timer_start(l->loop, 0, 0, tell_all, l);
 }
 
+void lend_pause_soon(struct lend *l, struct loan *loan)
+{
+    tell_soon(l, loan, LOAN_PAUSED);
+}
+
 static void act(void *arg, const struct sched_action *a)
 {
     struct lend *l = arg;
@@ -197,6 +175,11 @@ static void tell(struct lend *l, struct loan *loan)
     l->changes++;
     if (what == LOAN_WANTED) {
         loan->tell(loan->arg, what);
+        return;
+    }
+    if (what == LOAN_PAUSED && loan->resident && loan->devices) {
+        loan->preempting = true;
+        loan->tell(loan->arg, LOAN_WANTED);
         return;
     }
     if (what != LOAN_PAUSED) {
@@ -246,7 +229,7 @@ static int missing(const struct lend *l)
     for (uint32_t i = 0; i < l->nloans; i++) {
         const struct loan *loan = l->loans[i];
         if (loan && loan->state == LOAN_WAITS && !lend_limited(l, loan))
-            n += (int)loan->need.devices - __builtin_popcountll(loan->left);
+            n += (int)loan->need.devices - __builtin_popcountll(loan->left | loan->required);
     }
     return n;
 }
@@ -256,10 +239,16 @@ static void make_room(struct lend *l)
 {
     int64_t now = sys.mono_us();
     int n = list_empty(&l->idle) ? 0 : missing(l);
-    for (const struct list *i = l->idle.next; n > 0 && i != &l->idle; i = i->next) {
+    for (const struct list *i = l->idle.next; i != &l->idle; i = i->next) {
         struct loan *loan = container_of(i, struct loan, idle);
+        if (!residency_contended(l, loan)) {
+            loan->wanted_us = 0;
+            continue;
+        }
+        if (n <= 0 && !residency_blocks_bound_request(l, loan))
+            continue;
         int64_t ago = loan->wanted_us ? now - loan->wanted_us : WANTED_AGAIN_US;
-        if (loan->state == LOAN_HAS || (loan->refuses && ago < WANTED_AGAIN_US))
+        if ((loan->state == LOAN_HAS && loan->devices) || (loan->refuses && ago < WANTED_AGAIN_US))
             continue;
         if (ago >= WANTED_AGAIN_US && list_empty(&loan->link)) {
             loan->wanted_us = now;
@@ -278,7 +267,7 @@ static int64_t who_is_on(const struct lend *l, const struct loan *loan)
 {
     int64_t pid = loan->pid ? loan->pid : loan->again ? loan->left_pid : 0;
     bool can = loan->state == LOAN_HAS && loan->devices && l->conf.gpus;
-    return can && pid && kproc_on_gpu((pid_t)pid) ? pid : 0;
+    return can && pid && !loan->gated && !loan->implicit && kproc_on_gpu((pid_t)pid) ? pid : 0;
 }
 
 static void stay_on(struct lend *l, struct loan *loan, int64_t pid)
@@ -319,6 +308,7 @@ static void clear(struct lend *l)
     free(STEAL(l->loans));
     json_object_clear(l->users);
     l->groups = groups_free(l->groups);
+    free((char *)STEAL(l->conf.ignore));
     l->nloans = 0;
     l->sched = NULL;
     l->meter = NULL;
@@ -386,7 +376,8 @@ static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
 {
     return a->policy == b->policy && a->simulated == b->simulated && a->long_us == b->long_us &&
            a->half_life_us == b->half_life_us && a->gpus == b->gpus &&
-           !memcmp(&a->limit, &b->limit, sizeof a->limit) && !strcmp(a->groups, b->groups);
+           !memcmp(&a->limit, &b->limit, sizeof a->limit) && !strcmp(a->groups, b->groups) &&
+           !strcmp(a->ignore, b->ignore ? b->ignore : "");
 }
 
 int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
@@ -406,7 +397,10 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
         return rc;
     struct devices_conf dc = {.simulated = conf->simulated,
                               .nvml = conf->gpus ? NULL : "",
-                              .visible = sys.env("CUDA_VISIBLE_DEVICES")};
+                              .visible = sys.env("CUDA_VISIBLE_DEVICES"),
+                              .ignore = conf->ignore,
+                              .is_own = conf->is_own,
+                              .arg = conf->arg};
     rc = devices_open(&dc, &devices, e);
     if (rc < 0) {
         groups_free(groups);
@@ -414,6 +408,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
     }
     clear(l);
     l->conf = *conf;
+    l->conf.ignore = xstrdup(conf->ignore ? conf->ignore : "");
     l->conf.groups = groups_text(groups);
     l->groups = groups;
     l->devices = devices;
@@ -433,7 +428,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
                               .cores = (uint32_t)l->ncores,
                               .memory = (uint32_t)(device_memory() >> 20)};
     l->node = sched_node(l->sched, sys.mono_us(), &size);
-    look_at_devices(l);
+    lend_poll_devices(l);
     remember_hours(l);
     return 0;
 }
@@ -498,6 +493,7 @@ int lend_ask(struct lend *l, struct loan *loan, struct err *e)
     loan->use = (struct meter_user){0};
     loan->pid = 0;
     list_remove(&loan->link);
+    sched_require(l->sched, loan->owner, loan->need.devices ? loan->required : 0);
     l->asking = loan;
     int64_t cell = sched_submit(l->sched, now, loan->owner, &loan->need, 0, e);
     l->asking = NULL;
@@ -546,8 +542,9 @@ void lend_end(struct lend *l, struct loan *loan)
     end_use(loan);
     give_cores(l, loan);
     int64_t pid = who_is_on(l, loan);
-    if (pid)
+    if (pid || (loan->resident && loan->state == LOAN_HAS && loan->devices))
         stay_on(l, loan, pid);
+    loan->preempting = false;
     loan->state = LOAN_NONE;
     sched_ended(l->sched, sys.mono_us(), loan->cell);
     make_room(l);
@@ -567,7 +564,8 @@ void lend_close(struct lend *l, struct loan *loan)
 
 int loan_granted(const struct loan *loan)
 {
-    return loan->state == LOAN_HAS && list_empty(&loan->link);
+    return loan->state == LOAN_HAS && !loan->preempting &&
+           (list_empty(&loan->link) || loan->next == LOAN_WANTED);
 }
 
 int64_t loan_held(const struct loan *loan)
@@ -634,10 +632,10 @@ static json_t *loan_model(const struct lend *l, const struct loan *loan)
 /* Of a process that is on devices without a cell. */
 static json_t *idle_model(const struct lend *l, const struct loan *loan)
 {
-    return json_pack("{s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i}", "kernel", loan->kernel, "need", "",
-                     "state", "left", "until", "", "seconds",
-                     (double)(sys.mono_us() - loan->left_us) / 1e6, "devices",
-                     ids_of(l, loan->left), "cores", "before", 0);
+    return json_pack(
+        "{s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s}", "kernel", loan->kernel, "need", "", "state",
+        "left", "until", "", "seconds", (double)(sys.mono_us() - loan->left_us) / 1e6, "devices",
+        ids_of(l, loan->left), "cores", "before", 0, "reason", loan->blocked ? loan->blocked : "");
 }
 
 int64_t lend_hold_most(const struct lend *l)
@@ -667,6 +665,8 @@ static json_t *device_model(const struct device *d)
                               (int)d->lost, "foreign", (int)d->foreign);
     if (d->kind == DEVICE_GPU && d->busy_permille != UINT32_MAX)
         json_object_set_new(model, "busy", json_real(d->busy_permille / 10.0));
+    if (d->foreign)
+        json_object_set_new(model, "foreign_names", json_string(d->foreign_names));
     if (d->celsius)
         json_object_set_new(model, "celsius", json_integer(d->celsius));
     return model;
@@ -755,7 +755,7 @@ json_t *lend_room(struct lend *l)
         if (loan && loan->state == LOAN_HAS) {
             cores -= loan->ncores;
             memory -= loan->need.memory;
-        } else if (loan && loan->state == LOAN_WAITS && !lend_limited(l, loan) &&
+        } else if (loan && loan->state == LOAN_WAITS && !loan->implicit && !lend_limited(l, loan) &&
                    json_array_size(waits) < WAITS_MAX) {
             json_array_append_new(waits, json_pack("{s:s,s:s}", "kernel", loan->kernel, "need",
                                                    need_text(&loan->need, text)));

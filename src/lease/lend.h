@@ -7,7 +7,7 @@
  *     lend_close(l, loan);           // its kernel goes
  *
  * A process that has used GPUs stays on them until it ends. When its cell is over it need not pay
- * for them, but only cells of its kernel get them; when others wait, it is told to end.
+ * for them, but only cells of its kernel get them; when others wait, it is told to release them.
  *
  * Callbacks come from the loop and never from within a call. A loan is part of its owner's memory
  * and must be closed before that goes.
@@ -26,7 +26,7 @@ enum loan_event {
     LOAN_GRANTED,
     LOAN_PAUSED,  /* stop whatever runs: others get the cores when the callback returns */
     LOAN_RESUMED, /* go on, perhaps on other cores */
-    LOAN_WANTED   /* others wait for devices on which the kernel's idle process is: end it, then
+    LOAN_WANTED   /* others wait for devices on which the kernel's idle process is: release, then
                    * lend_left(); or lend_stays() */
 };
 
@@ -39,6 +39,11 @@ struct loan {
     void *arg;
     int64_t hold_until_us; /* monotonic: until then its owner keeps it between cells */
     bool rests;            /* and no cell runs now */
+    bool implicit;         /* requested by the gate, and not by a cell's resource request */
+    uint64_t required;     /* devices that the grant must include */
+    bool gated, resident;  /* see residency_update() */
+    bool preempting; /* to be paused once its GPU memory is released; comes with LOAN_WANTED */
+    char *blocked;   /* why it cannot release GPUs that others wait for; its tenant owns this */
     /* filled by lend_ask() */
     int64_t pid; /* see loan_runs() */
     int state;   /* enum loan_state of lend.c; 0: none is asked for */
@@ -70,6 +75,10 @@ struct lend_conf {
     int64_t hold_us;          /* the longest time for which a kernel may keep what it has */
     int64_t page_out;         /* las: see pageout.h; 0: never */
     bool gpus;
+    /* as in struct devices_conf */
+    const char *ignore;
+    bool (*is_own)(void *arg, int64_t pid);
+    void *arg;
 };
 
 struct lend;

@@ -265,6 +265,14 @@ struct jmsg *execq_running(const struct execq *q)
     return q->running;
 }
 
+struct jmsg *execq_next_cell(const struct execq *q)
+{
+    for (const struct list *l = q->waiting.next; l != &q->waiting; l = l->next)
+        if (container_of(l, struct item, link)->execute)
+            return container_of(l, struct item, link)->m;
+    return NULL;
+}
+
 size_t execq_waiting(const struct execq *q)
 {
     return q->executes;

@@ -63,9 +63,10 @@ enum execq_end {
     EXECQ_UNBEGUN,  /* ... and user code of the running request has not begun */
 };
 void execq_died(struct execq *q, const char *cause, enum execq_end end);
-struct jmsg *execq_take(struct execq *q);          /* the first that waits, off the queue; NULL */
-struct jmsg *execq_running(const struct execq *q); /* borrowed, NULL when none */
-size_t execq_waiting(const struct execq *q);       /* execute_requests that wait */
-int execq_idle(const struct execq *q);             /* nothing runs or waits */
+struct jmsg *execq_take(struct execq *q);            /* the first that waits, off the queue; NULL */
+struct jmsg *execq_running(const struct execq *q);   /* borrowed, NULL when none */
+struct jmsg *execq_next_cell(const struct execq *q); /* the first that waits; borrowed, or NULL */
+size_t execq_waiting(const struct execq *q);         /* execute_requests that wait */
+int execq_idle(const struct execq *q);               /* nothing runs or waits */
 
 #endif

@@ -28,6 +28,7 @@ struct kernel_host {
     int64_t sleep_s;        /* the process of a kernel idle for so long is dropped; 0: never */
     struct zygotes *zygotes;
     struct lend *lend;
+    struct gpu_host *gpus;
     void *arg;
     /* `urgent`: not only a part of a cell that more follows in a moment. */
     void (*grown)(void *arg, struct kernel *k, int urgent);

@@ -9,13 +9,11 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "device/usage.h"
+#include "lease/residency.h"
 #include "shim/kernel_own.h"
-#include "shimc/shimc.h"
 
 #define TELL_MS 300 /* who waits for less is not told */
 #define TELL_AGAIN_MS 1000
-#define NOT_IN_QUEUE UINT32_MAX
 #define LOOK_MS 500 /* at what a cell has left running */
 
 /* ---- what the cell's output says meanwhile ---- */
@@ -56,30 +54,20 @@ static void set_place(struct kernel *k, uint32_t place)
 static void tell_place(void *arg)
 {
     struct kernel *k = arg;
-    char need[NEED_TEXT_MAX];
     tell_later(k, TELL_AGAIN_MS);
     lend_look(k->host->lend);
-    enum sched_whose limit = lend_limited(k->host->lend, &k->loan);
-    uint32_t place = limit ? NOT_IN_QUEUE : lend_place(k->host->lend, &k->loan) + 1;
-    if (place == k->place)
+    autofree char *text = residency_describe_wait(k->host->lend, &k->loan);
+    if (!text || (k->place && !strcmp(text, k->place_text)))
         return;
     if (!k->told) {
         kernel_record(k, k->wanted); /* so that readers know whose output this is */
         kernel_say_status(k, "busy", k->wanted);
     }
     k->told = 1;
-    need_text(&k->loan.need, need);
-    autofree char *text =
-        limit == SCHED_USERS
-            ? xasprintf("Waiting for %s until another cell of %s finishes (user-limit reached).",
-                        need, k->loan.user)
-        : limit == SCHED_GROUPS
-            ? xasprintf("Waiting for %s until another cell of the group %s finishes (group-limit "
-                        "reached).",
-                        need, lend_group(k->host->lend, &k->loan))
-            : xasprintf("Waiting for %s (position %u in the queue).", need, place);
     show(k, "queue", text, k->place > 0);
-    set_place(k, place);
+    set_place(k, lend_place(k->host->lend, &k->loan) + 1);
+    free(k->place_text);
+    k->place_text = STEAL(text);
 }
 
 static void tell_no_more(struct kernel *k)
@@ -182,11 +170,9 @@ static void halt(struct kernel *k, int stop)
 static void on_loan(void *arg, enum loan_event what)
 {
     struct kernel *k = arg;
-    if (what == LOAN_WANTED) {
-        k->yields = 1;
-        kernel_renew(k);
+    gpu_tenant_wake(&k->gpu);
+    if (what == LOAN_WANTED || k->loan.implicit)
         return;
-    }
     if (k->wanted && k->wanted != execq_running(k->queue)) { /* its process may still be starting */
         tell_no_more(k);
         if (what == LOAN_PAUSED)
@@ -204,21 +190,7 @@ static void on_loan(void *arg, enum loan_event what)
 /* For `reitos usage`. */
 static void note_use(struct kernel *k, const struct loan *l)
 {
-    struct err e = {0};
-    struct usage_entry u = {.kernel = k->id,
-                            .user = *l->user ? l->user : NULL,
-                            .path = shimc_notebook(k->annotation),
-                            .count = k->execution_count,
-                            .waited = (double)(l->granted_us - l->asked_us) / 1e6,
-                            .held = (double)l->held_us / 1e6,
-                            .run = (double)k->run_us / 1e6,
-                            .devices = l->need.devices,
-                            .cores = l->need.cores,
-                            .simulated = lend_simulates(k->host->lend),
-                            .joules = l->use.joules,
-                            .measured = l->use.measured};
-    if (usage_add(k->host->data, &u, &e) < 0)
-        log_warn("cannot write the usage log", "kernel", k->id, "reason", e.msg, NULL);
+    gpu_tenant_log_usage(&k->gpu, l, k->execution_count, l->implicit ? l->held_us : k->run_us);
 }
 
 static void give_back(struct kernel *k)
@@ -227,11 +199,48 @@ static void give_back(struct kernel *k)
     k->look = loop_timer_stop(k->look);
     unpin(k);
     halt(k, 0);
+    gpu_tenant_revoke(&k->gpu);
+    gpu_tenant_wake(&k->gpu);
     lend_end(k->host->lend, &k->loan);
     if (k->pid != k->loan.pid) /* a hold ends with its process */
         k->loan.hold_until_us = 0;
     if (had)
         note_use(k, &k->loan);
+}
+
+void kernel_lease_release(struct kernel *k)
+{
+    give_back(k);
+}
+
+/* Cores and memory are requested again with the GPUs: holding them meanwhile could deadlock. */
+int kernel_lease_add_gpus(struct kernel *k, struct err *e)
+{
+    struct loan *loan = &k->loan;
+    struct sched_need before = loan->need;
+    give_back(k);
+    loan->implicit = !k->wanted;
+    loan->rests = false;
+    loan->user = json_get_str(k->spec, "user", "");
+    if (loan->implicit) {
+        loan->need = (struct sched_need){0};
+        loan->hold_until_us = 0;
+    }
+    gpu_tenant_constrain(&k->gpu);
+    int rc = lend_ask(k->host->lend, loan, e);
+    if (loan->implicit)
+        return rc;
+    if (rc < 0) { /* over its GPU quota: the cell continues with the rest of its request */
+        loan->need = (struct sched_need){
+            .share = SCHED_WHOLE, .cores = before.cores, .memory = before.memory};
+        if (lend_ask(k->host->lend, loan, NULL) < 0)
+            return rc;
+    }
+    if (k->wanted == execq_running(k->queue))
+        loan_runs(loan, k->pid);
+    if (loan_granted(loan))
+        on_loan(k, LOAN_GRANTED);
+    return rc;
 }
 
 /* What was held, or had left something running, is given back when that is over. */
@@ -252,6 +261,10 @@ static void look_below(void *arg)
 static int sees_others(const struct kernel *k)
 {
     uint64_t lent = k->loan.devices;
+    if (lend_gpus(k->host->lend) && !lend_simulates(k->host->lend)) {
+        uint64_t visible = k->pid ? gpu_tenant_devices(&k->gpu, k->pid) : 0;
+        return visible && lent & ~visible;
+    }
     return lent && k->bound && k->bound == k->pid &&
            (k->sees & ~0ULL >> __builtin_clzll(lent)) != lent;
 }
@@ -279,8 +292,10 @@ void kernel_lease_stays(struct kernel *k, const char *why)
 {
     free(k->stays);
     k->stays = xstrdup(why);
-    if (k->yields)
+    if (k->yields) {
+        gpu_tenant_refuse(&k->gpu, why);
         lend_stays(&k->loan);
+    }
     k->yields = 0;
     execq_ready(k->queue, k->state == KSTATE_READY);
 }
@@ -288,7 +303,9 @@ void kernel_lease_stays(struct kernel *k, const char *why)
 void kernel_lease_left(struct kernel *k)
 {
     k->yields = 0;
-    lend_left(k->host->lend, &k->loan);
+    if (!k->loan.resident) /* otherwise the tenant reports when its processes are gone */
+        lend_left(k->host->lend, &k->loan);
+    gpu_tenant_wake(&k->gpu);
 }
 
 /* Goes on with what the kernel holds, if that is enough. */
@@ -300,6 +317,16 @@ static int go_on(struct kernel *k, const struct sched_need *need)
     struct loan before = lend_again(k->host->lend, &k->loan);
     note_use(k, &before);
     return 1;
+}
+
+static void prepare_request(struct kernel *k, const struct sched_need *need)
+{
+    give_back(k);
+    k->loan.need = *need;
+    k->loan.implicit = false;
+    k->loan.required = 0;
+    if (need->devices)
+        gpu_tenant_constrain(&k->gpu);
 }
 
 int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
@@ -316,15 +343,15 @@ int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
         return rc == ERR_INVALID && kernel_lack(k, m, &wish.need) ? 0 : rc;
     if (wish.defer_us && kernel_defer(k, m, wish.defer_us))
         return 0;
+    if (kernel_gpu_holds_cell(k, wish.need.devices > 0))
+        return 0;
     if (wish.hold_us == HOLD_OFF)
         k->loan.hold_until_us = 0;
     if (need_none(&wish.need))
         return 1; /* what runs in the background keeps what it has */
     int has = go_on(k, &wish.need);
-    if (!has) {
-        give_back(k);
-        k->loan.need = wish.need;
-    }
+    if (!has)
+        prepare_request(k, &wish.need);
     k->loan.rests = false;
     k->hold_us = wish.hold_us;
     k->wanted = jmsg_ref(m);
@@ -343,6 +370,9 @@ int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
 
 void kernel_lease_end(struct kernel *k)
 {
+    kernel_gpu_end_wait(k);
+    if (k->loan.state && k->loan.implicit && !gpu_tenant_waits(&k->gpu))
+        give_back(k);
     if (!k->wanted)
         return;
     tell_no_more(k);
@@ -395,6 +425,7 @@ void kernel_lease_init(struct kernel *k)
 {
     k->need = k->next_need = (struct sched_need){.share = SCHED_WHOLE};
     k->loan = (struct loan){.kernel = k->id, .tell = on_loan, .arg = k};
+    kernel_gpu_init(k);
 }
 
 void kernel_lease_free(struct kernel *k)
@@ -406,5 +437,7 @@ void kernel_lease_free(struct kernel *k)
     k->wanted = jmsg_unref(k->wanted);
     give_back(k);
     free(k->stays);
+    free(k->place_text);
+    kernel_gpu_free(k);
     lend_close(k->host->lend, &k->loan);
 }

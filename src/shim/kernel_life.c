@@ -16,6 +16,7 @@
 #define RESTART_TERM_MS 400
 #define DRAIN_MS 10 /* a kernel that has ended is silent when nothing came for so long */
 #define DRAIN_TICKS 300
+#define DEFERRED_SAVE_MS 5000 /* instead of the ASK times, to capture a coalesced save */
 #define BACKOFF_MS 200
 
 static void finish_stop(struct kernel *k);
@@ -107,8 +108,8 @@ static json_t *kernel_environment(const struct kernel *k)
     if (mark)
         json_object_set_new(env, "REITOS_BEGAN", json_string(mark));
     json_object_del(env, "REITOS_SLEPT");
-    if (lend_gpus(k->host->lend)) /* until it is lent some: reitos.state.kernel */
-        json_object_set_new(env, "CUDA_VISIBLE_DEVICES", json_string(""));
+    gpu_host_set_environment(k->host->gpus, env, k->id,
+                             loan_granted(&k->loan) ? k->loan.need.devices : 1);
     if (k->slept) {
         autofree char *idle = xasprintf("%ld", (long)((sys.mono_us() - k->stir_us) / 1000000));
         json_object_set_new(env, "REITOS_SLEPT", json_string(k->renewed ? "renewed" : idle));
@@ -401,6 +402,9 @@ static void end_process(struct kernel *k, int now, int restart, unsigned ask_ms)
         k->escalation = 1;
         kproc_signal(k->pid, SIGTERM);
     }
+    autofree char *deferred = xasprintf("%s/began.deferred", k->files.dir);
+    if (access(deferred, F_OK) == 0)
+        ask_ms = DEFERRED_SAVE_MS;
     k->timer = loop_timer_start(k->host->loop, ask_ms, 0, escalate, k);
 }
 

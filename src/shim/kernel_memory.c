@@ -57,7 +57,7 @@ static void judge(void *arg)
         free(m);
         return;
     }
-    if (m->used > m->most && m->k->pid == m->pid)
+    if (m->used > m->most + gpu_tenant_checkpoint_bytes(&m->k->gpu) && m->k->pid == m->pid)
         end_greedy(m->k, m->used);
     uint64_t ms = LOOK_MS + (uint64_t)m->took_us * PART / 1000;
     m->timer = loop_timer_start(m->loop, ms, 0, on_time, m);

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "shim/kernel_need.h"
 #include "shim/kernel_own.h"
 
 #define NO_REPLY_MS 400       /* an interrupted request that went idle is given up after this */
@@ -96,8 +97,12 @@ static struct jmsg *for_kernel(struct kernel *k, struct jmsg *m)
     autojson json_t *metadata = NULL;
     json_t *devices = kernel_lease_model(k);
     if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0 || !json_is_object(content) ||
-        jmsg_json(m, JPART_METADATA, &metadata, NULL) < 0 || !json_is_object(metadata) ||
-        !(strip(k, content) || devices || json_get_bool(content, "stop_on_error", 1))) {
+        jmsg_json(m, JPART_METADATA, &metadata, NULL) < 0 || !json_is_object(metadata)) {
+        json_decref(devices);
+        return NULL;
+    }
+    int marked = kernel_need_mark(k, m, content, metadata);
+    if (!(strip(k, content) || marked || devices || json_get_bool(content, "stop_on_error", 1))) {
         json_decref(devices);
         return NULL;
     }
@@ -295,6 +300,7 @@ void kernel_signal_interrupt(struct kernel *k)
     autojmsg struct jmsg *asked = STEAL(k->held_interrupt);
     if (asked) { /* a client's own interrupt_request */
         transmit(k, asked);
+        gpu_tenant_interrupt(&k->gpu);
         return;
     }
     if (strcmp(json_get_str(k->spec, "interrupt", "signal"), "message") == 0) {
@@ -302,9 +308,10 @@ void kernel_signal_interrupt(struct kernel *k)
         struct err e = {0};
         if (kconn_request(k->conn, "interrupt_request", content, &e) < 0)
             log_warn("interrupt not sent", "kernel", k->id, "reason", e.msg, NULL);
-        return;
+    } else {
+        kproc_signal(k->pid, SIGINT);
     }
-    kproc_signal(k->pid, SIGINT);
+    gpu_tenant_interrupt(&k->gpu);
 }
 
 static void signal_when_settled(struct kernel *k);
@@ -565,6 +572,7 @@ static void on_iopub(struct kernel *k, struct jmsg *m, const struct jhead *h)
     execq_iopub(k->queue, m);
     if (!started && execq_started(k->queue)) {
         kernel_loss_ran(k, m);
+        kernel_gpu_cell_started(k);
         k->cell_us = sys.mono_us();
         if (k->interrupt_wanted)
             signal_when_settled(k);

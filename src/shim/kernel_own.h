@@ -6,7 +6,8 @@
 #include "base/sys.h"
 #include "device/carbon.h"
 #include "journal/journal.h"
-#include "lease/lend.h"
+#include "lease/gpu_host.h"
+#include "lease/gpu_tenant.h"
 #include "proc/kproc.h"
 #include "shim/execq.h"
 #include "shim/kernel.h"
@@ -110,6 +111,18 @@ struct kernel {
     int64_t run_us;                 /* the cell has run; it may hold what it had beyond that */
     int64_t below_us;               /* processor time that it had used */
 
+    char *place_text; /* what the wanted cell's output says about its wait; NULL */
+
+    /* the CUDA gate (kernel_gpu.c) */
+    struct gpu_tenant gpu;
+    bool held_for_release; /* the next cell waits until the GPU is released */
+    char *gpu_notice;      /* for the next cell; NULL */
+    struct {
+        struct jmsg *cell; /* the last one that showed a wait; it is in the journal */
+        char *text;        /* what it shows; NULL once the wait is over */
+        int64_t since_us, total_us;
+    } gpu_wait;
+
     struct defer {
         struct jmsg *cell; /* that can wait, and has done so when there is no timer; NULL */
         struct loop_timer *timer;
@@ -203,6 +216,18 @@ int kernel_lease_holds(const struct kernel *k); /* it keeps what it has, also be
 /* {devices, cores, until}; the latter in seconds since 1970, when it holds them. NULL: it has none.
  */
 json_t *kernel_lease_model(const struct kernel *k);
+
+/* Replaces the loan with one that includes the GPUs of the kernel's processes. */
+int kernel_lease_add_gpus(struct kernel *k, struct err *e);
+void kernel_lease_release(struct kernel *k);
+
+/* kernel_gpu.c */
+void kernel_gpu_init(struct kernel *k);
+void kernel_gpu_free(struct kernel *k);
+/* Whether the next cell must wait for the release of the GPU; execq_ready() follows. */
+bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu);
+void kernel_gpu_cell_started(struct kernel *k);
+void kernel_gpu_end_wait(struct kernel *k);
 
 /* kernel_memory.c: from a cell's begin to its end */
 void kernel_memory_watch(struct kernel *k);

@@ -83,6 +83,8 @@ static void wait_for_disk(struct kernel *k, struct jmsg *m)
 void kernel_record(struct kernel *k, struct jmsg *m)
 {
     struct err e = {0};
+    if (m == k->gpu_wait.cell)
+        return; /* recorded when its wait was shown */
     if (!k->retry) {
         if (append(k, m, &e) == 0)
             return;

@@ -401,6 +401,7 @@ static void init_host(struct shim *s)
                                    .grown = on_grown,
                                    .changed = on_changed,
                                    .gone = on_gone};
+    s->host.gpus = gpu_host_new(&s->loop, s->host.lend, data);
 }
 
 static void finish(struct shim *s)
@@ -412,6 +413,7 @@ static void finish(struct shim *s)
     s->tick = s->grace = s->end = NULL;
     keeper_free(s->keeper);
     zygotes_free(s->host.zygotes);
+    gpu_host_free(STEAL(s->host.gpus));
     lend_free(STEAL(s->host.lend));
     kproc_await(AWAIT_MS); /* before the clients learn that we are gone */
     list_foreach(it, &s->clients)

@@ -128,6 +128,9 @@ static void set_lend(struct shim *s, const json_t *r)
                              .page_out = json_get_int(r, "page_out", 0),
                              .gpus = json_get_bool(r, "gpus", 0),
                              .groups = json_get_str(r, "group_limit", ""),
+                             .ignore = json_get_str(r, "ignore_processes", ""),
+                             .is_own = gpu_host_owns_pid,
+                             .arg = s->host.gpus,
                              .simulated = (uint32_t)simulated};
     int rc = !conf.policy || simulated < 0 || simulated > SCHED_DEVICES
                  ? err_set(&e, ERR_INVALID, "no such policy, or more than %d simulated devices",
@@ -135,6 +138,8 @@ static void set_lend(struct shim *s, const json_t *r)
              : sched_limit_parse(json_get_str(r, "user_limit", ""), &conf.limit, &e) < 0
                  ? ERR_INVALID
                  : lend_set(s->host.lend, &conf, &e);
+    if (rc == 0 && conf.gpus)
+        rc = gpu_host_enable(s->host.gpus, json_get_int(r, "checkpoint_timeout_s", 120), &e);
     s->host.others = json_get_bool(r, "others", 0);
     free(s->host.carbon);
     s->host.carbon = carbon_file(json_get_str(r, "carbon", ""), s->host.data);
@@ -161,6 +166,7 @@ static int op_devices(struct op_call *o, struct err *e)
 {
     (void)e;
     autojson json_t *v = lend_model(o->shim->host.lend);
+    gpu_host_describe(o->shim->host.gpus, v);
     json_object_update(o->result, v);
     return 0;
 }
@@ -323,6 +329,7 @@ static int op_prepare(struct op_call *o, struct err *e)
     if (n < 0 || n > SPARES_MAX)
         return err_set(e, ERR_INVALID, "prepare: spares must be 0 to %d", SPARES_MAX);
     autojson json_t *env = kenv_make(json_object_get(o->r, "env"), s->host.hash_seed, NULL);
+    gpu_host_set_environment(s->host.gpus, env, NULL, 1);
     return zygotes_prepare(s->host.zygotes, json_object_get(o->r, "zygote"), env, (int)n, e);
 }
 

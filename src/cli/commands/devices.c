@@ -37,13 +37,14 @@ static void print_device(const json_t *v)
     printf("device   %s  %s  %lld of %lld MiB used%s", json_get_str(v, "id", ""),
            json_get_str(v, "name", ""), (long long)json_get_int(v, "used", 0) >> 20,
            (long long)json_get_int(v, "memory", 0) >> 20,
-           json_get_bool(v, "lost", 0) ? "  DOES NOT ANSWER" : "");
+           json_get_bool(v, "lost", 0) ? "  NOT RESPONDING" : "");
     if (json_object_get(v, "busy"))
         printf("  %.0f %% busy", json_number_value(json_object_get(v, "busy")));
     if (json_get_int(v, "celsius", 0))
         printf("  %lld C", (long long)json_get_int(v, "celsius", 0));
     if (foreign)
-        printf("  %lld PROCESSES OF OTHERS", foreign);
+        printf("  USED OUTSIDE THE QUEUE by %s",
+               json_get_str(v, "foreign_names", "another process"));
     putchar('\n');
 }
 
@@ -51,8 +52,10 @@ static void print_device(const json_t *v)
 static char *state_of(const json_t *loan)
 {
     const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
+    if (*json_get_str(loan, "reason", ""))
+        return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
     if (!strcmp(state, "left")) /* its process is still there */
-        return xstrdup("idle, gives way");
+        return xstrdup("idle, on the GPU");
     return strlen(until) < 19 ? xstrdup(state)
                               : xasprintf("%s, held until %.8s UTC", state, until + 11);
 }
@@ -116,10 +119,10 @@ static const struct cli_option options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
 const struct cli_command cli_devices = {
     .name = "devices",
     .operands = "",
-    .summary = "show devices and cores, and the cells that have them or wait",
+    .summary = "show devices and cores, their leases and the queue",
     .description =
-        "A cell says what it needs in its first line: %%reitos gpu=1 cpu=4 mem=8G. It has "
-        "that while it runs. Exit code 3 when no kernel has been started yet.",
+        "A cell gets a lease by a resource request, such as %%reitos gpu=1 cpu=4 mem=8G, or by "
+        "using CUDA under --lend-gpus. Exit code 3 when no kernel has been started yet.",
     .examples =
         "reitos devices\nreitos devices -o json | jq '.loans[] | select(.state == \"waits\")'",
     .options = options,

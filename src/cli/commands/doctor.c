@@ -14,8 +14,8 @@
 #include "base/sys.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
+#include "gate/protocol.h"
 
-#define GATE_LIBRARY "libreitos-gate.so"
 #define OUTPUT_MAX (1 << 20)
 #define TIMEOUT_MAX_S 3600
 #define GPU_CALLS_MAX 200 /* each has its own deadline; together they bound the whole run */

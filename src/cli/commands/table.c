@@ -18,6 +18,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_replay,
     &cli_kill,
     &cli_devices,
+    &cli_exec,
     &cli_status,
     &cli_doctor,
     &cli_usage,

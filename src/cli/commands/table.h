@@ -11,6 +11,7 @@ extern const struct cli_command cli_builtin_help;
 extern const struct cli_command cli_builtin_version;
 extern const struct cli_command cli_cluster;
 extern const struct cli_command cli_devices;
+extern const struct cli_command cli_exec;
 extern const struct cli_command cli_diff;
 extern const struct cli_command cli_doctor;
 extern const struct cli_command cli_drain;

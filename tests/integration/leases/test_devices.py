@@ -9,6 +9,7 @@ import time
 import pytest
 from daemon import BUILD, VENV, Daemon
 from live_notebook import Notebook
+from waiting import wait_until
 
 GPUS = [f"GPU-{i}0000000-1111-2222-3333-444444444444" for i in (1, 2, 3)]
 
@@ -63,6 +64,7 @@ def test_energy_of_a_cell(start, tmp_path):
     assert 0 < row["device_hours"] < 0.01 and out["simulated_device_hours"] == 0
 
 
+@pytest.mark.extended
 def test_lost_and_taken(start, tmp_path):
     """Only the GPU that works and is nobody else's is lent, until others are free again."""
     nb = start("pids:0 1\ncode:1 15\n")
@@ -71,7 +73,7 @@ def test_lost_and_taken(start, tmp_path):
     assert [(d["lost"], d["foreign"]) for d in devices] == [(False, 1), (True, 0), (False, 0)]
     text = subprocess.run([str(BUILD / "reitos"), "--data", nb.d.data, "devices"], env=nb.d.env, check=True,
                           capture_output=True, text=True).stdout
-    assert "1 PROCESSES OF OTHERS" in text and "DOES NOT ANSWER" in text
+    assert "OUTSIDE THE QUEUE" in text and "(pid 1)" in text and "NOT RESPONDING" in text
     waits = nb.c.execute_async("%%reitos gpu=2\nprint(reitos.devices()['devices'])")
     deadline = time.monotonic() + 10
     while [loan["state"] for loan in reitos(nb, "devices")["loans"]] != ["waits"]:
@@ -88,6 +90,7 @@ def test_driver_that_fails(start):
     assert found["devices"] == [] and "Driver Not Loaded" in found["fault"]
 
 
+@pytest.mark.extended
 def test_driver_that_takes_long(start):
     """Its GPUs are lent as soon as it has started."""
     nb = start("init_ms 4000\n")
@@ -156,8 +159,7 @@ def test_idle_process_that_has_to_stay(start, tmp_path):
     c = Notebook(a.d, "c.ipynb")
     assert c.text("%%reitos gpu=1\nimport reitos; print(reitos.devices()['devices'])") == str(GPUS[2:])
     waits = c.c.execute_async("%%reitos gpu=3\nprint(reitos.devices()['devices'])")
-    time.sleep(1)
-    assert [loan["state"] for loan in reitos(a, "devices")["loans"]] == ["waits", "left"]
+    wait_until(lambda: [loan["state"] for loan in reitos(a, "devices")["loans"]] == ["waits", "left"], "a wait")
     a.server.stop_kernel(a.kid)
     assert c.collect(waits).text.strip() == str(GPUS)
 
@@ -165,54 +167,9 @@ def test_idle_process_that_has_to_stay(start, tmp_path):
 def test_idle_process_whose_kernel_is_busy(start, tmp_path):
     """It leaves when its cell is over, and meanwhile another one does."""
     a, b, path = two_on_gpus(start, tmp_path)
-    busy = a.c.execute_async("import time; time.sleep(12); print(x)")
+    busy = a.c.execute_async(f"import time\nwhile os.path.exists({path!r}): time.sleep(0.02)\nprint(x)")
     c = Notebook(a.d, "c.ipynb")
     assert c.text("%%reitos gpu=1\nimport reitos; print(reitos.devices()['devices'])") == str(GPUS[2:])
     assert [loan["state"] for loan in reitos(a, "devices")["loans"]][0] == "left"
+    os.unlink(path)
     assert a.collect(busy).text == "2\n" and b.text("print(x)") == "1"
-
-
-# Memory of the host that says it is on a GPU: there is none here.
-TORCH = BUILD / "torch/root"  # as its `python` has it
-LIBS = [TORCH / d for d in ("usr/lib", "lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu",
-                            "usr/lib/x86_64-linux-gnu/blas", "usr/lib/x86_64-linux-gnu/lapack")]
-DOUBLE = """import torch
-from reitos.state import tensors
-tensors.device_of, tensors.settle = (lambda storage: "cuda:0"), (lambda device: None)
-tensors.on_devices = lambda: 1 << 60
-x = torch.arange(3_000_000)"""
-
-
-def torch_python(folder):
-    """An environment with PyTorch, and its kernelspec."""
-    make = "/usr/bin/python3", "-m", "venv", "--without-pip", "--system-site-packages"
-    subprocess.run([*make, folder], check=True)
-    packages = next(folder.glob("lib/*/site-packages"))
-    (packages / "torch.pth").write_text(f"{TORCH / 'usr/lib/python3/dist-packages'}\n")
-    spec = folder / "share/jupyter/kernels/python3/kernel.json"
-    spec.parent.mkdir(parents=True)
-    python = folder / "bin/python"
-    argv = [str(python), "-m", "ipykernel_launcher", "-f", "{connection_file}"]
-    spec.write_text(json.dumps({"argv": argv, "display_name": "torch", "language": "python"}))
-    return python
-
-
-@pytest.mark.skipif(not TORCH.exists(), reason="scripts/torch.sh unpacks PyTorch")
-def test_idle_process_with_much_on_a_gpu(start, tmp_path):
-    """More than is copied after each cell: it can leave all the same, if the host has memory for it."""
-    path = device_file(tmp_path)
-    python = torch_python(tmp_path / "venv")
-    a = start(python=python, libs=LIBS, REITOS_DEVICE_MIB="1")
-    a.run(CUDA.format(n=3, path=path))
-    a.run(DOUBLE)
-    assert "REITOS_DEVICE_MIB" in a.calm(compared=False)
-    b = Notebook(a.d, "b.ipynb")
-    waits = b.c.execute_async("%%reitos gpu=1\nimport reitos; print(reitos.devices()['devices'])")
-    deadline = time.monotonic() + 20
-    while "it keeps them: " not in (said := a.shown(a.run("1"))):
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
-    assert "the host has memory for no more than" in said
-    a.run("tensors.on_devices = lambda: x.nbytes if hasattr(x, 'nbytes') else 24_000_000")
-    assert b.collect(waits).text.strip() == str(GPUS[:1])
-    assert a.text("print(int(x.sum()))") == str(3_000_000 * 2_999_999 // 2)

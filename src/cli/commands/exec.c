@@ -1,0 +1,89 @@
+/* reitos exec: runs a command under the CUDA gate, in the same queue as notebook cells. */
+#include <ctype.h>
+#include <errno.h>
+#include <signal.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "cli/core/ask.h"
+#include "gate/visible.h"
+
+#define ASK_MS 5000
+#define EXIT_NOT_EXECUTABLE 126 /* as in a shell */
+#define EXIT_NOT_FOUND 127
+
+/* "exec:4711:python" */
+static char *job_name(const char *program)
+{
+    const char *slash = strrchr(program, '/');
+    char *name = xasprintf(GATE_JOB_PREFIX "%d:%.20s", (int)getpid(), slash ? slash + 1 : program);
+    for (char *at = name; *at; at++)
+        if (!isascii(*at) || !isgraph((unsigned char)*at))
+            *at = '_';
+    return name;
+}
+
+static int enter_gate(const json_t *gate, const char *program, unsigned gpus, struct err *e)
+{
+    char visible[GATE_TEXT_MAX];
+    const char *others = sys.env("LD_PRELOAD"), *tenant = sys.env(GATE_ENV_TENANT);
+    autofree char *preload = xasprintf("%s%s%s", json_get_str(gate, "library", ""),
+                                       others ? ":" : "", others ? others : "");
+    /* Within a cell or another job it shares that lease; otherwise it would wait for its parent. */
+    autofree char *name = tenant && *tenant ? xstrdup(tenant) : job_name(program);
+    if (setenv("LD_PRELOAD", preload, 1) < 0 || setenv(GATE_ENV_TENANT, name, 1) < 0 ||
+        setenv(GATE_ENV_SOCKET, json_get_str(gate, "socket", ""), 1) < 0 ||
+        setenv(VISIBLE_ENV, visible_placeholder(gpus, visible), 1) < 0)
+        return err_errno(e, errno, "cannot set the environment");
+    return 0;
+}
+
+static int run_exec(struct cli *c, struct err *e)
+{
+    autojson json_t *answer = NULL;
+    int64_t gpus;
+    int rc = cli_number(c, "gpus", 1, &gpus, e);
+    if (rc == 0)
+        rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
+    if (rc < 0 && rc != ERR_UNAVAILABLE)
+        return rc;
+    const json_t *gate = json_object_get(answer, "gate");
+    size_t installed = json_array_size(json_object_get(answer, "devices"));
+    if (!gate)
+        return err_set(e, ERR_UNAVAILABLE, "no GPU queue runs for %s; start reitosd --lend-gpus",
+                       c->conf.data);
+    if (!installed)
+        return err_set(e, ERR_UNAVAILABLE, "this host has no usable GPU; run reitos doctor --gpu");
+    if (gpus < 1 || (size_t)gpus > installed)
+        return err_set(e, ERR_INVALID, "--gpus must be from 1 to %zu on this host", installed);
+    rc = enter_gate(gate, c->operands[0], (unsigned)gpus, e);
+    if (rc < 0)
+        return rc;
+    autofree char **argv = xcalloc((size_t)c->noperands + 1, sizeof *argv);
+    memcpy(argv, c->operands, (size_t)c->noperands * sizeof *argv);
+    signal(SIGPIPE, SIG_DFL); /* ignored signals would be inherited */
+    signal(SIGXFSZ, SIG_DFL);
+    execvp(argv[0], argv);
+    int error = errno;
+    fprintf(stderr, "reitos exec: cannot run %s: %s\n", argv[0], strerror(error));
+    return error == ENOENT ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE;
+}
+
+static const struct cli_option options[] = {
+    {"gpus", 0, "N", "number of GPUs that the command sees (default: 1)"}, CLI_OPTIONS_END};
+
+const struct cli_command cli_exec = {
+    .name = "exec",
+    .operands = "-- COMMAND [ARGUMENT...]",
+    .summary = "run a command in the same GPU queue as notebook cells",
+    .description = "The command starts at once and waits for a lease at its first use of CUDA. Its "
+                   "child processes share the lease. Requires a daemon started with --lend-gpus. "
+                   "The exit code is the command's.",
+    .examples = "reitos exec -- python train.py\nreitos exec --gpus 2 -- torchrun --nproc-per-node "
+                "2 train.py\nreitos exec -- bash",
+    .options = options,
+    .min = 1,
+    .max = -1,
+    .run = run_exec,
+};

@@ -1,0 +1,35 @@
+/* reitos-gpu-helper: the only process of the service that loads the CUDA driver, whose calls can
+ * hang or crash. It sends one reply when it has started, and then one for each command. */
+#ifndef REITOS_LEASE_CHECKPOINT_HELPER_H
+#define REITOS_LEASE_CHECKPOINT_HELPER_H
+
+#include <stdint.h>
+
+#define CHECKPOINT_HELPER "reitos-gpu-helper"
+#define CHECKPOINT_REASON_MAX 256
+
+/* A command names a target state, so it can be repeated after the helper has died. */
+enum checkpoint_action { CHECKPOINT_RELEASE, CHECKPOINT_RESTORE };
+
+enum checkpoint_result {
+    CHECKPOINT_DONE,
+    CHECKPOINT_REFUSED,  /* the process is unchanged; a later attempt may succeed */
+    CHECKPOINT_UNUSABLE, /* the process is unchanged; do not try again */
+    CHECKPOINT_BROKEN    /* the process has lost its GPU state */
+};
+
+struct checkpoint_command {
+    enum checkpoint_action action;
+    int32_t pid;
+    uint64_t bytes; /* host memory that a release needs */
+};
+
+struct checkpoint_reply {
+    enum checkpoint_result result;
+    char reason[CHECKPOINT_REASON_MAX];
+};
+
+/* Serves the SOCK_SEQPACKET socket `fd` until it is closed. Returns the exit status. */
+int checkpoint_helper_run(int fd);
+
+#endif

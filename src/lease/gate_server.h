@@ -1,0 +1,57 @@
+/* The shim's end of gate connections (gate/protocol.h). Loop thread only. A peer that violates the
+ * protocol, or does not say hello in time, is disconnected. */
+#ifndef REITOS_LEASE_GATE_SERVER_H
+#define REITOS_LEASE_GATE_SERVER_H
+
+#include <stdbool.h>
+
+#include "base/err.h"
+#include "base/list.h"
+#include "base/loop.h"
+#include "gate/protocol.h"
+
+/* A process that has called cuInit. */
+struct gate_process {
+    struct list link; /* in the server's list */
+    struct gate_server *server;
+    uv_poll_t poll;
+    struct loop_timer *hello_deadline;
+    int fd, pidfd; /* the latter is -1 before Linux 5.3 */
+    pid_t pid;
+    struct gate_page *page;
+    int64_t disconnected_us; /* monotonic; 0 while connected */
+    bool waiting;            /* GATE_ACQUIRE is unanswered */
+    bool interruptible;
+
+    /* maintained by its tenant */
+    struct gpu_tenant *tenant;
+    struct list tenant_link;
+    uint64_t devices; /* the GPUs that it sees, a bit for each */
+    bool has_context, checkpointed;
+    uint64_t checkpoint_bytes;
+    uint64_t calls; /* the last gate_process_calls() */
+    bool stalled;   /* a thread is blocked in the checkpointed driver */
+};
+
+struct gate_server_ops {
+    /* The callee answers, and from now on owns the process. */
+    void (*hello)(void *arg, struct gate_process *p, const char *tenant, uint32_t gpus);
+    void (*changed)(struct gate_process *p); /* a message arrived, or it disconnected */
+};
+
+int gate_server_open(uv_loop_t *loop, const char *path, const struct gate_server_ops *ops,
+                     void *arg, struct gate_server **ret, struct err *e) WARN_UNUSED;
+void gate_server_close(struct gate_server *server); /* after owners have freed their processes */
+bool gate_server_has_pid(struct gate_server *server, int64_t pid);
+
+/* Whether `size` received bytes are a request that is allowed before or after the hello. */
+bool gate_request_valid(const struct gate_message *message, size_t size, bool greeted);
+
+void gate_process_send(struct gate_process *p, enum gate_op op, const char *text);
+/* Identifies the driver calls in progress; 0 if there are none. */
+uint64_t gate_process_calls(const struct gate_process *p);
+/* Whether the driver has freed its memory, which may happen after its socket has closed. */
+bool gate_process_exited(const struct gate_process *p);
+void gate_process_free(struct gate_process *p);
+
+#endif

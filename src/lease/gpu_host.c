@@ -1,0 +1,204 @@
+#include "lease/gpu_host.h"
+
+#include <limits.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/buf.h"
+#include "gate/visible.h"
+#include "lease/gpu_job.h"
+#include "lease/residency.h"
+
+/* Weights in the load of a GPU: each tenant bound to it counts 1. */
+#define LOAD_CONTEXT 4
+#define LOAD_LEASED 64
+#define LOAD_FOREIGN (1U << 24)
+
+static unsigned device_load(struct gpu_host *host, uint64_t device)
+{
+    unsigned load = residency_withheld_devices(host->lend) & device ? LOAD_FOREIGN : 0;
+    list_foreach(it, &host->tenants)
+    {
+        const struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+        const struct loan *loan = t->loan;
+        load += (gpu_tenant_devices(t, 0) & device) != 0;
+        load += loan->left & device ? LOAD_CONTEXT : 0;
+        if (loan->state && (loan_granted(loan) ? loan->devices : loan->required) & device)
+            load += LOAD_LEASED;
+    }
+    return load;
+}
+
+uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count)
+{
+    uint64_t chosen = 0, candidates = residency_responding_devices(host->lend);
+    for (; count; count--) {
+        uint64_t best = 0;
+        unsigned least = UINT_MAX;
+        for (uint64_t rest = candidates & ~chosen; rest; rest &= rest - 1) {
+            unsigned load = device_load(host, rest & -rest);
+            if (load < least) {
+                least = load;
+                best = rest & -rest;
+            }
+        }
+        chosen |= best;
+    }
+    return chosen;
+}
+
+/* A new process joins its tenant on the GPUs that the tenant has leased or already sees. */
+static uint64_t choose_home(struct gpu_host *host, const struct gpu_tenant *t, uint32_t count)
+{
+    uint64_t devices = loan_granted(t->loan) ? t->loan->devices : 0;
+    if (!devices)
+        devices = gpu_tenant_devices(t, 0);
+    devices &= ~residency_lost_devices(host->lend);
+    if ((uint32_t)__builtin_popcountll(devices) >= count)
+        return devices;
+    uint64_t more = gpu_host_choose_devices(host, count);
+    for (; more && (uint32_t)__builtin_popcountll(devices) < count; more &= more - 1)
+        devices |= more & -more;
+    return devices;
+}
+
+static struct gpu_tenant *find_tenant(struct gpu_host *host, const char *name)
+{
+    list_foreach(it, &host->tenants)
+    {
+        struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
+        if (!strcmp(t->loan->kernel, name))
+            return t;
+    }
+    return gpu_job_new(host, name);
+}
+
+static bool is_enabled(const struct gpu_host *host)
+{
+    return host->server && lend_gpus(host->lend) && !lend_simulates(host->lend);
+}
+
+static void on_hello(void *arg, struct gate_process *p, const char *name, uint32_t gpus)
+{
+    struct gpu_host *host = arg;
+    struct gpu_tenant *t = is_enabled(host) ? find_tenant(host, name) : NULL;
+    if (!t) {
+        gate_process_send(p, GATE_DENIED,
+                          "this process belongs to no running kernel; start it with reitos exec");
+        gate_process_free(p);
+        return;
+    }
+    gpu_tenant_adopt(t, p, choose_home(host, t, gpus));
+    autofree char *ids = residency_device_list(host->lend, p->devices);
+    gate_process_send(p, GATE_WELCOME, ids);
+    checkpointer_prepare(host->checkpointer);
+}
+
+static void on_changed(struct gate_process *p)
+{
+    gpu_tenant_wake(p->tenant);
+}
+
+/* Beside the programs in a build folder, or in lib/reitos of an installation. */
+static char *find_component(const char *name)
+{
+    autofree char *folder = realpath("/proc/self/exe", NULL);
+    if (!folder)
+        return NULL;
+    *strrchr(folder, '/') = '\0';
+    autofree char *built = xasprintf("%s/%s", folder, name);
+    autofree char *installed = xasprintf("%s/../lib/reitos/%s", folder, name);
+    return realpath(access(built, F_OK) == 0 ? built : installed, NULL);
+}
+
+static int start_server(struct gpu_host *host, struct err *e)
+{
+    static const struct gate_server_ops ops = {on_hello, on_changed};
+    autofree char *library = find_component(GATE_LIBRARY);
+    autofree char *helper = find_component(CHECKPOINT_HELPER);
+    autofree char *path = xasprintf("%s/run/gate.sock", host->data);
+    autofree char *log = xasprintf("%s/run/gpu-helper.log", host->data);
+    if (!library || !helper)
+        return err_set(e, ERR_NOT_FOUND, "%s is missing; reinstall REITOS",
+                       library ? CHECKPOINT_HELPER : GATE_LIBRARY);
+    if (strpbrk(library, " :"))
+        return err_set(e, ERR_INVALID,
+                       "%s cannot be preloaded; install REITOS in a path without spaces or colons",
+                       library);
+    int rc = gate_server_open(host->loop, path, &ops, host, &host->server, e);
+    if (rc < 0)
+        return rc;
+    host->socket_path = STEAL(path);
+    host->library_path = STEAL(library);
+    host->checkpointer = checkpointer_new(host->loop, helper, log);
+    return 0;
+}
+
+int gpu_host_enable(struct gpu_host *host, int64_t checkpoint_timeout_s, struct err *e)
+{
+    int rc = host->server ? 0 : start_server(host, e);
+    free(host->fault);
+    host->fault = rc < 0 ? xstrdup(e->msg) : NULL;
+    if (rc == 0)
+        checkpointer_set_timeout(host->checkpointer, checkpoint_timeout_s);
+    return rc;
+}
+
+void gpu_host_describe(const struct gpu_host *host, json_t *model)
+{
+    if (host->fault)
+        json_object_set_new(model, "fault", json_string(host->fault));
+    if (is_enabled(host))
+        json_object_set_new(model, "gate",
+                            json_pack("{s:s,s:s,s:s?}", "socket", host->socket_path, "library",
+                                      host->library_path, "checkpoint_fault",
+                                      checkpointer_unavailable(host->checkpointer)));
+}
+
+void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const char *tenant,
+                              uint32_t gpus)
+{
+    char visible[GATE_TEXT_MAX] = "";
+    if (!lend_gpus(host->lend))
+        return;
+    if (is_enabled(host)) {
+        const char *others = json_get_str(env, "LD_PRELOAD", "");
+        json_object_set_new(env, "LD_PRELOAD",
+                            json_sprintf("%s%s%s", host->library_path, *others ? ":" : "", others));
+        json_object_set_new(env, GATE_ENV_SOCKET, json_string(host->socket_path));
+        json_object_set_new(env, GATE_ENV_TENANT, json_string(tenant ? tenant : ""));
+        visible_placeholder(gpus ? gpus : 1, visible);
+    }
+    json_object_set_new(env, VISIBLE_ENV, json_string(visible));
+}
+
+bool gpu_host_owns_pid(void *host, int64_t pid)
+{
+    struct gate_server *server = ((struct gpu_host *)host)->server;
+    return server && gate_server_has_pid(server, pid);
+}
+
+struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data)
+{
+    struct gpu_host *host = xcalloc(1, sizeof *host);
+    *host = (struct gpu_host){.loop = loop, .lend = lend, .data = data};
+    list_init(&host->tenants);
+    return host;
+}
+
+void gpu_host_free(struct gpu_host *host)
+{
+    list_foreach(it, &host->tenants)
+    {
+        gpu_job_free(container_of(it, struct gpu_tenant, link));
+    }
+    if (host->server) {
+        gate_server_close(host->server);
+        checkpointer_free(host->checkpointer);
+        IGNORE_RESULT(unlink(host->socket_path)); /* the next shim replaces a stale one */
+    }
+    free(host->socket_path);
+    free(host->library_path);
+    free(host->fault);
+    free(host);
+}

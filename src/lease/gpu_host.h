@@ -1,0 +1,33 @@
+/* What the tenants of one host share: the gate socket, the checkpoint helper and the choice of home
+ * GPUs. One for each shim; loop thread only. */
+#ifndef REITOS_LEASE_GPU_HOST_H
+#define REITOS_LEASE_GPU_HOST_H
+
+#include "lease/lend.h"
+
+struct gpu_host {
+    uv_loop_t *loop;
+    struct lend *lend; /* borrowed */
+    const char *data;  /* the data folder; borrowed */
+    struct list tenants;
+    /* NULL until gpu_host_enable() */
+    struct gate_server *server;
+    struct checkpointer *checkpointer;
+    char *socket_path, *library_path;
+    char *fault; /* why gpu_host_enable() failed */
+};
+
+struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data);
+void gpu_host_free(struct gpu_host *host); /* after the kernels' tenants are closed */
+/* Starts listening for gates. A repeated call only changes the timeout. */
+int gpu_host_enable(struct gpu_host *host, int64_t checkpoint_timeout_s, struct err *e) WARN_UNUSED;
+/* Adds `gate`, or the `fault` that disables it, to the answer of the `devices` operation. */
+void gpu_host_describe(const struct gpu_host *host, json_t *model);
+/* Adds the gate to a kernel's environment; `tenant` is NULL for a zygote. */
+void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const char *tenant,
+                              uint32_t gpus);
+/* Up to `count` responding GPUs, least loaded first; a bit for each. */
+uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count);
+bool gpu_host_owns_pid(void *host, int64_t pid); /* whether the process is gated by this shim */
+
+#endif

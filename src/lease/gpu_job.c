@@ -1,0 +1,120 @@
+#include "lease/gpu_job.h"
+
+#include <assert.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "device/usage.h"
+#include "lease/gpu_host.h"
+#include "lease/residency.h"
+
+#define NAME_SIZE 64
+#define IDLE_CONTENDED_US (5 * SCHED_SECOND)
+#define IDLE_US (30 * SCHED_SECOND)
+
+struct gpu_job {
+    struct gpu_tenant tenant;
+    struct loan loan;
+    char name[NAME_SIZE];
+    char *user;
+    char *shown; /* the last status line of the current wait */
+};
+
+static void release_lease(void *arg)
+{
+    struct gpu_job *job = arg;
+    bool granted = job->loan.state && job->loan.granted_us;
+    gpu_tenant_revoke(&job->tenant);
+    lend_end(job->tenant.host->lend, &job->loan);
+    if (granted)
+        gpu_tenant_log_usage(&job->tenant, &job->loan, 0, job->loan.held_us);
+}
+
+static int acquire_lease(void *arg, struct err *e)
+{
+    struct gpu_job *job = arg;
+    release_lease(job);
+    job->loan.need = (struct sched_need){0};
+    gpu_tenant_constrain(&job->tenant);
+    return lend_ask(job->tenant.host->lend, &job->loan, e);
+}
+
+static int64_t idle_timeout(void *arg)
+{
+    struct gpu_job *job = arg;
+    return residency_contended(job->tenant.host->lend, &job->loan) ? IDLE_CONTENDED_US : IDLE_US;
+}
+
+static void refuse_eviction(void *arg)
+{
+    struct gpu_job *job = arg;
+    gpu_tenant_refuse(&job->tenant, "a job has no saved state to restart from");
+    lend_stays(&job->loan);
+}
+
+static void show_wait(void *arg, const char *text)
+{
+    struct gpu_job *job = arg;
+    if (text && (!job->shown || strcmp(job->shown, text) != 0))
+        gpu_tenant_print(&job->tenant, text);
+    free(job->shown);
+    job->shown = text ? xstrdup(text) : NULL;
+}
+
+static const char *usage_path(void *arg)
+{
+    return ((struct gpu_job *)arg)->name;
+}
+
+static void free_if_finished(void *arg)
+{
+    struct gpu_job *job = arg;
+    if (list_empty(&job->tenant.processes))
+        gpu_job_free(&job->tenant);
+}
+
+static void on_loan_event(void *arg, enum loan_event event)
+{
+    (void)event;
+    gpu_tenant_wake(&((struct gpu_job *)arg)->tenant);
+}
+
+static const struct gpu_tenant_ops job_ops = {.acquire = acquire_lease,
+                                              .release = release_lease,
+                                              .idle_timeout_us = idle_timeout,
+                                              .evict = refuse_eviction,
+                                              .show_wait = show_wait,
+                                              .usage_path = usage_path,
+                                              .reconciled = free_if_finished};
+
+struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
+{
+    size_t length = 0;
+    while (name[length] > ' ' && name[length] <= '~')
+        length++;
+    if (name[length] || length >= NAME_SIZE ||
+        strncmp(name, GATE_JOB_PREFIX, strlen(GATE_JOB_PREFIX)) != 0)
+        return NULL;
+    struct gpu_job *job = xcalloc(1, sizeof *job);
+    memcpy(job->name, name, length + 1);
+    job->user = xstrdup(usage_user());
+    job->loan = (struct loan){.kernel = job->name,
+                              .user = job->user,
+                              .implicit = true,
+                              .tell = on_loan_event,
+                              .arg = job};
+    gpu_tenant_init(&job->tenant, host, &job->loan, &job_ops);
+    return &job->tenant;
+}
+
+void gpu_job_free(struct gpu_tenant *tenant)
+{
+    assert(tenant->ops == &job_ops);
+    struct gpu_job *job = container_of(tenant, struct gpu_job, tenant);
+    release_lease(job);
+    gpu_tenant_close(tenant);
+    lend_close(tenant->host->lend, &job->loan);
+    free(job->user);
+    free(job->shown);
+    free(job);
+}

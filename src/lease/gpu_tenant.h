@@ -1,0 +1,74 @@
+/* A tenant is a kernel with its child processes, or one `reitos exec` job: the processes that share
+ * one lease. It requests the lease when one of them waits in the gate, opens their gates while it
+ * has the lease, and checkpoints them when another tenant needs the GPU.
+ *
+ * Invariant: a process has memory on a GPU only while the scheduler reserves that GPU for its
+ * tenant, either as a granted lease or as `loan->left`.
+ *
+ * Events only schedule a reconciliation, which derives the next step from the current state. Loop
+ * thread only. The struct is embedded in its owner; `ops` are called from the loop, with loan->arg.
+ */
+#ifndef REITOS_LEASE_GPU_TENANT_H
+#define REITOS_LEASE_GPU_TENANT_H
+
+#include "lease/checkpointer.h"
+#include "lease/gate_server.h"
+#include "lease/lend.h"
+
+struct gpu_tenant_ops {
+    /* Replaces the loan, if any, with one that includes the tenant's GPUs. */
+    int (*acquire)(void *arg, struct err *e);
+    void (*release)(void *arg);            /* ends an implicit lease */
+    int64_t (*idle_timeout_us)(void *arg); /* of an implicit lease without CUDA calls */
+    /* A checkpoint is impossible: stop the processes, or call gpu_tenant_refuse(). May repeat. */
+    void (*evict)(void *arg);
+    void (*killed)(void *arg, pid_t pid, const char *reason); /* before SIGKILL; optional */
+    void (*show_wait)(void *arg, const char *text);           /* NULL: the wait is over */
+    const char *(*usage_path)(void *arg);                     /* for the usage log */
+    void (*reconciled)(void *arg);                            /* may free the tenant */
+};
+
+struct gpu_tenant {
+    struct list link; /* in the host's list */
+    struct gpu_host *host;
+    const struct gpu_tenant_ops *ops;
+    struct loan *loan;
+    struct list processes;
+    struct loop_timer *timer;
+    struct gate_process *target;         /* of the checkpoint or restore in progress */
+    uint32_t share;                      /* thousandths of a GPU in the last lease that it used */
+    char failure[CHECKPOINT_REASON_MAX]; /* why the last checkpoint failed */
+    /* monotonic microseconds; 0: not applicable */
+    int64_t retry_us;         /* no checkpoint is attempted before this */
+    int64_t used_us;          /* the last CUDA call seen */
+    int64_t sampled_us;       /* the last poll of the shared pages */
+    int64_t waiting_us;       /* a process has waited since */
+    int64_t wanted_us;        /* another tenant has waited since */
+    int64_t blocking_us;      /* it has blocked others, uncharged, since */
+    uint32_t blocked_devices; /* how many GPUs that concerns */
+};
+
+void gpu_tenant_init(struct gpu_tenant *t, struct gpu_host *host, struct loan *loan,
+                     const struct gpu_tenant_ops *ops);
+void gpu_tenant_close(struct gpu_tenant *t); /* before lend_close(); disconnects its processes */
+void gpu_tenant_adopt(struct gpu_tenant *t, struct gate_process *p, uint64_t devices);
+void gpu_tenant_wake(struct gpu_tenant *t); /* call after every event of the loan */
+
+/* Before lend_ask(): extends loan->need to the GPUs that the processes are bound to. */
+void gpu_tenant_constrain(struct gpu_tenant *t);
+void gpu_tenant_revoke(struct gpu_tenant *t);    /* before lend_end(): closes the gates */
+void gpu_tenant_interrupt(struct gpu_tenant *t); /* fails the CUDA calls that are waiting */
+/* It keeps its GPU although others wait. `why` says what prevents stopping its processes. */
+void gpu_tenant_refuse(struct gpu_tenant *t, const char *why);
+void gpu_tenant_print(struct gpu_tenant *t, const char *text); /* on waiting processes' stderr */
+/* Writes the loan that has just ended to the usage log. */
+void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_t cell,
+                          int64_t run_us);
+
+/* The GPUs that `pid`, or with 0 any of its processes, sees; a bit for each. */
+uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid);
+uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t); /* now in host memory */
+bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t);
+bool gpu_tenant_waits(const struct gpu_tenant *t); /* one of its processes needs the GPU now */
+
+#endif

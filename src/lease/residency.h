@@ -1,0 +1,29 @@
+/* The part of `struct lend` that concerns memory resident on GPUs: who is in whose way, preemption,
+ * and the state of the devices. Loop thread only. Device sets have a bit for each device. */
+#ifndef REITOS_LEASE_RESIDENCY_H
+#define REITOS_LEASE_RESIDENCY_H
+
+#include "lease/lend.h"
+
+/* `gated`: the owner has processes that initialized CUDA. `resident`: they have memory on a GPU. */
+void residency_update(struct lend *l, struct loan *loan, bool gated, bool resident);
+bool residency_wanted(const struct loan *loan); /* it is idle on a GPU and must release it */
+/* Whether a queued request could use the GPUs that this loan occupies. */
+bool residency_contended(const struct lend *l, const struct loan *loan);
+void residency_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
+/* Answers loan->preempting: the loan is paused or, if it is still resident, keeps running. */
+void residency_finish_preemption(struct lend *l, struct loan *loan);
+/* Counts time held without a lease against the user's quota and fair share. */
+void residency_charge(struct lend *l, const struct loan *loan, uint32_t devices, int64_t us);
+/* Why the loan waits, for its user; the caller frees it. NULL if it does not wait. */
+char *residency_describe_wait(struct lend *l, const struct loan *loan);
+
+/* These two poll NVML, within its deadline. */
+uint64_t residency_used_bytes(struct lend *l, uint64_t devices);
+uint64_t residency_responding_devices(struct lend *l);
+/* These report the last poll. Withheld devices are lost or used by a foreign process. */
+uint64_t residency_lost_devices(const struct lend *l);
+uint64_t residency_withheld_devices(const struct lend *l);
+char *residency_device_list(const struct lend *l, uint64_t devices); /* "UUID,UUID"; heap */
+
+#endif

@@ -1,0 +1,145 @@
+/* A kernel as a GPU tenant (lease/gpu_tenant.h): eviction by restart, and notices in its cells. */
+#include <string.h>
+
+#include "base/alloc.h"
+#include "lease/residency.h"
+#include "shim/kernel_own.h"
+#include "shimc/shimc.h"
+
+/* A release in mid-cell makes the save after that cell queue for the GPU, so it is not hurried. */
+#define IDLE_IN_CELL_US (30 * SCHED_SECOND)
+#define IDLE_BETWEEN_CELLS_US SCHED_SECOND
+
+static int acquire_lease(void *arg, struct err *e)
+{
+    return kernel_lease_add_gpus(arg, e);
+}
+
+static void release_lease(void *arg)
+{
+    kernel_lease_release(arg);
+}
+
+static int64_t idle_timeout(void *arg)
+{
+    const struct kernel *k = arg;
+    return execq_running(k->queue) || k->state == KSTATE_CONNECTING ? IDLE_IN_CELL_US
+                                                                    : IDLE_BETWEEN_CELLS_US;
+}
+
+static void evict_kernel(void *arg)
+{
+    struct kernel *k = arg;
+    if (!k->pid)
+        return;
+    if (execq_running(k->queue) && !k->loan.blocked)
+        gpu_tenant_refuse(&k->gpu, "the kernel cannot be restarted until its cell finishes");
+    if (!k->yields || !k->renews) {
+        k->yields = 1;
+        kernel_renew(k);
+    }
+}
+
+static void record_kill_reason(void *arg, pid_t pid, const char *reason)
+{
+    struct kernel *k = arg;
+    free(k->gpu_notice);
+    k->gpu_notice = xasprintf("Process %d was stopped. %s.", (int)pid, reason);
+    if (pid == k->pid) {
+        free(k->greed);
+        k->greed = xstrdup(reason);
+    }
+}
+
+void kernel_gpu_end_wait(struct kernel *k)
+{
+    if (!k->gpu_wait.text)
+        return;
+    k->gpu_wait.total_us += sys.mono_us() - k->gpu_wait.since_us;
+    autofree char *text =
+        xasprintf("Waited %.1f s for the GPU.", (double)k->gpu_wait.total_us / 1e6);
+    kernel_show(k, k->gpu_wait.cell, "gpu", text, 1);
+    free(STEAL(k->gpu_wait.text));
+}
+
+/* A process that is being restored has no running cell; the next one shows the wait. */
+static void show_wait(void *arg, const char *text)
+{
+    struct kernel *k = arg;
+    struct jmsg *running = execq_running(k->queue);
+    struct jmsg *cell = running ? running : execq_next_cell(k->queue);
+    bool same_cell = cell == k->gpu_wait.cell;
+    if (!text || !same_cell)
+        kernel_gpu_end_wait(k);
+    bool shown_elsewhere = k->halted || (!running && k->wanted);
+    if (!text || !cell || shown_elsewhere || (k->gpu_wait.text && !strcmp(text, k->gpu_wait.text)))
+        return;
+    if (!same_cell) {
+        if (!running) {
+            kernel_record(k, cell);
+            kernel_say_status(k, "busy", cell);
+        }
+        jmsg_unref(k->gpu_wait.cell);
+        k->gpu_wait.cell = jmsg_ref(cell);
+        k->gpu_wait.total_us = 0;
+    }
+    if (!k->gpu_wait.text)
+        k->gpu_wait.since_us = k->gpu.waiting_us;
+    free(k->gpu_wait.text);
+    k->gpu_wait.text = xstrdup(text);
+    kernel_show(k, cell, "gpu", text, same_cell);
+}
+
+static const char *usage_path(void *arg)
+{
+    return shimc_notebook(((struct kernel *)arg)->annotation);
+}
+
+static void admit_held_cell(void *arg)
+{
+    struct kernel *k = arg;
+    if (k->held_for_release && k->state == KSTATE_READY && k->pid) {
+        k->held_for_release = false;
+        execq_ready(k->queue, 1);
+    }
+}
+
+bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu)
+{
+    k->held_for_release =
+        residency_wanted(&k->loan) && (requests_gpu || !gpu_tenant_can_checkpoint(&k->gpu));
+    return k->held_for_release;
+}
+
+void kernel_gpu_cell_started(struct kernel *k)
+{
+    autofree char *notice = STEAL(k->gpu_notice);
+    if (!notice && k->loan.blocked)
+        notice =
+            xasprintf("Others are waiting for this kernel's GPU, and it cannot be released: %s. "
+                      "The time counts as your GPU usage. Remove the cause, or restart the kernel.",
+                      k->loan.blocked);
+    if (notice)
+        kernel_show(k, execq_running(k->queue), "gpu-notice", notice, 0);
+}
+
+void kernel_gpu_init(struct kernel *k)
+{
+    static const struct gpu_tenant_ops ops = {.acquire = acquire_lease,
+                                              .release = release_lease,
+                                              .idle_timeout_us = idle_timeout,
+                                              .evict = evict_kernel,
+                                              .killed = record_kill_reason,
+                                              .show_wait = show_wait,
+                                              .usage_path = usage_path,
+                                              .reconciled = admit_held_cell};
+    gpu_tenant_init(&k->gpu, k->host->gpus, &k->loan, &ops);
+}
+
+void kernel_gpu_free(struct kernel *k)
+{
+    gpu_tenant_close(&k->gpu);
+    k->gpu_wait.cell = jmsg_unref(k->gpu_wait.cell);
+    free(k->gpu_wait.text);
+    free(k->gpu_notice);
+}
