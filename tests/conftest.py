@@ -10,6 +10,7 @@ sys.path.insert(0, str(Path(__file__).parent / "lib"))
 
 from cluster import Cluster  # noqa: E402
 from daemon import Daemon  # noqa: E402
+from gpu_lab import GpuLab  # noqa: E402
 
 CLUSTER_TESTS = Path(__file__).parent / "integration" / "cluster"
 
@@ -80,3 +81,18 @@ def pytest_runtest_makereport(item, call):
     report = (yield).get_result()
     if report.failed:
         report.sections += [(f"log of {d.url or d.listen}", d.log[-4000:]) for d in Daemon.running]
+
+
+@pytest.fixture
+def gpu_lab(tmp_path):
+    """A call starts a GpuLab, which stops with the test. No GPU may ever have had two processes."""
+    labs = []
+
+    def start(**options):
+        labs.append(GpuLab(tmp_path, **options))
+        return labs[-1]
+
+    yield start
+    for lab in labs:
+        lab.daemon.close()
+        assert lab.cuda.peak_processes(0) <= 1 and lab.cuda.peak_processes(1) <= 1

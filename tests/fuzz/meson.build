@@ -4,6 +4,7 @@ fuzz_targets = {
   'conf': base,
   'folder': node,
   'frame': wire,
+  'gate': lease,
   'http_query': http,
   'jmsg': wire,
   'jscan': wire,

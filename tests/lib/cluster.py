@@ -91,7 +91,7 @@ class Cluster:
         return self
 
     def wait_all_up(self):
-        wait_until(lambda: all(self.up(d) == len(self.nodes) for d in self.nodes), "all nodes to see each other")
+        wait_until(lambda: all(self.up(d) == len(self.nodes) for d in self.nodes), "all nodes to connect")
 
     @staticmethod
     def connect(node, kid):

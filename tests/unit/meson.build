@@ -14,6 +14,7 @@ unit_tests = {
   'forget': history,
   'frame': wire,
   'fs': base,
+  'gate': shim,
   'http_parse': http,
   'httpc': wire,
   'jmsg': wire,

@@ -119,7 +119,8 @@ def test_failure_changes_nothing(nb, tmp_path):
     r = nb.run("%reitos recompute f --yes", status="error")
     assert "cell [1] failed this time (FileNotFoundError); nothing has changed" in r.text
     assert nb.text("print('f' in globals(), n, os.getcwd(), os.environ['E'])") == f"False 2 {cwd} 1"
-    assert "no version records the cell that created nix" in nb.run("%reitos recompute nix", status="error").text
+    refusal = nb.run("%reitos recompute nix", status="error").text
+    assert "no version records the cell that created nix" in refusal
     path.write_text("b\n")
     nb.run("%reitos recompute f --yes")
     assert nb.text("print(f.read(), n)") == "b\n 2"

@@ -1,0 +1,152 @@
+"""Unmodified notebooks with the CUDA build of PyTorch, on test doubles that copy but do not compute."""
+
+import json
+
+import pytest
+from daemon import REPO
+from gpu_lab import GpuLab, await_notice
+
+HABITS = json.loads((REPO / "tests/data/ml-habits.json").read_text())
+# With its context and cuBLAS workspace, one model takes more than half of the GPU's 128 MiB.
+MODEL = """import torch
+from torch import nn
+device = 'cuda' if torch.cuda.is_available() else 'cpu'
+model = nn.Sequential(nn.Linear(4, 8), nn.ReLU(), nn.Linear(8, 1))
+model.register_buffer('table', torch.full((10 << 20,), os.getpid(), dtype=torch.int32))
+mark = os.getpid()
+model = model.to(device)
+opt = torch.optim.AdamW(model.parameters())
+X, y = torch.randn(16, 4).to(device), torch.randn(16, 1).to(device)"""
+TRAIN = """for step in range(2):
+    opt.zero_grad(); loss = nn.functional.mse_loss(model(X), y); loss.backward(); opt.step()"""
+CHECK = """intact = bool((model.table.cpu() == mark).all())
+print(model[0].weight.device, loss.device, intact, os.getpid() == mark)"""
+CPU_TRAINING = """import torch
+net = torch.nn.Linear(3, 1); adam = torch.optim.AdamW(net.parameters())
+net(torch.ones(3)).backward(); adam.step()
+print(torch.cuda.is_available(), torch.cuda.device_count())"""
+
+
+@pytest.fixture(scope="module")
+def shared_lab(tmp_path_factory):
+    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True)
+    yield lab
+    lab.daemon.close()
+
+
+@pytest.fixture
+def lab(shared_lab):
+    yield shared_lab
+    shared_lab.stop_kernels()
+    assert shared_lab.cuda.peak_processes() == 1
+
+
+def run_together(notebooks, code):
+    cells = [notebook.c.execute_async(code) for notebook in notebooks]
+    results = [notebook.collect(cell) for notebook, cell in zip(notebooks, cells, strict=True)]
+    assert all(result.status == "ok" for result in results), [result.reply for result in results]
+    return {result.text for result in results}
+
+
+def test_eight_notebooks_take_turns(lab):
+    notebooks = [lab.notebook() for _ in range(8)]
+    run_together(notebooks, MODEL)
+    run_together(notebooks, TRAIN)
+    assert run_together(notebooks, CHECK) == {"cuda:0 cuda:0 True True\n"}
+    assert lab.cuda.used() > 64 << 20
+
+
+def test_turns_without_the_checkpoint_api(gpu_lab):
+    """The models also exceed what is copied after each cell."""
+    lab = gpu_lab(torch=True, knobs={"checkpoint_api": False}, env={"REITOS_DEVICE_MIB": "1"})
+    notebooks = [lab.notebook(MODEL, TRAIN) for _ in range(2)]
+    for notebook in notebooks:
+        assert notebook.text(f"{TRAIN}\n{CHECK}") == "cuda:0 cuda:0 True False"
+
+
+def test_crash_restores_to_the_gpu_after_waiting(lab):
+    a = lab.notebook(MODEL, TRAIN)
+    pid = a.pid()
+    a.calm()
+    finish = lab.occupy(lab.notebook())
+    a.kill(pid)
+    cell = a.c.execute_async(CHECK)
+    await_notice(a, "position 1")
+    finish()
+    assert a.collect(cell).text == "cuda:0 cuda:0 True False\n"
+    a.run("model.table.copy_(torch.full((10 << 20,), mark := 5, dtype=torch.int32));")
+    pid = a.pid()
+    a.calm()
+    a.kill(pid)
+    assert a.text(CHECK) == "cuda:0 cuda:0 True False"
+
+
+def test_cpu_work_neither_queues_nor_copies(lab):
+    a = lab.notebook(MODEL, TRAIN)
+    a.calm()
+    copied = lab.cuda.bytes_to_host()
+    a.run("model.note = len(list(model.parameters()))")
+    a.calm()
+    assert lab.cuda.bytes_to_host() == copied
+    finish = lab.occupy(lab.notebook())
+    for notebook in a, lab.notebook():
+        assert notebook.text(CPU_TRAINING) == "True 1"
+        notebook.calm()
+    finish()
+
+
+def test_interrupt_while_holding_the_gil(lab):
+    released, fresh = lab.notebook(MODEL), lab.notebook("import torch")
+    finish = lab.occupy(lab.notebook())
+    for notebook, code in (fresh, "torch.cuda.set_device(0)"), (released, "model(X)"):
+        cell = notebook.c.execute_async(code)
+        await_notice(notebook, "position 1")
+        notebook.server.api("POST", f"api/kernels/{notebook.kid}/interrupt")
+        assert notebook.collect(cell).reply["ename"] == "KeyboardInterrupt"
+        assert notebook.text("print(1)") == "1"
+    finish()
+    assert run_together([released, fresh], "print(torch.ones(1).cuda().item())") == {"1.0\n"}
+
+
+def test_reseeding_while_released_is_saved(lab):
+    a = lab.notebook("import torch; torch.manual_seed(1); torch.rand(4, device='cuda');")
+    lab.notebook("cu.put(b'x')")
+    a.run("torch.manual_seed(1);")
+    pid = a.pid()
+    a.calm()
+    a.kill(pid)
+    assert a.text("torch.cuda.init(); print(torch.cuda.default_generators[0].get_offset())") == "0"
+
+
+@pytest.mark.extended
+def test_two_gpus_survive_a_crash(gpu_lab):
+    a = gpu_lab(torch=True, gpus=2).notebook("import torch; x = torch.ones(1).cuda()",
+                                             "%%reitos gpu=2\ny = torch.ones(1).cuda(1)")
+    pid = a.pid()
+    a.calm()
+    a.kill(pid)
+    assert a.text("print(x.device, y.device, y.item(), torch.cuda.device_count())") == "cuda:0 cuda:1 1.0 2"
+
+
+QUICK_HABITS = {"backward_in_next_cell", "loader_iterator", "loader_persistent_workers", "tqdm_auto_finished"}
+
+
+@pytest.mark.parametrize("habit", [
+    pytest.param(habit, id=habit["name"], marks=() if habit["name"] in QUICK_HABITS else pytest.mark.extended)
+    for habit in HABITS])
+def test_habit_survives_a_checkpoint(lab, habit):
+    a = lab.notebook("import torch; resident = torch.ones(1).cuda()")
+    pid = a.pid()
+    for cell in habit["cells"]:
+        a.run(cell)
+    lab.notebook("cu.put(b'x')")
+    assert lab.cuda.state(pid) == "checkpointed"
+    assert "OK" in a.text(habit["check"]).splitlines()
+    assert a.text("print(resident.item(), os.getpid())") == f"1.0 {pid}"
+
+
+def test_example(lab):
+    cells = json.loads((REPO / "examples/gpu-sharing.ipynb").read_text())["cells"]
+    notebooks = lab.notebook(), lab.notebook()
+    outputs = [run_together(notebooks, "".join(c["source"])) for c in cells if c["cell_type"] == "code"]
+    assert all("cuda:0" in text for text in outputs[-1])

@@ -1,0 +1,105 @@
+"""A daemon that shares GPUs of the CUDA test doubles, and notebooks that use them."""
+
+import itertools
+import json
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from cuda_double import ML_PYTHON, CudaDouble
+from daemon import BUILD, VENV, Daemon
+from live_notebook import Notebook
+from waiting import wait_until
+
+# A CUDA client that starts much faster than PyTorch.
+CLIENT = '''
+import ctypes as c
+
+def call(name, *args):
+    if code := getattr(c.CDLL("libcuda.so.1"), name)(*args):
+        raise RuntimeError(f"{name}: CUDA error {code}")
+
+def count():
+    call("cuInit", 0)
+    call("cuDeviceGetCount", c.byref(n := c.c_int()))
+    return n.value
+
+def put(data, mib=1):
+    """Returns the device address."""
+    context, address = c.c_void_p(), c.c_uint64()
+    call("cuInit", 0)
+    call("cuDevicePrimaryCtxRetain", c.byref(context), 0)
+    call("cuCtxSetCurrent", context)
+    call("cuMemAlloc_v2", c.byref(address), c.c_size_t(mib << 20))
+    call("cuMemcpyHtoD_v2", address, data, c.c_size_t(len(data)))
+    return address.value
+
+def get(address, size=4):
+    call("cuMemcpyDtoH_v2", data := c.create_string_buffer(size), c.c_uint64(address), c.c_size_t(size))
+    return data.raw.decode()
+'''
+
+
+class GpuLab:
+    def __init__(self, folder, gpus=1, torch=False, knobs=None, env=None, **options):
+        self.folder, self.notebooks, self.numbers = folder, [], itertools.count()
+        self.cuda = CudaDouble(folder, gpus=gpus, memory_mib=128, **(knobs or {}))
+        (folder / "cu.py").write_text(CLIENT)
+        self.daemon = Daemon(python=ML_PYTHON if torch else VENV / "bin/python", spares=0, lend_gpus=True,
+                             preload="torch,torch._dynamo" if torch else "ctypes",
+                             env={**self.cuda.env, "PYTHONPATH": str(folder), **(env or {})}, **options).start()
+
+    def notebook(self, *cells):
+        notebook = Notebook(self.daemon, f"n{next(self.numbers)}.ipynb")
+        self.notebooks.append(notebook)
+        for cell in ("import cu, os, time", *cells):
+            notebook.run(cell, timeout=120)
+        return notebook
+
+    def start(self, *args, **options):
+        return subprocess.Popen([BUILD / "reitos", "--data", self.daemon.data, *args], env=self.daemon.env,
+                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
+
+    def text(self, *args):
+        process = self.start(*args)
+        out, err = process.communicate(timeout=60)
+        assert process.returncode == 0, err
+        return out
+
+    def json(self, *args):
+        return json.loads(self.text(*args, "-o", "json"))
+
+    def states(self):
+        return sorted(loan["state"] for loan in self.json("devices")["loans"])
+
+    def occupy(self, notebook, request=""):
+        """Starts a cell that keeps using the GPU. Returns the function that finishes it."""
+        flag = self.folder / f"{notebook.name}.busy"
+        cell = notebook.c.execute_async(f"{request}p = cu.put(b'busy'); open({str(flag)!r}, 'w').close()\n"
+                                        f"while os.path.exists({str(flag)!r}): cu.get(p); time.sleep(0.01)\n"
+                                        "print(cu.get(p))")
+        wait_until(flag.exists, "the cell to get the GPU")
+
+        def finish():
+            flag.unlink()
+            result = notebook.collect(cell)
+            assert result.text == "busy\n", result.messages
+            return result
+        return finish
+
+    def stop_kernels(self):
+        def stop(notebook):
+            notebook.c.close()
+            notebook.server.stop_kernel(notebook.kid)
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(stop, self.notebooks))
+        self.notebooks.clear()
+
+
+def await_notice(notebook, text):
+    """Reads messages until a display contains `text`, and returns that display."""
+    deadline = time.monotonic() + 60
+    while text not in (shown := notebook.c.recv(60)["content"].get("data", {}).get("text/plain", "")):
+        assert time.monotonic() < deadline, f"no notice says {text!r}"
+    return shown
