@@ -31,7 +31,6 @@
 #include "gateway/lab/lab.h"
 #include "gateway/notebooks/merge.h"
 #include "gateway/terminals/terminals.h"
-#include "history/limit.h"
 #include "meta/meta.h"
 #include "node/timeouts.h"
 
@@ -138,9 +137,6 @@ static int check_conf(struct daemon *d, struct err *e)
                        c->listen);
     if (*c->python && access(c->python, X_OK) < 0)
         return err_set(e, ERR_CONFIG, "python: %s: %s", c->python, strerror(errno));
-    uint64_t history_bytes;
-    if (history_limit_parse(c->history_limit, &history_bytes, e) < 0)
-        return e->code = ERR_CONFIG;
     if (timeouts_validate(c->heartbeat_timeout, e) < 0)
         return e->code;
     if (quotas_open(c, &d->gw.quotas, e) < 0)

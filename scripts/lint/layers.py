@@ -46,7 +46,7 @@ ALLOWED = {
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",
-    "main_reitosd.c": f"base meta history node {GATEWAY} cluster daemon",
+    "main_reitosd.c": f"base meta node {GATEWAY} cluster daemon",
     "main_reitos.c": "cli/core cli/commands",
 }
 # subfolder -> the layer that it is a part of

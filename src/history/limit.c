@@ -44,16 +44,6 @@ static int read_default(const char *path, struct history_limit *ret, struct err 
     return 0;
 }
 
-int history_limit_parse(const char *option, uint64_t *ret, struct err *e)
-{
-    char *end;
-    long long mib = strtoll(option, &end, 10);
-    if (strcmp(option, "auto") != 0 && (end == option || *end || mib < 0 || mib > MIB_MAX))
-        return err_set(e, ERR_INVALID, "--history-limit must be a number of MiB or auto");
-    *ret = (uint64_t)mib << 20;
-    return 0;
-}
-
 int history_limit_load(const char *data, const char *option, struct history_limit *ret,
                        struct err *e)
 {
@@ -64,8 +54,12 @@ int history_limit_load(const char *data, const char *option, struct history_limi
         return rc;
     if (!strcmp(option, "auto"))
         return read_default(path, ret, e);
-    *ret = (struct history_limit){0};
-    return history_limit_parse(option, &ret->bytes, e);
+    char *end;
+    long long mib = strtoll(option, &end, 10);
+    if (end == option || *end || mib < 0 || mib > MIB_MAX)
+        return err_set(e, ERR_INVALID, "--history-limit must be a number of MiB or auto");
+    *ret = (struct history_limit){.bytes = (uint64_t)mib << 20};
+    return 0;
 }
 
 struct share {

@@ -37,7 +37,4 @@ struct history_item {
 int history_limit_select(struct store *s, uint64_t bytes, struct history_item *items, size_t n,
                          struct err *e) WARN_UNUSED;
 
-/* Validates the value of --history-limit. *ret is in bytes, and 0 for "auto". ERR_INVALID. */
-int history_limit_parse(const char *option, uint64_t *ret, struct err *e) WARN_UNUSED;
-
 #endif
