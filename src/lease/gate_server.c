@@ -14,6 +14,7 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/sys.h"
+#include "proc/kproc.h"
 
 #define PROCESSES_MAX 4096
 #define HELLO_TIMEOUT_MS 30000
@@ -78,8 +79,9 @@ bool gate_process_exited(const struct gate_process *p)
     struct pollfd exit = {.fd = p->pidfd, .events = POLLIN};
     if (poll(&exit, 1, 0) > 0)
         return true;
-    return p->disconnected_us && (p->pidfd < 0 || !p->has_context ||
-                                  sys.mono_us() - p->disconnected_us > EXIT_TIMEOUT_US);
+    return p->disconnected_us &&
+           (p->pidfd < 0 || !p->has_context ||
+            (sys.mono_us() - p->disconnected_us > EXIT_TIMEOUT_US && !kproc_on_gpu(p->pid)));
 }
 
 bool gate_request_valid(const struct gate_message *message, size_t size, bool greeted)

@@ -30,6 +30,7 @@ struct gate_process {
     bool has_context, checkpointed;
     uint64_t checkpoint_bytes;
     uint64_t calls; /* the last gate_process_calls() */
+    bool suspended; /* by a signal, so it could not use the GPU that it waits for */
     bool stalled;   /* a thread is blocked in the checkpointed driver */
 };
 

@@ -20,9 +20,11 @@
 #define LOST_TIMEOUT_US (5 * SCHED_SECOND)  /* waiting for a GPU that does not respond */
 #define CHARGE_US (60 * SCHED_SECOND)       /* interval of usage entries while it blocks others */
 
+/* NOLINTBEGIN(bugprone-macro-parentheses): p is a declarator */
 #define foreach_process(p, t)                                          \
     for (struct gate_process *p = next_process(t, &(t)->processes); p; \
          p = next_process(t, &p->tenant_link))
+/* NOLINTEND(bugprone-macro-parentheses) */
 
 static struct gate_process *next_process(const struct gpu_tenant *t, const struct list *at)
 {
@@ -37,7 +39,7 @@ static bool is_resident(const struct gate_process *p)
 
 static bool needs_gpu(const struct gate_process *p)
 {
-    return p->waiting || p->stalled;
+    return (p->waiting || p->stalled) && !p->suspended && !p->disconnected_us;
 }
 
 static bool has_context(const struct gate_process *p)
@@ -209,8 +211,7 @@ static void deny_requests(struct gpu_tenant *t, const char *reason)
 
 static bool is_suspended(const struct gate_process *p)
 {
-    struct proc_stat st;
-    return proc_stat(p->pid, 0, &st) && st.state == 'T';
+    return p->suspended;
 }
 
 static void open_gates(struct gpu_tenant *t, int64_t now)
@@ -228,7 +229,7 @@ static void open_gates(struct gpu_tenant *t, int64_t now)
             p->has_context = true;
             p->page->flags |= GATE_OPEN | GATE_RESIDENT;
             gate_process_send(p, GATE_GRANTED, "");
-        } else if (!t->target && !is_suspended(p)) {
+        } else if (!t->target) {
             submit_command(t, p, CHECKPOINT_RESTORE);
         }
     }
@@ -262,10 +263,12 @@ static void serve_requests(struct gpu_tenant *t, int64_t now)
     }
     bool suitable =
         loan->state && loan->need.devices && !(loan_granted(loan) && devices & ~loan->devices);
-    if (!suitable && t->ops->acquire(loan->arg, &e) < 0)
+    if (!suitable && t->ops->acquire(loan->arg, &e) < 0) {
         deny_requests(t, e.msg);
-    else if (loan_granted(loan))
+        t->timer = loop_timer_stop(t->timer); /* a stalled call asks again at the next poll */
+    } else if (loan_granted(loan)) {
         open_gates(t, now);
+    }
 }
 
 static void end_unused_lease(struct gpu_tenant *t, int64_t now)
@@ -334,6 +337,8 @@ static void charge_for_blocking(struct gpu_tenant *t, int64_t now)
         (!(loan->left || loan->resident) || !residency_contended(t->host->lend, loan)))
         free(STEAL(loan->blocked));
     bool blocking = loan->blocked && loan->left;
+    if (blocking)
+        lend_look(t->host->lend); /* repeats the release request, also for a paused cell */
     if (!blocking || now - t->blocking_us > CHARGE_US)
         settle_blocking_time(t, now);
     if (blocking && !t->blocking_us) {
@@ -344,14 +349,35 @@ static void charge_for_blocking(struct gpu_tenant *t, int64_t now)
 
 /* ---- reconciliation ---- */
 
+/* Through CUDA IPC, `writer` may have changed the memory of the tenant's other processes. */
+static void invalidate_sibling_copies(struct gpu_tenant *t, const struct gate_process *writer)
+{
+    foreach_process(p, t)
+    {
+        if (p != writer && p->has_context && !p->checkpointed)
+            p->page->flags |= GATE_DIRTY;
+    }
+}
+
+static void detect_suspension(struct gpu_tenant *t)
+{
+    struct proc_stat st;
+    foreach_process(p, t)
+    {
+        p->suspended = (p->waiting || p->stalled) && proc_stat(p->pid, 0, &st) && st.state == 'T';
+    }
+}
+
 static void remove_process(struct gpu_tenant *t, struct gate_process *p)
 {
     if (t->target == p) {
         checkpointer_cancel(t->host->checkpointer, t);
         t->target = NULL;
     }
-    if (p->has_context)
+    if (p->has_context) {
         t->retry_us = 0;
+        invalidate_sibling_copies(t, p);
+    }
     gate_process_free(p);
 }
 
@@ -363,8 +389,10 @@ static void sample_activity(struct gpu_tenant *t, int64_t now)
     foreach_process(p, t)
     {
         uint64_t calls = is_exiting(p) ? 0 : gate_process_calls(p);
-        if (atomic_fetch_and(&p->page->flags, ~(unsigned)GATE_USED) & GATE_USED || calls)
+        if (atomic_fetch_and(&p->page->flags, ~(unsigned)GATE_USED) & GATE_USED || calls) {
             t->used_us = now;
+            invalidate_sibling_copies(t, p);
+        }
         p->stalled = p->checkpointed && calls && calls == p->calls;
         p->calls = calls;
     }
@@ -378,6 +406,7 @@ static void reconcile(void *arg)
     for (struct gate_process *p; (p = find_process(t, gate_process_exited));)
         remove_process(t, p);
     sample_activity(t, now);
+    detect_suspension(t);
     publish_residency(t);
     if (!t->target && !release_if_wanted(t, now)) {
         if (gpu_tenant_waits(t))
@@ -389,7 +418,8 @@ static void reconcile(void *arg)
     residency_set_preemptible(t->host->lend, t->loan, gpu_tenant_can_checkpoint(t));
     report_wait(t, now);
     charge_for_blocking(t, now);
-    bool active = t->loan->left || (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
+    bool active = t->loan->left || find_process(t, is_suspended) ||
+                  (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
                   find_process(t, has_context);
     if (active && !t->timer)
         t->timer = loop_timer_start(
@@ -412,6 +442,7 @@ void gpu_tenant_constrain(struct gpu_tenant *t)
     struct sched_need *need = &t->loan->need;
     t->loan->required = gpu_tenant_devices(t, 0);
     uint32_t count = (uint32_t)__builtin_popcountll(t->loan->required);
+    t->loan->required &= ~residency_lost_devices(t->host->lend); /* a new process can move */
     if (need->devices < count) {
         need->devices = count;
         need->share = count == 1 && find_process(t, has_context) ? t->share : SCHED_WHOLE;

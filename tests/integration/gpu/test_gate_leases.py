@@ -103,6 +103,18 @@ def test_exec_joins_the_queue(gpu_lab):
     assert "from 1 to 1" in lab.start("exec", "--gpus", "2", "--", "true").communicate(timeout=60)[1]
 
 
+def test_suspended_job_leaves_the_queue(gpu_lab):
+    lab = gpu_lab()
+    finish = lab.occupy(lab.notebook())
+    job = lab.start("exec", "--", sys.executable, "-c", "import cu; cu.put(b'x')")
+    assert "position 1" in job.stderr.readline()
+    job.send_signal(signal.SIGSTOP)
+    wait_until(lambda: lab.states() == ["runs"], "the request to be withdrawn")
+    finish()
+    job.send_signal(signal.SIGCONT)
+    assert job.wait(60) == 0
+
+
 def test_program_linked_with_the_driver(gpu_lab, tmp_path):
     lab = gpu_lab()
     # From the program, RTLD_NEXT finds the gate's dlsym; from the gate it would find libc's.
