@@ -33,6 +33,7 @@ struct nbrun {
     struct nbcapture *capture;
     struct run_cell *cells; /* code cells that hold code */
     size_t ncells, at, done;
+    int usage_error; /* IPython reports this exception on stderr, without an error output */
     enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE } step; /* what the request is for */
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
@@ -296,6 +297,10 @@ static const json_t *error_output(struct nb_cell *fold)
 static int judge_failure(const struct nbrun *r, const struct run_cell *c)
 {
     const json_t *error = error_output(c->fold);
+    if (!error && r->usage_error) {
+        progress_note(&r->progress, "UsageError: see the cell's output.");
+        return !is_tolerated(r, c);
+    }
     if (!error) {
         progress_note(&r->progress, "The kernel did not run the cell.");
         return 1;
@@ -411,6 +416,7 @@ static void take_reply(struct nbrun *r, const struct jmsg *m)
     autojson json_t *content = NULL;
     int rc = jmsg_json(m, JPART_CONTENT, &content, NULL);
     r->failed = rc < 0 || strcmp(json_get_str(content, "status", ""), "ok") != 0;
+    r->usage_error = !strcmp(json_get_str(content, "ename", ""), "UsageError");
     if (r->failed && r->step != RUN_CELLS)
         progress_note(&r->progress, json_get_str(content, "evalue", ""));
     r->replied = 1;

@@ -396,3 +396,10 @@ def test_help_man_completion(cli):
     out = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
     assert out.stdout.split("\n")[:4] == ["run", "--allow-errors", "json table", "--no-zygote"]
     cli("completion", "fish", rc=2)
+
+
+def test_allow_errors_covers_usage_errors(cli):
+    cli.notebook("a.ipynb", code("%nosuch"), code("print('after')"))
+    assert "UsageError" in cli("run", "a.ipynb", "out.ipynb", rc=1).err
+    cli("run", "a.ipynb", "out.ipynb", "--allow-errors")
+    assert text_of(cli.read("out.ipynb")["cells"][-1]) == "after\n"
