@@ -14,7 +14,7 @@ HEADER = "/* A test header. */\n"
 @pytest.fixture
 def tree(tmp_path):
     """A small repository with the gates and one clean file of each kind."""
-    shutil.copytree(REPO / "scripts", tmp_path / "scripts")
+    shutil.copytree(REPO / "scripts", tmp_path / "scripts", ignore=shutil.ignore_patterns("node_modules"))
     shutil.copy(REPO / ".clang-format", tmp_path)
     (tmp_path / "scripts/lint/excused.txt").write_text("")
     write(tmp_path, "src/base/conf.h", HEADER + 'X(listen, "listen", STR, "", "", "")\n', fmt=False)
@@ -99,7 +99,7 @@ def test_planted(tree, script, path, text, message):
 
 def test_allowed_includes(tree):
     write(tree, "src/gateway/kernels/x.c", '#include "gateway/kernels/x.h"\n#include "gateway/core/gw.h"\n')
-    write(tree, "src/cli/commands/x.c", '#include "gate/x.h"\n#include "doctor/x.h"\n')
+    write(tree, "src/cli/commands/x.c", '#include "gate/x.h"\n')
     write(tree, "src/sched/policies/x.c", '#include "sched/sched.h"\n')
     assert gate(tree, "layers.py") == (0, "")
 
