@@ -66,6 +66,14 @@ void gate_process_send(struct gate_process *p, enum gate_op op, const char *text
         shutdown(p->fd, SHUT_RDWR); /* both ends then see a disconnect */
 }
 
+void gate_process_cancel(struct gate_process *p, int64_t window_us)
+{
+    if (!p->waiting || !p->interruptible)
+        return;
+    p->refuse_until_us = sys.mono_us() + window_us;
+    gate_process_send(p, GATE_DENIED, "");
+}
+
 uint64_t gate_process_calls(const struct gate_process *p)
 {
     uint64_t sum = 0;
@@ -150,8 +158,10 @@ static void on_readable(uv_poll_t *poll, int status, int events)
     } else if (message.op == GATE_ACQUIRE) {
         p->waiting = true;
         p->interruptible = message.value != 0;
-    } else if (message.op == GATE_CANCEL && p->waiting) {
-        gate_process_send(p, GATE_DENIED, "");
+        if (p->interruptible && sys.mono_us() < p->refuse_until_us)
+            gate_process_send(p, GATE_DENIED, "");
+    } else if (message.op == GATE_CANCEL) {
+        gate_process_cancel(p, GATE_CANCEL_WINDOW_US);
     }
     p->server->ops->changed(p);
 }

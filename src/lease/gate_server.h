@@ -10,6 +10,8 @@
 #include "base/loop.h"
 #include "gate/protocol.h"
 
+#define GATE_CANCEL_WINDOW_US 2000000
+
 /* A process that has called cuInit. */
 struct gate_process {
     struct list link; /* in the server's list */
@@ -22,6 +24,7 @@ struct gate_process {
     int64_t disconnected_us; /* monotonic; 0 while connected */
     bool waiting;            /* GATE_ACQUIRE is unanswered */
     bool interruptible;
+    int64_t refuse_until_us; /* monotonic; see gate_process_cancel() */
 
     /* maintained by its tenant */
     struct gpu_tenant *tenant;
@@ -49,6 +52,9 @@ bool gate_server_has_pid(struct gate_server *server, int64_t pid);
 bool gate_request_valid(const struct gate_message *message, size_t size, bool greeted);
 
 void gate_process_send(struct gate_process *p, enum gate_op op, const char *text);
+/* Fails an interruptible wait, and those of the next `window_us`: a library may make further CUDA
+ * calls before the program gets to handle the interrupt. */
+void gate_process_cancel(struct gate_process *p, int64_t window_us);
 /* Identifies the driver calls in progress; 0 if there are none. */
 uint64_t gate_process_calls(const struct gate_process *p);
 /* Whether the driver has freed its memory, which may happen after its socket has closed. */

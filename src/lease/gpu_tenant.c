@@ -457,14 +457,21 @@ void gpu_tenant_revoke(struct gpu_tenant *t)
     }
 }
 
-void gpu_tenant_interrupt(struct gpu_tenant *t)
+void gpu_tenant_interrupt(struct gpu_tenant *t, bool in_cell)
 {
     foreach_process(p, t)
     {
-        if (p->waiting && p->interruptible)
-            gate_process_send(p, GATE_DENIED, "");
+        gate_process_cancel(p, in_cell ? INT64_MAX / 2 : GATE_CANCEL_WINDOW_US);
     }
     gpu_tenant_wake(t);
+}
+
+void gpu_tenant_end_interrupt(struct gpu_tenant *t)
+{
+    foreach_process(p, t)
+    {
+        p->refuse_until_us = 0;
+    }
 }
 
 void gpu_tenant_refuse(struct gpu_tenant *t, const char *why)

@@ -56,8 +56,10 @@ void gpu_tenant_wake(struct gpu_tenant *t); /* call after every event of the loa
 
 /* Before lend_ask(): extends loan->need to the GPUs that the processes are bound to. */
 void gpu_tenant_constrain(struct gpu_tenant *t);
-void gpu_tenant_revoke(struct gpu_tenant *t);    /* before lend_end(): closes the gates */
-void gpu_tenant_interrupt(struct gpu_tenant *t); /* fails the CUDA calls that are waiting */
+void gpu_tenant_revoke(struct gpu_tenant *t); /* before lend_end(): closes the gates */
+/* Fails the CUDA calls that wait; with `in_cell`, also those until gpu_tenant_end_interrupt(). */
+void gpu_tenant_interrupt(struct gpu_tenant *t, bool in_cell);
+void gpu_tenant_end_interrupt(struct gpu_tenant *t); /* further calls may queue again */
 /* It keeps its GPU although others wait. `why` says what prevents stopping its processes. */
 void gpu_tenant_refuse(struct gpu_tenant *t, const char *why);
 void gpu_tenant_print(struct gpu_tenant *t, const char *text); /* on waiting processes' stderr */

@@ -371,6 +371,7 @@ int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
 void kernel_lease_end(struct kernel *k)
 {
     kernel_gpu_end_wait(k);
+    gpu_tenant_end_interrupt(&k->gpu);
     if (k->loan.state && k->loan.implicit && !gpu_tenant_waits(&k->gpu))
         give_back(k);
     if (!k->wanted)

@@ -300,7 +300,7 @@ void kernel_signal_interrupt(struct kernel *k)
     autojmsg struct jmsg *asked = STEAL(k->held_interrupt);
     if (asked) { /* a client's own interrupt_request */
         transmit(k, asked);
-        gpu_tenant_interrupt(&k->gpu);
+        gpu_tenant_interrupt(&k->gpu, execq_running(k->queue) != NULL);
         return;
     }
     if (strcmp(json_get_str(k->spec, "interrupt", "signal"), "message") == 0) {
@@ -311,7 +311,7 @@ void kernel_signal_interrupt(struct kernel *k)
     } else {
         kproc_signal(k->pid, SIGINT);
     }
-    gpu_tenant_interrupt(&k->gpu);
+    gpu_tenant_interrupt(&k->gpu, execq_running(k->queue) != NULL);
 }
 
 static void signal_when_settled(struct kernel *k);

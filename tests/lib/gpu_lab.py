@@ -45,9 +45,10 @@ class GpuLab:
         self.folder, self.notebooks, self.numbers = folder, [], itertools.count()
         self.cuda = CudaDouble(folder, gpus=gpus, memory_mib=128, **(knobs or {}))
         (folder / "cu.py").write_text(CLIENT)
+        env = {"REITOS_DEVICE_SECONDS": "600", **(env or {})}  # independent of the machine's load
         self.daemon = Daemon(python=ML_PYTHON if torch else VENV / "bin/python", spares=0, lend_gpus=True,
                              preload="torch,torch._dynamo" if torch else "ctypes",
-                             env={**self.cuda.env, "PYTHONPATH": str(folder), **(env or {})}, **options).start()
+                             env={**self.cuda.env, "PYTHONPATH": str(folder), **env}, **options).start()
 
     def notebook(self, *cells):
         notebook = Notebook(self.daemon, f"n{next(self.numbers)}.ipynb")

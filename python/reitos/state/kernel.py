@@ -806,6 +806,7 @@ class Keeper:
         if ready and (self.complaint or not self.changes.whole):  # else there is nothing to compare with
             with self.shielded():
                 try:
+                    gate.set_save_pending(True)  # a release in mid-comparison would make it queue
                     self.context.run(self.compare)
                     self.look_after = min(4 * self.look_after, LOOK_MAX_S)
                 except BlockingIOError:
@@ -813,6 +814,8 @@ class Keeper:
                 except BaseException:
                     self.log_error("cannot check variables for changes")
                     self.changes.forget()
+                finally:
+                    gate.set_save_pending(False)
         self.look_soon()
 
     def compare(self, process=False, cell=None):

@@ -52,6 +52,8 @@ static void print_device(const json_t *v)
 static char *state_of(const json_t *loan)
 {
     const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
+    if (!strcmp(state, "waits"))
+        return xasprintf("waits, position %lld", (long long)json_get_int(loan, "before", 0) + 1);
     if (*json_get_str(loan, "reason", ""))
         return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
     if (!strcmp(state, "left")) /* its process is still there */

@@ -95,14 +95,22 @@ def test_cpu_work_neither_queues_nor_copies(lab):
     finish()
 
 
-def test_interrupt_while_holding_the_gil(lab):
-    released, fresh = lab.notebook(MODEL), lab.notebook("import torch")
+def test_tensor_beyond_the_copy_limit_does_not_make_cpu_cells_queue(lab):
+    a = lab.notebook("os.environ['REITOS_DEVICE_SECONDS'] = '0'; import torch; x = torch.ones(4).cuda()")
     finish = lab.occupy(lab.notebook())
-    for notebook, code in (fresh, "torch.cuda.set_device(0)"), (released, "model(X)"):
+    a.run("shape = x.shape")
+    assert "REITOS_DEVICE_SECONDS" in a.calm()
+    finish()
+
+
+def test_interrupt_while_holding_the_gil(lab):
+    released, fresh = lab.notebook(MODEL, TRAIN), lab.notebook("import torch")
+    finish = lab.occupy(lab.notebook())
+    for notebook, code in (fresh, "torch.cuda.set_device(0)"), (released, "model(X[:1])"):
         cell = notebook.c.execute_async(code)
         await_notice(notebook, "position 1")
         notebook.server.api("POST", f"api/kernels/{notebook.kid}/interrupt")
-        assert notebook.collect(cell).reply["ename"] == "KeyboardInterrupt"
+        assert "KeyboardInterrupt" in [m["content"]["ename"] for m in notebook.collect(cell).of("error")]
         assert notebook.text("print(1)") == "1"
     finish()
     assert run_together([released, fresh], "print(torch.ones(1).cuda().item())") == {"1.0\n"}

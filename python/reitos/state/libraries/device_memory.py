@@ -30,6 +30,7 @@ class Mirror:
     source: Any  # StorageWeakRef
     copy: Any  # UntypedStorage on the host
     stamp: tuple[int, int] | None = None  # stamp_of() the source when it was copied
+    failure: str = ""  # why the last copy was abandoned
 
 
 mirrors: dict[int, Mirror] = {}  # by the storage's _cdata, which the weak reference keeps unique
@@ -100,9 +101,14 @@ class Copier:
             mirror = add_mirror(storage, self.allocate(size, device))
         stamp = stamp_of(storage)
         if stamp is None or stamp != mirror.stamp:
-            mirror.stamp = None
+            if mirror.failure and gate.released():  # not worth queueing for
+                raise Unsaveable(mirror.failure)
+            mirror.stamp, mirror.failure = None, ""
             with gate.copying_state():
-                self.copy_to_host(storage, mirror.copy, device)
+                complete = self.copy_to_host(storage, mirror.copy)
+            if not complete:
+                mirror.failure = f"copying it from {device} takes longer than REITOS_DEVICE_SECONDS"
+                raise Unsaveable(mirror.failure)
             mirror.stamp = stamp
         return mirror.copy
 
@@ -114,16 +120,18 @@ class Copier:
         self.host_bytes_left -= size
         return sys.modules["torch"].UntypedStorage(size)
 
-    def copy_to_host(self, storage: Any, copy: Any, device: str) -> None:
+    def copy_to_host(self, storage: Any, copy: Any) -> bool:
+        """Returns False if the time limit expires first."""
         if storage.device.type == "cuda":
             sys.modules["torch"].cuda.synchronize(storage.device)
         source, target = as_bytes(storage), as_bytes(copy)
         for offset in range(0, storage.nbytes(), STEP):
             if self.seconds_left <= 0:
-                raise Unsaveable(f"copying it from {device} takes longer than REITOS_DEVICE_SECONDS")
+                return False
             started = time.monotonic()
             target[offset:offset + STEP].copy_(source[offset:offset + STEP])
             self.seconds_left -= time.monotonic() - started
+        return True
 
 
 def refresh_mirrors() -> None:
@@ -131,13 +139,13 @@ def refresh_mirrors() -> None:
     if not mirrors or gate.epoch() is None or gate.released():
         return
     copier = Copier()
-    for key, mirror in list(mirrors.items()):
+    for mirror in list(mirrors.values()):
         storage = sys.modules["torch"].UntypedStorage._new_with_weak_ptr(mirror.source.cdata)
         try:
-            if storage is not None:
+            if storage is not None and not mirror.failure:
                 copier.mirror(storage, str(storage.device))
-        except Unsaveable:
-            del mirrors[key]  # the next save that reaches this storage reports it
+        except Unsaveable as error:
+            mirror.failure = str(error)  # the next save that reaches this storage reports it
 
 
 def place(host: Any, device: str) -> Any:
