@@ -280,7 +280,8 @@ class Commands:
             print(f"They {said.get(kind, kind)}: " + ", ".join(whats))
         if not plan.effects:
             print("No side effects were seen: no file written, no program started, no connection made.")
-        print(f"Other variables will not change. To run the cells: %reitos recompute {' '.join(plan.names)} --yes")
+        print("Other variables will not change. "
+              f"To run the cells: %reitos recompute {' '.join(plan.names)} --yes")
 
     def recomputed(self, plan, verdicts):
         said = {"equal": "equal to the current value", "different": "DIFFERENT from the previous value",

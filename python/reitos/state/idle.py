@@ -98,7 +98,8 @@ class Idle:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
             copying = device_memory.lifted_limit
-            said = {"reason": "", "saving": True} if copying else {"reason": "the kernel's event loop is blocked"}
+            said = ({"reason": "", "saving": True} if copying
+                    else {"reason": "the kernel's event loop is blocked"})
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
