@@ -462,7 +462,8 @@ def test_last_results_and_inputs_move_on(nb):
         nb.kill(pid)
         assert nb.run(str(value)).value == str(value)
         assert nb.text("print(_, __, _i)") == f"{value} {last} {value}"
-    assert nb.text("%cd -q -\nimport os; print(os.getcwd() != '/')") == "True"
+    nb.run("%cd -q -")  # IPython 8 prints a warning
+    assert nb.text("import os; print(os.getcwd() != '/')") == "True"
 
 
 def test_names_of_compilers_are_not_kept(nb):
