@@ -113,7 +113,8 @@ class Watcher:
         if len(found["devices"]) != DEVICES or len(found["cores"]) != len(CORES):
             self.faults.append(f"some are missing: {found}")
         self.states.update(loan["state"] for loan in loans)
-        has = sum(len(loan["devices"]) for loan in loans if loan["state"] != "left")  # nobody pays for those
+        # An idle holder pays only while it cannot release a GPU that others wait for.
+        has = sum(len(loan["devices"]) for loan in loans if loan["state"] != "left" or loan["reason"])
         if self.last is not None:
             self.device_s += (now - self.last) * (has + self.had) / 2
         self.last, self.had = now, has
