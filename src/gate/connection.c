@@ -56,11 +56,9 @@ static bool send_message(enum gate_op op, unsigned value, const char *text, int 
 
 /* Returns 0 or an errno value. Signals that do not ask the program to stop are deferred, so that
  * EINTR means an interrupt. */
-static int receive_message(bool queued, struct gate_message *message)
+static int receive_message(bool queued, sigset_t mask, struct gate_message *message)
 {
     static const struct timespec timeout = {.tv_sec = REPLY_TIMEOUT_S};
-    sigset_t mask;
-    pthread_sigmask(SIG_BLOCK, NULL, &mask);
     for (int sig = 1; sig <= SIGRTMAX; sig++)
         if (sig != SIGINT && sig != SIGTERM && sig != SIGHUP && sig != SIGQUIT && sig != SIGTSTP)
             sigaddset(&mask, sig);
@@ -106,8 +104,10 @@ struct gate_page *connection_open(unsigned gpus, struct gate_message *reply)
     bool sent = page != MAP_FAILED && connect_to_shim(getenv(GATE_ENV_SOCKET)) &&
                 send_message(GATE_HELLO, gpus, tenant ? tenant : "", fd);
     int error = sent ? EINTR : errno;
+    sigset_t mask;
+    pthread_sigmask(SIG_BLOCK, NULL, &mask);
     while (sent && error == EINTR)
-        error = receive_message(false, reply);
+        error = receive_message(false, mask, reply);
     if (fd >= 0)
         close(fd);
     if (!sent || error)
@@ -125,9 +125,15 @@ struct gate_page *connection_open(unsigned gpus, struct gate_message *reply)
 bool connection_acquire(bool interruptible, void (*report)(const char *text),
                         struct gate_message *reply)
 {
+    /* Outside ppoll these stay pending; a handler that ran there would go unnoticed. */
+    sigset_t interrupts, mask;
+    sigemptyset(&interrupts);
+    sigaddset(&interrupts, SIGINT);
+    sigaddset(&interrupts, SIGTERM);
+    pthread_sigmask(SIG_BLOCK, &interrupts, &mask);
     bool connected = send_message(GATE_ACQUIRE, interruptible, "", -1), cancelled = false;
     while (connected) {
-        int error = receive_message(!cancelled, reply);
+        int error = receive_message(!cancelled, mask, reply);
         if (error == EINTR && interruptible && !cancelled)
             connected = cancelled = send_message(GATE_CANCEL, 0, "", -1);
         else if (error)
@@ -135,10 +141,12 @@ bool connection_acquire(bool interruptible, void (*report)(const char *text),
         else if (reply->op == GATE_STATUS)
             report(reply->text);
         else
-            return true;
+            break;
     }
-    connection_close();
-    return false;
+    pthread_sigmask(SIG_SETMASK, &mask, NULL);
+    if (!connected)
+        connection_close();
+    return connected;
 }
 
 void connection_notify_saved(void)
