@@ -371,7 +371,7 @@ def test_reload_in_mid_cell_then_save_loses_nothing(daemon, server):
     partial = "".join(o["text"] for o in page["cells"][0]["outputs"])
     assert partial.split() == [f"L{i}" for i in range(len(partial.split()))] and partial
     page["cells"][1]["source"] = "edited by the user"
-    wait_for(lambda: server.model(kid)["execution_state"] == "idle")
+    b.execute("pass")  # queued behind the loop; the REST model may still show the idle state before it
     fresh = server.api("GET", f"api/contents/{name}?content=0&hash=1", expect=200).json()
     assert fresh["hash"] == model["hash"], "the page would say: file changed on disk"
     assert fresh["last_modified"] == model["last_modified"]
