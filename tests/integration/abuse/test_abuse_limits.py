@@ -85,7 +85,7 @@ def test_more_cells_than_the_queue_takes(daemon, other):
     waiting = [client.execute_async(code) for _ in range(2)]
     refused = Result(client.collect(waiting[1])).reply
     assert refused["status"] == "error" and refused["ename"] == "QueueFull", refused
-    assert other.server.model(client.kid)["execution_state"] == "busy"
+    other.server.wait_state(client.kid, "busy")
     unharmed(daemon, other)
     other.server.api("POST", f"api/kernels/{client.kid}/interrupt", expect=204)
     assert Result(client.collect(waiting[0])).status == "aborted"

@@ -179,6 +179,7 @@ def test_reload_in_mid_cell_and_save(book, cell):
     saved = b.save(page)
     assert {k: saved[k] for k in VISIBLE} == b.visible()
     assert b.text().startswith(seen) and len(b.text()) > len(seen)
+    b.server.wait_state(b.kid, "busy")
     cell.finish()
     b.server.wait_state(b.kid, "idle")
     page["cells"][1]["source"] = "edited again"
@@ -320,6 +321,7 @@ def test_deleted_cell_and_deleted_file(book, cell):
     del page["cells"][0]
     b.save(page)
     b.leave()
+    b.server.wait_state(b.kid, "busy")
     cell.finish()
     b.server.wait_state(b.kid, "idle")
     b.load()  # reading merges pending output

@@ -98,8 +98,7 @@ def test_activity_goes_on_after_a_restart(server):
     server.api("POST", f"api/kernels/{kid}/restart", {}, expect=200)
     before = server.model(kid)["last_activity"]
     assert c.execute("2", timeout=30).value == "2"
-    after = server.wait_state(kid, "idle")["last_activity"]
-    assert after > before
+    wait_until(lambda: server.model(kid)["last_activity"] > before, "the activity to be reported")
     server.stop_kernel(kid)
 
 
