@@ -125,15 +125,18 @@ struct gate_page *connection_open(unsigned gpus, struct gate_message *reply)
 bool connection_acquire(bool interruptible, void (*report)(const char *text),
                         struct gate_message *reply)
 {
-    /* Outside ppoll these stay pending; a handler that ran there would go unnoticed. */
     sigset_t interrupts, mask;
     sigemptyset(&interrupts);
     sigaddset(&interrupts, SIGINT);
     sigaddset(&interrupts, SIGTERM);
-    pthread_sigmask(SIG_BLOCK, &interrupts, &mask);
+    pthread_sigmask(SIG_BLOCK, NULL, &mask);
     bool connected = send_message(GATE_ACQUIRE, interruptible, "", -1), cancelled = false;
     while (connected) {
         int error = receive_message(!cancelled, mask, reply);
+        /* While a job prints its status, a handler would run unnoticed. Kernels get no status, and
+         * must not block: the signal could move to another thread and arrive after the error. */
+        if (!error && reply->op == GATE_STATUS)
+            pthread_sigmask(SIG_BLOCK, &interrupts, NULL);
         if (error == EINTR && interruptible && !cancelled)
             connected = cancelled = send_message(GATE_CANCEL, 0, "", -1);
         else if (error)

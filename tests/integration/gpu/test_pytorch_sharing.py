@@ -110,7 +110,9 @@ def test_interrupt_while_holding_the_gil(lab):
         cell = notebook.c.execute_async(code)
         await_notice(notebook, "position 1")
         notebook.server.api("POST", f"api/kernels/{notebook.kid}/interrupt")
-        assert "KeyboardInterrupt" in [m["content"]["ename"] for m in notebook.collect(cell).of("error")]
+        result = notebook.collect(cell)
+        assert result.status == "error"
+        assert "KeyboardInterrupt" in [m["content"].get("ename") for m in result.messages]
         assert notebook.text("print(1)") == "1"
     finish()
     assert run_together([released, fresh], "print(torch.ones(1).cuda().item())") == {"1.0\n"}
