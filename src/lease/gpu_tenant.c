@@ -89,6 +89,16 @@ uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t)
     return bytes;
 }
 
+static bool is_interruptible(const struct gate_process *p)
+{
+    return p->waiting && p->interruptible;
+}
+
+bool gpu_tenant_interruptible(const struct gpu_tenant *t)
+{
+    return find_process(t, is_interruptible) != NULL;
+}
+
 bool gpu_tenant_waits(const struct gpu_tenant *t)
 {
     return find_process(t, needs_gpu) != NULL;

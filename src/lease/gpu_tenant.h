@@ -71,6 +71,7 @@ void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_
 uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid);
 uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t); /* now in host memory */
 bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t);
+bool gpu_tenant_interruptible(const struct gpu_tenant *t); /* user code waits in the gate */
 bool gpu_tenant_waits(const struct gpu_tenant *t); /* one of its processes needs the GPU now */
 
 #endif

@@ -95,9 +95,13 @@ static const char *usage_path(void *arg)
     return shimc_notebook(((struct kernel *)arg)->annotation);
 }
 
-static void admit_held_cell(void *arg)
+static void resume_held_requests(void *arg)
 {
     struct kernel *k = arg;
+    /* An interrupt is held until the kernel announces its cell, which it cannot do while the cell
+     * waits in the gate with the GIL held. */
+    if (k->interrupt_wanted && gpu_tenant_interruptible(&k->gpu))
+        kernel_signal_interrupt(k);
     if (k->held_for_release && k->state == KSTATE_READY && k->pid) {
         k->held_for_release = false;
         execq_ready(k->queue, 1);
@@ -132,7 +136,7 @@ void kernel_gpu_init(struct kernel *k)
                                               .killed = record_kill_reason,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
-                                              .reconciled = admit_held_cell};
+                                              .reconciled = resume_held_requests};
     gpu_tenant_init(&k->gpu, k->host->gpus, &k->loan, &ops);
 }
 
