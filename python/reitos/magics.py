@@ -5,6 +5,7 @@
     %reitos show [VERSION]         show a version's cell and variables
     %reitos diff [FROM [TO]]       list the variables that differ; TO defaults to head
     %reitos why NAME               show the cell that last changed a variable
+    %reitos stale [NOTEBOOK]       list the cells whose results are out of date
     %reitos checkout VERSION       restore a version into this kernel
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
     %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
@@ -41,7 +42,7 @@ import time
 
 from IPython.core.error import UsageError
 
-from reitos import lent, resource_requests
+from reitos import lent, resource_requests, stale
 from reitos.state import ambient
 from reitos.state.channel import Closed
 from reitos.state.checkout import checkout
@@ -209,6 +210,10 @@ class Commands:
     def do_why(self, name):
         v = self.ask("why", name=name)
         print(v["said"] + (f":\n\n{v['cell']['source']}" if "cell" in v else ""))
+
+    def do_stale(self, notebook=None):
+        from reitos.stale.service import for_kernel
+        for_kernel(self.keeper).print_report(notebook)
 
     def name_version(self, what, words):
         gone, rest = options(words, "-d", False)
@@ -392,3 +397,5 @@ def register(shell, keeper, why=""):
     reitos.__doc__ = __doc__
     shell.register_magic_function(reitos, "line", "reitos")
     resource_requests.register(shell)
+    if keeper is not None:
+        stale.register(keeper)

@@ -32,5 +32,6 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
   command: ['tar', '--create', '--file', '@OUTPUT@', '--mtime=@0', '--owner=0', '--group=0', '-C', root, sources,
     '-C', '/usr/include', 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
+subdir('stale')
 subdir('state')
 subdir('doctor')

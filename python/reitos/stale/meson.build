@@ -1,0 +1,5 @@
+stale_files = files('__init__.py', 'analysis.py', 'service.py', 'syntax.py')
+foreach f : stale_files
+  fs.copyfile(f)
+endforeach
+install_data(stale_files, install_dir: package_dir / 'stale')

@@ -1,0 +1,169 @@
+"""Answers `%reitos stale` and the `reitos_stale_request` shell message (docs/protocol.md).
+
+Runs on the kernel's loop. It reads versions and never runs notebook code.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import stat
+import time
+import types
+from datetime import datetime
+from pathlib import Path, PurePath
+from typing import Any
+
+from reitos import magics
+from reitos.resource_requests import without_request
+from reitos.stale.analysis import Cell, Execution, Namespace, analyze
+from reitos.stale.syntax import CellSyntax, parse_cell
+from reitos.state import ambient, recompute
+from reitos.state.channel import Closed
+from reitos.state.effects import ours
+from reitos.state.link import Refusal
+
+FIRST_PAGE = 4  # versions; usually only the last cell is new
+PARSED_CELLS_MAX = 10_000
+
+
+class StaleCells:
+    """The analysis for one kernel. Methods raise Refusal or Closed if the history is unavailable."""
+
+    def __init__(self, keeper: Any) -> None:
+        self.keeper, self.shell = keeper, keeper.shell
+        self.versions: dict[int, dict[str, Any]] = {}
+        self.client_cells: list[dict[str, Any]] = []  # as last sent by JupyterLab
+        self.client_time = 0.0
+        self.parse = functools.lru_cache(PARSED_CELLS_MAX)(self.parse_source)
+
+    def parse_source(self, source: str) -> CellSyntax:
+        if magics.ONLY.fullmatch(source):
+            return CellSyntax("")
+        return parse_cell(without_request(source), self.shell.input_transformer_manager.transform_cell)
+
+    def fetch_versions(self) -> list[dict[str, Any]]:
+        """Returns the current version and its ancestors, oldest first."""
+        number = self.keeper.ask("log", limit=0)[0]["head"]
+        if self.keeper.off or self.keeper.complaint:
+            raise Refusal(f"cannot find stale cells: {self.keeper.complaint or 'saving is off'}")
+        line: dict[int, dict[str, Any]] = {}
+        while number:
+            if number not in self.versions:
+                limit = recompute.PAGE if line else FIRST_PAGE
+                for version in self.keeper.ask("history", version=number, limit=limit)[0]["versions"]:
+                    version["changed"] = set(version["changed"]).difference(version.get("restored", ()))
+                    self.versions.setdefault(version["version"], version)
+            line[number] = self.versions[number]
+            number = line[number]["parent"]
+        self.versions = line
+        return list(reversed(line.values()))
+
+    def fetch_history(self) -> list[Execution]:
+        def variables(names: set[str]) -> set[str]:
+            return {name for name in names if name.isidentifier() and ours(name)}
+
+        history = []
+        for run in recompute.cells_of(self.fetch_versions()):
+            started = datetime.fromisoformat(self.versions[run.version]["started"].replace("Z", "+00:00"))
+            # Cells that share a save are each credited with all of its changes.
+            changed = self.reachable_changes(run) if run.shares_save else run.changed
+            history.append(Execution(
+                self.parse(run.source), run.count, run.status == "ok", variables(run.writes),
+                variables(changed), variables(run.removed), run.missing | ambient.excluded,
+                started.timestamp(), started.timestamp() + run.seconds))
+        return history
+
+    def reachable_changes(self, run: recompute.Cell) -> set[str]:
+        """Narrows the changes of a shared save to the variables that one of its cells could reach."""
+        reached = self.referenced_by(run.reads)
+        return run.writes | {name for name in run.changed if self.referenced_by({name}) & reached}
+
+    def referenced_by(self, names: set[str]) -> set[str]:
+        """Returns `names` and the variables whose objects they refer to."""
+        found, pending = set(names), list(names)
+        while pending:
+            if known := self.keeper.changes.names.get(pending.pop()):
+                pending += set(known.imports) - found
+                found.update(known.imports)
+        return found
+
+    def find_changed_file(self, cells: list[Cell], cell: Cell) -> str | None:
+        """Checks the files that the cell names in a literal or through a variable."""
+        assert cell.execution is not None
+        values = map(self.shell.user_ns.get, cell.inputs)
+        paths = {str(value) for value in values if issubclass(type(value), (str, PurePath))}
+        for path in sorted(paths | cell.syntax.strings):
+            try:
+                status = os.stat(path)
+            except (OSError, ValueError):
+                continue  # most strings are not paths
+            if stat.S_ISREG(status.st_mode) and cell.execution.ended < status.st_mtime <= time.time():
+                below = cells[[other is cell for other in cells].index(True):]
+                # Ignore what later cells wrote. The file system's clock lags by up to one timer tick.
+                if not any(c.execution and c.execution.started - 0.01 <= status.st_mtime <= c.execution.ended
+                           for c in below):
+                    return path
+        return None
+
+    def check(self, entries: Any) -> list[Cell]:
+        """Analyzes code cells given in notebook format. Empty cells are left out."""
+        try:
+            sources = ["".join(entry["source"]) for entry in entries]
+            cells = [Cell(str(entry["id"]), source, self.parse(source),
+                          int(entry.get("execution_count") or 0) or None)
+                     for entry, source in zip(entries, sources)]
+        except (KeyError, TypeError, ValueError):
+            raise Refusal("each cell needs an id, a source and an execution count or null") from None
+        cells = [cell for cell in cells if cell.syntax.key]
+        history = self.fetch_history()
+        plain = {name for name, known in self.keeper.changes.names.items() if known.digest and not known.codes}
+        analyze(cells, history, Namespace(
+            {name for name, v in list(self.shell.user_ns.items()) if issubclass(type(v), types.ModuleType)},
+            {name for name in plain if self.referenced_by({name}) <= plain},
+            functools.partial(self.find_changed_file, cells)))
+        return cells
+
+    def answer(self, content: dict[str, Any]) -> dict[str, Any]:
+        """Returns the content of the reply. Never waits for a large save, which would delay the next cell."""
+        if self.keeper.due is not None and not self.keeper.deferred and self.keeper.on_loop():
+            self.keeper.save_due(self.keeper.defer)
+        if self.keeper.deferred or self.keeper.writing_large():
+            return {"status": "ok", "pending": True, "stale": [], "run": []}
+        try:
+            cells = self.check(content.get("cells"))
+        except (Refusal, Closed) as error:
+            return {"status": "error", "ename": type(error).__name__, "evalue": str(error), "traceback": []}
+        self.client_cells, self.client_time = content["cells"], time.time()
+        return {"status": "ok", "pending": False, "run": [cell.id for cell in cells if cell.must_run],
+                "stale": [{"id": c.id, "cause": c.cause, "reason": c.reason} for c in cells if c.cause]}
+
+    def read_notebook(self, name: str | None) -> tuple[list[dict[str, Any]], str]:
+        """Returns the newest known code cells and a description of where they come from."""
+        session = os.environ.get("JPY_SESSION_NAME", "")
+        folder = self.shell.user_ns.get("_dh", ["."])[0]
+        path = Path(name or (session if os.path.isabs(session) else Path(folder, Path(session).name)))
+        if not name and self.client_time > (path.stat().st_mtime if path.is_file() else 0):
+            return self.client_cells, "the open notebook"
+        try:
+            cells = json.loads(path.read_bytes())["cells"]
+            return [{"id": "", **c} for c in cells if c["cell_type"] == "code"], f"{path.name} as last saved"
+        except OSError as error:
+            raise Refusal(f"cannot read {path}: {error.strerror}; use %reitos stale NOTEBOOK") from None
+        except (ValueError, KeyError, TypeError, RecursionError) as error:
+            raise Refusal(f"{path} is not a valid version 4 notebook: {error}") from None
+
+    def print_report(self, notebook: str | None) -> None:
+        entries, origin = self.read_notebook(notebook)
+        cells = self.check(entries)
+        print(f"Stale cells in {origin}: {sum(bool(cell.cause) for cell in cells)} of {len(cells)}.")
+        rows = [(f"[{cell.count or ' '}]", cell.source.strip().splitlines()[0][:40],
+                 cell.reason or "follows a cell that must run") for cell in cells if cell.cause or cell.must_run]
+        if rows:
+            magics.table(rows, ("CELL", "SOURCE", "REASON"))
+
+
+@functools.cache
+def for_kernel(keeper: Any) -> StaleCells:
+    return StaleCells(keeper)
