@@ -45,6 +45,7 @@ struct home {
     struct round *round; /* at work; NULL: none */
     struct loop_timer *timer;
     int again;
+    int64_t previous_scan_us;
     int64_t lost_us; /* since when nobody has what is published; 0: somebody does */
     struct list waiters;
     char trouble[ERR_MSG_MAX];
@@ -56,6 +57,7 @@ struct round {
     struct store_batch *batch;
     struct folder *mine;
     struct chunk_id base, head, now; /* now: what the disk is */
+    uint64_t revision;               /* of the record that named `head` */
     int late;                        /* the disk has changed meanwhile */
     int more;                        /* what is on the disk now is still to be published */
     int64_t begin_us, took_us;
@@ -103,7 +105,9 @@ static void say_trouble(struct home *h, const struct err *e)
 /* How long until the next one, in milliseconds. */
 static int64_t pause_after(const struct round *r)
 {
-    int64_t rest = r->took_us / 1000 * SHARE;
+    /* One slow scan (a large new file, a busy disk, a stall) must not suspend scans for minutes. */
+    int64_t scan_us = r->took_us < r->h->previous_scan_us ? r->took_us : r->h->previous_scan_us;
+    int64_t rest = scan_us / 1000 * SHARE;
     if (r->e.code)
         return RETRY_MS;
     if (r->more || !list_empty(&r->h->waiters))
@@ -131,6 +135,7 @@ static void round_end(struct round *r)
             waiter_end(w);
     }
     plan(h, pause_after(r));
+    h->previous_scan_us = r->took_us;
     h->again = 0;
     free(r);
 }
@@ -254,9 +259,11 @@ static void on_spread(void *arg, const struct err *e)
         return;
     }
     autojson json_t *record = json_pack("{s:s,s:s,s:s}", "root", chunk_id_text(&r->now, id),
-                                        "before", chunk_id_text(&h->head, before), "node", h->name);
+                                        "before", chunk_id_text(&r->head, before), "node", h->name);
     autofree char *text = json_text(record);
-    meta_put(h->n->conf.meta, KEY, text, strlen(text), h->revision, on_published, r);
+    /* The watch may have advanced h->revision during replication. Comparing against that would
+     * overwrite changes that this round has not merged. */
+    meta_put(h->n->conf.meta, KEY, text, strlen(text), r->revision, on_published, r);
 }
 
 /* ---- merging ---- */
@@ -344,10 +351,12 @@ static void scan(void *arg)
     struct round *r = arg;
     struct folder_conf c = conf_of(r);
     r->begin_us = sys.mono_us();
-    if (folder_scan(&c, r->h->seen, &r->base, &r->mine, &r->e) >= 0 &&
-        folder_put(r->batch, r->mine, &r->now, &r->e) >= 0 && !chunk_id_equal(&r->now, &r->base))
-        IGNORE_RESULT(store_sync(r->batch, &r->e)); /* r->e has it */
+    int changed = folder_scan(&c, r->h->seen, &r->base, &r->mine, &r->e) >= 0 &&
+                  folder_put(r->batch, r->mine, &r->now, &r->e) >= 0 &&
+                  !chunk_id_equal(&r->now, &r->base);
     r->took_us = sys.mono_us() - r->begin_us;
+    if (changed)
+        IGNORE_RESULT(store_sync(r->batch, &r->e)); /* r->e has it */
 }
 
 static void scanned(void *arg)
@@ -362,6 +371,7 @@ static void scanned(void *arg)
     if (!goes_on(r))
         return;
     r->head = h->head;
+    r->revision = h->revision;
     int is_head = chunk_id_equal(&r->now, &h->head);
     int is_safe = is_head && (strcmp(h->writer, h->name) != 0 || chunk_id_equal(&r->now, &h->base));
     if (is_safe)

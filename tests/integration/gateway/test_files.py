@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster
+from jupyter_ws import Server
 from live_notebook import Notebook
 
 pytestmark = pytest.mark.serial
@@ -23,7 +24,10 @@ def disk(d, name):
 
 
 def content(path):
-    return path.read_text() if path.exists() else None
+    try:
+        return path.read_text()
+    except FileNotFoundError:
+        return None
 
 
 def same(c, name, text):
@@ -89,6 +93,18 @@ def test_both_have_changed_it(three):
     same(three, "both.txt", "of a")
     kept = three.until(lambda: list(Path(three.nodes[2].disk).glob("both (n1 *).txt")))
     assert [p.read_text() for p in kept] == ["of b"]
+
+
+def test_concurrent_changes_to_different_files_are_all_kept(three):
+    """A node must not publish over a change that arrived while it was replicating its own."""
+    servers = [Server(d.url, d.token) for d in three.nodes]
+    for turn in range(5):
+        names = [f"concurrent-{turn}-{i}.txt" for i in range(len(servers))]
+        for server, name in zip(servers, names):
+            model = {"type": "file", "format": "text", "content": name}
+            assert server.api("PUT", f"api/contents/{name}", model).ok
+        for name in names:
+            same(three, name, name)
 
 
 @pytest.mark.extended
