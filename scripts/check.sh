@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 quick_stages="setup lint unit integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-pythons"
+    extended-e2e extended-pythons"
 other_pythons="3.10 3.12 3.14"
 results=build/check
 # Most tests spend about half of their time waiting.
@@ -166,6 +166,11 @@ stage_extended_integration() {
 
 stage_extended_serial() {
     run_pytest "$stage" -m "extended and serial"
+}
+
+stage_extended_e2e() {
+    cd tests/e2e
+    node --test --test-concurrency=2 extended/*.test.mjs
 }
 
 stage_extended_pythons() {

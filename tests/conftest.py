@@ -52,6 +52,8 @@ def daemon_factory():
     made = []
 
     def make(start=True, **options):
+        # Preloading pandas doubles the start-up time. The `daemon` fixture covers the default.
+        options["env"] = {"REITOS_PRELOAD": "json", **(options.get("env") or {})}
         d = Daemon(**options)
         made.append(d)
         return d.start() if start else d
@@ -67,7 +69,7 @@ def cluster():
     made = []
 
     def make(*args, **options):
-        made.append(Cluster(*args, **options))
+        made.append(Cluster(*args, **{"preload": "json", **options}))
         return made[-1].start()
 
     yield make

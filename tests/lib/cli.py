@@ -24,6 +24,7 @@ class Cli:
                     if not k.startswith(("REITOS_", "JUPYTER_", "JPY_", "XDG_"))}
         self.env.update(HOME=str(self.home), IPYTHONDIR=str(self.home / "ipython"),
                         REITOS_DATA=str(self.data), REITOS_PYTHON=str(PYTHON), REITOS_SPARES="0",
+                        REITOS_PRELOAD="json",  # pandas would double the start-up time
                         JUPYTER_DATA_DIR=str(self.home / "jupyter"),
                         JUPYTER_RUNTIME_DIR=str(self.home / "runtime"))
 
