@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "state/forget_inputs.h"
 #include "state/rec.h"
 #include "state/tree.h"
 #include "state/tree_bytes.h"
@@ -203,14 +204,26 @@ static int keep_entry(const struct state_forget *f, struct store *s, struct stor
     size_t i, at = p->nrefs;
     json_t *buffer;
     move_ref(p, o);
-    if (f->sources && json_get_int(o, "kind", 0) == STATE_SEG_AMBIENT && p->nrefs > at) {
+    int has_inputs = f->sources && json_get_int(o, "kind", 0) == STATE_SEG_AMBIENT;
+    if (has_inputs && p->nrefs > at) {
         uint64_t len = (uint64_t)json_get_int(o, "len", 0);
         int rc = forget_inputs(f, s, b, len, &p->refs[at], e);
         if (rc < 0)
             return rc;
         p->changed |= rc;
     }
-    json_array_foreach(json_object_get(o, "buffers"), i, buffer) move_ref(p, buffer);
+    json_array_foreach(json_object_get(o, "buffers"), i, buffer)
+    {
+        at = p->nrefs;
+        move_ref(p, buffer);
+        if (!has_inputs || p->nrefs == at)
+            continue;
+        uint64_t len = (uint64_t)json_get_int(buffer, "len", 0);
+        int rc = state_forget_archived_inputs(b, f->name, len, &p->refs[at], e);
+        if (rc < 0)
+            return rc;
+        p->changed |= rc;
+    }
     return json_array_append(p->names, o);
 }
 

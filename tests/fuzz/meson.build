@@ -6,6 +6,7 @@ fuzz_targets = {
   'frame': wire,
   'gate': lease,
   'http_query': http,
+  'input_archive': state,
   'jmsg': wire,
   'jscan': wire,
   'json': wire,

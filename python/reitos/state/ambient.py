@@ -29,8 +29,8 @@ import threading
 import time
 import warnings
 
-from reitos.state import (cell_files, cuda_random, jax_parts, modules, names, settings, tensors, torch_options,
-                          traits)
+from reitos.state import (cell_files, cuda_random, input_history, jax_parts, modules, names, settings, tensors,
+                          torch_options, traits)
 from reitos.state.errors import capture_errors, capture_setting
 from reitos.state.mark import import_module
 from reitos.state.save import class_name, find
@@ -268,7 +268,7 @@ def mentioned(modules, shell):
     modules = listed(modules)
     if shell is None:
         return modules
-    words = set(re.findall(r"\w+", "\n".join(shell["in"])))
+    words = set(re.findall(r"\w+", "\n".join(input_history.read(shell))))
     return [name for name in modules if words.issuperset(name.split(".")[1:])]
 
 
@@ -696,7 +696,8 @@ def capture_shell(shell):
             "folders": ([*map(str, shell.user_ns.get("_dh", ()))], [*map(str, shell.dir_stack)]),
             "failed": hasattr(sys, "last_traceback"),
             "files": cell_files.capture(shell),
-            "count": shell.execution_count, "last": last, "in": list(shell.user_ns.get("_ih", ()))}
+            "count": shell.execution_count, "last": last,
+            **input_history.capture(list(shell.user_ns.get("_ih", ())))}
 
 
 def number_inputs(shell, last, source):
@@ -736,7 +737,7 @@ def explain_debug(shell):
 
 
 def restore_shell(state, shell):
-    ns = shell.user_ns
+    ns, state = shell.user_ns, {**state, "in": input_history.read(state)}
     if state.get("failed") and not hasattr(sys, "last_traceback"):
         explain_debug(shell)
     ns["_ih"][:] = shell.history_manager.input_hist_raw[:] = state["in"]

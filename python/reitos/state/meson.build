@@ -11,6 +11,7 @@ state_files = files(
   'hooks.py',
   'host_memory.py',
   'idle.py',
+  'input_history.py',
   'kernel.py',
   'late.py',
   'link.py',

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import json
 import os
 import re
 import sqlite3
@@ -130,6 +131,24 @@ def test_sources(nb):
         "1 2 3 False []"
     nb.server.stop_kernel(nb.kid)
     assert not found(nb.d.data, SMALL)
+
+
+def test_archived_inputs_are_restored_and_erased(nb):
+    cells = [f"key = '{SMALL}'", "a = 1  # " + "é" * 9000, "b = 2", "c = 3  # " + "x" * 9000, "d = 4"]
+    show_inputs = "import json; print(json.dumps(In[1:6]))"
+    run(nb, *cells)
+    nb.kill(nb.pid())
+    assert json.loads(nb.text(show_inputs)) == cells
+    assert found(nb.d.data + "/store", "RTINPUT")
+    nb.run("%reitos forget key --sources")
+    nb.run("e = 5")
+    nb.calm()
+    assert not found(nb.d.data + "/store", SMALL)
+    nb.run("%reitos checkout 5")
+    nb.calm()
+    nb.kill(nb.pid())
+    assert [source.strip() for source in json.loads(nb.text(show_inputs))] == ["", *cells[1:]]
+    assert "no errors" in cli(nb, "store", "verify")
 
 
 def test_names_that_share_objects(nb):
