@@ -57,9 +57,9 @@ static json_t *opened(const struct agreement *g, const struct meta_kv *kv)
     if (json_parse(kv->value, kv->len, &v, NULL) < 0)
         return NULL;
     const char *shown = json_get_str(v, "sealed", NULL);
-    if (!shown)
+    if (!shown && !g->seals) /* with a secret, write access to etcd must not yield a login */
         return json_incref(v);
-    if (!g->seals || base64_decode(shown, strlen(shown), &sealed) < 0 ||
+    if (!shown || !g->seals || base64_decode(shown, strlen(shown), &sealed) < 0 ||
         crypto_open(g->key, sealed.data, sealed.len, &text) < 0 ||
         json_parse(buf_str(&text), text.len, &inner, NULL) < 0) {
         log_error("cannot decrypt the cluster's login secrets: the node key is outdated or belongs "

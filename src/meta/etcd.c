@@ -8,9 +8,11 @@
  */
 #include "meta/etcd_own.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "base/crypto.h"
@@ -20,12 +22,15 @@
 
 #define OP_MS 6000
 #define FIRST_MS 250    /* of an attempt, at least: a member on a lost host never answers */
-#define ATTEMPT_MS 1200 /* at most: one whose leader is gone is silent for seconds */
+#define ATTEMPT_MS 1200 /* of a first one: a member whose leader is gone is silent for seconds */
 #define REST_US 2000000 /* until a silent member is asked again, where there are others */
 #define PAUSE_MS 50
+#define LOGIN_RETRY_US 500000 /* after a refusal: checking a password is expensive for etcd */
 #define RUNNING_MAX 16
 #define WINDOW 64 /* operations that are looked at for one that may begin */
 #define PAGE 1000 /* records of one answer */
+
+enum { GRPC_CANCELLED = 1, GRPC_UNKNOWN = 2, GRPC_DEADLINE_EXCEEDED = 4, GRPC_UNAVAILABLE = 14 };
 
 struct op {
     struct list link;
@@ -42,7 +47,9 @@ struct op {
     int doubt;  /* an attempt may have written */
     int silent; /* attempts that were waited for in vain */
     int64_t until_us, asked_us;
-    size_t member; /* that was asked last */
+    size_t member;   /* that was asked last */
+    bool logging_in; /* the current attempt requests a token */
+    uint64_t token_generation;
     struct loop_timer *pause;
     struct meta_kv *kv;
     size_t nkv;
@@ -55,7 +62,7 @@ uint64_t etcd_number(const json_t *o, const char *key)
     return strtoull(json_get_str(o, key, "0"), NULL, 10);
 }
 
-static json_t *bytes(const void *data, size_t len)
+json_t *etcd_bytes(const void *data, size_t len)
 {
     autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
     if (base64_encode(data, len, &b) < 0)
@@ -66,7 +73,7 @@ static json_t *bytes(const void *data, size_t len)
 json_t *etcd_text(const struct etcd *m, const char *key)
 {
     autofree char *whole = xasprintf("%s%s", m->prefix, key);
-    return bytes(whole, strlen(whole));
+    return etcd_bytes(whole, strlen(whole));
 }
 
 json_t *etcd_end(const struct etcd *m, const char *prefix)
@@ -74,7 +81,7 @@ json_t *etcd_end(const struct etcd *m, const char *prefix)
     autofree char *whole = xasprintf("%s%s", m->prefix, prefix);
     size_t n = strlen(whole);
     whole[n - 1]++; /* no byte of UTF-8 is 0xff */
-    return bytes(whole, n);
+    return etcd_bytes(whole, n);
 }
 
 int etcd_kv(const struct etcd *m, const json_t *from, int deleted, struct meta_kv *ret)
@@ -128,8 +135,8 @@ struct httpc_job *etcd_ask(struct etcd *m, const char *path, json_t *body, int t
                            httpc_cb cb, void (*more)(void *arg, struct buf *body), void *arg)
 {
     /* a member that has lost the others is to say so, and not to wait for them */
-    static const char *const headers[] = {"Content-Type: application/json",
-                                          "Grpc-Metadata-hasleader: true", NULL};
+    const char *const headers[] = {"Content-Type: application/json",
+                                   "Grpc-Metadata-hasleader: true", m->login.header, NULL};
     autofree char *url = xasprintf("%s/v3/%s", m->members[m->at], path), *text = json_text(body);
     json_decref(body);
     struct httpc_request q = {.url = url,
@@ -137,6 +144,7 @@ struct httpc_job *etcd_ask(struct etcd *m, const char *path, json_t *body, int t
                               .body = text,
                               .body_len = strlen(text),
                               .timeout_ms = timeout_ms,
+                              .direct = 1,
                               .tls = &m->tls};
     return httpc_start(m->http, &q, cb, more, arg);
 }
@@ -217,14 +225,37 @@ static void on_pause(void *arg)
     attempt(op);
 }
 
+static void on_login_wait(void *arg)
+{
+    struct op *op = arg;
+    if (sys.mono_us() < op->until_us)
+        on_pause(op);
+    else
+        op_end(op, op->doubt ? META_UNKNOWN : ERR_UNAVAILABLE);
+}
+
+/* Keeps a token that another operation has obtained since this one was sent. */
+static void discard_token(const struct op *op)
+{
+    if (op->token_generation == op->m->login.generation)
+        free(STEAL(op->m->login.header));
+}
+
+static void retry_later(struct op *op)
+{
+    if (sys.mono_us() < op->until_us) {
+        op->pause = loop_timer_start(op->m->base.loop, PAUSE_MS, 0, on_pause, op);
+        return;
+    }
+    discard_token(op); /* some versions answer a stale token by closing the connection */
+    op_end(op, op->doubt ? META_UNKNOWN : ERR_UNAVAILABLE);
+}
+
 static void try_again(struct op *op, const char *why, int doubt)
 {
-    op->doubt |= doubt && op->changes;
+    op->doubt |= doubt && op->changes && !op->logging_in;
     etcd_leave(op->m, op->member, why);
-    if (sys.mono_us() >= op->until_us)
-        op_end(op, op->doubt ? META_UNKNOWN : ERR_UNAVAILABLE);
-    else
-        op->pause = loop_timer_start(op->m->base.loop, PAUSE_MS, 0, on_pause, op);
+    retry_later(op);
 }
 
 /* ---- answers ---- */
@@ -298,25 +329,69 @@ static int refusal(int code, const char *why)
 {
     if (code == 8 && strstr(why, "space"))
         return ERR_FULL;
-    if (code == 7 || code == 16)
+    if (code == 7 || code == 16 || strstr(why, "authentication is required"))
         return ERR_DENIED;
-    return strstr(why, "too many operations") || strstr(why, "too large") ? ERR_TOO_LARGE
-                                                                          : ERR_PROTOCOL;
+    return strstr(why, "too many operations") || strstr(why, "too large") ||
+                   strstr(why, "larger than max")
+               ? ERR_TOO_LARGE
+               : ERR_PROTOCOL;
 }
 
-static void take_refusal(struct op *op, const json_t *answer, int status)
+char *etcd_error_message(const struct httpc_response *r, const json_t *body)
 {
-    int code = (int)json_get_int(answer, "code", 14);
-    const char *why =
-        json_get_str(answer, "error",
-                     status == 404 ? "the JSON gateway is disabled; set enable-grpc-gateway to true"
-                                   : "no response");
-    if (!answer || status >= 502 || code == 14 || code == 4 || code == 1 || code == 2) {
+    const char *message = json_get_str(body, "message", json_get_str(body, "error", NULL));
+    if (message && strstr(message, "user name is empty"))
+        return xstrdup("authentication is required; add user= and password-file= to --meta");
+    if (message)
+        return xstrdup(message);
+    if (r->status == 404)
+        return xstrdup("the JSON gateway is disabled; set enable-grpc-gateway to true");
+    if (strstr(buf_str(&r->body), "CommonName"))
+        return xstrdup("with authentication enabled, the client certificate must have no common "
+                       "name; use user= and password-file= in --meta");
+    return xasprintf("unexpected response with HTTP status %d", r->status);
+}
+
+bool etcd_error_is_transient(const json_t *body)
+{
+    int64_t code = json_get_int(body, "code", GRPC_UNAVAILABLE);
+    return code == GRPC_UNAVAILABLE || code == GRPC_DEADLINE_EXCEEDED || code == GRPC_CANCELLED ||
+           code == GRPC_UNKNOWN;
+}
+
+static void take_refusal(struct op *op, const json_t *answer, const struct httpc_response *r)
+{
+    struct etcd *m = op->m;
+    autofree char *why = etcd_error_message(r, answer);
+    if (m->login.user && etcd_token_rejected(why)) {
+        discard_token(op);
+        retry_later(op);
+        return;
+    }
+    if (r->status >= 502 || etcd_error_is_transient(answer)) {
         try_again(op, why, 1);
         return;
     }
-    log_warn("etcd rejected a request", "reason", why, NULL);
-    op_end(op, refusal(code, why));
+    int rc = op->logging_in ? ERR_DENIED : refusal((int)json_get_int(answer, "code", 0), why);
+    if (op->logging_in)
+        m->login.retry_us = sys.mono_us() + LOGIN_RETRY_US;
+    if (rc == ERR_DENIED) /* lasts until an operator acts, so `reitos nodes` must show it */
+        etcd_leave(m, op->member, why);
+    else
+        log_warn("etcd rejected a request", "reason", why, NULL);
+    op_end(op, rc == ERR_DENIED && op->doubt ? META_UNKNOWN : rc);
+}
+
+static void take_token(struct op *op, const json_t *answer)
+{
+    struct etcd_login *login = &op->m->login;
+    assert(!login->header);
+    login->header = etcd_token_header(answer);
+    login->generation++;
+    if (login->header)
+        attempt(op);
+    else
+        try_again(op, "the login response has no token", 0);
 }
 
 static void answered(const struct op *op)
@@ -331,6 +406,8 @@ static void on_answer(void *arg, const struct err *e, struct httpc_response *r)
 {
     struct op *op = arg;
     autojson json_t *answer = NULL;
+    if (op->logging_in)
+        op->m->login.pending = false;
     if (e && e->code == ERR_TIMEOUT) {
         op->silent++;
         op->m->silent_us[op->member] = sys.mono_us();
@@ -341,7 +418,11 @@ static void on_answer(void *arg, const struct err *e, struct httpc_response *r)
     }
     int rc = json_parse(buf_str(&r->body), r->body.len, &answer, NULL);
     if (rc < 0 || r->status != 200) {
-        take_refusal(op, answer, r->status);
+        take_refusal(op, answer, r);
+        return;
+    }
+    if (op->logging_in) {
+        take_token(op, answer);
         return;
     }
     answered(op);
@@ -360,7 +441,7 @@ static json_t *range_request(const struct op *op)
     json_t *q = json_object();
     if (op->nkv) { /* the next page begins behind the last key */
         autofree char *last = xasprintf("%s%s", op->m->prefix, op->kv[op->nkv - 1].key);
-        json_object_set_new(q, "key", bytes(last, strlen(last) + 1));
+        json_object_set_new(q, "key", etcd_bytes(last, strlen(last) + 1));
     } else {
         json_object_set_new(q, "key", etcd_text(op->m, op->key));
     }
@@ -383,7 +464,7 @@ static json_t *txn_request(const struct op *op)
                                                      "MOD", "result", "EQUAL", "mod_revision",
                                                      (json_int_t)c->if_revision));
         json_t *change = c->value ? json_pack("{s:{s:O,s:o}}", "request_put", "key", key, "value",
-                                              bytes(c->value, c->len))
+                                              etcd_bytes(c->value, c->len))
                                   : json_pack("{s:{s:O}}", "request_delete_range", "key", key);
         json_array_append_new(success, change);
         if (op->doubt)
@@ -396,20 +477,32 @@ static json_t *txn_request(const struct op *op)
 /* An etcd that is slow, as its disk may be, is not asked twice for all that it does. */
 static int patience(const struct op *op)
 {
-    int ms = 3 * op->m->took_ms[!op->key];
-    ms = ms > FIRST_MS ? ms : FIRST_MS;
-    for (int i = 0; i < op->silent && ms < ATTEMPT_MS; i++)
+    int took = op->m->took_ms[!op->key];
+    int ms = MAX(MAX(FIRST_MS, MIN(3 * took, ATTEMPT_MS)), took + took / 2);
+    for (int i = 0; i < op->silent && ms < OP_MS; i++)
         ms *= 2;
-    return ms < ATTEMPT_MS ? ms : ATTEMPT_MS;
+    int left = (int)((op->until_us - sys.mono_us()) / 1000);
+    return MIN(ms, MAX(left, 0) + ATTEMPT_MS);
 }
 
+/* Without a token, one operation logs in and the others wait for it. */
 static void attempt(struct op *op)
 {
+    struct etcd_login *login = &op->m->login;
     int ms = patience(op);
     op->member = op->m->at;
     op->asked_us = sys.mono_us();
-    etcd_ask(op->m, op->key ? "kv/range" : "kv/txn", op->key ? range_request(op) : txn_request(op),
-             ms, on_answer, NULL, op);
+    op->token_generation = login->generation;
+    op->logging_in = login->user && !login->header;
+    if (!op->logging_in) {
+        etcd_ask(op->m, op->key ? "kv/range" : "kv/txn",
+                 op->key ? range_request(op) : txn_request(op), ms, on_answer, NULL, op);
+    } else if (login->pending || op->asked_us < login->retry_us) {
+        op->pause = loop_timer_start(op->m->base.loop, PAUSE_MS, 0, on_login_wait, op);
+    } else {
+        login->pending = true;
+        etcd_ask(op->m, "auth/authenticate", etcd_login_request(op->m), ms, on_answer, NULL, op);
+    }
 }
 
 static struct op *enqueue(struct etcd *m, meta_cb cb, void *arg)
@@ -472,6 +565,9 @@ static void etcd_close(struct meta *meta)
         free(m->members[i]);
     for (size_t i = 0; i < COUNTOF(m->tls_files); i++)
         free(m->tls_files[i]);
+    json_decref(m->login.user);
+    json_decref(m->login.password);
+    free(m->login.header);
     free(m->members);
     free(m->silent_us);
     free(m->prefix);
@@ -482,6 +578,13 @@ static void etcd_close(struct meta *meta)
 static int take_option(struct etcd *m, char *text, struct err *e)
 {
     static const char *const names[] = {"ca=", "cert=", "key="};
+    if (!strncmp(text, "password-file=", 14))
+        return etcd_read_password(text + 14, &m->login.password, e);
+    if (!strncmp(text, "user=", 5)) {
+        json_decref(m->login.user);
+        m->login.user = json_string(text + 5);
+        return 0;
+    }
     for (size_t i = 0; i < COUNTOF(names); i++) {
         size_t n = strlen(names[i]);
         if (!strncmp(text, names[i], n)) {
@@ -492,7 +595,9 @@ static int take_option(struct etcd *m, char *text, struct err *e)
                        : 0;
         }
     }
-    return err_set(e, ERR_CONFIG, "metadata store: %s is neither ca=, cert= nor key=", text);
+    return err_set(e, ERR_CONFIG,
+                   "metadata store: %.*s is neither ca=, cert=, key=, user= nor password-file=",
+                   (int)strcspn(text, "="), text);
 }
 
 /* Cuts the next word off the front of *text; NULL: there is none. */
@@ -517,6 +622,9 @@ static int parse(struct etcd *m, char *text, struct err *e)
     m->tls = (struct httpc_tls){m->tls_files[0], m->tls_files[1], m->tls_files[2]};
     if (!m->tls.cert != !m->tls.key)
         return err_set(e, ERR_CONFIG, "metadata store: cert= and key= must be set together");
+    if (!m->login.user != !m->login.password)
+        return err_set(e, ERR_CONFIG,
+                       "metadata store: user= and password-file= must be set together");
     char *prefix = strchr(text, '/');
     if (prefix)
         *prefix++ = '\0';

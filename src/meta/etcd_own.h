@@ -1,16 +1,27 @@
-/* Shared by etcd.c (members, gets, transactions) and etcd_watch.c. */
+/* Shared by etcd.c (members, gets, transactions) and the other etcd_*.c files. */
 #ifndef REITOS_META_ETCD_OWN_H
 #define REITOS_META_ETCD_OWN_H
+
+#include <stdbool.h>
 
 #include "base/json.h"
 #include "base/list.h"
 #include "meta/meta_own.h"
 #include "wire/httpc.h"
 
+struct etcd_login {
+    json_t *user, *password; /* strings; NULL without authentication */
+    char *header;            /* "Authorization: TOKEN"; NULL while logged out */
+    uint64_t generation;     /* counts tokens */
+    bool pending;            /* a login request is in flight */
+    int64_t retry_us;        /* monotonic; no login before this time */
+};
+
 struct etcd {
     struct meta base;
     struct httpc *http;
     struct httpc_tls tls;
+    struct etcd_login login;
     char **members;     /* "http://HOST:PORT" */
     int64_t *silent_us; /* of each: when it was waited for in vain */
     int took_ms[2];     /* reads, writes: what they take, of late */
@@ -35,6 +46,18 @@ json_t *etcd_end(const struct etcd *m, const char *prefix); /* the key after all
 /* One of etcd's records, for meta_kv_free(). `deleted`: without value. */
 int etcd_kv(const struct etcd *m, const json_t *from, int deleted, struct meta_kv *ret) WARN_UNUSED;
 uint64_t etcd_number(const json_t *o, const char *key); /* etcd writes them as text */
+
+json_t *etcd_bytes(const void *data, size_t len); /* base64 */
+
+/* For a failed request. `body` is NULL if the response is not JSON. The caller frees the text. */
+char *etcd_error_message(const struct httpc_response *r, const json_t *body);
+bool etcd_error_is_transient(const json_t *body);
+
+/* Replaces *ret with the password in a file, without surrounding white space. */
+int etcd_read_password(const char *path, json_t **ret, struct err *e) WARN_UNUSED;
+json_t *etcd_login_request(const struct etcd *m);
+char *etcd_token_header(const json_t *response); /* heap; NULL if it has no usable token */
+bool etcd_token_rejected(const char *message);   /* whether a new login resolves this error */
 
 struct meta_watch *etcd_watch(struct meta *meta, const char *prefix, meta_watch_cb cb, void *arg);
 

@@ -101,7 +101,8 @@ static int take_line(struct watch *w, const char *line, size_t len)
         return 1;
     const json_t *result = json_object_get(answer, "result");
     if (!result || json_get_bool(result, "canceled", 0)) {
-        if (etcd_number(result, "compact_revision"))
+        /* Listing again also renews an expired token. */
+        if (etcd_number(result, "compact_revision") || w->m->login.user)
             w->revision = 0;
         return 1;
     }
@@ -159,6 +160,8 @@ static void on_end(void *arg, const struct err *e, struct httpc_response *r)
     struct watch *w = arg;
     (void)r;
     w->job = NULL;
+    if (w->m->login.user) /* as in take_line() */
+        w->revision = 0;
     etcd_leave(w->m, w->member, e ? e->msg : "the watch stream closed");
     if (!w->timer)
         later(w, AGAIN_MS, w->revision ? follow : relist);

@@ -32,7 +32,8 @@ typedef void (*meta_cb)(void *arg, int rc, const struct meta_kv *kv, size_t n);
 
 /* `url`: "sqlite:PATH", or "etcd://HOST:PORT[,HOST:PORT...][/PREFIX][?ca=FILE&cert=FILE&key=FILE]":
  * the members of a cluster, a word in front of all keys ("reitos"), and with `ca` over TLS. They
- * are to allow 10,000 operations in a transaction (--max-txn-ops). */
+ * are to allow 10,000 operations in a transaction (--max-txn-ops). The options user=NAME and
+ * password-file=FILE select password authentication. */
 int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e) WARN_UNUSED;
 void meta_close(struct meta *m); /* waits for pending operations */
 /* Why records cannot be read or written now, NULL when they can as far as is known. Borrowed. */

@@ -127,7 +127,7 @@ static void set_options(struct httpc_easy *h, const struct httpc_request *q, int
     curl.easy_setopt(c, CURLOPT_HTTPHEADER, h->headers);
     if (q->unix_socket)
         curl.easy_setopt(c, CURLOPT_UNIX_SOCKET_PATH, q->unix_socket);
-    if (q->unix_socket || q->own)
+    if (q->unix_socket || q->own || q->direct)
         curl.easy_setopt(c, CURLOPT_NOPROXY, "*");
     set_tls(c, q);
     set_method(c, q, copy);

@@ -33,6 +33,7 @@ struct httpc_request {
     size_t max_body;         /* of the answer; 0: HTTPC_BODY_MAX */
     int own;                 /* a daemon of ours on this machine, whose certificate is made for
                               * another name: it is not checked, and no proxy is used */
+    int direct;              /* ignore http_proxy and https_proxy */
     const struct httpc_tls *tls;
 };
 
