@@ -404,6 +404,11 @@ paths:
   /reitos/api/nodes/{name}/drain:
     parameters:
       - {name: name, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "List the kernels that remain on a draining node"
+      responses:
+        "200": {description: "node, draining, kernels; each kernel has id, path and the reason why it has not migrated"}
+        "404": {description: "the node is unknown or down"}
     post:
       summary: "Migrate all kernels off a node and start none there; on: false returns it to service"
       requestBody:

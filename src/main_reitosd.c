@@ -32,6 +32,7 @@
 #include "gateway/notebooks/merge.h"
 #include "gateway/terminals/terminals.h"
 #include "meta/meta.h"
+#include "node/node.h"
 #include "node/timeouts.h"
 
 #define INFO_MAX ((size_t)1 << 16)
@@ -291,6 +292,8 @@ static int announce(struct daemon *d, struct err *e)
     autojson json_t *info =
         json_pack("{s:s,s:s,s:i,s:s,s:s}", "url", url, "token", token, "pid", (int)getpid(),
                   "started", sys_time_iso(d->gw.started_us, started), "root", d->gw.root.path);
+    if (cluster_node(&d->gw))
+        json_object_set_new(info, "node", json_string(node_name(cluster_node(&d->gw))));
     autofree char *text = json_text(info);
     autofree char *path = xasprintf("%s/run/reitosd.json", d->gw.data);
     autofree char *served = xasprintf("%s/served", d->gw.data); /* stays, for reitos log */

@@ -721,7 +721,13 @@ static void check_stall(struct gw *gw)
     node_wake(gw->cluster->node);
 }
 
+static const char *local_node(const struct gw *gw)
+{
+    return node_name(gw->cluster->node);
+}
+
 static const struct cluster_ops multi_host_ops = {
+    .local_node = local_node,
     .follow_journal = cluster_listen,
     .kernel_leaving = cluster_leave,
     .journal_grown = cluster_grown,

@@ -20,6 +20,7 @@
 struct draining {
     struct gw *gw;
     struct loop_timer *look, *late;
+    json_t *failures; /* {kernel ID: why its last migration failed} */
     int64_t began_us;
     void (*retired)(void *arg); /* NULL: the node stays */
     void *arg;
@@ -65,7 +66,9 @@ static int any_leaves(const struct gw *gw)
 
 static void on_moved(void *arg, const char *kid, const struct err *e)
 {
-    (void)arg;
+    const struct gw *gw = arg;
+    if (e && gw->drain)
+        json_object_set_new(gw->drain->failures, kid, json_string(e->msg));
     if (e)
         log_info("cannot migrate kernel yet; retrying", "kernel", kid, "reason", e->msg, NULL);
 }
@@ -95,7 +98,7 @@ static void look(void *arg)
     int taken = cluster_roomiest(gw, NULL) != NULL;
     while (taken && (k = next(gw, d->retired ? d->began_us : sys.mono_us() - AGAIN_US))) {
         k->tried_us = sys.mono_us();
-        move_kernel(k, NULL, d->retired ? RETIRE_MS / 1000 : MOVE_S, on_moved, NULL);
+        move_kernel(k, NULL, d->retired ? RETIRE_MS / 1000 : MOVE_S, on_moved, gw);
     }
     if (d->retired && (!taken || !any_leaves(gw)))
         retire_end(d);
@@ -108,6 +111,7 @@ static struct draining *drain(struct gw *gw)
         return gw->drain;
     gw->drain = xcalloc(1, sizeof *gw->drain);
     gw->drain->gw = gw;
+    gw->drain->failures = json_object();
     gw->drain->look = loop_timer_start(gw->loop, 0, LOOK_MS, look, gw->drain);
     return gw->drain;
 }
@@ -127,6 +131,7 @@ void drain_stop(struct gw *gw)
         return;
     loop_timer_stop(gw->drain->look);
     loop_timer_stop(gw->drain->late);
+    json_decref(gw->drain->failures);
     free(gw->drain);
     gw->drain = NULL;
 }
@@ -149,7 +154,38 @@ static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
     http_reply_err(r, &e);
 }
 
+static const char *blocking_reason(const struct kernel *k)
+{
+    if (!cluster_roomiest(k->gw, NULL))
+        return "no other node accepts kernels";
+    if (is_busy(k))
+        return "a cell is running";
+    return json_get_str(k->gw->drain->failures, k->id, "migrating");
+}
+
+static void get_drain(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    if (!gw->cluster || strcmp(p[0], node_name(cluster_node(gw))) != 0) {
+        http_reply_status(r, 404, "the node is unknown or down; see `reitos nodes`");
+        return;
+    }
+    json_t *kernels = json_array();
+    list_foreach(it, kernels_list(gw))
+    {
+        const struct kernel *k = container_of(it, struct kernel, link);
+        if (k->host->name || !gw->drain)
+            continue;
+        const char *path = shimc_notebook(json_object_get(k->model, "annotation"));
+        json_array_append_new(kernels, json_pack("{s:s,s:s,s:s}", "id", k->id, "path", path,
+                                                 "reason", blocking_reason(k)));
+    }
+    http_reply_json(
+        r, 200,
+        json_pack("{s:s,s:b,s:o}", "node", p[0], "draining", gw->draining, "kernels", kernels));
+}
+
 const struct route drain_routes[] = {
+    {METHOD(GET), "reitos/api/nodes/{}/drain", get_drain, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/nodes/{}/drain", post_drain, NULL, ROUTE_NO_ACTIVITY},
     {0, NULL, NULL, NULL, 0},
 };

@@ -1,7 +1,11 @@
 /* reitos kill: stop kernels. */
 #include <stdio.h>
+#include <string.h>
 
+#include "base/alloc.h"
+#include "cli/core/api.h"
 #include "cli/core/ask.h"
+#include "cli/core/cluster_api.h"
 
 #define STOP_MS 20000
 
@@ -17,13 +21,25 @@ static int stop_one(const struct cli *c, const char *id, struct err *e)
     return 0;
 }
 
+static int stop_remote(const struct cli *c, const char *id, struct err *e)
+{
+    autofree char *path = xasprintf("api/kernels/%s", id);
+    autojson json_t *body = json_object(), *reply = NULL; /* a body selects the long timeout */
+    if (api_call(c, "DELETE", path, body, &reply, e) < 0)
+        return err_wrap(e, "%s", id);
+    printf("%s\n", id);
+    return 0;
+}
+
 static int stop_all(const struct cli *c, const json_t *kernels, struct err *e)
 {
+    autofree char *local = cluster_local_node(c);
     const json_t *k;
     size_t i;
     json_array_foreach(kernels, i, k)
     {
-        int r = stop_one(c, json_get_str(k, "id", ""), e);
+        const char *id = json_get_str(k, "id", ""), *node = json_get_str(k, "node", local);
+        int r = local && strcmp(node, local) != 0 ? stop_remote(c, id, e) : stop_one(c, id, e);
         if (r < 0)
             return r;
     }
@@ -50,7 +66,7 @@ static int run_kill(struct cli *c, struct err *e)
     int all = cli_given(c, "all");
     if (all == (c->noperands > 0))
         return err_set(e, ERR_INVALID, "specify kernel IDs or --all; reitos ps lists kernels");
-    int r = ask_kernels(c, &kernels, e);
+    int r = all ? ask_kernels(c, &kernels, e) : cluster_list_kernels(c, &kernels, e);
     if (r >= 0 && !all)
         r = pick_all(c, kernels, chosen, e);
     return r < 0 ? r : stop_all(c, all ? kernels : chosen, e);
@@ -58,7 +74,7 @@ static int run_kill(struct cli *c, struct err *e)
 
 static const struct cli_option options[] = {
     {"all", 'a', NULL, "stop all kernels that use the data folder"},
-    {"now", 0, NULL, "kill immediately, without a graceful shutdown"},
+    {"now", 0, NULL, "kill immediately, without a graceful shutdown (local node only)"},
     CLI_OPTIONS_END,
 };
 

@@ -126,6 +126,25 @@ static int node_meant(const struct cli *c, char **ret, struct err *e)
     return rc;
 }
 
+/* Prints why each kernel is still on the node, unless `reported` has the same reason for it. */
+static void report_blocked_kernels(const struct cli *c, const char *path, json_t *reported)
+{
+    autojson json_t *status = NULL;
+    struct err why = {0};
+    if (api_call(c, "GET", path, NULL, &status, &why) < 0)
+        return; /* a 0.1.0 node reports only the count */
+    size_t i;
+    json_t *k;
+    json_array_foreach(json_object_get(status, "kernels"), i, k)
+    {
+        const char *id = json_get_str(k, "id", ""), *notebook = json_get_str(k, "path", "");
+        if (!json_equal(json_object_get(reported, id), k))
+            fprintf(stderr, "  kernel %.8s (%s): %s\n", id, *notebook ? notebook : "no notebook",
+                    json_get_str(k, "reason", ""));
+        json_object_set(reported, id, k);
+    }
+}
+
 static int run_drain(struct cli *c, struct err *e)
 {
     int64_t deadline, left = 0, shown = -1, until;
@@ -141,23 +160,27 @@ static int run_drain(struct cli *c, struct err *e)
         rc = api_call(c, "POST", path, body, &answer, e);
     if (rc < 0 || cli_given(c, "off"))
         return rc < 0 ? rc : 0;
+    autojson json_t *reported = json_object();
     until = sys.mono_us() + deadline * 1000000;
     while ((rc = kernels_at(c, node, &left, &open, e)) == 0 && left && sys.mono_us() < until) {
         if (left != shown)
             fprintf(stderr, "Kernels remaining on the node: %lld\n", (long long)left);
         if (!open && !said++)
             fprintf(stderr, NOWHERE "; waiting for one\n");
+        report_blocked_kernels(c, path, reported);
         shown = left;
         usleep(POLL_US);
     }
     if (rc < 0)
         return rc;
+    report_blocked_kernels(c, path, reported);
     if (left && !open)
         return err_set(e, ERR_TIMEOUT, "timed out (kernels remaining: %lld): " NOWHERE,
                        (long long)left);
     if (left)
         return err_set(e, ERR_TIMEOUT,
-                       "timed out (kernels remaining: %lld); check their state with `reitos ps`",
+                       "timed out (kernels remaining: %lld); resolve the causes above, or stop the "
+                       "kernels with `reitos kill`",
                        (long long)left);
     printf("%s is drained and accepts no kernels until `reitos drain --off %s`\n", node, node);
     return 0;

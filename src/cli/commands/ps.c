@@ -1,8 +1,9 @@
-/* reitos ps: the kernels of this data folder. */
+/* reitos ps: the kernels of this data folder, or of its cluster. */
 #include <string.h>
 
 #include "base/alloc.h"
 #include "cli/core/ask.h"
+#include "cli/core/cluster_api.h"
 #include "shimc/shimc.h"
 
 /* For people: as much of the time stamp as is needed. Heap. */
@@ -15,9 +16,11 @@ static char *short_time(const char *iso)
     return s;
 }
 
-static json_t *row_of(const json_t *model, int json)
+static json_t *row_of(const json_t *model, const char *local_node, int json)
 {
-    int64_t pid = json_get_int(model, "pid", 0), pss = ask_pss_kib(pid);
+    const char *node = json_get_str(model, "node", local_node);
+    int is_remote = local_node && strcmp(node, local_node) != 0;
+    int64_t pid = json_get_int(model, "pid", 0), pss = is_remote ? -1 : ask_pss_kib(pid);
     const char *id = json_get_str(model, "id", ""), *started = json_get_str(model, "started", "");
     autofree char *brief = short_time(started);
     json_t *row = json_object();
@@ -36,6 +39,8 @@ static json_t *row_of(const json_t *model, int json)
     json_object_set_new(row, "started", json_string(json ? started : brief));
     json_object_set_new(row, "path",
                         json_string(shimc_notebook(json_object_get(model, "annotation"))));
+    if (node)
+        json_object_set_new(row, "node", json_string(node));
     return row;
 }
 
@@ -50,9 +55,11 @@ static int run_ps(struct cli *c, struct err *e)
         {"memory_mib", "MEM(MIB)", 1},
         {"started", "STARTED(UTC)", 0},
         {"path", "NOTEBOOK", 0},
+        {"node", "NODE", 0},
     };
+    autofree char *node = cluster_local_node(c);
     autojson json_t *kernels = NULL;
-    int r = ask_kernels(c, &kernels, e);
+    int r = cluster_list_kernels(c, &kernels, e);
     if (r < 0)
         return r;
     autojson json_t *rows = json_array();
@@ -60,9 +67,9 @@ static int run_ps(struct cli *c, struct err *e)
     size_t i;
     json_array_foreach(kernels, i, model)
     {
-        json_array_append_new(rows, row_of(model, c->json));
+        json_array_append_new(rows, row_of(model, node, c->json));
     }
-    cli_print_rows(c, rows, columns, COUNTOF(columns));
+    cli_print_rows(c, rows, columns, COUNTOF(columns) - (node ? 0 : 1));
     return 0;
 }
 
@@ -73,7 +80,8 @@ const struct cli_command cli_ps = {
     .operands = "",
     .summary = "list kernels",
     .description = "Memory is the proportional set size (PSS) of the kernel process: pages shared "
-                   "between processes are divided among them.",
+                   "between processes are divided among them. In a cluster, all nodes are listed, "
+                   "and memory is shown for the local one.",
     .examples = "reitos ps\nreitos ps -o json | jq '.[].id'",
     .options = options,
     .run = run_ps,

@@ -11,6 +11,7 @@
 #include "base/loop.h"
 #include "cli/core/api.h"
 #include "cli/core/ask.h"
+#include "cli/core/cluster_api.h"
 #include "cli/core/served.h"
 #include "history/stateask.h"
 
@@ -94,6 +95,12 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
     autofree char *db = xasprintf("%s/meta.db", c->conf.data);
     autofree char *url = xasprintf("sqlite:%s", db);
     autofree char *store = xasprintf("%s/store", c->conf.data);
+    autofree char *peers = xasprintf("%s/nodes", c->conf.data);
+    if (access(db, F_OK) < 0 && access(peers, F_OK) == 0)
+        return err_set(
+            e, ERR_UNAVAILABLE,
+            "%s belongs to a cluster node; start its daemon, or run this on another node",
+            c->conf.data);
     if (access(db, F_OK) < 0)
         return err_set(e, ERR_NOT_FOUND, "%s: no saved versions found; check --data", c->conf.data);
     int rc = store_open(store, &(struct store_options){.read_only = !r->erases}, &r->store, e);
@@ -166,8 +173,8 @@ static int explain(struct reader *r, const char *of, struct err *e)
     return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", of);
 }
 
-int versions_ask(const struct cli *c, const char *of, json_t *question, int erases, json_t **ret,
-                 struct err *e)
+static int ask_data_folder(const struct cli *c, const char *of, json_t *question, int erases,
+                           json_t **ret, struct err *e)
 {
     struct reader r = {.question = question, .erases = erases};
     uv_loop_init(&r.loop);
@@ -187,6 +194,17 @@ int versions_ask(const struct cli *c, const char *of, json_t *question, int eras
     free(r.elsewhere);
     json_decref(question);
     *ret = r.answer;
+    return rc;
+}
+
+int versions_ask(const struct cli *c, const char *of, json_t *question, int erases, json_t **ret,
+                 struct err *e)
+{
+    autofree char *node = cluster_local_node(c);
+    if (!node)
+        return ask_data_folder(c, of, question, erases, ret, e);
+    int rc = cluster_query_versions(c, of, question, ret, e);
+    json_decref(question);
     return rc;
 }
 

@@ -55,6 +55,8 @@ static int target_of(const char *url, const char *path, char **ret_url, char **r
 static int read_answer(const struct httpc_response *a, const char *url, json_t **ret, struct err *e)
 {
     int rc = json_parse(buf_str(&((struct httpc_response *)a)->body), a->body.len, ret, NULL);
+    if (a->status == 204)
+        return 0;
     if (a->status >= 200 && a->status < 300)
         return rc < 0 ? err_set(e, ERR_PROTOCOL, "%s returned a response that is not JSON", url)
                       : 0;

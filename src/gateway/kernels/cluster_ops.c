@@ -10,6 +10,12 @@ static void ignore_kernel(struct kernel *k)
     (void)k;
 }
 
+static const char *no_node(const struct gw *gw)
+{
+    (void)gw;
+    return NULL;
+}
+
 static void ignore_leaving(struct kernel *k, const struct host *to)
 {
     (void)k, (void)to;
@@ -39,6 +45,7 @@ static void skip_replication(struct gw *gw, const char *kid, const struct chunk_
 }
 
 const struct cluster_ops single_host_ops = {
+    .local_node = no_node,
     .follow_journal = ignore_kernel,
     .kernel_leaving = ignore_leaving,
     .journal_grown = ignore_kernel,

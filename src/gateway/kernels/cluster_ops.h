@@ -13,6 +13,8 @@ struct host;
 struct kernel;
 
 struct cluster_ops {
+    /* The name of this node, borrowed; NULL on a single host. */
+    const char *(*local_node)(const struct gw *gw);
     /* The kernel's clients or host changed: start or stop replicating its journal to this node. */
     void (*follow_journal)(struct kernel *k);
     /* The kernel is about to be assigned to `to`, or removed when that is NULL. */

@@ -18,6 +18,9 @@ static void list_models(struct gw *gw, struct http_req *r, const char *const *p)
         json_t *m = json_copy(k->model);
         json_object_set_new(m, "head", json_integer((json_int_t)k->head));
         json_object_set_new(m, "connections", json_integer((json_int_t)k->nclients));
+        const char *node = k->host->name ? k->host->name : gw->cluster_ops->local_node(gw);
+        if (node)
+            json_object_set_new(m, "node", json_string(node));
         json_t *state = statechan_status(gw->statechan, k->id);
         if (state)
             json_object_set_new(m, "versions", state);
