@@ -115,6 +115,9 @@ int dispatch_filter(void *arg, struct http_req *r)
     match_find(r, is_upgrade(r), &m);
     unsigned flags = m.route ? m.route->flags : 0;
     free(m.storage);
+    uint64_t body_mib = flags >> ROUTE_BODY_SHIFT;
+    if (body_mib || flags & ROUTE_PUBLIC)
+        http_limit_body(r, (body_mib ? body_mib : 1) << 20);
     return auth_filter(gw, r, flags);
 }
 

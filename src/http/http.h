@@ -105,6 +105,8 @@ const char *http_cookie(const struct http_req *r, const char *name);       /* NU
 const char *http_peer(const struct http_req *r); /* address text, "unix" for a Unix socket */
 int http_is_tls(const struct http_req *r);
 struct principal *http_principal(struct http_req *r); /* filled by the filter */
+/* For the filter: a larger body gets 413, before it is read if it has a Content-Length. */
+void http_limit_body(struct http_req *r, uint64_t max_bytes);
 /* The body: in memory, or (NULL is returned) in an unlinked file of `len` bytes. */
 const char *http_body(const struct http_req *r, size_t *len);
 int http_body_fd(const struct http_req *r, uint64_t *len); /* -1 when in memory */

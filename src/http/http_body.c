@@ -49,7 +49,7 @@ static int store(struct http_req *r, const char *data, size_t len, const char **
     uint64_t whole = r->body_len + len;
     if (whole < r->framing.length)
         whole = r->framing.length;
-    if (whole > (r->filtered ? HTTP_BODY_MAX : FORM_MAX))
+    if (whole > r->body_max)
         return refuse(413, why, "the request body is too large");
     if (r->body_fd < 0 && whole > HTTP_BODY_MEMORY) {
         int status = spool_begin(r, why);
@@ -89,6 +89,19 @@ int body_feed(struct http_req *r, const char *data, size_t len, size_t *ret_used
         return 0;
     }
     return n ? store(r, part, n, why) : 0;
+}
+
+void http_limit_body(struct http_req *r, uint64_t max_bytes)
+{
+    if (max_bytes < r->body_max)
+        r->body_max = max_bytes;
+}
+
+void body_reply_too_large(struct http_req *r)
+{
+    autofree char *why = xasprintf("the request body is too large; the limit is %llu MiB",
+                                   (unsigned long long)(r->body_max >> 20));
+    reply_error(r, 413, why);
 }
 
 const char *http_body(const struct http_req *r, size_t *len)

@@ -180,10 +180,10 @@ static void update_reading(struct conn *c)
     net_pause(c, c->flight > 0 || busy);
 }
 
-static void linger(struct conn *c)
+static void linger(struct conn *c, int64_t timeout_us)
 {
     c->state = CONN_LINGER;
-    c->deadline = sys.mono_us() + T_LINGER;
+    c->deadline = sys.mono_us() + timeout_us;
     buf_free(&c->in);
     net_shutdown(c);
 }
@@ -196,7 +196,7 @@ static int request_done(struct conn *c)
     req_finish(r, status);
     c->served = 1;
     if (c->close_after || c->s->stopping) {
-        linger(c);
+        linger(c, status == 413 ? T_REFUSED : T_LINGER);
         return 0;
     }
     c->state = CONN_HEAD;
@@ -208,7 +208,7 @@ static int queue_drained(struct conn *c)
 {
     if (c->state == CONN_WS) {
         if (ws_drained(c->ws))
-            linger(c);
+            linger(c, T_LINGER);
         return 0;
     }
     struct http_req *r = c->req;
@@ -316,14 +316,13 @@ static void body_begin(struct conn *c)
 {
     struct http_req *r = c->req;
     const char *expect = http_header(r, "expect");
-    uint64_t limit = HTTP_BODY_MAX;
     if (is_form(r)) {
-        limit = FORM_MAX; /* not yet authenticated */
+        http_limit_body(r, FORM_MAX); /* not yet authenticated */
     } else if (!conn_filter(r)) {
         return;
     }
-    if (r->framing.length > limit) {
-        reply_error(r, 413, "the request body is too large");
+    if (r->framing.length > r->body_max) {
+        body_reply_too_large(r);
         return;
     }
     if (expect && strcasecmp(expect, "100-continue") != 0) {
@@ -434,6 +433,9 @@ static size_t feed_body(struct conn *c, const char *data, size_t len)
     if (status && r->discard) {
         c->close_after = 1;
         c->state = CONN_BUSY;
+    } else if (status == 413) {
+        c->close_after = 1;
+        body_reply_too_large(r);
     } else if (status) {
         c->close_after = 1;
         reply_error(r, status, why);

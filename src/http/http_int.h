@@ -32,6 +32,7 @@
 #define T_BODY (60 * SEC)    /* without a byte of the body */
 #define T_SEND (120 * SEC)   /* without progress of the answer */
 #define T_LINGER (2 * SEC)   /* for the peer to close after us */
+#define T_REFUSED (30 * SEC) /* the same after 413: many clients read only after sending */
 #define T_WS_PING (30 * SEC) /* between our pings */
 #define T_WS_SILENT (90 * SEC)
 #define T_WS_CLOSE (5 * SEC) /* for the peer's close frame */
@@ -123,6 +124,7 @@ struct http_req {
     struct http_chunked chunked;
     struct buf body;
     uint64_t body_len; /* bytes received */
+    uint64_t body_max; /* bytes allowed */
     int body_fd, body_done;
     int filtered, discard, keep_alive;
     int outside;  /* the base URL: status of the answer, else 0 */
@@ -176,6 +178,7 @@ void conn_stop(struct conn *c);          /* the server stops */
 int conn_filter(struct http_req *r);     /* 1: pass, 0: not now */
 
 /* http_body.c */
+void body_reply_too_large(struct http_req *r);
 int body_feed(struct http_req *r, const char *data, size_t len, size_t *ret_used,
               const char **why) WARN_UNUSED; /* 0 or an HTTP status */
 

@@ -34,6 +34,7 @@ struct http_req *req_new(struct conn *c, char *text, size_t len, int *ret_status
     buf_init(&r->body, HTTP_BODY_MEMORY + IO_CHUNK);
     buf_init(&r->extra, HTTP_HEAD_MAX);
     r->body_fd = -1;
+    r->body_max = HTTP_BODY_MAX;
     r->start_us = sys.mono_us();
     r->text = text;
     r->path = "";

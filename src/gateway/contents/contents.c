@@ -485,7 +485,8 @@ static void redirect(struct gw *gw, struct http_req *r, const char *const *p)
 #define CONTENTS_METHODS (METHOD(GET) | METHOD(PUT) | METHOD(POST) | METHOD(PATCH) | METHOD(DELETE))
 
 const struct route contents_routes[] = {
-    {CONTENTS_METHODS, "api/contents/*", handle, NULL, 0},
+    {METHOD(PUT), "api/contents/*", handle, NULL, ROUTE_BODY_MAX(JSON_TEXT_MAX)},
+    {CONTENTS_METHODS, "api/contents/*", handle, NULL, ROUTE_BODY_MAX(SMALL_BODY_MAX)},
     {CONTENTS_METHODS, "api/notebooks/*", redirect, NULL, 0},
     {0, NULL, NULL, NULL, 0},
 };

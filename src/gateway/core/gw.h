@@ -78,7 +78,12 @@ enum {
     ROUTE_PUBLIC = 1,      /* no authentication */
     ROUTE_PAGE = 2,        /* a browser page: redirect to the login form instead of 403 */
     ROUTE_NO_ACTIVITY = 4, /* does not count as activity */
+    ROUTE_PROXY = 8,       /* another application's pages, which cannot send our XSRF token */
 };
+/* Also a flag: the largest request body, a multiple of 1 MiB. The default is 1 MiB for public
+ * routes, otherwise HTTP_BODY_MAX. */
+#define ROUTE_BODY_SHIFT 16
+#define ROUTE_BODY_MAX(bytes) ((unsigned)((bytes) >> 20) << ROUTE_BODY_SHIFT)
 #define ROUTE_PARAMS 3
 
 /* `p` are the decoded texts matched by {}; the last one is the rest when the pattern ends in *. */

@@ -5,6 +5,9 @@
 
 #include "gateway/core/gw.h"
 
+#define SETTINGS_MAX ((size_t)4 << 20)
+#define WORKSPACE_MAX ((size_t)8 << 20)
+
 /* A prebuilt extension. */
 struct lab_ext {
     char *name;          /* package name, "@scope/x" */

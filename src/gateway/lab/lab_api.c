@@ -13,7 +13,6 @@
 #include "gateway/core/job.h"
 #include "gateway/lab/lab.h"
 
-#define WORKSPACE_MAX ((size_t)8 << 20)
 #define WORKSPACE_EXT ".jupyterlab-workspace"
 #define SLUG_MAX (128 - sizeof WORKSPACE_EXT + 1 - 5)
 

@@ -15,8 +15,6 @@
 #include "gateway/core/job.h"
 #include "gateway/lab/lab.h"
 
-#define SETTINGS_MAX ((size_t)4 << 20)
-
 static char *user_settings_dir(void)
 {
     const char *dir = sys.env("JUPYTERLAB_SETTINGS_DIR");

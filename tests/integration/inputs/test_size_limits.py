@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import re
+import socket
 import struct
 import subprocess
 from pathlib import Path
@@ -39,15 +40,16 @@ SERVED_FILES = {
     "Folder copied through the contents API": ("POST", "api/contents", {"copy_from": "folder"}, 400),
     "Notebook exported with nbconvert": ("GET", "nbconvert/html/folder/big.ipynb", None, 413),
 }
-# Method, path, whether the body must be sent to get an answer.
+# Method, path.
 BODIES = {
-    "HTTP request body": ("PUT", "/api/contents/a.txt", False),
-    "Body of one save request": ("PUT", "/api/contents/a.txt", True),
-    "Body of other contents requests": ("POST", "/api/contents", True),
-    "HTML form": ("POST", "/login", False),
-    "JupyterLab workspace": ("PUT", "/lab/api/workspaces/a", True),
-    "JupyterLab settings of one plugin": ("PUT", "/lab/api/settings/a:b", True),
-    "Front-end configuration section": ("PUT", "/api/config/a", True),
+    "HTTP request body": ("POST", "/api/kernels"),
+    "Body of a request that needs no login": ("POST", "/login"),
+    "Body of one save request": ("PUT", "/api/contents/a.txt"),
+    "Body of other contents requests": ("POST", "/api/contents"),
+    "HTML form": ("POST", "/login"),
+    "JupyterLab workspace": ("PUT", "/lab/api/workspaces/a"),
+    "JupyterLab settings of one plugin": ("PUT", "/lab/api/settings/a:b"),
+    "Front-end configuration section": ("PUT", "/api/config/a"),
 }
 PIPE = "Notebook from a pipe"
 HEADERS = "HTTP request line and headers"
@@ -116,14 +118,21 @@ def test_served_file(daemon, limit):
     assert "large" in Server(daemon.url, daemon.token).api(*SERVED_FILES[limit]).text
 
 
-@pytest.mark.parametrize("limit", [
-    pytest.param(name, marks=[pytest.mark.extended] if sent and TOO_LARGE[name] > 1 << 30 else [])
-    for name, (_, _, sent) in BODIES.items()])
-def test_request_body(daemon, limit):
-    method, path, sent = BODIES[limit]
-    headers = {"Content-Length": str(TOO_LARGE[limit]),
-               "Content-Type": "application/x-www-form-urlencoded" if path == "/login" else "application/json"}
-    assert status_of(daemon, method, path, headers, zero_blocks(TOO_LARGE[limit]) if sent else None) == 413
+@pytest.mark.parametrize("limit", BODIES)
+def test_request_body_is_refused_before_it_is_sent(daemon, limit):
+    method, path = BODIES[limit]
+    kind = "x-www-form-urlencoded" if limit == "HTML form" else "json"
+    for size, status in ((TOO_LARGE[limit] - 1, b"100"), (TOO_LARGE[limit], b"413")):
+        with socket.create_connection(("127.0.0.1", daemon.port), timeout=60) as client:
+            client.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: token {daemon.token}\r\n"
+                           f"Content-Type: application/{kind}\r\nContent-Length: {size}\r\n"
+                           "Expect: 100-continue\r\n\r\n".encode())
+            assert client.recv(4096).split()[1] == status
+
+
+@pytest.mark.parametrize("headers", [{"Content-Length": str(32 << 20)}, {}], ids=["length", "chunked"])
+def test_client_that_sends_the_body_anyway_gets_the_error(daemon, headers):
+    assert status_of(daemon, "PUT", "/api/config/a", headers, zero_blocks(32 << 20)) == 413
 
 
 def test_request_headers(daemon):
