@@ -57,8 +57,10 @@ static char *origin_form(char *target)
         authority = target + 8;
     else
         return target;
-    char *slash = strchr(authority, '/');
-    return slash ? slash : target;
+    char *path = authority + strcspn(authority, "/?");
+    if (*path != '/')
+        *--path = '/'; /* an empty path means "/"; the authority is not used */
+    return path;
 }
 
 static int parse_request_line(char *line, struct http_head *h, const char **why)
@@ -85,12 +87,11 @@ static int parse_request_line(char *line, struct http_head *h, const char **why)
     const char *version = end + 1;
     if (strncmp(version, "HTTP/", 5) != 0 || strlen(version) != 8)
         return refuse(400, why, "malformed protocol version");
-    if (strcmp(version, "HTTP/1.1") == 0)
-        h->minor = 1;
-    else if (strcmp(version, "HTTP/1.0") == 0)
-        h->minor = 0;
-    else
+    if (strncmp(version, "HTTP/1.", 7) != 0 || version[7] < '0' || version[7] > '9')
         return refuse(505, why, "unsupported HTTP version; use HTTP/1.1");
+    h->minor = version[7] != '0'; /* later minor versions are compatible with 1.1 */
+    if (h->method == HTTP_OPTIONS && strcmp(target, "*") == 0)
+        *target = '/';
     target = origin_form(target);
     if (*target != '/')
         return refuse(400, why, "URL is not absolute");

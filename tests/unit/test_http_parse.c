@@ -68,7 +68,13 @@ static void test_versions_and_host(void **state)
     assert_int_equal(parse("GET / HTTP/1.1\r\n\r\n"), 400);
     assert_int_equal(parse("GET / HTTP/1.1\r\nHost: a\r\nHost: a\r\n\r\n"), 400);
     assert_int_equal(parse("GET / HTTP/1.0\r\nHost: a\r\nHost: a\r\n\r\n"), 400);
-    assert_int_equal(parse("GET / HTTP/1.2\r\nHost: a\r\n\r\n"), 505);
+    assert_int_equal(parse("GET / HTTP/1.2\r\nHost: a\r\n\r\n"), 0);
+    assert_int_equal(head.minor, 1);
+    assert_int_equal(parse("OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n"), 0);
+    assert_int_equal(parse("GET http://a HTTP/1.1\r\nHost: a\r\n\r\n"), 0);
+    assert_string_equal(head.target, "/");
+    assert_int_equal(parse("GET http://a?b=/c HTTP/1.1\r\nHost: a\r\n\r\n"), 0);
+    assert_string_equal(head.target, "/?b=/c");
     assert_int_equal(parse("GET / HTTP/2.0\r\nHost: a\r\n\r\n"), 505);
     assert_int_equal(parse("GET / http/1.1\r\nHost: a\r\n\r\n"), 400);
 }
@@ -84,7 +90,7 @@ static void test_malformed_heads(void **state)
         "GET  / HTTP/1.1\r\nHost: a\r\n\r\n",
         "GET / HTTP/1.1 \r\nHost: a\r\n\r\n",
         "GET a HTTP/1.1\r\nHost: a\r\n\r\n",
-        "GET http://a HTTP/1.1\r\nHost: a\r\n\r\n",
+        "GET * HTTP/1.1\r\nHost: a\r\n\r\n",
         "G(T / HTTP/1.1\r\nHost: a\r\n\r\n",
         "GET /\x01 HTTP/1.1\r\nHost: a\r\n\r\n",
         "GET /\x7f HTTP/1.1\r\nHost: a\r\n\r\n",

@@ -328,7 +328,7 @@ REFUSED = {
     "many headers": (OK + b"".join(b"x%d: 1\r\n" % i for i in range(600)) + b"\r\n", 431),
     "version": (b"GET / HTTP/2.0\r\nHost: a\r\n\r\n", 505),
     "no version": (b"GET /\r\n\r\n", 400),
-    "asterisk": (b"OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n", 400),
+    "asterisk": (b"GET * HTTP/1.1\r\nHost: a\r\n\r\n", 400),
     "blanks": (b"GET  / HTTP/1.1\r\nHost: a\r\n\r\n", 400),
 }
 
