@@ -59,34 +59,34 @@ static void scan(struct lab_disk *d, const char *pattern, struct buf *problems)
     globfree(&g);
 }
 
-/* Is the Python package `name` installed in the environment? */
-static int has_package(const char *prefix, const char *name)
+/* The Jupyter Server extension that `x` needs, or NULL. Borrowed. */
+static const char *required_server(const struct lab_ext *x)
 {
-    autofree char *module = xstrdup(name);
-    for (char *p = module; *p; p++)
-        if (*p == '-' || *p == '.')
-            *p = '_';
-    autofree char *pattern = xasprintf("%s/lib/python3*/site-packages/%s-*-info", prefix, module);
-    glob_t g = {0};
-    int found = glob(pattern, 0, NULL, &g) == 0;
-    globfree(&g);
-    return found;
-}
-
-/* Extensions whose server half is a Jupyter Server extension: said so that people know why parts
- * of them do not work here. */
-static void note_server_half(const struct lab_ext *x, const char *prefix, struct buf *problems)
-{
+    /* Its package.json does not declare the dependency. */
+    if (!strcmp(x->name, "@jupyterhub/jupyter-server-proxy"))
+        return "jupyter_server_proxy";
     const json_t *lab = json_object_get(x->package, "jupyterlab");
     const json_t *server = json_object_get(json_object_get(lab, "discovery"), "server");
-    const char *base = json_get_str(json_object_get(server, "base"), "name", NULL);
-    if (!server)
-        return;
-    autofree char *why =
-        xasprintf("its server component (%s, %s) requires Jupyter Server and is not loaded",
-                  base ? base : "unnamed",
-                  base && prefix && has_package(prefix, base) ? "installed" : "absent");
-    note(problems, x->name, why);
+    const char *name = json_get_str(json_object_get(server, "base"), "name", x->name);
+    return server && strcmp(name, "reitos") != 0 ? name : NULL;
+}
+
+/* Adds the extensions that need Jupyter Server to `names`, unless the user has enabled or disabled
+ * them explicitly. Returns them as [{name, server}], for the page to display. */
+static json_t *disable_unsupported(const struct lab_disk *d, json_t *names, struct buf *problems)
+{
+    json_t *list = json_array();
+    for (size_t i = 0; i < d->n; i++) {
+        const char *name = d->exts[i].name, *server = required_server(&d->exts[i]);
+        if (!server || json_object_get(names, name))
+            continue;
+        json_object_set_new(names, name, json_true());
+        json_array_append_new(list, json_pack("{s:s,s:s}", "name", name, "server", server));
+        autofree char *why = xasprintf(
+            "disabled, because its server component (%s) requires Jupyter Server", server);
+        note(problems, name, why);
+    }
+    return list;
 }
 
 /* The entry of federated_extensions. */
@@ -153,7 +153,7 @@ static void disable_by_exts(const struct lab_disk *d, json_t *names)
     }
 }
 
-static json_t *read_page_config(const struct lab_disk *d, const char *prefix)
+static json_t *read_page_config(const struct lab_disk *d, const char *prefix, struct buf *problems)
 {
     static const char *const lists[] = {"disabledExtensions", "deferredExtensions",
                                         "lockedExtensions"};
@@ -172,6 +172,7 @@ static json_t *read_page_config(const struct lab_disk *d, const char *prefix)
     for (size_t i = 0; i < COUNTOF(lists); i++)
         list_to_names(page, lists[i]);
     json_t *names = json_object_get(page, "disabledExtensions");
+    json_object_set_new(page, "reitosDisabledExtensions", disable_unsupported(d, names, problems));
     disable_by_exts(d, names);
     for (size_t i = 0; i < COUNTOF(disabled); i++)
         json_object_set_new(names, disabled[i], json_true());
@@ -217,10 +218,8 @@ struct lab_disk *lab_disk_read(const char *prefix, const char *own_ext)
     jdirs_free(dirs);
     if (own_ext)
         add_ext(d, own_ext, &problems);
-    for (size_t i = 0; i < d->n; i++)
-        note_server_half(&d->exts[i], prefix, &problems);
     read_core(d, prefix, &problems);
-    d->page = read_page_config(d, prefix);
+    d->page = read_page_config(d, prefix, &problems);
     d->problems = buf_steal(&problems);
     return d;
 }

@@ -145,6 +145,25 @@ def test_extension_of_the_user(client, daemon):
     assert daemon.log.count("mine-server") == 1
 
 
+def test_extensions_that_need_jupyter_server_are_disabled(daemon_factory):
+    d = daemon_factory(start=False)
+    needs = {"discovery": {"server": {"base": {"name": "backend"}}}}
+    proxy = "@jupyterhub/jupyter-server-proxy"
+    for name, keys in {"needs": {**needs, "disabledExtensions": ["replaced"]}, "forced": needs, "plain": {},
+                       proxy: {}}.items():
+        folder = Path(d.jupyter_data, "labextensions", name)
+        folder.mkdir(parents=True)
+        (folder / "package.json").write_text(json.dumps(
+            {"name": name, "jupyterlab": {"_build": {"load": "a.js"}, **keys}}))
+    folder = Path(d.env["JUPYTER_CONFIG_DIR"], "labconfig")
+    folder.mkdir(parents=True)
+    (folder / "page_config.json").write_text('{"disabledExtensions": {"forced": false}}')
+    c = page_config(requests.get(d.start().url + "lab", headers={"Authorization": f"token {d.token}"}).text)
+    assert c["reitosDisabledExtensions"] == [{"name": "needs", "server": "backend"},
+                                             {"name": proxy, "server": "jupyter_server_proxy"}]
+    assert {"needs", proxy, "forced", "plain", "replaced"} & set(c["disabledExtensions"]) == {"needs", proxy}
+
+
 def test_disabled_by_configuration(daemon_factory):
     d = daemon_factory(start=False)
     folder = Path(d.env["JUPYTER_CONFIG_DIR"], "labconfig")
