@@ -88,6 +88,7 @@ stage_setup() {
     fi
     scripts/testenv.sh test tests/requirements.txt
     scripts/testenv.sh ml tests/ml-requirements.txt
+    scripts/testenv.sh hub tests/hub-requirements.txt
     tests/doubles/build.sh
     scripts/npm.sh tests/e2e
     scripts/npm.sh scripts/lint/typescript

@@ -303,6 +303,8 @@ static int announce(struct daemon *d, struct err *e)
     if (rc < 0)
         return rc;
     d->announced = 1;
+    if (d->gw.auth->hub)
+        token = ""; /* standard output is the Hub's log */
     printf("REITOS %s serves %s\n\n    %slab%s%s\n\nStop it with Ctrl-C.\n", REITOS_VERSION,
            d->gw.root.path, url, *token ? "?token=" : "", token);
     fflush(stdout);

@@ -293,7 +293,13 @@ static char *home_path(const char *xdg, const char *below_home, const char *name
 
 int conf_default_data(char **ret, struct err *e)
 {
-    char *dir = home_path("XDG_DATA_HOME", ".local/share", "reitos");
+    /* A user's named JupyterHub servers run concurrently with one home folder. */
+    const char *server = sys.env("JUPYTERHUB_SERVER_NAME");
+    autofree char *name =
+        server && *server ? xasprintf("reitos-server-%s", server) : xstrdup("reitos");
+    for (char *slash = strchr(name, '/'); slash; slash = strchr(slash, '/'))
+        *slash = '_';
+    char *dir = home_path("XDG_DATA_HOME", ".local/share", name);
     if (!dir)
         return err_set(e, ERR_CONFIG, "no data folder: HOME is not set; set --data or REITOS_DATA");
     *ret = dir;

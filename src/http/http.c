@@ -53,6 +53,10 @@ static void own_conf(struct http_server *s, const struct http_conf *conf)
     s->conf = *conf;
     s->conf.listen = xstrdup(conf->listen);
     s->conf.base_url = xstrdup(conf->base_url);
+    size_t len = strlen(conf->base_url);
+    s->base_path = xmalloc(len + 1);
+    if (http_path_decode(conf->base_url, len, s->base_path) < 0)
+        memcpy(s->base_path, conf->base_url, len + 1); /* a literal percent sign */
     int tls = conf->tls_cert && *conf->tls_cert;
     s->conf.tls_cert = tls ? xstrdup(conf->tls_cert) : NULL;
     s->conf.tls_key =
@@ -68,6 +72,7 @@ static void free_server(struct http_server *s)
     free((char *)(uintptr_t)s->conf.tls_cert);
     free((char *)(uintptr_t)s->conf.tls_key);
     free((char *)(uintptr_t)s->conf.spool);
+    free(s->base_path);
     free(s->scratch);
     free(s);
 }

@@ -44,6 +44,7 @@ struct net;
 struct http_server {
     uv_loop_t *loop;
     struct http_conf conf; /* strings are owned */
+    char *base_path;       /* conf.base_url, percent-decoded */
     struct net *net;
     struct list conns;
     size_t nconns;

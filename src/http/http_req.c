@@ -55,7 +55,7 @@ struct http_req *req_new(struct conn *c, char *text, size_t len, int *ret_status
         r->keep_alive = !http_has_token(connection, "close") &&
                         (r->head.minor >= 1 || http_has_token(connection, "keep-alive"));
         int redirect;
-        const char *inside = http_base_strip(r->path_text, c->s->conf.base_url, &redirect);
+        const char *inside = http_base_strip(r->path_text, c->s->base_path, &redirect);
         r->path = inside;
         r->outside = inside ? 0 : redirect ? 301 : 404;
         if (!inside)

@@ -348,8 +348,11 @@ static enum proof prove(struct auth *a, struct http_req *r, struct cookie_sessio
     int known = token && a->hub ? hub_token(a->hub, r, token) : 0;
     if (known)
         return known == HTTP_HOLD ? PROOF_LATER : PROOF_TOKEN;
-    if (auth_session(a, r, session) < 0 || (a->hub && !hub_session_ok(a->hub, r, session)))
+    if (auth_session(a, r, session) < 0)
         return PROOF_NONE;
+    known = a->hub ? hub_session_ok(a->hub, r, session) : 1;
+    if (known != 1)
+        return known == HTTP_HOLD ? PROOF_LATER : PROOF_NONE;
     auth_principal(r, session->user, a->hub ? session->user : a->display, 1);
     return PROOF_COOKIE;
 }

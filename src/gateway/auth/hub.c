@@ -1,6 +1,7 @@
 /* JupyterHub: this server as a user's single-user server. */
 #include "gateway/auth/hub.h"
 
+#include <pwd.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,7 +20,9 @@
 #define STALE_US ((int64_t)600 * 1000000) /* the Hub could not be asked for so long */
 #define QUIET_US ((int64_t)10 * 1000000)  /* no token is asked about after one without an answer */
 #define ACTIVITY_MS 300000
-#define STATE_COOKIE "reitos-oauth-state"
+/* Concurrent logins use different cookies, chosen by the first digit of the OAuth state. Cycling
+ * through 16 names bounds what abandoned logins leave in the browser. */
+#define STATE_COOKIE "reitos-oauth-state-%.1s"
 #define STATE_MAX_US ((int64_t)600 * 1000000)
 
 /* A session or token that the Hub has judged. */
@@ -46,11 +49,31 @@ struct hub {
     char *version; /* the Hub's; NULL until told */
     int64_t lookups_second;
     int lookups, asking;
+    unsigned logins; /* started so far */
     int64_t quiet_until_us;
     struct list held;
     int refs; /* work on the pool */
     int dead;
 };
+
+/* Spawner.notebook_dir applies unless the daemon has a root of its own. */
+static int apply_root_dir(struct conf *c, struct err *e)
+{
+    const char *dir = sys.env("JUPYTERHUB_ROOT_DIR"), *home = sys.env("HOME"), *rest = "";
+    if (!dir || !*dir || strcmp(c->root, ".") != 0)
+        return 0;
+    if (*dir == '~') {
+        autofree char *user = xstrndup(dir + 1, strcspn(dir + 1, "/"));
+        const struct passwd *pw = *user ? getpwnam(user) : NULL;
+        if (*user ? !pw : !home)
+            return err_set(e, ERR_CONFIG, "JUPYTERHUB_ROOT_DIR: %s: no such home folder", dir);
+        rest = dir + 1 + strlen(user);
+        dir = pw ? pw->pw_dir : home;
+    }
+    free((char *)c->root);
+    c->root = xasprintf("%s%s", dir, rest);
+    return 0;
+}
 
 int hub_apply_conf(struct conf *c, struct err *e)
 {
@@ -58,6 +81,11 @@ int hub_apply_conf(struct conf *c, struct err *e)
     const char *prefix = sys.env("JUPYTERHUB_SERVICE_PREFIX");
     if (!token || !*token)
         return 0;
+    const char *certificate = sys.env("JUPYTERHUB_SSL_CERTFILE");
+    if (certificate && *certificate)
+        return err_set(e, ERR_CONFIG,
+                       "JupyterHub's internal_ssl is not supported; disable it, or spawn "
+                       "jupyterhub-singleuser and use the REITOS kernel");
     if (url && *url) {
         const char *host = strstr(url, "://");
         size_t n = host ? strcspn(host + 3, "/") : 0;
@@ -73,7 +101,7 @@ int hub_apply_conf(struct conf *c, struct err *e)
         free((char *)c->base_url);
         c->base_url = xstrdup(prefix);
     }
-    return 0;
+    return apply_root_dir(c, e);
 }
 
 static void hub_unref(struct hub *h)
@@ -209,6 +237,12 @@ static struct known *known_find(struct hub *h, const char *key)
     return NULL;
 }
 
+/* Rejected tokens go first, so that guessing cannot log users out. */
+static int evict_before(const struct known *a, const struct known *b)
+{
+    return a->good != b->good ? !a->good : a->checked_us < b->checked_us;
+}
+
 static void known_set(struct hub *h, const char *key, const char *token, const char *user, int good)
 {
     struct known *k = known_find(h, key);
@@ -218,7 +252,7 @@ static void known_set(struct hub *h, const char *key, const char *token, const c
     if (!k) {
         k = &h->known[0];
         for (size_t i = 1; i < KNOWN_MAX; i++)
-            if (h->known[i].checked_us < k->checked_us)
+            if (evict_before(&h->known[i], k))
                 k = &h->known[i];
     }
     free(k->token);
@@ -296,6 +330,15 @@ static void ask_about(struct hub *h, const char *key, const char *token)
     loop_work(h->auth->gw->loop, lookup_work, lookup_done, a);
 }
 
+static int hold_request(struct hub *h, struct http_req *r, const char *key)
+{
+    struct held *w = xcalloc(1, sizeof *w);
+    w->req = r;
+    snprintf(w->key, sizeof w->key, "%s", key);
+    list_append(&h->held, &w->link);
+    return HTTP_HOLD;
+}
+
 /* Holds the request until the Hub has judged the token. 0: the Hub is not asked now. */
 static int look_up(struct hub *h, struct http_req *r, const char *key, const char *token)
 {
@@ -306,11 +349,7 @@ static int look_up(struct hub *h, struct http_req *r, const char *key, const cha
             return 0;
         ask_about(h, key, token);
     }
-    struct held *w = xcalloc(1, sizeof *w);
-    w->req = r;
-    snprintf(w->key, sizeof w->key, "%s", key);
-    list_append(&h->held, &w->link);
-    return HTTP_HOLD;
+    return hold_request(h, r, key);
 }
 
 int hub_token(struct hub *h, struct http_req *r, const char *token)
@@ -340,12 +379,14 @@ static void recheck_done(void *arg)
     if (k) {
         k->checking = 0;
         if (a->rc == 0 || a->rc == ERR_DENIED) {
-            k->good = a->rc == 0;
+            k->good = k->good && a->rc == 0; /* it may have logged out meanwhile */
             k->checked_us = sys.mono_us();
         } else {
             log_warn("cannot verify a session with JupyterHub", "why", a->err.msg, NULL);
+            a->hub->quiet_until_us = sys.mono_us() + QUIET_US;
         }
     }
+    resume_held(a->hub);
     ask_free(a);
 }
 
@@ -363,17 +404,19 @@ int hub_session_ok(struct hub *h, struct http_req *r, const struct cookie_sessio
         return 0; /* of an earlier daemon: the Hub logs in again without asking */
     char hub_session[SHA256_HEX];
     hash_hub_session(r, hub_session);
-    if (!crypto_streq(hub_session, k->hub_session))
+    if (!k->good || !crypto_streq(hub_session, k->hub_session))
         return 0;
     int64_t age_us = sys.mono_us() - k->checked_us;
-    if (age_us > FRESH_US && !k->checking) {
+    if (age_us > FRESH_US && !k->checking && sys.mono_us() >= h->quiet_until_us) {
         struct ask *a = ask_new(h);
         k->checking = 1;
         a->token = xstrdup(k->token);
         snprintf(a->key, sizeof a->key, "%s", k->key);
         loop_work(h->auth->gw->loop, recheck_work, recheck_done, a);
     }
-    return k->good && age_us < STALE_US;
+    if (age_us < STALE_US)
+        return 1;
+    return k->checking ? hold_request(h, r, k->key) : 0;
 }
 
 /* --- OAuth --- */
@@ -387,11 +430,14 @@ void hub_login(struct hub *h, struct http_req *r)
     autofree char *login = xasprintf("%slogin", base);
     struct cookie_session s = {.issued_us = sys.wall_us()};
     sys_random_hex(s.nonce, sizeof s.nonce / 2);
+    s.nonce[0] = "0123456789abcdef"[h->logins++ % 16];
+    autofree char *name = xasprintf(STATE_COOKIE, s.nonce);
     int fits = strlen(next) < sizeof s.user && strncmp(next, login, strlen(login));
     snprintf(s.user, sizeof s.user, "%s", fits ? next : base);
-    autofree char *value = cookie_make(&h->auth->key, STATE_COOKIE, &s);
+    autofree char *value = cookie_make(&h->auth->key, name, &s);
     http_set_header(r, "Set-Cookie",
-                    STATE_COOKIE "=%s; Path=%s; Max-Age=600; HttpOnly; SameSite=Lax", value, base);
+                    "%s=%s; Path=%soauth_callback; Max-Age=600; HttpOnly; SameSite=Lax", name,
+                    value, base);
     autobuf struct buf to = BUF_INIT(65536);
     buf_add(&to, "%s%shub/api/oauth2/authorize?response_type=code&client_id=", h->env.host,
             h->env.base_url);
@@ -434,8 +480,8 @@ void hub_callback(struct hub *h, struct http_req *r)
 {
     struct cookie_session s;
     const char *state = http_query(r, "state"), *code = http_query(r, "code");
-    int rc =
-        cookie_check(&h->auth->key, STATE_COOKIE, http_cookie(r, STATE_COOKIE), sys.wall_us(), &s);
+    autofree char *name = xasprintf(STATE_COOKIE, state ? state : "");
+    int rc = cookie_check(&h->auth->key, name, http_cookie(r, name), sys.wall_us(), &s);
     if (rc < 0 || !state || !crypto_streq(state, s.nonce) ||
         sys.wall_us() - s.issued_us > STATE_MAX_US) {
         http_reply_status(r, 403, "The OAuth state is invalid or has expired; log in again");
@@ -460,6 +506,12 @@ void hub_logout(struct hub *h, struct http_req *r)
         k->good = 0;
     autofree char *to = xasprintf("%s%shub/logout", h->env.host, h->env.base_url);
     http_redirect(r, to);
+}
+
+const char *hub_default_page(const struct hub *h)
+{
+    const char *page = h ? h->env.default_url + strspn(h->env.default_url, "/") : "";
+    return *page && *page != '?' ? page : "lab";
 }
 
 void hub_headers(const struct hub *h, struct http_req *r)

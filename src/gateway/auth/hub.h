@@ -17,7 +17,7 @@ struct hub;
 #define HUB_LOOKUPS_S 10
 #define HUB_ASKING_MAX 2 /* threads of the pool that may wait for the Hub's word about tokens */
 
-/* Takes listen address and base URL from JUPYTERHUB_SERVICE_URL and _SERVICE_PREFIX. Call after
+/* Applies JUPYTERHUB_SERVICE_URL, _SERVICE_PREFIX and _ROOT_DIR; refuses internal_ssl. Call after
  * conf_load() and before the configuration is used; the values become conf's. */
 int hub_apply_conf(struct conf *c, struct err *e) WARN_UNUSED;
 
@@ -34,8 +34,10 @@ void hub_logout(struct hub *h, struct http_req *r);
 int hub_token(struct hub *h, struct http_req *r, const char *token);
 /* Is the session (made by hub_callback()) still good? The Hub is asked again every five minutes,
  * meanwhile the last answer holds. The request must carry the Hub's session cookie that it had at
- * login. */
+ * login. HTTP_HOLD, as for tokens, if the last answer is over ten minutes old. */
 int hub_session_ok(struct hub *h, struct http_req *r, const struct cookie_session *s);
+/* Where the base URL redirects, relative to it: Spawner.default_url or "lab". `h` may be NULL. */
+const char *hub_default_page(const struct hub *h);
 void hub_headers(const struct hub *h, struct http_req *r); /* X-JupyterHub-Version */
 void hub_page_config(const struct hub *h, json_t *config); /* hubUser, hubPrefix, ... */
 

@@ -31,6 +31,7 @@ void hub_env_read(struct hub_env *v)
     v->user = env("USER");
     v->server_name = env("SERVER_NAME");
     v->public_url = env("PUBLIC_URL");
+    v->default_url = env("DEFAULT_URL");
     v->scopes = NULL;
     if (json_parse(scopes, strlen(scopes), &v->scopes, NULL) < 0 || !json_is_array(v->scopes)) {
         json_decref(v->scopes);
@@ -46,7 +47,7 @@ void hub_env_free(struct hub_env *v)
 {
     char **all[] = {&v->api_token, &v->api_url,     &v->activity_url, &v->client_id,
                     &v->callback,  &v->host,        &v->base_url,     &v->prefix,
-                    &v->user,      &v->server_name, &v->public_url};
+                    &v->user,      &v->server_name, &v->public_url,   &v->default_url};
     for (size_t i = 0; i < COUNTOF(all); i++)
         free(*all[i]);
     json_decref(v->scopes);

@@ -9,7 +9,7 @@
 
 struct hub_env { /* heap strings; any may be "" */
     char *api_token, *api_url, *activity_url, *client_id, *callback, *host, *base_url, *prefix,
-        *user, *server_name, *public_url;
+        *user, *server_name, *public_url, *default_url;
     json_t *scopes; /* array: one of them opens this server */
 };
 

@@ -223,7 +223,7 @@ static void get_page(struct gw *gw, struct http_req *r, const char *const *p)
 static void get_root(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)p;
-    autofree char *to = xasprintf("%slab", gw->base_url);
+    autofree char *to = xasprintf("%s%s", gw->base_url, hub_default_page(gw->auth->hub));
     http_redirect(r, to);
 }
 
