@@ -239,6 +239,40 @@ paths:
         "200": {description: "bytes"}
         "206": {description: "partial content"}
         "404": {description: "no such file"}
+  /proxy/{port}/{path}:
+    parameters:
+      - {name: port, in: path, required: true, schema: {type: integer}}
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Relay the request or WebSocket to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    put:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    post:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    patch:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    delete:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
   /api/config/{section}:
     parameters:
       - {name: section, in: path, required: true, schema: {type: string}}

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/contents "
+GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/contents gateway/proxy "
            "gateway/terminals gateway/lab")
 # folder or main program in src/ -> folders that it may include
 ALLOWED = {
@@ -33,6 +33,7 @@ ALLOWED = {
     "gateway/notebooks": "base wire meta journal gateway/core",
     "gateway/kernels": "base state sched http journal history shimc node gateway/core gateway/notebooks",
     "gateway/contents": "base wire http history gateway/core gateway/notebooks",
+    "gateway/proxy": "base http gateway/core",
     "gateway/terminals": "base gateway/core",
     "gateway/lab": "base http gateway/core gateway/auth",
     "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",

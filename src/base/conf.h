@@ -55,6 +55,8 @@
     X(cull_terminals, "cull-terminals", INT, "0", "SECONDS",                                   \
       "idle time before a terminal is closed; 0: never")                                       \
     X(terminals, "terminals", BOOL, "true", "", "enable terminals")                            \
+    X(port_proxy, "port-proxy", BOOL, "true", "",                                              \
+      "serve the user's local web applications at /proxy/PORT/")                               \
     X(journal_limit, "journal-limit", INT, "1024", "MIB",                                      \
       "maximum size of the output journal of each kernel")                                     \
     X(state, "state", BOOL, "true", "", "save kernel state as a version after each cell")      \

@@ -109,6 +109,11 @@ const char *sys_uuid(char out[SYS_UUID_MAX])
     return out;
 }
 
+void sys_default_env(const char *name, const char *value)
+{
+    setenv(name, value, 0);
+}
+
 void sys_add_to_path(const char *dir)
 {
     const char *path = sys.env("PATH");

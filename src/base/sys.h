@@ -32,5 +32,7 @@ void sys_random_hex(char *out, size_t n);
 
 /* Puts a folder behind all others of PATH, unless it is there. Before there are other threads. */
 void sys_add_to_path(const char *dir);
+/* Sets an environment variable unless it is set already. Only before threads start. */
+void sys_default_env(const char *name, const char *value);
 
 #endif

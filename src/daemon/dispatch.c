@@ -19,13 +19,15 @@
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/kspecs.h"
 #include "gateway/lab/lab.h"
+#include "gateway/proxy/port_proxy.h"
 #include "gateway/terminals/terminals.h"
 
 static const struct route *const tables[] = {
-    kernels_routes,   sessions_routes, channels_routes,  contents_routes, files_routes,
-    kspecs_routes,    status_routes,   nbconvert_routes, config_routes,   events_routes,
-    terminals_routes, metrics_routes,  reitos_routes,    state_routes,    auth_routes,
-    lab_routes,       replay_routes,   cluster_routes,   move_routes,     drain_routes,
+    kernels_routes,    sessions_routes, channels_routes,  contents_routes, files_routes,
+    kspecs_routes,     status_routes,   nbconvert_routes, config_routes,   events_routes,
+    terminals_routes,  metrics_routes,  reitos_routes,    state_routes,    auth_routes,
+    lab_routes,        replay_routes,   cluster_routes,   move_routes,     drain_routes,
+    port_proxy_routes,
 };
 
 struct match {

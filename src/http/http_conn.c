@@ -51,7 +51,7 @@ void conn_closed(struct conn *c)
     if (w)
         ws_gone(w);
     if (r)
-        req_finish(r, 0);
+        req_finish(r, r->relay ? r->status : 0); /* either side may end a relayed response */
     free(c);
     net_accept_more(s);
 }
@@ -214,6 +214,8 @@ static int queue_drained(struct conn *c)
     struct http_req *r = c->req;
     if (!r || !r->started)
         return 0;
+    if (r->relay)
+        relay_resume_output(r->relay);
     if (r->ended && c->state == CONN_BUSY)
         return request_done(c);
     return 0; /* still swallowing the rest of the body */
@@ -463,6 +465,8 @@ static int process(struct conn *c)
             buf_free(&first);
             return rc;
         } else {
+            if (c->req && c->req->relay)
+                relay_forward_input(c->req->relay);
             break;
         }
     }
@@ -508,7 +512,7 @@ void conn_tick(struct conn *c, int64_t now)
     }
     struct http_req *r = c->req;
     if (r && r->started && c->state == CONN_BUSY) {
-        if (now - c->last_io > T_SEND && (c->out_bytes || c->flight))
+        if (now - c->last_io > (c->out_bytes || c->flight ? T_SEND : T_RELAY))
             conn_doom(c);
         return;
     }

@@ -6,6 +6,7 @@
  *   http_req.c    what handlers ask a request
  *   http_reply.c  answers
  *   http_ws.c     WebSocket sessions
+ *   relay.c       requests that a local application answers
  *   http.c        server start, stop, clock
  *
  * A connection serves one request at a time; pipelined bytes wait in `in`. Connections are freed
@@ -36,10 +37,12 @@
 #define T_WS_PING (30 * SEC) /* between our pings */
 #define T_WS_SILENT (90 * SEC)
 #define T_WS_CLOSE (5 * SEC) /* for the peer's close frame */
+#define T_RELAY (3600 * SEC) /* without traffic on a relayed stream or WebSocket */
 #define T_STOP (1 * SEC)
 
 struct lws;
 struct net;
+struct relay;
 
 struct http_server {
     uv_loop_t *loop;
@@ -136,7 +139,8 @@ struct http_req {
     int gone_called;
     int status;
     int64_t start_us;
-    struct buf extra; /* header lines */
+    struct buf extra;    /* header lines */
+    struct relay *relay; /* while an application answers it */
     struct principal principal;
     void *data;
     void (*free_fn)(void *);
@@ -201,6 +205,11 @@ int ws_drained(struct ws *w); /* 1: all is said, end the connection */
 void ws_tick(struct ws *w, int64_t now);
 void ws_gone(struct ws *w); /* frees */
 void ws_shared_unref(struct ws_shared *s);
+
+/* relay.c */
+void relay_forward_input(struct relay *relay); /* the connection's `in` may have grown */
+void relay_resume_output(struct relay *relay); /* its output queue is empty */
+void relay_close(struct relay *relay);
 
 /* http.c */
 const char *server_date(struct http_server *s);

@@ -139,6 +139,43 @@ static char *next_line(char **pos, char *end, int *bad)
     return line;
 }
 
+static int parse_fields(char *pos, char *end, struct http_head *h, const char **why)
+{
+    int bad = 0;
+    char *line;
+    size_t cap = 0;
+    while ((line = next_line(&pos, end, &bad)) != NULL && *line) {
+        if (h->nfields == HTTP_FIELDS_MAX)
+            return refuse(431, why, "too many headers");
+        if (h->nfields == cap) {
+            cap = cap ? cap * 2 : 16;
+            h->fields = xrealloc(h->fields, cap * sizeof *h->fields);
+        }
+        int status = parse_field(line, &h->fields[h->nfields], why);
+        if (status)
+            return status;
+        h->nfields++;
+    }
+    if (bad)
+        return refuse(400, why, "malformed line ending");
+    return 0;
+}
+
+int http_response_parse(char *text, size_t len, struct http_head *h)
+{
+    memset(h, 0, sizeof *h);
+    char *pos = text, *end = text + len;
+    const char *why;
+    int bad = 0;
+    const char *line = memchr(text, '\0', len) ? NULL : next_line(&pos, end, &bad);
+    if (!line || (strncmp(line, "HTTP/1.1 ", 9) != 0 && strncmp(line, "HTTP/1.0 ", 9) != 0))
+        return ERR_PARSE;
+    const char *code = line + 9;
+    if (strspn(code, "0123456789") != 3 || *code == '0' || parse_fields(pos, end, h, &why))
+        return ERR_PARSE;
+    return (int)strtol(code, NULL, 10);
+}
+
 int http_head_parse(char *text, size_t len, struct http_head *h, const char **why)
 {
     memset(h, 0, sizeof *h);
@@ -150,23 +187,10 @@ int http_head_parse(char *text, size_t len, struct http_head *h, const char **wh
     if (!line)
         return refuse(400, why, "malformed line ending");
     int status = parse_request_line(line, h, why);
+    if (!status)
+        status = parse_fields(pos, end, h, why);
     if (status)
         return status;
-    size_t cap = 0;
-    while ((line = next_line(&pos, end, &bad)) != NULL && *line) {
-        if (h->nfields == HTTP_FIELDS_MAX)
-            return refuse(431, why, "too many headers");
-        if (h->nfields == cap) {
-            cap = cap ? cap * 2 : 16;
-            h->fields = xrealloc(h->fields, cap * sizeof *h->fields);
-        }
-        status = parse_field(line, &h->fields[h->nfields], why);
-        if (status)
-            return status;
-        h->nfields++;
-    }
-    if (bad)
-        return refuse(400, why, "malformed line ending");
     size_t hosts;
     if (!http_head_get(h, "host", &hosts) ? h->minor >= 1 : hosts != 1)
         return refuse(400, why, "exactly one Host header is required");

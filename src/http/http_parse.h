@@ -38,6 +38,8 @@ size_t http_head_end(const char *data, size_t len, size_t *scan);
  * writable and stay. Returns 0, or the HTTP status of the refusal (400, 431, 505) with *why set to
  * a constant text. The caller frees h->fields, also on failure. */
 int http_head_parse(char *text, size_t len, struct http_head *h, const char **why) WARN_UNUSED;
+/* The same for the head of a response; sets only the fields. Returns its status, or ERR_PARSE. */
+int http_response_parse(char *text, size_t len, struct http_head *h) WARN_UNUSED;
 
 /* First field of that name, NULL when absent; `*count` (may be NULL) is how many there are. */
 const char *http_head_get(const struct http_head *h, const char *lower_name, size_t *count);

@@ -67,6 +67,8 @@ struct http_req *req_new(struct conn *c, char *text, size_t len, int *ret_status
 
 void req_free(struct http_req *r)
 {
+    if (r->relay)
+        relay_close(r->relay);
     if (r->free_fn)
         r->free_fn(r->data);
     list_foreach(it, &r->kept)

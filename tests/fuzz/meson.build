@@ -14,6 +14,7 @@ fuzz_targets = {
   'json5': base,
   'login': gateway,
   'pack': store,
+  'relay_head': http,
   'request': sched,
   'run_input': cli,
   'state_image': state,

@@ -295,7 +295,7 @@ static void preflight(struct auth *a, struct http_req *r)
 static int fetch_site_ok(const struct http_req *r)
 {
     const char *path = http_path(r);
-    if (strncmp(path, "files/", 6) && strncmp(path, "view/", 5))
+    if (strncmp(path, "files/", 6) && strncmp(path, "view/", 5) && strncmp(path, "proxy/", 6))
         return 1;
     const char *site = http_header(r, "sec-fetch-site");
     if (!site || !strcmp(site, "same-origin") || !strcmp(site, "none"))
@@ -388,8 +388,12 @@ static int xsrf_needed_ok(struct auth *a, struct http_req *r, const struct cooki
 
 /* The users of a JupyterHub share an origin by default, so a read whose response a script could see
  * needs the XSRF token too. The rules are those of the Hub's own single-user server. */
-static int requires_xsrf(const struct auth *a, const struct http_req *r)
+static int requires_xsrf(const struct auth *a, const struct http_req *r, unsigned flags)
 {
+    /* A proxied application does not know the token. Browsers send Origin with every write, and
+     * origin_ok() has checked it. */
+    if (flags & ROUTE_PROXY)
+        return !is_safe(r) && !http_header(r, "origin");
     if (!is_safe(r))
         return 1;
     const char *mode = http_header(r, "sec-fetch-mode"), *site = http_header(r, "sec-fetch-site");
@@ -414,7 +418,7 @@ static int pass(struct auth *a, struct http_req *r, unsigned flags, enum proof p
         http_reply_status(r, 403, "Other sites may not embed this file");
         return 0;
     }
-    if (proof == PROOF_COOKIE && requires_xsrf(a, r) && !xsrf_needed_ok(a, r, session)) {
+    if (proof == PROOF_COOKIE && requires_xsrf(a, r, flags) && !xsrf_needed_ok(a, r, session)) {
         auth_no_xsrf(r);
         return 0;
     }

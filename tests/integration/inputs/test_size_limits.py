@@ -46,6 +46,7 @@ BODIES = {
     "Body of a request that needs no login": ("POST", "/login"),
     "Body of one save request": ("PUT", "/api/contents/a.txt"),
     "Body of other contents requests": ("POST", "/api/contents"),
+    "Body of a request to `/proxy/PORT/`": ("POST", "/proxy/0/"),
     "HTML form": ("POST", "/login"),
     "JupyterLab workspace": ("PUT", "/lab/api/workspaces/a"),
     "JupyterLab settings of one plugin": ("PUT", "/lab/api/settings/a:b"),
