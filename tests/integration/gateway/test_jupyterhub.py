@@ -1,169 +1,150 @@
 """Started by a real JupyterHub, with the command that the manual gives."""
 
-import os
-import re
-import secrets
-import signal
+import contextlib
+import json
 import subprocess
-import time
 import uuid
-from pathlib import Path
-from urllib.parse import urljoin
+from urllib.parse import urljoin, urlsplit
 
 import pytest
 import requests
 import websocket
-from daemon import BUILD, REPO, VENV, free_port
+from clock import Clock
+from daemon import BUILD
 from jupyter_ws import V1, Channels
+from real_hub import Hub, documented_config
+from waiting import wait_until
 
 CONFIG = """
-from jupyterhub.auth import DummyAuthenticator
-from jupyterhub.spawner import SimpleLocalProcessSpawner
-c.JupyterHub.bind_url = "http://127.0.0.1:{port}/"
-c.JupyterHub.hub_bind_url = "http://127.0.0.1:{hub_port}"
-c.ConfigurableHTTPProxy.api_url = "http://127.0.0.1:{proxy_port}"
-c.ConfigurableHTTPProxy.pid_file = "{folder}/proxy.pid"
-c.JupyterHub.db_url = "sqlite:///{folder}/hub.sqlite"
-c.JupyterHub.cookie_secret_file = "{folder}/secret"
-c.JupyterHub.log_level = 10
-c.JupyterHub.authenticator_class = DummyAuthenticator
-c.DummyAuthenticator.password = "pass"
-c.JupyterHub.spawner_class = SimpleLocalProcessSpawner
-c.SimpleLocalProcessSpawner.home_dir_template = "{home}"
-c.JupyterHub.services = [{{"name": "operator", "api_token": "{token}"}},
-                         {{"name": "stranger", "api_token": "not-{token}"}}]
-c.JupyterHub.load_roles = [{{"name": "operator", "services": ["operator"],
-                            "scopes": ["admin:users", "admin:servers", "access:servers"]}}]
+c.JupyterHub.spawner_class = "simple"
+c.SimpleLocalProcessSpawner.home_dir_template = "{folder}/home/{{username}}"
+c.JupyterHub.allow_named_servers = True
+c.Spawner.notebook_dir = "~/work"
+c.Spawner.default_url = "/lab/tree/welcome.txt"
+c.Spawner.args = ["--spares=0", "--no-zygote"]
+c.Spawner.environment = {{"LD_PRELOAD": lambda spawner: "{library}" if spawner.user.name == "idle" else "",
+                         "CLOCK_SHIFT": "{folder}/clock", "CLOCK_SHIFT_ALL": "1"}}
 """
 
 
-def recipe():
-    """The lines of docs/remote-access.md, with the programs of this build."""
-    text = (REPO / "docs" / "remote-access.md").read_text()
-    lines = re.search(r"```python\n(c\.Spawner.*?)```", text, re.S).group(1)
-    for name, path in (("/usr/local/bin/reitosd", BUILD / "reitosd"),
-                       ("/opt/reitos-venv/bin/python", VENV / "bin" / "python")):
-        assert name in lines
-        lines = lines.replace(name, str(path))
-    return lines
+@pytest.fixture(scope="module")
+def hub(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("hub")
+    config = CONFIG.format(folder=folder, library=Clock(folder).env["LD_PRELOAD"])
+    with contextlib.closing(Hub(folder, documented_config("remote-access.md") + config)) as started:
+        yield started.wait_ready()
 
 
-class Hub:
-    def __init__(self, folder):
-        self.home = folder / "home"
-        self.home.mkdir()
-        self.token = secrets.token_hex(16)
-        ports = {"port": free_port(), "hub_port": free_port(), "proxy_port": free_port()}
-        self.url = f"http://127.0.0.1:{ports['port']}/"
-        conf = folder / "jupyterhub_config.py"
-        conf.write_text(CONFIG.format(folder=folder, home=self.home, token=self.token, **ports)
-                        + recipe())
-        self.log_path = folder / "log"
-        env = {k: v for k, v in os.environ.items()
-               if not k.startswith(("JUPYTER", "REITOS_", "PYTHON", "VIRTUAL_ENV"))}
-        env["PATH"] = "/usr/bin:/bin:" + env.get("PATH", "")
-        env["NODE_PATH"] = "/usr/share/nodejs"  # the proxy's modules, for a node not of Debian too
-        with open(self.log_path, "w") as log:
-            self.process = subprocess.Popen(
-                ["/usr/bin/python3", "-m", "jupyterhub", "-f", conf], cwd=folder, env=env,
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.wait(lambda: self.answers("hub/api/"), "the Hub does not answer")
-
-    @property
-    def log(self):
-        return self.log_path.read_text()
-
-    def wait(self, true, what, seconds=45):
-        deadline = time.monotonic() + seconds
-        while not true():
-            assert self.process.poll() is None, self.log[-4000:]
-            assert time.monotonic() < deadline, f"{what}:\n{self.log[-4000:]}"
-            time.sleep(0.1)
-
-    def answers(self, path):
-        try:
-            return requests.get(self.url + path, timeout=5).ok
-        except requests.RequestException:
-            return False
-
-    def api(self, method, path):
-        return requests.request(method, f"{self.url}hub/api/{path}", timeout=30,
-                                headers={"Authorization": f"token {self.token}"})
-
-    def ready(self):
-        servers = self.api("GET", "users/ada").json()["servers"]
-        return servers.get("", {}).get("ready")
-
-    def processes(self):
-        """Of the user: daemon, shim, zygotes, kernels."""
-        found = []
-        for entry in Path("/proc").iterdir():
-            try:
-                if entry.name.isdigit() and f"HOME={self.home}\0".encode() in (
-                        entry / "environ").read_bytes():
-                    found.append(int(entry.name))
-            except OSError:
-                pass
-        return found
-
-    def close(self):
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            self.process.wait(20)
-        finally:
-            self.process.kill()
-            for pid in self.processes():
-                os.kill(pid, signal.SIGKILL)
+def start(hub, user="ada", server=""):
+    """Returns a browser that has not yet visited the user's server, and that server's URL."""
+    work = hub.folder / "home" / user / "work"
+    work.mkdir(parents=True, exist_ok=True)
+    (work / "welcome.txt").write_text(user)
+    return hub.log_in(user), hub.spawn(user, server)
 
 
-@pytest.fixture
-def hub(tmp_path):
-    h = Hub(tmp_path)
-    yield h
-    h.close()
+def visit(hub, user="ada", server=""):
+    browser, url = start(hub, user, server)
+    page = browser.get(url + "lab")  # through the Hub's OAuth
+    assert (page.status_code, urlsplit(page.url).path) == (200, urlsplit(url).path + "lab")
+    return browser, url
 
 
-def log_in(hub):
-    s = requests.Session()
-    page = s.get(hub.url + "hub/login").text
-    form = {"username": "ada", "password": "pass"}
-    if xsrf := re.search(r'name="_xsrf" value="([^"]+)"', page):  # Hubs since 4.0
-        form["_xsrf"] = xsrf.group(1)
-    action = re.search(r'<form action="([^"]+)"', page).group(1).replace("&amp;", "&")
-    r = s.post(urljoin(hub.url, action), data=form)
-    assert r.status_code == 200 and "/hub/login" not in r.url
-    return s
+def xsrf(browser, url):
+    return {"X-XSRFToken": browser.cookies.get("_xsrf", path=urlsplit(url).path)}
 
 
-def test_a_users_day(hub):
-    s = log_in(hub)
-    hub.wait(hub.ready, "the server is not ready")
-    own = hub.url + "user/ada/"
-    assert requests.get(own + "api/status").status_code == 403
-    page = s.get(own + "lab")  # through the Hub's OAuth
-    assert page.url == own + "lab" and '"hubUser":"ada"' in page.text
-    assert s.get(own + "api/status").status_code == 200
+def daemon_info(hub, user):
+    return json.loads((hub.folder / "home" / user / ".local/share/reitos/run/reitosd.json").read_text())
 
-    for token, want in ((hub.token, 200), ("not-" + hub.token, 403), ("unknown", 403)):
-        r = requests.get(own + "api/status", headers={"Authorization": f"token {token}"})
-        assert r.status_code == want
 
-    origin = hub.url.rstrip("/")
-    headers = {"X-XSRFToken": s.cookies.get("_xsrf", path="/user/ada/"), "Origin": origin}
-    r = s.post(own + "api/kernels", json={}, headers=headers)
+def run_cell(hub, browser, url, code):
+    r = browser.post(url + "api/kernels", json={}, headers=xsrf(browser, url))
     assert r.status_code == 201, r.text
     client = Channels.__new__(Channels)
     client.session, client.v1 = uuid.uuid4().hex, True
     client.ws = websocket.create_connection(
-        f"{own.replace('http', 'ws', 1)}api/kernels/{r.json()['id']}/channels", origin=origin,
-        cookie="; ".join(f"{c.name}={c.value}" for c in s.cookies if c.path in ("/", "/user/ada/")),
-        subprotocols=[V1], timeout=30)
-    assert client.execute("6 * 7").value == "42"
-    client.close()
+        f"{url.replace('http', 'ws', 1)}api/kernels/{r.json()['id']}/channels", origin=hub.url.rstrip("/"),
+        cookie=r.request.headers["Cookie"], subprotocols=[V1], timeout=60)
+    with contextlib.closing(client):
+        return client.execute(code, timeout=120)
 
-    hub.wait(lambda: re.search(r"200 POST /hub/api/users/ada/activity", hub.log),
-             "no activity was reported", 15)
-    assert hub.processes()
-    assert hub.api("DELETE", "users/ada/server").status_code in (202, 204)
-    hub.wait(lambda: not hub.processes(), "processes are left", 20)
-    hub.wait(lambda: not hub.ready(), "the Hub does not see the end", 20)
+
+def test_a_users_day(hub):
+    browser, url = visit(hub, "grace")
+    assert '"hubUser":"grace"' in browser.get(url + "lab").text
+    assert requests.get(url + "api/status").status_code == 403
+    for token, want in ((hub.token, 200), ("not-" + hub.token, 403), ("unknown", 403)):
+        assert requests.get(url + "api/status", headers={"Authorization": f"token {token}"}).status_code == want
+    assert run_cell(hub, browser, url, "6 * 7").value == "42"
+    assert daemon_info(hub, "grace")["token"] not in hub.log
+
+    wait_until(lambda: "200 POST /hub/api/users/grace/activity" in hub.log, "an activity report")
+    assert hub.processes(hub.folder / "home/grace")
+    hub.api("DELETE", "users/grace/server")
+    wait_until(lambda: not hub.processes(hub.folder / "home/grace"), "the user's processes to exit")
+    wait_until(lambda: not hub.servers("grace"), "the Hub to notice")
+
+
+def test_other_users_pages_can_neither_read_nor_frame(hub):
+    browser, url = visit(hub)
+    script = {"Sec-Fetch-Mode": "cors", "Sec-Fetch-Site": "same-origin"}
+    assert browser.get(url + "files/welcome.txt", headers=script).status_code == 403
+    assert browser.get(url + "files/welcome.txt", headers=script | xsrf(browser, url)).text == "ada"
+    for page in ("lab", "proxy/0/"):
+        assert "frame-ancestors 'none'" in browser.get(url + page).headers["Content-Security-Policy"]
+
+
+def test_logout_at_the_hub_takes_effect_immediately(hub):
+    browser, url = visit(hub)
+    browser.get(hub.url + "hub/logout")
+    assert browser.get(url + "api/contents").status_code == 403
+    assert browser.get(url + "lab").url.startswith(hub.url + "hub/login")
+
+
+@pytest.mark.parametrize("user", ["jörg", "a+x@b.org"])
+def test_user_name_that_needs_escaping(hub, user):
+    browser, url = visit(hub, user)
+    assert browser.get(url + "api/me").json()["identity"]["username"] == user
+    created = browser.post(url + "api/contents", json={"type": "file"}, headers=xsrf(browser, url))
+    assert browser.get(urljoin(url, created.headers["Location"])).json()["type"] == "file"
+
+
+def test_named_server_has_its_own_data_folder(hub):
+    _, default = visit(hub)
+    browser, url = visit(hub, server="thèse 2")
+    assert urlsplit(url).path in run_cell(hub, browser, url, "!reitos status --url").text
+    assert requests.get(default + "api/kernels", params={"token": hub.token}).json() == []
+
+
+def test_notebook_dir_and_default_url(hub):
+    browser, url = visit(hub)
+    assert [entry["name"] for entry in browser.get(url + "api/contents").json()["content"]] == ["welcome.txt"]
+    assert browser.get(url).url == url + "lab/tree/welcome.txt"
+
+
+def test_internal_ssl_is_refused(tmp_path):
+    env = {"HOME": str(tmp_path), "JUPYTERHUB_API_TOKEN": "x", "JUPYTERHUB_SSL_CERTFILE": "user.crt"}
+    result = subprocess.run([BUILD / "reitosd"], env=env, capture_output=True, text=True, timeout=60)
+    assert result.returncode == 2 and "internal_ssl is not supported" in result.stderr
+
+
+def test_tabs_log_in_concurrently(hub):
+    browser, url = start(hub)
+    tabs = [f"{url}lab/tree/{number}" for number in range(20)]
+    logins = {tab: browser.get(tab, allow_redirects=False).headers["Location"] for tab in tabs}
+    assert sum("oauth-state" in cookie.name for cookie in browser.cookies) == 16
+    for tab in tabs[-3:]:
+        page = browser.get(urljoin(url, logins[tab]))
+        assert (page.status_code, page.url) == (200, tab)
+
+
+def test_first_request_after_a_long_pause_waits_for_the_hub(hub):
+    browser, url = visit(hub, "idle")
+    headers = {"Cookie": browser.get(url + "api").request.headers["Cookie"], "Host": urlsplit(url).netloc}
+    direct = daemon_info(hub, "idle")["url"] + "api/contents"  # the jump would time out the proxy's connections
+    clock = Clock(hub.folder, 700)
+    assert requests.get(direct, headers=headers).status_code == 200
+    browser.get(hub.url + "hub/logout")  # revokes the session, though `headers` still has its cookies
+    clock.later(700)
+    assert requests.get(direct, headers=headers).status_code == 403
