@@ -52,6 +52,13 @@ spec:
       # So long a cell may run on before its kernel has to leave.
       terminationGracePeriodSeconds: 3600
       securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000}
+      # Replicas of saved state on one host would be lost together.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: reitos}
       containers:
         - name: node
           image: reitos
@@ -67,6 +74,9 @@ spec:
             - --listen=0.0.0.0:8888
             - --allow-remote # an Ingress in front does TLS
             - --root=/notebooks
+            - --lend-gpus
+          resources:
+            limits: {nvidia.com/gpu: 1} # remove this and --lend-gpus if there are no GPUs
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -92,7 +102,11 @@ spec:
             - {name: data, mountPath: /data}
             - {name: notebooks, mountPath: /notebooks}
             - {name: cluster, mountPath: /etc/reitos-cluster, readOnly: true}
+            - {name: shm, mountPath: /dev/shm}
       volumes:
+        # PyTorch's data loader workers need more than the default of 64 MiB.
+        - name: shm
+          emptyDir: {medium: Memory, sizeLimit: 8Gi}
         - name: notebooks
           persistentVolumeClaim: {claimName: reitos-notebooks}
         - name: cluster

@@ -9,6 +9,7 @@
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include <wordexp.h>
 
 #include "base/alloc.h"
 #include "base/fs.h"
@@ -19,14 +20,30 @@
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
 #define ANSWER_MAX ((size_t)1 << 20)
-#define LOOK_MS 500
+#define POLL_MIN_MS 500
+#define POLL_MAX_MS 15000 /* each poll is a request to the site's controller */
+#define DIRECTIVE "\n#SBATCH "
+#define FIRST_OPTION "--job-name=reitos"
 
 /* ---- Slurm's commands ---- */
+
+/* SQUEUE_* variables would hide jobs from squeue. For the child process only. */
+static void drop_squeue_filters(void)
+{
+    char **kept = environ;
+    for (char **entry = environ; *entry; entry++) {
+        if (strncmp(*entry, "SQUEUE_", 7) != 0)
+            *kept++ = *entry;
+    }
+    *kept = NULL;
+}
 
 static void become(const char *const *argv, int in, int out)
 {
     if (dup2(in, 0) < 0 || dup2(out, 1) < 0 || dup2(out, 2) < 0)
         _exit(127);
+    if (!strcmp(argv[0], "squeue"))
+        drop_squeue_filters();
     execvp(argv[0], (char *const *)(uintptr_t)argv);
     _exit(errno == ENOENT ? 126 : 127);
 }
@@ -62,11 +79,31 @@ static int ask(const char *const *argv, const char *in, char **ret, struct err *
     return rc;
 }
 
+/* The sbatch command for a script. SBATCH_* variables override a script's options but not
+ * arguments, so the options that write_script() wrote are repeated as arguments. */
+static int submit_command(const char *script, wordexp_t *ret, struct err *e)
+{
+    autobuf struct buf text = BUF_INIT(ANSWER_MAX);
+    int rc = fs_read_path(script, ANSWER_MAX, &text, e);
+    if (rc < 0)
+        return rc;
+    const char *line = strstr(buf_str(&text), DIRECTIVE FIRST_OPTION " '");
+    line = line ? line + strlen(DIRECTIVE) : "";
+    autofree char *command = xasprintf("sbatch --parsable %.*s", (int)strcspn(line, "\n"), line);
+    if (wordexp(command, ret, WRDE_NOCMD) != 0)
+        return err_set(e, ERR_PARSE, "%s: cannot parse the #SBATCH line", script);
+    return 0;
+}
+
 int slurm_submit(const char *script, char **ret_job, struct err *e)
 {
-    const char *argv[] = {"sbatch", "--parsable", NULL};
+    wordexp_t command = {0};
     autofree char *said = NULL;
-    int rc = ask(argv, script, &said, e);
+    int rc = submit_command(script, &command, e);
+    if (rc < 0)
+        return rc;
+    rc = ask((const char *const *)command.we_wordv, script, &said, e);
+    wordfree(&command);
     if (rc < 0)
         return rc;
     const char *last = strrchr(said, '\n'); /* behind its warnings: JOB or JOB;CLUSTER */
@@ -128,7 +165,7 @@ static int write_script(const struct cli *c, const char *dir, struct buf *b, str
     paths_find(&p, &none);
     autofree char *program = xasprintf("%s/reitos", p.dir);
     paths_free(&p);
-    buf_add(b, "#!/bin/sh\n#SBATCH --job-name=reitos");
+    buf_add(b, "#!/bin/sh" DIRECTIVE FIRST_OPTION);
     add_option(b, "output", log);
     add_option(b, "time", cli_value(c, "time"));
     add_option(b, "partition", cli_value(c, "partition"));
@@ -208,7 +245,7 @@ int slurm_up(struct cli *c, struct err *e)
 static int list_jobs(const char *dir, json_t **ret, struct err *e)
 {
     autofree char *user = xasprintf("--user=%u", (unsigned)getuid()), *text = NULL;
-    const char *argv[] = {"squeue", "--noheader", user, "--format=%A %T %k", NULL};
+    const char *argv[] = {"squeue", "--all", "--noheader", user, "--format=%A %T %k", NULL};
     int rc = ask(argv, "/dev/null", &text, e);
     if (rc < 0)
         return rc;
@@ -263,13 +300,16 @@ static int left_of(const char *dir, const json_t *told, size_t *ret, struct err 
 static int wait_for_end(const char *dir, const json_t *told, int64_t deadline_s, struct err *e)
 {
     size_t left = json_object_size(told), shown = 0;
-    int64_t until = sys.mono_us() + deadline_s * 1000000;
+    int64_t until = sys.mono_us() + deadline_s * 1000000, pause_ms = POLL_MIN_MS;
     int rc = 0;
     while (rc == 0 && left && sys.mono_us() < until) {
         if (left != shown)
             fprintf(stderr, "Jobs remaining: %zu\n", left);
         shown = left;
-        poll(NULL, 0, LOOK_MS);
+        int64_t remaining_ms = (until - sys.mono_us()) / 1000 + 1;
+        if (remaining_ms > 0)
+            poll(NULL, 0, (int)(pause_ms < remaining_ms ? pause_ms : remaining_ms));
+        pause_ms = pause_ms * 3 / 2 < POLL_MAX_MS ? pause_ms * 3 / 2 : POLL_MAX_MS;
         rc = left_of(dir, told, &left, e);
     }
     if (rc == 0 && left)

@@ -99,6 +99,14 @@ def test_a_notebook_counts_while_the_time_of_its_job_ends(site):
     nb.server.stop_kernel(nb.kid)
 
 
+def test_slurm_variables_neither_override_options_nor_hide_jobs(site):
+    site.login.env.update(SBATCH_TIMELIMIT="99", SBATCH_PARTITION="absent", SQUEUE_STATES="FAILED")
+    site.up(1, "--time", "30", "--partition", "main", "--", "--job-name", "it's $HOME *")
+    assert site.slurm.ask("squeue", "-h", "-o", "%l %j") == "30:00 it's $HOME *"
+    site.reitos("down", "--slurm", "--dir", site.cluster.home)
+    assert not site.slurm.jobs()
+
+
 def test_idle_nodes_end_but_the_last_that_is_needed(site):
     site.drain_login()
     site.up(2, "--idle", "3s")
