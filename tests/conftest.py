@@ -1,6 +1,7 @@
 """Fixtures for whole-daemon tests: `daemon` (one per test file) and `daemon_factory`."""
 
 import collections
+import os
 import sys
 from pathlib import Path
 
@@ -91,10 +92,11 @@ def gpu_lab(tmp_path):
     labs = []
 
     def start(**options):
+        options.setdefault("brokered", "REITOS_TEST_BROKER" in os.environ)
         labs.append(GpuLab(tmp_path, **options))
         return labs[-1]
 
     yield start
     for lab in labs:
-        lab.daemon.close()
+        lab.close()
         assert lab.cuda.peak_processes(0) <= 1 and lab.cuda.peak_processes(1) <= 1

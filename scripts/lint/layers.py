@@ -25,7 +25,8 @@ ALLOWED = {
     "proc": "base device",
     "history": "base store state meta",
     "shimc": "base wire proc",
-    "lease": "gate base device sched proc",
+    "lease": "gate base wire device sched proc",
+    "broker": "base device sched proc lease",
     "shim": "gate base wire device sched journal proc shimc lease",
     "node": "base store wire meta journal shimc",
     "gateway/core": "base http shimc",
@@ -43,7 +44,7 @@ ALLOWED = {
     "cli/runner": "base wire history cli/core",
     "cli/proxy": "base wire",
     "cli/commands": "gate base store wire device sched journal history shimc sim "
-                    "cli/core cli/runner cli/proxy",
+                    "broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",

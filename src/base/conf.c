@@ -433,6 +433,16 @@ static int is_file(const char *carbon)
     return access(carbon, F_OK) == 0 || access(file, F_OK) == 0;
 }
 
+/* A stopped broker leaves its inventory file, so that nobody falls back to a private queue. */
+static void resolve_broker(struct conf *c)
+{
+    if (!strcmp(c->broker, "none"))
+        set_str(c, find("broker", 6), "");
+    else if (!*c->broker && access(CONF_BROKER_SOCKET ".json", F_OK) == 0)
+        set_str(c, find("broker", 6), CONF_BROKER_SOCKET);
+    make_absolute(c, "broker", c->broker);
+}
+
 static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct err *e)
 {
     const char *env = sys.env("REITOS_CONFIG");
@@ -455,6 +465,7 @@ static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct
     r = load_flags(c, argc, argv, 0, ret_used, e);
     if (r < 0)
         return r;
+    resolve_broker(c);
     make_absolute(c, "python", c->python);
     if (is_file(c->carbon))
         make_absolute(c, "carbon", c->carbon);

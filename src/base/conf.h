@@ -88,6 +88,8 @@
       "additional programs whose use of a GPU does not prevent leasing it")                    \
     X(simulated, "simulated-devices", INT, "0", "N",                                           \
       "number of simulated GPUs, for evaluation and tests; labeled SIMULATED")                 \
+    X(broker, "broker", STR, "", "SOCKET|none",                                                \
+      "the host's broker, which then sets policy and limits (default: detected)")              \
     X(hidden, "allow-hidden", BOOL, "false", "", "serve files whose names start with a dot")   \
     X(symlink_targets, "symlink-targets", STR, "", "DIR,...",                                  \
       "folders outside --root that symbolic links may lead to")                                \
@@ -115,6 +117,8 @@
       "bandwidth limit for incoming replicas, in MB per second; 0: no limit")                  \
     X(log, "log", STR, "text", "text|json", "format of the log on stderr")                     \
     X(log_level, "log-level", STR, "info", "debug|info|warning|error", "minimum level to log")
+
+#define CONF_BROKER_SOCKET "/run/reitos-broker/broker.sock"
 
 #define CONF_TYPE_STR const char *
 #define CONF_TYPE_INT int64_t

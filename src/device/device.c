@@ -16,6 +16,7 @@
 struct devices {
     bool (*ours)(void *arg, int64_t pid);
     bool (*is_own)(void *arg, int64_t pid);
+    const struct device_audit *audit;
     void *arg;
     struct nvml *nvml;
     char *visible, *ignore, *fault;
@@ -116,6 +117,7 @@ int devices_open(const struct devices_conf *conf, struct devices **ret, struct e
     struct devices *d = xcalloc(1, sizeof *d);
     d->ours = conf->ours ? conf->ours : descends;
     d->is_own = conf->is_own;
+    d->audit = conf->audit;
     d->arg = conf->arg;
     d->ignore = xstrdup(conf->ignore);
     d->visible = xstrdup(conf->visible);
@@ -145,12 +147,26 @@ void devices_close(struct devices *d)
     free(d);
 }
 
+static void audit_process(const struct devices *d, struct device *at, uint32_t pid)
+{
+    size_t index = (size_t)(at - d->list);
+    uint32_t before = at->foreign;
+    if (d->audit->is_leased(d->arg, index, pid))
+        at->own++;
+    else if (exists(pid))
+        foreign_add_process(at, pid, d->ignore);
+    if (at->foreign > before)
+        d->audit->found_foreign(d->arg, index, pid);
+}
+
 static void count_processes(const struct devices *d, const struct nvml_gpu *g, struct device *at)
 {
     at->own = at->foreign = at->ignored = 0;
     at->foreign_names[0] = '\0';
     for (uint32_t i = 0; i < g->npids; i++)
-        if (d->ours(d->arg, g->pids[i]) || (d->is_own && d->is_own(d->arg, g->pids[i])))
+        if (d->audit)
+            audit_process(d, at, g->pids[i]);
+        else if (d->ours(d->arg, g->pids[i]) || (d->is_own && d->is_own(d->arg, g->pids[i])))
             at->own++;
         else if (exists(g->pids[i]))
             foreign_add_process(at, g->pids[i], d->ignore);

@@ -48,6 +48,12 @@ struct device {
     char foreign_names[128];
 };
 
+/* Decides for each GPU which processes belong there. Called like devices_conf.is_own. */
+struct device_audit {
+    bool (*is_leased)(void *arg, size_t device, int64_t pid);
+    void (*found_foreign)(void *arg, size_t device, int64_t pid); /* not leased, and not ignored */
+};
+
 struct devices;
 struct devices_conf {
     uint32_t simulated; /* how many to make up */
@@ -66,6 +72,7 @@ struct devices_conf {
      * patterns, separated by commas. Only the first 15 bytes of a name are compared. May be NULL.
      */
     const char *ignore;
+    const struct device_audit *audit; /* replaces `ours` and `is_own`; static; may be NULL */
 };
 
 /* Never fails for want of devices; `e` tells of a configuration that cannot be. `conf` and its

@@ -32,6 +32,12 @@ static char *entry_text(const struct usage_entry *u, const char *end)
         u->path ? u->path : "", "count", (json_int_t)u->count, "waited", u->waited, "held", u->held,
         "run", u->run, "devices", (int)u->devices, "cores", (int)u->cores, "simulated",
         (int)u->simulated, "joules", u->joules, "measured", u->measured);
+    if (u->share)
+        json_object_set_new(o, "share", json_integer(u->share));
+    if (u->memory)
+        json_object_set_new(o, "memory", json_integer(u->memory));
+    if (u->unleased)
+        json_object_set_new(o, "unleased", json_true());
     return o ? json_dumps(o, JSON_COMPACT | JSON_REAL_PRECISION(9)) : NULL;
 }
 
@@ -44,7 +50,7 @@ static bool torn(int fd)
            last != '\n';
 }
 
-int usage_add(const char *data, const struct usage_entry *u, struct err *e)
+static int append_entry(const char *data, const struct usage_entry *u, mode_t mode, struct err *e)
 {
     char end[SYS_TIME_MAX];
     sys_time_iso(u->end_us ? u->end_us : sys.wall_us(), end);
@@ -55,15 +61,25 @@ int usage_add(const char *data, const struct usage_entry *u, struct err *e)
         return err_set(e, ERR_INVALID,
                        "cannot record usage of kernel %.64s: invalid UTF-8 or non-finite number",
                        u->kernel ? u->kernel : "");
-    int r = fs_mkdirs(dir, 0700, e);
+    int r = fs_mkdirs(dir, mode, e);
     if (r < 0)
         return r;
-    autofd int fd = open(path, O_RDWR | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
+    autofd int fd = open(path, O_RDWR | O_APPEND | O_CREAT | O_CLOEXEC, mode & 0666);
     if (fd < 0)
         return err_errno(e, errno, "%s", path);
     autofree char *line = xasprintf("%s%s\n", torn(fd) ? "\n" : "", text);
     r = fs_write_all(fd, line, strlen(line), e); /* at once: lines of others do not mix with it */
     return r < 0 ? err_wrap(e, "%s", path) : 0;
+}
+
+int usage_add(const char *data, const struct usage_entry *u, struct err *e)
+{
+    return append_entry(data, u, 0700, e);
+}
+
+int usage_add_public(const char *data, const struct usage_entry *u, struct err *e)
+{
+    return append_entry(data, u, 0755, e);
 }
 
 /* ---- reading ---- */
@@ -128,14 +144,17 @@ static void add_to(struct usage_row *row, const struct usage_entry *u, double gr
     row->idle_devices += u->devices * idle;
     row->idle_cores += u->cores * idle;
     row->simulated += u->simulated ? u->devices * u->held : 0;
+    row->unleased += u->unleased ? u->devices * u->held : 0;
     row->cores += u->cores * u->held;
     row->joules += u->joules;
     row->measured += u->measured;
     row->grams += grams;
 }
 
-static void add_entry(struct sum *s, const struct usage_entry *u, const char *end)
+static void add_entry(struct sum *s, struct usage_entry *u, const char *end)
 {
+    if (s->q->visit)
+        s->q->visit(s->q->arg, u);
     struct usage *out = s->out;
     autofree char *day = xstrndup(end, 10);
     const char *key = s->q->by == USAGE_USER       ? u->user
@@ -175,6 +194,9 @@ static bool add_line(struct sum *s, const char *line, size_t len)
                             .kernel = json_get_str(o, "kernel", ""),
                             .path = json_get_str(o, "path", ""),
                             .count = json_get_int(o, "count", 0),
+                            .share = (uint32_t)json_get_int(o, "share", 0),
+                            .memory = (uint32_t)json_get_int(o, "memory", 0),
+                            .unleased = json_get_bool(o, "unleased", 0),
                             .simulated = json_get_bool(o, "simulated", 0)};
     double age = (double)u.end_us / 1e6; /* nothing began before 1970 */
     if (u.end_us < 0 || !get(o, "waited", age, &u.waited) || !get(o, "held", age, &u.held) ||

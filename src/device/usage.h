@@ -30,6 +30,8 @@ struct usage_entry {
     uint32_t devices, cores;
     bool simulated;          /* the devices are */
     double joules, measured; /* drawn in all; of these, by counters and not by the model */
+    uint32_t share, memory;  /* requested thousandths of each device, and MiB; 0: not recorded */
+    bool unleased;           /* the devices were used outside the queue */
 };
 
 /* Who runs this process: JupyterHub's name for them, else the system's. */
@@ -37,6 +39,8 @@ const char *usage_user(void);
 
 /* `data`: the data folder. */
 int usage_add(const char *data, const struct usage_entry *u, struct err *e) WARN_UNUSED;
+/* The same, in a log that all users can read. */
+int usage_add_public(const char *data, const struct usage_entry *u, struct err *e) WARN_UNUSED;
 
 enum usage_by { USAGE_USER, USAGE_KERNEL, USAGE_NOTEBOOK, USAGE_DAY };
 
@@ -44,6 +48,9 @@ struct usage_query {
     int64_t from_us, to_us; /* entries that ended from the one on and before the other; 0: all */
     enum usage_by by;
     struct carbon *carbon; /* NULL: grams are not known, and 0 */
+    /* Optional; sees each selected entry before it is counted, and may change it. */
+    void (*visit)(void *arg, struct usage_entry *entry);
+    void *arg;
 };
 
 struct usage_row {
@@ -52,7 +59,7 @@ struct usage_row {
     double waited, run;              /* seconds */
     double devices, cores;           /* seconds times number held */
     double idle_devices, idle_cores; /* of these: while no cell ran */
-    double simulated;                /* of `devices` */
+    double simulated, unleased;      /* of `devices` */
     double joules, measured, grams;
 };
 

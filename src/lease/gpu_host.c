@@ -9,9 +9,6 @@
 #include "lease/gpu_job.h"
 #include "lease/residency.h"
 
-/* Weights in the load of a GPU: each tenant bound to it counts 1. */
-#define LOAD_CONTEXT 4
-#define LOAD_LEASED 64
 #define LOAD_FOREIGN (1U << 24)
 
 static unsigned device_load(struct gpu_host *host, uint64_t device)
@@ -20,13 +17,9 @@ static unsigned device_load(struct gpu_host *host, uint64_t device)
     list_foreach(it, &host->tenants)
     {
         const struct gpu_tenant *t = container_of(it, struct gpu_tenant, link);
-        const struct loan *loan = t->loan;
-        load += (gpu_tenant_devices(t, 0) & device) != 0;
-        load += loan->left & device ? LOAD_CONTEXT : 0;
-        if (loan->state && (loan_granted(loan) ? loan->devices : loan->required) & device)
-            load += LOAD_LEASED;
+        load += residency_load(t->loan, gpu_tenant_devices(t, 0), device);
     }
-    return load;
+    return load + residency_load_elsewhere(host->lend, device);
 }
 
 uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count)
@@ -81,10 +74,13 @@ static bool is_enabled(const struct gpu_host *host)
 static void on_hello(void *arg, struct gate_process *p, const char *name, uint32_t gpus)
 {
     struct gpu_host *host = arg;
-    struct gpu_tenant *t = is_enabled(host) ? find_tenant(host, name) : NULL;
+    bool known = residency_devices_known(host->lend);
+    struct gpu_tenant *t = known && is_enabled(host) ? find_tenant(host, name) : NULL;
     if (!t) {
-        gate_process_send(p, GATE_DENIED,
-                          "this process belongs to no running kernel; start it with reitos exec");
+        gate_process_send(
+            p, GATE_DENIED,
+            known ? "this process belongs to no running kernel; start it with reitos exec"
+                  : "the GPU broker has not been started; see reitos devices");
         gate_process_free(p);
         return;
     }

@@ -1,9 +1,11 @@
 #include "lease/gpu_job.h"
 
 #include <assert.h>
+#include <fcntl.h>
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/log.h"
 #include "device/usage.h"
 #include "lease/gpu_host.h"
 #include "lease/residency.h"
@@ -61,6 +63,20 @@ static void show_wait(void *arg, const char *text)
     job->shown = text ? xstrdup(text) : NULL;
 }
 
+/* An idle process does not read its gate connection. */
+static void warn_on_stderr(void *arg)
+{
+    struct gpu_job *job = arg;
+    if (list_empty(&job->tenant.processes))
+        return;
+    pid_t pid = container_of(job->tenant.processes.next, struct gate_process, tenant_link)->pid;
+    autofree char *text = gpu_tenant_describe_blocking(&job->tenant, "job");
+    autofree char *path = xasprintf("/proc/%d/fd/2", (int)pid);
+    autofd int fd = open(path, O_WRONLY | O_APPEND | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
+    if (fd < 0 || dprintf(fd, "reitos: %s\n", text) < 0)
+        log_warn("cannot deliver a warning", "job", job->name, "warning", text, NULL);
+}
+
 static const char *usage_path(void *arg)
 {
     return ((struct gpu_job *)arg)->name;
@@ -75,14 +91,14 @@ static void free_if_finished(void *arg)
 
 static void on_loan_event(void *arg, enum loan_event event)
 {
-    (void)event;
-    gpu_tenant_wake(&((struct gpu_job *)arg)->tenant);
+    gpu_tenant_notify(&((struct gpu_job *)arg)->tenant, event);
 }
 
 static const struct gpu_tenant_ops job_ops = {.acquire = acquire_lease,
                                               .release = release_lease,
                                               .idle_timeout_us = idle_timeout,
                                               .evict = refuse_eviction,
+                                              .warn = warn_on_stderr,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
                                               .reconciled = free_if_finished};

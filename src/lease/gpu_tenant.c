@@ -9,6 +9,7 @@
 #include "base/proc.h"
 #include "base/sys.h"
 #include "device/usage.h"
+#include "lease/broker_protocol.h"
 #include "lease/gpu_host.h"
 #include "lease/residency.h"
 
@@ -119,6 +120,14 @@ bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t)
 
 static void publish_residency(struct gpu_tenant *t)
 {
+    int32_t pids[LEASE_PROCESSES_MAX] = {0};
+    size_t count = 0;
+    foreach_process(p, t)
+    {
+        if (p->has_context && count < COUNTOF(pids))
+            pids[count++] = p->pid;
+    }
+    residency_set_processes(t->host->lend, t->loan, pids, gpu_tenant_devices(t, 0));
     residency_update(t->host->lend, t->loan, !list_empty(&t->processes),
                      find_process(t, is_resident) != NULL);
 }
@@ -177,7 +186,7 @@ static void checkpoint_next_process(struct gpu_tenant *t)
         return;
     gpu_tenant_revoke(t);
     p->page->flags &= ~(unsigned)GATE_RESIDENT;
-    p->checkpoint_bytes = residency_used_bytes(t->host->lend, p->devices);
+    p->checkpoint_bytes = residency_used_bytes(t->host->lend, t->loan, p->devices);
     submit_command(t, p, CHECKPOINT_RELEASE);
 }
 
@@ -191,6 +200,8 @@ static bool release_if_wanted(struct gpu_tenant *t, int64_t now)
         }
         residency_finish_preemption(t->host->lend, t->loan);
     }
+    if (t->loan->unconfirmed)
+        return true;
     bool wanted = residency_wanted(t->loan);
     t->wanted_us = !wanted ? 0 : t->wanted_us ? t->wanted_us : now;
     foreach_process(p, t)
@@ -322,9 +333,13 @@ void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_
                                 .run = (double)run_us / 1e6,
                                 .devices = ended->need.devices,
                                 .cores = ended->need.cores,
+                                .share = ended->need.share,
+                                .memory = ended->need.memory,
                                 .simulated = lend_simulates(t->host->lend),
                                 .joules = ended->use.joules,
                                 .measured = ended->use.measured};
+    if (ended->granted_us)
+        loan_note_cell(t->loan, cell, run_us);
     if (usage_add(t->host->data, &entry, &e) < 0)
         log_warn("cannot write the usage log", "kernel", t->loan->kernel, "reason", e.msg, NULL);
 }
@@ -334,7 +349,7 @@ static void settle_blocking_time(struct gpu_tenant *t, int64_t now)
     if (!t->blocking_us)
         return;
     struct loan held = {.held_us = now - t->blocking_us, .need.devices = t->blocked_devices};
-    residency_charge(t->host->lend, t->loan, held.need.devices, held.held_us);
+    lend_charge(t->host->lend, t->loan->user, held.need.devices, held.held_us);
     gpu_tenant_log_usage(t, &held, 0, 0);
     t->blocking_us = 0;
 }
@@ -354,6 +369,41 @@ static void charge_for_blocking(struct gpu_tenant *t, int64_t now)
     if (blocking && !t->blocking_us) {
         t->blocking_us = now;
         t->blocked_devices = (uint32_t)__builtin_popcountll(loan->left);
+    }
+}
+
+/* ---- revocation by the broker ---- */
+
+char *gpu_tenant_describe_blocking(const struct gpu_tenant *t, const char *owner)
+{
+    int64_t remaining_us = t->loan->revoke_us - sys.mono_us();
+    struct buf text = BUF_INIT(BUF_DEFAULT_MAX);
+    buf_add(&text,
+            "Others are waiting for this %s's GPU, and it cannot be released: %s. "
+            "The time counts as your GPU usage. Remove the cause, or restart the %s.",
+            owner, t->loan->blocked, owner);
+    if (t->loan->revoke_us)
+        buf_add(&text, " Otherwise it will be terminated in %lld s.",
+                remaining_us > 0 ? remaining_us / SCHED_SECOND : 0);
+    return buf_steal(&text);
+}
+
+static void warn_of_revocation(struct gpu_tenant *t)
+{
+    bool due = t->loan->revoke_us && t->loan->blocked;
+    if (due && !t->warned)
+        t->ops->warn(t->loan->arg);
+    t->warned = due;
+}
+
+static void kill_resident_processes(struct gpu_tenant *t)
+{
+    foreach_process(p, t)
+    {
+        if (is_resident(p) && !is_exiting(p))
+            kill_process(
+                t, p,
+                "the broker revoked the GPU, which was not released in time for waiting cells");
     }
 }
 
@@ -428,6 +478,7 @@ static void reconcile(void *arg)
     residency_set_preemptible(t->host->lend, t->loan, gpu_tenant_can_checkpoint(t));
     report_wait(t, now);
     charge_for_blocking(t, now);
+    warn_of_revocation(t);
     bool active = t->loan->left || find_process(t, is_suspended) ||
                   (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
                   find_process(t, has_context);
@@ -445,6 +496,16 @@ void gpu_tenant_wake(struct gpu_tenant *t)
         return;
     loop_timer_stop(t->timer);
     t->timer = loop_timer_start(t->host->loop, 0, 0, reconcile, t);
+}
+
+void gpu_tenant_notify(struct gpu_tenant *t, enum loan_event event)
+{
+    if (event == LOAN_REVOKED)
+        kill_resident_processes(t);
+    if (event == LOAN_DENIED)
+        deny_requests(t, t->loan->denial->msg); /* a stalled call asks again at the next poll */
+    else
+        gpu_tenant_wake(t);
 }
 
 void gpu_tenant_constrain(struct gpu_tenant *t)

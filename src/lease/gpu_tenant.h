@@ -22,6 +22,7 @@ struct gpu_tenant_ops {
     int64_t (*idle_timeout_us)(void *arg); /* of an implicit lease without CUDA calls */
     /* A checkpoint is impossible: stop the processes, or call gpu_tenant_refuse(). May repeat. */
     void (*evict)(void *arg);
+    void (*warn)(void *arg); /* show gpu_tenant_describe_blocking() */
     void (*killed)(void *arg, pid_t pid, const char *reason); /* before SIGKILL; optional */
     void (*show_wait)(void *arg, const char *text);           /* NULL: the wait is over */
     const char *(*usage_path)(void *arg);                     /* for the usage log */
@@ -38,6 +39,7 @@ struct gpu_tenant {
     struct gate_process *target;         /* of the checkpoint or restore in progress */
     uint32_t share;                      /* thousandths of a GPU in the last lease that it used */
     char failure[CHECKPOINT_REASON_MAX]; /* why the last checkpoint failed */
+    bool warned;                         /* of the pending revocation */
     /* monotonic microseconds; 0: not applicable */
     int64_t retry_us;         /* no checkpoint is attempted before this */
     int64_t used_us;          /* the last CUDA call seen */
@@ -52,7 +54,11 @@ void gpu_tenant_init(struct gpu_tenant *t, struct gpu_host *host, struct loan *l
                      const struct gpu_tenant_ops *ops);
 void gpu_tenant_close(struct gpu_tenant *t); /* before lend_close(); disconnects its processes */
 void gpu_tenant_adopt(struct gpu_tenant *t, struct gate_process *p, uint64_t devices);
-void gpu_tenant_wake(struct gpu_tenant *t); /* call after every event of the loan */
+void gpu_tenant_wake(struct gpu_tenant *t);
+void gpu_tenant_notify(struct gpu_tenant *t, enum loan_event event); /* every event of the loan */
+/* The warning for a tenant with loan->blocked; `owner` is "kernel" or "job". The caller frees it.
+ */
+char *gpu_tenant_describe_blocking(const struct gpu_tenant *t, const char *owner);
 
 /* Before lend_ask(): extends loan->need to the GPUs that the processes are bound to. */
 void gpu_tenant_constrain(struct gpu_tenant *t);

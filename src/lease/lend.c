@@ -9,11 +9,12 @@
 #include "device/device.h"
 #include "device/usage.h"
 #include "lease/lend_own.h"
+#include "lease/remote.h"
 #include "lease/residency.h"
+#include "lease/timeline.h"
 #include "proc/kproc.h"
 #include "sched/groups.h"
 
-#define WAITS_MAX 100                /* cells that other nodes hear of */
 #define USERS_MAX 64                 /* those who have something, and who have had most */
 #define LEAVES_US (2 * SCHED_SECOND) /* who is still there then may never go: others are asked */
 #define WANTED_AGAIN_US (10 * SCHED_SECOND)
@@ -98,7 +99,7 @@ static void look_at_idle(struct lend *l)
     for (struct list *i = l->idle.next, *next; i != &l->idle; i = next) {
         struct loan *loan = container_of(i, struct loan, idle);
         next = i->next;
-        if (!loan->resident && !kproc_on_gpu((pid_t)loan->left_pid))
+        if (!loan->proxy && !loan->resident && !kproc_on_gpu((pid_t)loan->left_pid))
             lend_left(l, loan);
     }
 }
@@ -119,12 +120,13 @@ static void begin_use(struct lend *l, struct loan *loan)
     loan->use.cores = loan->ncores;
     loan->since_us = sys.mono_us();
     loan->fresh = true;
-    if (!l->begun)
+    if (!l->begun && !l->remote)
         l->begun = loop_timer_start(l->loop, 0, 0, measure_now, l);
 }
 
-static void end_use(struct loan *loan)
+static void end_use(struct lend *l, struct loan *loan)
 {
+    timeline_add(l, loan);
     loan->held_us = loan_held(loan);
     loan->since_us = 0;
 }
@@ -177,7 +179,7 @@ static void tell(struct lend *l, struct loan *loan)
         loan->tell(loan->arg, what);
         return;
     }
-    if (what == LOAN_PAUSED && loan->resident && loan->devices) {
+    if (what == LOAN_PAUSED && (loan->proxy || (loan->resident && loan->devices))) {
         loan->preempting = true;
         loan->tell(loan->arg, LOAN_WANTED);
         return;
@@ -190,11 +192,22 @@ static void tell(struct lend *l, struct loan *loan)
         return;
     }
     loan->tell(loan->arg, what);
+    lend_answer_pause(l, loan, true);
+}
+
+void lend_answer_pause(struct lend *l, struct loan *loan, bool paused)
+{
+    l->changes++;
+    loan->preempting = false;
+    if (!paused) {
+        sched_pause_failed(l->sched, sys.mono_us(), loan->cell);
+        return;
+    }
     measure(l);
-    end_use(loan);
+    end_use(l, loan);
     give_cores(l, loan);
     loan->state = LOAN_STOPPED;
-    sched_paused(l->sched, sys.mono_us(), cell);
+    sched_paused(l->sched, sys.mono_us(), loan->cell);
 }
 
 static void tell_all(void *arg)
@@ -275,6 +288,8 @@ static void stay_on(struct lend *l, struct loan *loan, int64_t pid)
     sched_stays(l->sched, loan->cell);
     list_remove(&loan->idle);
     list_append(&l->idle, &loan->idle);
+    if (!loan->left || loan->need.share < loan->left_share)
+        loan->left_share = loan->need.share;
     loan->left |= loan->devices;
     loan->left_pid = pid;
     loan->left_us = sys.mono_us();
@@ -288,18 +303,24 @@ void lend_left(struct lend *l, struct loan *loan)
     l->changes++;
     loan->left = 0;
     list_remove(&loan->idle);
-    sched_left(l->sched, sys.mono_us(), loan->owner);
+    if (l->remote)
+        remote_wake(l->remote);
+    else
+        sched_left(l->sched, sys.mono_us(), loan->owner);
 }
 
 void lend_stays(struct loan *loan)
 {
     loan->refuses = true;
+    if (loan->remote)
+        remote_wake(loan->remote->remote);
 }
 
 /* ---- loans ---- */
 
 static void clear(struct lend *l)
 {
+    remote_free(STEAL(l->remote));
     l->often = loop_timer_stop(l->often);
     l->begun = loop_timer_stop(l->begun);
     sched_free(l->sched);
@@ -382,14 +403,22 @@ static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
 
 int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
 {
-    l->conf.hold_us = conf->hold_us;
+    const char *broker = conf->broker ? conf->broker : "";
+    if (!l->remote)
+        l->conf.hold_us = conf->hold_us;
     l->conf.page_out = conf->page_out;
-    if (l->sched && is_same(&l->conf, conf))
+    if (l->remote ? !strcmp(l->remote->path, broker)
+                  : !*broker && l->sched && is_same(&l->conf, conf))
         return 0;
     if (l->nopen)
         return err_set(
             e, ERR_BUSY,
             "the previous settings apply until all kernels that have held a lease are stopped");
+    if (*broker) {
+        clear(l);
+        l->remote = remote_new(l, broker);
+        return 0;
+    }
     struct devices *devices;
     struct groups *groups;
     int rc = groups_parse(conf->groups, &groups, e);
@@ -400,6 +429,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
                               .visible = sys.env("CUDA_VISIBLE_DEVICES"),
                               .ignore = conf->ignore,
                               .is_own = conf->is_own,
+                              .audit = conf->audit,
                               .arg = conf->arg};
     rc = devices_open(&dc, &devices, e);
     if (rc < 0) {
@@ -421,6 +451,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
     sched.limit.begin_us = sys.mono_us() - sys.wall_us() + MONDAY_US;
     groups_begin(groups, sched.limit.begin_us);
     sched.memory_stays = conf->gpus;
+    sched.withholds_on_release = conf->audit != NULL;
     l->sched = sched_new(&sched, act, l);
     l->ncores = device_cores(l->cores, CORES_MAX);
     l->ndevices = (uint32_t)devices_count(devices);
@@ -435,7 +466,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
 
 bool lend_is_set(const struct lend *l)
 {
-    return l->sched != NULL;
+    return l->sched || l->remote;
 }
 
 struct lend *lend_new(uv_loop_t *loop)
@@ -443,6 +474,7 @@ struct lend *lend_new(uv_loop_t *loop)
     struct lend *l = xcalloc(1, sizeof *l);
     l->loop = loop;
     l->users = json_object();
+    l->timeline = json_array();
     list_init(&l->told);
     list_init(&l->idle);
     return l;
@@ -455,6 +487,7 @@ void lend_free(struct lend *l)
     loop_timer_stop(l->soon);
     clear(l);
     json_decref(l->users);
+    json_decref(l->timeline);
     free(l);
 }
 
@@ -471,14 +504,15 @@ static void note(struct lend *l, struct loan *loan)
 
 int lend_check(const struct lend *l, const struct sched_need *need, struct err *e)
 {
+    if (l->remote)
+        return l->remote->checker ? sched_check(l->remote->checker, need, e) : 0;
     return l->sched
                ? sched_check(l->sched, need, e)
                : err_set(e, ERR_UNAVAILABLE, "the scheduler is not configured; see the shim's log");
 }
 
-int lend_ask(struct lend *l, struct loan *loan, struct err *e)
+static void begin_request(struct lend *l, struct loan *loan, int64_t now)
 {
-    int64_t now = sys.mono_us();
     l->changes++;
     if (!loan->open) {
         loan->owner = sched_kernel(l->sched, now, user_number(l, loan->user));
@@ -493,6 +527,49 @@ int lend_ask(struct lend *l, struct loan *loan, struct err *e)
     loan->use = (struct meter_user){0};
     loan->pid = 0;
     list_remove(&loan->link);
+}
+
+/* Moves the loan to `cores`, as far as they exist and are free. */
+static void prefer_cores(struct lend *l, struct loan *loan, const uint32_t *cores)
+{
+    give_cores(l, loan);
+    loan->cores = xcalloc(loan->need.cores + 1, sizeof *loan->cores);
+    for (size_t i = 0; i < l->ncores; i++)
+        for (uint32_t k = 0; k < loan->need.cores; k++)
+            if (l->cores[i] == cores[k] && !l->taken[i]) {
+                l->taken[i] = true;
+                loan->cores[loan->ncores++] = cores[k];
+            }
+}
+
+int lend_adopt(struct lend *l, struct loan *loan, uint64_t devices, const uint32_t *cores)
+{
+    int64_t now = sys.mono_us();
+    begin_request(l, loan, now);
+    l->asking = loan;
+    int64_t cell = sched_adopt(l->sched, now, loan->owner, &loan->need, devices);
+    l->asking = NULL;
+    if (cell < 0) {
+        loan->state = LOAN_NONE;
+        return (int)cell;
+    }
+    loan->cell = (uint32_t)cell;
+    note(l, loan);
+    prefer_cores(l, loan, cores);
+    sched_began(l->sched, now, loan->cell);
+    loan->granted_us = now;
+    begin_use(l, loan);
+    return 0;
+}
+
+int lend_ask(struct lend *l, struct loan *loan, struct err *e)
+{
+    if (l->remote) {
+        remote_loan_ask(l->remote, loan);
+        return 0;
+    }
+    int64_t now = sys.mono_us();
+    begin_request(l, loan, now);
     sched_require(l->sched, loan->owner, loan->need.devices ? loan->required : 0);
     l->asking = loan;
     int64_t cell = sched_submit(l->sched, now, loan->owner, &loan->need, 0, e);
@@ -516,13 +593,37 @@ int lend_ask(struct lend *l, struct loan *loan, struct err *e)
 void loan_runs(struct loan *loan, int64_t pid)
 {
     loan->pid = pid;
-    loan->use.cpu_us = loan->use.cpu_before = meter_cpu_us(pid);
+    if (loan->remote)
+        remote_wake(loan->remote->remote);
+    else
+        loan->use.cpu_us = loan->use.cpu_before = meter_cpu_us(pid);
+}
+
+void loan_note_cell(struct loan *loan, int64_t cell, int64_t run_us)
+{
+    if (!loan->remote)
+        return;
+    loan->remote->report.cell_serial = loan->remote->granted_serial;
+    loan->remote->report.cell = cell;
+    loan->remote->report.run_us = run_us;
+    remote_wake(loan->remote->remote);
+}
+
+void lend_charge(struct lend *l, const char *user, uint32_t devices, int64_t us)
+{
+    if (l->remote)
+        return; /* the broker does its own accounting */
+    sched_charge(l->sched, sys.mono_us(), user_number(l, user), devices, us);
+    l->changes++;
 }
 
 struct loan lend_again(struct lend *l, struct loan *loan)
 {
-    measure(l);
-    end_use(loan);
+    if (l->remote)
+        loan->remote->report.renewals++;
+    else
+        measure(l);
+    end_use(l, loan);
     struct loan before = *loan;
     loan->asked_us = loan->granted_us = sys.mono_us();
     loan->held_us = 0;
@@ -535,11 +636,15 @@ void lend_end(struct lend *l, struct loan *loan)
 {
     if (loan->state == LOAN_NONE)
         return;
+    if (l->remote) {
+        remote_loan_end(loan, who_is_on(l, loan));
+        return;
+    }
     measure(l);
     l->changes++;
     list_remove(&loan->link);
     l->loans[loan->cell] = NULL;
-    end_use(loan);
+    end_use(l, loan);
     give_cores(l, loan);
     int64_t pid = who_is_on(l, loan);
     if (pid || (loan->resident && loan->state == LOAN_HAS && loan->devices))
@@ -553,6 +658,8 @@ void lend_end(struct lend *l, struct loan *loan)
 void lend_close(struct lend *l, struct loan *loan)
 {
     lend_end(l, loan);
+    if (loan->remote)
+        remote_loan_close(loan);
     if (loan->open) {
         list_remove(&loan->link);
         lend_left(l, loan);
@@ -586,21 +693,30 @@ const char *lend_group(struct lend *l, const struct loan *loan)
 
 void lend_look(struct lend *l)
 {
+    if (l->remote)
+        return;
     sched_tick(l->sched, sys.mono_us());
     make_room(l);
 }
 
 uint32_t lend_place(const struct lend *l, const struct loan *loan)
 {
+    if (l->remote)
+        return (uint32_t)loan->remote->decision.place;
     return sched_place(l->sched, loan->cell);
+}
+
+const char *lend_device_id(const struct lend *l, size_t index)
+{
+    return l->remote ? remote_device_id(l->remote, index) : devices_at(l->devices, index)->id;
 }
 
 static json_t *ids_of(const struct lend *l, uint64_t devices)
 {
     json_t *ids = json_array();
     for (; devices; devices &= devices - 1)
-        json_array_append_new(
-            ids, json_string(devices_at(l->devices, (size_t)__builtin_ctzll(devices))->id));
+        json_array_append_new(ids,
+                              json_string(lend_device_id(l, (size_t)__builtin_ctzll(devices))));
     return ids;
 }
 
@@ -609,7 +725,7 @@ json_t *lend_devices(const struct lend *l, const struct loan *loan)
     return ids_of(l, loan->devices);
 }
 
-static json_t *loan_model(const struct lend *l, const struct loan *loan)
+static json_t *loan_model(struct lend *l, const struct loan *loan)
 {
     char text[NEED_TEXT_MAX];
     json_t *cores = json_array();
@@ -622,9 +738,10 @@ static json_t *loan_model(const struct lend *l, const struct loan *loan)
     char until[SYS_TIME_MAX] = "";
     if (left > 0)
         sys_time_iso(sys.wall_us() + left, until);
-    return json_pack("{s:s,s:s,s:s,s:s,s:f,s:o,s:o,s:I}", "kernel", loan->kernel, "need",
-                     need_text(&loan->need, text), "state", state, "until", until, "seconds",
-                     (double)(sys.mono_us() - since) / 1e6, "devices",
+    autofree char *why = residency_describe_wait(l, loan);
+    return json_pack("{s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I}", "kernel", loan->kernel, "user",
+                     loan->user, "why", why, "need", need_text(&loan->need, text), "state", state,
+                     "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
                      loan->state == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores", cores,
                      "before", (json_int_t)(loan->state == LOAN_WAITS ? lend_place(l, loan) : 0));
 }
@@ -632,10 +749,11 @@ static json_t *loan_model(const struct lend *l, const struct loan *loan)
 /* Of a process that is on devices without a cell. */
 static json_t *idle_model(const struct lend *l, const struct loan *loan)
 {
-    return json_pack(
-        "{s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s}", "kernel", loan->kernel, "need", "", "state",
-        "left", "until", "", "seconds", (double)(sys.mono_us() - loan->left_us) / 1e6, "devices",
-        ids_of(l, loan->left), "cores", "before", 0, "reason", loan->blocked ? loan->blocked : "");
+    return json_pack("{s:s,s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s}", "kernel", loan->kernel, "user",
+                     loan->user, "need", "", "state", "left", "until", "", "seconds",
+                     (double)(sys.mono_us() - loan->left_us) / 1e6, "devices",
+                     ids_of(l, loan->left), "cores", "before", 0, "reason",
+                     loan->blocked ? loan->blocked : "");
 }
 
 int64_t lend_hold_most(const struct lend *l)
@@ -650,11 +768,13 @@ int64_t lend_page_out(const struct lend *l)
 
 bool lend_gpus(const struct lend *l)
 {
-    return l->conf.gpus && l->sched;
+    return l->conf.gpus && lend_is_set(l);
 }
 
 bool lend_simulates(const struct lend *l)
 {
+    if (l->remote)
+        return l->conf.simulated;
     return devices_count(l->devices) && devices_at(l->devices, 0)->kind == DEVICE_SIM;
 }
 
@@ -672,7 +792,7 @@ static json_t *device_model(const struct device *d)
     return model;
 }
 
-json_t *lend_model(const struct lend *l)
+json_t *lend_model(struct lend *l)
 {
     char limit[LIMIT_TEXT_MAX];
     if (!l->sched)
@@ -694,6 +814,18 @@ json_t *lend_model(const struct lend *l)
                      sched_limit_text(&l->conf.limit, limit), "group_limit", l->conf.groups,
                      "fault", devices_fault(l->devices), "devices", devices, "cores", cores,
                      "memory", (json_int_t)device_memory(), "loans", loans);
+}
+
+void lend_query(struct lend *l, bool history, lend_model_fn done, void *arg)
+{
+    if (l->remote) {
+        remote_query(l->remote, history, done, arg);
+        return;
+    }
+    autojson json_t *model = lend_model(l);
+    if (history)
+        json_object_set_new(model, "history", timeline_model(l));
+    done(arg, model);
 }
 
 /* ---- what other nodes are told, and tell ---- */
@@ -742,6 +874,8 @@ static json_t *users_model(struct lend *l)
 
 json_t *lend_room(struct lend *l)
 {
+    if (l->remote)
+        return remote_room(l->remote);
     char text[NEED_TEXT_MAX];
     if (!l->sched)
         return json_object();

@@ -1,5 +1,6 @@
 /* Lends this machine's devices and cores to cells: the scheduler (sched/sched.h) with the real
- * machine around it. One for each shim; loop thread only.
+ * machine around it. One for each shim, and one in the broker; loop thread only. A shim with a
+ * broker forwards its loans (remote.h), and all answers arrive as events.
  *
  *     loan->need = need;
  *     rc = lend_ask(l, loan, &e);    // 1: it has all, 0: loan->tell(LOAN_GRANTED) comes later
@@ -22,10 +23,14 @@
 #include "device/meter.h"
 #include "sched/need.h"
 
+enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
+
 enum loan_event {
     LOAN_GRANTED,
     LOAN_PAUSED,  /* stop whatever runs: others get the cores when the callback returns */
     LOAN_RESUMED, /* go on, perhaps on other cores */
+    LOAN_DENIED,  /* by the broker; the loan has ended, and loan->denial says why */
+    LOAN_REVOKED, /* by the broker: kill the processes that occupy the GPUs */
     LOAN_WANTED   /* others wait for devices on which the kernel's idle process is: release, then
                    * lend_left(); or lend_stays() */
 };
@@ -46,7 +51,7 @@ struct loan {
     char *blocked;   /* why it cannot release GPUs that others wait for; its tenant owns this */
     /* filled by lend_ask() */
     int64_t pid; /* see loan_runs() */
-    int state;   /* enum loan_state of lend.c; 0: none is asked for */
+    int state;   /* enum loan_state; 0: none is asked for */
     bool open;   /* the scheduler knows its kernel, as `owner` */
     enum loan_event next;
     uint32_t cell, owner;
@@ -61,7 +66,15 @@ struct loan {
     uint64_t left;                        /* the devices; 0: it is on none */
     int64_t left_pid, left_us, wanted_us; /* since when; when LOAN_WANTED was told, 0: it was not */
     bool refuses;
-    bool again; /* it was on devices that it has now */
+    bool again;          /* it was on devices that it has now */
+    uint32_t left_share; /* thousandths of each device in `left` */
+    /* in a shim that has a broker */
+    struct remote_loan *remote;
+    const struct err *denial; /* only during LOAN_DENIED */
+    int64_t revoke_us;        /* monotonic deadline for releasing `left`; 0: none */
+    bool unconfirmed;         /* it ended while others waited, and LOAN_WANTED is expected */
+    /* in the broker: every pause sets `preempting`, and awaits lend_answer_pause() */
+    bool proxy;
 };
 
 struct lend_conf {
@@ -78,7 +91,9 @@ struct lend_conf {
     /* as in struct devices_conf */
     const char *ignore;
     bool (*is_own)(void *arg, int64_t pid);
+    const struct device_audit *audit;
     void *arg;
+    const char *broker; /* its socket; then only `page_out` applies. NULL or "": none */
 };
 
 struct lend;
@@ -116,7 +131,23 @@ bool lend_simulates(const struct lend *l);                           /* the devi
 int64_t lend_hold_most(const struct lend *l);                        /* microseconds */
 int64_t lend_page_out(const struct lend *l); /* per cent of memory that are to be available */
 bool lend_gpus(const struct lend *l);        /* who has no loan is not to see any GPU */
-json_t *lend_model(const struct lend *l);    /* devices, cores, loans */
+json_t *lend_model(struct lend *l);          /* devices, cores, loans; not with a broker */
+/* lend_model() from either backend, with `history` also timeline.h. `done` may be called at once;
+ * it borrows the model, which is NULL if the backend was closed first. */
+typedef void (*lend_model_fn)(void *arg, json_t *model);
+void lend_query(struct lend *l, bool history, lend_model_fn done, void *arg);
+/* After lend_end() or lend_again(): describes the finished cell for the broker's usage log. */
+void loan_note_cell(struct loan *loan, int64_t cell, int64_t run_us);
+/* Counts time on devices without a lease against a user's quota and fair share. */
+void lend_charge(struct lend *l, const char *user, uint32_t devices, int64_t us);
+
+/* For the broker. */
+void lend_poll_devices(struct lend *l);
+void lend_answer_pause(struct lend *l, struct loan *loan, bool paused);
+/* Restores a grant of loan->need on these devices and on need.cores `cores`, regardless of limits.
+ * ERR_CONFLICT: the resources are not free. */
+int lend_adopt(struct lend *l, struct loan *loan, uint64_t devices,
+               const uint32_t *cores) WARN_UNUSED;
 
 /* For other nodes. {devices, cores, memory (MiB)}: what is free; has: the same when no cell runs;
  * waits: [{kernel, need}], cells that could start where that is; users: {name: [devices in

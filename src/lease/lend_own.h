@@ -1,16 +1,17 @@
-/* Shared by lend.c and residency.c. */
+/* Shared by the files that implement `struct lend`. */
 #ifndef REITOS_LEASE_LEND_OWN_H
 #define REITOS_LEASE_LEND_OWN_H
 
 #include "lease/lend.h"
 
 #define CORES_MAX 4096
-
-enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
+#define WAITS_MAX 100 /* cells that other nodes hear of */
 
 struct lend {
     uv_loop_t *loop;
     struct lend_conf conf;
+    struct remote *remote; /* with a broker; then `sched`, `devices` and `meter` are NULL */
+    json_t *timeline;
     struct sched *sched;
     uint32_t node; /* this machine */
     struct devices *devices;
@@ -34,7 +35,7 @@ struct lend {
     struct loop_timer *begun; /* somebody has begun to use what he has */
 };
 
-void lend_poll_devices(struct lend *l);
+const char *lend_device_id(const struct lend *l, size_t index);
 void lend_pause_soon(struct lend *l, struct loan *loan);
 /* Whether a queued request is bound to one of the devices that `idle` occupies. */
 bool residency_blocks_bound_request(const struct lend *l, const struct loan *idle);

@@ -1,12 +1,17 @@
 #include "lease/residency.h"
 
 #include <assert.h>
+#include <string.h>
 
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/sys.h"
 #include "device/device.h"
-#include "lease/lend_own.h"
+#include "lease/remote.h"
+
+/* Weights in the load of a GPU: each tenant bound to it counts 1. */
+#define LOAD_CONTEXT 4
+#define LOAD_LEASED 64
 
 void residency_update(struct lend *l, struct loan *loan, bool gated, bool resident)
 {
@@ -16,6 +21,34 @@ void residency_update(struct lend *l, struct loan *loan, bool gated, bool reside
     loan->resident = resident;
     if (vacated)
         lend_left(l, loan);
+}
+
+void residency_set_processes(struct lend *l, struct loan *loan, const int32_t *pids, uint64_t home)
+{
+    if (!l->remote || (!loan->remote && !home))
+        return;
+    remote_loan_open(l->remote, loan);
+    memcpy(loan->remote->report.pids, pids, sizeof loan->remote->report.pids);
+    loan->remote->report.home = (int64_t)home;
+    remote_wake(l->remote);
+}
+
+unsigned residency_load(const struct loan *loan, uint64_t home, uint64_t device)
+{
+    bool leased = loan->state && (loan_granted(loan) ? loan->devices : loan->required) & device;
+    return (home & device ? 1 : 0) + (loan->left & device ? LOAD_CONTEXT : 0) +
+           (leased ? LOAD_LEASED : 0);
+}
+
+unsigned residency_load_elsewhere(const struct lend *l, uint64_t device)
+{
+    const json_t *loads = l->remote ? json_object_get(l->remote->capacity, "loads") : NULL;
+    return (unsigned)json_integer_value(json_array_get(loads, (size_t)__builtin_ctzll(device)));
+}
+
+bool residency_devices_known(const struct lend *l)
+{
+    return !l->remote || l->remote->inventory;
 }
 
 bool residency_wanted(const struct loan *loan)
@@ -36,6 +69,8 @@ static uint64_t useful_devices(const struct lend *l, const struct loan *loan)
 
 bool residency_contended(const struct lend *l, const struct loan *loan)
 {
+    if (l->remote)
+        return loan->remote && loan->remote->decision.contended;
     uint64_t occupied = loan->left | (loan->state == LOAN_HAS ? loan->devices : 0);
     for (uint32_t i = 0; i < l->nloans; i++)
         if (l->loans[i] && l->loans[i] != loan && useful_devices(l, l->loans[i]) & occupied)
@@ -56,7 +91,9 @@ bool residency_blocks_bound_request(const struct lend *l, const struct loan *idl
 
 void residency_set_preemptible(struct lend *l, struct loan *loan, bool preemptible)
 {
-    if (loan_granted(loan))
+    if (loan->remote)
+        loan->remote->report.preemptible = preemptible;
+    else if (loan_granted(loan))
         sched_set_preemptible(l->sched, loan->cell, preemptible);
 }
 
@@ -64,16 +101,12 @@ void residency_finish_preemption(struct lend *l, struct loan *loan)
 {
     assert(loan->preempting && loan->state == LOAN_HAS);
     loan->preempting = false;
-    if (loan->resident)
+    if (l->remote)
+        remote_loan_answer_pause(loan, !loan->resident);
+    else if (loan->resident)
         sched_pause_failed(l->sched, sys.mono_us(), loan->cell);
     else
         lend_pause_soon(l, loan);
-}
-
-void residency_charge(struct lend *l, const struct loan *loan, uint32_t devices, int64_t us)
-{
-    sched_charge(l->sched, sys.mono_us(), loan->owner, devices, us);
-    l->changes++;
 }
 
 static void describe_obstacles(struct lend *l, uint64_t useful, struct buf *text)
@@ -99,6 +132,8 @@ char *residency_describe_wait(struct lend *l, const struct loan *loan)
     char need[NEED_TEXT_MAX];
     if (loan->state != LOAN_WAITS && loan->state != LOAN_STOPPED)
         return NULL;
+    if (l->remote)
+        return remote_loan_describe_wait(loan);
     need_text(&loan->need, need);
     enum sched_whose limit = lend_limited(l, loan);
     if (limit == SCHED_USERS)
@@ -116,8 +151,10 @@ char *residency_describe_wait(struct lend *l, const struct loan *loan)
     return buf_steal(&text);
 }
 
-uint64_t residency_used_bytes(struct lend *l, uint64_t devices)
+uint64_t residency_used_bytes(struct lend *l, const struct loan *loan, uint64_t devices)
 {
+    if (l->remote)
+        return (uint64_t)loan->remote->decision.used_bytes;
     uint64_t bytes = 0;
     lend_poll_devices(l);
     for (; devices; devices &= devices - 1)
@@ -125,17 +162,24 @@ uint64_t residency_used_bytes(struct lend *l, uint64_t devices)
     return bytes;
 }
 
+static bool is_lost(const struct lend *l, uint32_t index)
+{
+    return l->remote ? (uint64_t)json_get_int(l->remote->capacity, "lost", 0) >> index & 1
+                     : devices_at(l->devices, index)->lost;
+}
+
 static uint64_t select_by_health(const struct lend *l, bool lost)
 {
     uint64_t devices = 0;
     for (uint32_t i = 0; i < l->ndevices; i++)
-        devices |= (uint64_t)(devices_at(l->devices, i)->lost == lost) << i;
+        devices |= (uint64_t)(is_lost(l, i) == lost) << i;
     return devices;
 }
 
 uint64_t residency_responding_devices(struct lend *l)
 {
-    lend_poll_devices(l);
+    if (!l->remote)
+        lend_poll_devices(l);
     return select_by_health(l, false);
 }
 
@@ -154,6 +198,6 @@ char *residency_device_list(const struct lend *l, uint64_t devices)
     autobuf struct buf list = BUF_INIT(BUF_DEFAULT_MAX);
     for (; devices; devices &= devices - 1)
         buf_add(&list, "%s%s", list.len ? "," : "",
-                devices_at(l->devices, (size_t)__builtin_ctzll(devices))->id);
+                lend_device_id(l, (size_t)__builtin_ctzll(devices)));
     return xstrdup(buf_str(&list));
 }

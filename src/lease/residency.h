@@ -13,13 +13,17 @@ bool residency_contended(const struct lend *l, const struct loan *loan);
 void residency_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
 /* Answers loan->preempting: the loan is paused or, if it is still resident, keeps running. */
 void residency_finish_preemption(struct lend *l, struct loan *loan);
-/* Counts time held without a lease against the user's quota and fair share. */
-void residency_charge(struct lend *l, const struct loan *loan, uint32_t devices, int64_t us);
+/* For the broker, if there is one: `pids` and `home` of struct lease_report. */
+void residency_set_processes(struct lend *l, struct loan *loan, const int32_t *pids, uint64_t home);
+/* For choosing home GPUs: the load on `device` of one loan, and of all other shims. */
+unsigned residency_load(const struct loan *loan, uint64_t home, uint64_t device);
+unsigned residency_load_elsewhere(const struct lend *l, uint64_t device);
+bool residency_devices_known(const struct lend *l); /* false until the broker has run once */
 /* Why the loan waits, for its user; the caller frees it. NULL if it does not wait. */
 char *residency_describe_wait(struct lend *l, const struct loan *loan);
 
-/* These two poll NVML, within its deadline. */
-uint64_t residency_used_bytes(struct lend *l, uint64_t devices);
+/* These two poll NVML, within its deadline. With a broker, they report the broker's last poll. */
+uint64_t residency_used_bytes(struct lend *l, const struct loan *loan, uint64_t devices);
 uint64_t residency_responding_devices(struct lend *l);
 /* These report the last poll. Withheld devices are lost or used by a foreign process. */
 uint64_t residency_lost_devices(const struct lend *l);

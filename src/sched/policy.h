@@ -49,10 +49,11 @@ struct node {
     struct sched_size size;
     struct sched_size available; /* free and kept for nobody */
     uint32_t number;
-    bool whole;                   /* one of the largest, and all its devices are free, or will be */
-    uint32_t kernels;             /* whose state is here */
-    uint64_t free;                /* devices that nobody has */
-    uint64_t withheld;            /* devices that nobody is to get */
+    bool whole;        /* one of the largest, and all its devices are free, or will be */
+    uint32_t kernels;  /* whose state is here */
+    uint64_t free;     /* devices that nobody has */
+    uint64_t withheld; /* devices that nobody is to get */
+    uint64_t unusable; /* as last given to sched_withhold(), including those still in use */
     uint16_t left[SCHED_DEVICES]; /* thousandths of each */
     uint8_t island[SCHED_DEVICES];
     uint32_t islands;          /* 0: it is not known which are near each other */

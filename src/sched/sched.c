@@ -568,6 +568,8 @@ static void fill_from(struct sched *s, int64_t now, uint32_t first)
 
 static void fill(struct sched *s, int64_t now)
 {
+    for (uint32_t i = 0; s->conf.withholds_on_release && i < s->nodes.n; i++)
+        sched_withhold(s, now, i, node_at(s, i)->unusable);
     if (s->conf.policy->changes)
         reorder(s, now);
     fill_from(s, now, 0);
@@ -675,6 +677,7 @@ void sched_withhold(struct sched *s, int64_t now, uint32_t node, uint64_t device
     static const struct sched_need whole = {.devices = 1, .share = SCHED_WHOLE};
     struct node *n = node_at(s, node);
     uint64_t back = n->withheld & ~devices, more = devices & n->free;
+    n->unusable = devices;
     if (!back && !more)
         return;
     account(s, now);
@@ -840,6 +843,27 @@ int64_t sched_submit(struct sched *s, int64_t now, uint32_t kernel, const struct
     return number;
 }
 
+int64_t sched_adopt(struct sched *s, int64_t now, uint32_t kernel, const struct sched_need *need,
+                    uint64_t devices)
+{
+    uint32_t node = ((struct kernel *)s->kernels.items[kernel])->node;
+    const struct node *n = node_at(s, node);
+    bool valid = (uint32_t)__builtin_popcountll(devices) == need->devices && need->share &&
+                 (need->devices < 2 || need->share == SCHED_WHOLE);
+    if (!valid || !place_has_share(n, devices, need->share) || !place_fits(n, need, &n->rest))
+        return ERR_CONFLICT;
+    account(s, now);
+    uint32_t number = slots_take(&s->cells, sizeof(struct cell));
+    *cell_at(s, number) = (struct cell){.number = number,
+                                        .kernel = kernel,
+                                        .node = SCHED_NONE,
+                                        .need = *need,
+                                        .submitted = now,
+                                        .state = CELL_WAITS};
+    start(s, number, node, devices);
+    return number;
+}
+
 void sched_began(struct sched *s, int64_t now, uint32_t cell)
 {
     struct cell *c = cell_at(s, cell);
@@ -890,10 +914,10 @@ void sched_require(struct sched *s, uint32_t kernel, uint64_t devices)
     ((struct kernel *)s->kernels.items[kernel])->required = devices;
 }
 
-void sched_charge(struct sched *s, int64_t now, uint32_t kernel, uint32_t devices, int64_t us)
+void sched_charge(struct sched *s, int64_t now, uint32_t user, uint32_t devices, int64_t us)
 {
     account(s, now);
-    users_charge(&s->users, ((struct kernel *)s->kernels.items[kernel])->user, devices, us);
+    users_charge(&s->users, user, devices, us);
 }
 
 /* Its devices stay with the kernel, or are given back. */

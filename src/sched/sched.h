@@ -96,6 +96,7 @@ struct sched_conf { /* see sched_defaults() */
     struct sched_limit limit;
     bool stays; /* las: a paused cell keeps its process, so it goes on with the same devices */
     bool memory_stays; /* a cell with devices is paused only after sched_set_preemptible() */
+    bool withholds_on_release; /* sched_withhold() also applies to devices that become free later */
 };
 
 /* Device-microseconds and counts since the beginning. */
@@ -164,6 +165,10 @@ int sched_check(const struct sched *s, const struct sched_need *need, struct err
  * long it will run, for the oracle; 0 unknown. */
 int64_t sched_submit(struct sched *s, int64_t now, uint32_t kernel, const struct sched_need *need,
                      int64_t length_us, struct err *e);
+/* Starts a cell on exactly these devices of the kernel's node, regardless of the queue and limits,
+ * to restore an earlier grant. Returns its number, or ERR_CONFLICT if they are not free. */
+int64_t sched_adopt(struct sched *s, int64_t now, uint32_t kernel, const struct sched_need *need,
+                    uint64_t devices);
 void sched_began(struct sched *s, int64_t now, uint32_t cell);
 void sched_paused(struct sched *s, int64_t now, uint32_t cell);
 /* Instead of sched_paused(): the cell keeps running, and is no longer preemptible. */
@@ -172,8 +177,8 @@ void sched_pause_failed(struct sched *s, int64_t now, uint32_t cell);
 void sched_set_preemptible(struct sched *s, uint32_t cell, bool preemptible);
 /* Before sched_submit(): the grant must include these devices of the kernel's node; 0: any. */
 void sched_require(struct sched *s, uint32_t kernel, uint64_t devices);
-/* Charges the kernel's user for holding `devices` GPUs without a cell during the last `us`. */
-void sched_charge(struct sched *s, int64_t now, uint32_t kernel, uint32_t devices, int64_t us);
+/* Charges the user for holding `devices` GPUs without a cell during the last `us`. */
+void sched_charge(struct sched *s, int64_t now, uint32_t user, uint32_t devices, int64_t us);
 /* It has ended, or is not wanted any more, in whatever state. */
 void sched_ended(struct sched *s, int64_t now, uint32_t cell);
 /* Before sched_ended(): the kernel's process will still be on the cell's devices. They are not used

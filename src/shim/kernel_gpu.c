@@ -40,6 +40,14 @@ static void evict_kernel(void *arg)
     }
 }
 
+static void warn_in_last_cell(void *arg)
+{
+    struct kernel *k = arg;
+    autofree char *text = gpu_tenant_describe_blocking(&k->gpu, "kernel");
+    if (k->last_cell)
+        kernel_show(k, k->last_cell, "gpu-warning", text, 0);
+}
+
 static void record_kill_reason(void *arg, pid_t pid, const char *reason)
 {
     struct kernel *k = arg;
@@ -110,19 +118,18 @@ static void resume_held_requests(void *arg)
 
 bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu)
 {
-    k->held_for_release =
-        residency_wanted(&k->loan) && (requests_gpu || !gpu_tenant_can_checkpoint(&k->gpu));
+    k->held_for_release = (residency_wanted(&k->loan) || k->loan.unconfirmed) &&
+                          (requests_gpu || !gpu_tenant_can_checkpoint(&k->gpu));
     return k->held_for_release;
 }
 
 void kernel_gpu_cell_started(struct kernel *k)
 {
+    jmsg_unref(k->last_cell);
+    k->last_cell = jmsg_ref(execq_running(k->queue));
     autofree char *notice = STEAL(k->gpu_notice);
     if (!notice && k->loan.blocked)
-        notice =
-            xasprintf("Others are waiting for this kernel's GPU, and it cannot be released: %s. "
-                      "The time counts as your GPU usage. Remove the cause, or restart the kernel.",
-                      k->loan.blocked);
+        notice = gpu_tenant_describe_blocking(&k->gpu, "kernel");
     if (notice)
         kernel_show(k, execq_running(k->queue), "gpu-notice", notice, 0);
 }
@@ -133,6 +140,7 @@ void kernel_gpu_init(struct kernel *k)
                                               .release = release_lease,
                                               .idle_timeout_us = idle_timeout,
                                               .evict = evict_kernel,
+                                              .warn = warn_in_last_cell,
                                               .killed = record_kill_reason,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
@@ -144,6 +152,7 @@ void kernel_gpu_free(struct kernel *k)
 {
     gpu_tenant_close(&k->gpu);
     k->gpu_wait.cell = jmsg_unref(k->gpu_wait.cell);
+    k->last_cell = jmsg_unref(k->last_cell);
     free(k->gpu_wait.text);
     free(k->gpu_notice);
 }

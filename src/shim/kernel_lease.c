@@ -167,13 +167,38 @@ static void halt(struct kernel *k, int stop)
         tell_pause(k, stop);
 }
 
+/* Over its GPU quota, a running cell continues with the rest of its request. */
+static int request_without_gpus(struct kernel *k)
+{
+    k->loan.need.devices = 0;
+    k->loan.need.share = SCHED_WHOLE;
+    return lend_ask(k->host->lend, &k->loan, NULL);
+}
+
+static void handle_denial(struct kernel *k)
+{
+    if (k->wanted && k->wanted != execq_running(k->queue)) {
+        free(k->denial);
+        k->denial = xstrdup(k->loan.denial->msg);
+        tell_no_more(k);
+        execq_ready(k->queue, k->state == KSTATE_READY);
+    } else if (k->wanted && k->loan.need.devices && request_without_gpus(k) >= 0) {
+        loan_runs(&k->loan, k->pid);
+    } else {
+        halt(k, 0);
+    }
+}
+
 static void on_loan(void *arg, enum loan_event what)
 {
     struct kernel *k = arg;
-    gpu_tenant_wake(&k->gpu);
-    if (what == LOAN_WANTED || k->loan.implicit)
+    gpu_tenant_notify(&k->gpu, what);
+    if (what == LOAN_WANTED || what == LOAN_REVOKED || k->loan.implicit)
         return;
-    if (k->wanted && k->wanted != execq_running(k->queue)) { /* its process may still be starting */
+    if (what == LOAN_DENIED) {
+        handle_denial(k);
+    } else if (k->wanted &&
+               k->wanted != execq_running(k->queue)) { /* its process may still be starting */
         tell_no_more(k);
         if (what == LOAN_PAUSED)
             tell_later(k, TELL_MS);
@@ -217,7 +242,6 @@ void kernel_lease_release(struct kernel *k)
 int kernel_lease_add_gpus(struct kernel *k, struct err *e)
 {
     struct loan *loan = &k->loan;
-    struct sched_need before = loan->need;
     give_back(k);
     loan->implicit = !k->wanted;
     loan->rests = false;
@@ -230,12 +254,8 @@ int kernel_lease_add_gpus(struct kernel *k, struct err *e)
     int rc = lend_ask(k->host->lend, loan, e);
     if (loan->implicit)
         return rc;
-    if (rc < 0) { /* over its GPU quota: the cell continues with the rest of its request */
-        loan->need = (struct sched_need){
-            .share = SCHED_WHOLE, .cores = before.cores, .memory = before.memory};
-        if (lend_ask(k->host->lend, loan, NULL) < 0)
-            return rc;
-    }
+    if (rc < 0 && request_without_gpus(k) < 0)
+        return rc;
     if (k->wanted == execq_running(k->queue))
         loan_runs(loan, k->pid);
     if (loan_granted(loan))
@@ -329,10 +349,20 @@ static void prepare_request(struct kernel *k, const struct sched_need *need)
         gpu_tenant_constrain(&k->gpu);
 }
 
+static int admit_waiting_cell(struct kernel *k, struct err *e)
+{
+    autofree char *denial = STEAL(k->denial);
+    if (!denial)
+        return loan_granted(&k->loan) ? has_process(k, e) : 0;
+    give_back(k);
+    k->wanted = jmsg_unref(k->wanted);
+    return err_set(e, ERR_LIMIT, "%s", denial);
+}
+
 int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
 {
     if (k->wanted == m)
-        return loan_granted(&k->loan) ? has_process(k, e) : 0;
+        return admit_waiting_cell(k, e);
     if (k->yields && k->renews)
         return 0;
     struct kernel_wish wish;
@@ -359,6 +389,7 @@ int kernel_lease_admit(struct kernel *k, struct jmsg *m, struct err *e)
     k->pauses = 0;
     k->paused_us = k->run_us = 0;
     free(STEAL(k->stays));
+    free(STEAL(k->denial));
     k->loan.user = json_get_str(k->spec, "user", "");
     rc = has ? 1 : lend_ask(k->host->lend, &k->loan, e);
     if (rc < 0)
@@ -434,6 +465,7 @@ void kernel_lease_free(struct kernel *k)
     kernel_memory_end(k);
     kernel_pageout_end(k);
     free(k->greed);
+    free(k->denial);
     k->waits = loop_timer_stop(k->waits);
     k->wanted = jmsg_unref(k->wanted);
     give_back(k);

@@ -115,8 +115,10 @@ struct kernel {
 
     /* the CUDA gate (kernel_gpu.c) */
     struct gpu_tenant gpu;
-    bool held_for_release; /* the next cell waits until the GPU is released */
-    char *gpu_notice;      /* for the next cell; NULL */
+    bool held_for_release;  /* the next cell waits until the GPU is released */
+    struct jmsg *last_cell; /* the last one that started; shows warnings while the kernel is idle */
+    char *denial;           /* why the broker denied the request of `wanted`; NULL */
+    char *gpu_notice;       /* for the next cell; NULL */
     struct {
         struct jmsg *cell; /* the last one that showed a wait; it is in the journal */
         char *text;        /* what it shows; NULL once the wait is over */

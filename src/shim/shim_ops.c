@@ -129,6 +129,7 @@ static void set_lend(struct shim *s, const json_t *r)
                              .gpus = json_get_bool(r, "gpus", 0),
                              .groups = json_get_str(r, "group_limit", ""),
                              .ignore = json_get_str(r, "ignore_processes", ""),
+                             .broker = json_get_str(r, "broker", ""),
                              .is_own = gpu_host_owns_pid,
                              .arg = s->host.gpus,
                              .simulated = (uint32_t)simulated};
@@ -138,7 +139,7 @@ static void set_lend(struct shim *s, const json_t *r)
              : sched_limit_parse(json_get_str(r, "user_limit", ""), &conf.limit, &e) < 0
                  ? ERR_INVALID
                  : lend_set(s->host.lend, &conf, &e);
-    if (rc == 0 && conf.gpus)
+    if (rc == 0 && lend_gpus(s->host.lend))
         rc = gpu_host_enable(s->host.gpus, json_get_int(r, "checkpoint_timeout_s", 120), &e);
     s->host.others = json_get_bool(r, "others", 0);
     free(s->host.carbon);
@@ -162,13 +163,22 @@ static void settle(struct shim *s)
     s->frozen = 0;
 }
 
+static void on_devices_model(void *arg, json_t *model)
+{
+    autofree struct answer *a = arg;
+    if (a->client && model) {
+        gpu_host_describe(a->client->shim->host.gpus, model);
+        reply(a->client, a->id, model, NULL);
+    }
+    list_remove(&a->link);
+}
+
 static int op_devices(struct op_call *o, struct err *e)
 {
     (void)e;
-    autojson json_t *v = lend_model(o->shim->host.lend);
-    gpu_host_describe(o->shim->host.gpus, v);
-    json_object_update(o->result, v);
-    return 0;
+    lend_query(o->shim->host.lend, json_get_bool(o->r, "history", 0), on_devices_model,
+               answer_later(o->client, o->id, NULL));
+    return 1;
 }
 
 static int op_elsewhere(struct op_call *o, struct err *e)

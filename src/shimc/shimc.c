@@ -272,13 +272,14 @@ static void on_hello(void *arg, const struct err *e, json_t *reply)
 
 static json_t *lend_options(const struct conf *c)
 {
-    return json_pack(
-        "{s:s,s:s,s:I,s:s,s:s,s:I,s:b,s:I,s:I,s:I,s:b,s:I,s:s}", "policy", c->lend_policy, "carbon",
-        c->carbon, "half_life_s", (json_int_t)c->lend_half_life, "user_limit", c->user_limit,
-        "group_limit", c->group_limit, "simulated", (json_int_t)c->simulated, "others",
-        *c->nodes != '\0', "long_s", (json_int_t)c->lend_long, "hold_s", (json_int_t)c->lend_hold,
-        "page_out", (json_int_t)c->lend_page_out, "gpus", c->lend_gpus, "checkpoint_timeout_s",
-        (json_int_t)c->gpu_checkpoint_timeout, "ignore_processes", c->gpu_ignore_processes);
+    return json_pack("{s:s,s:s,s:I,s:s,s:s,s:I,s:b,s:I,s:I,s:I,s:b,s:I,s:s,s:s}", "policy",
+                     c->lend_policy, "carbon", c->carbon, "half_life_s",
+                     (json_int_t)c->lend_half_life, "user_limit", c->user_limit, "group_limit",
+                     c->group_limit, "simulated", (json_int_t)c->simulated, "others",
+                     *c->nodes != '\0', "long_s", (json_int_t)c->lend_long, "hold_s",
+                     (json_int_t)c->lend_hold, "page_out", (json_int_t)c->lend_page_out, "gpus",
+                     c->lend_gpus, "checkpoint_timeout_s", (json_int_t)c->gpu_checkpoint_timeout,
+                     "ignore_processes", c->gpu_ignore_processes, "broker", c->broker);
 }
 
 int shimc_open(uv_loop_t *loop, const struct shimc_conf *conf, const struct shimc_ops *ops,

@@ -1,11 +1,13 @@
 """A daemon that shares GPUs of the CUDA test doubles, and notebooks that use them."""
 
+import contextlib
 import itertools
 import json
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from broker import Broker
 from cuda_double import ML_PYTHON, CudaDouble
 from daemon import BUILD, VENV, Daemon
 from live_notebook import Notebook
@@ -40,18 +42,39 @@ def get(address, size=4):
 '''
 
 
+BROKER_OPTIONS = {"lend_policy", "lend_long", "lend_hold", "user_limit", "group_limit", "gpu_ignore_processes",
+                  "revoke_after", "unleased_timeout"}
+
+
 class GpuLab:
-    def __init__(self, folder, gpus=1, torch=False, knobs=None, env=None, **options):
+    """With `brokered`, a broker schedules the GPUs."""
+
+    def __init__(self, folder, gpus=1, torch=False, knobs=None, env=None, brokered=False, **options):
         self.folder, self.notebooks, self.numbers = folder, [], itertools.count()
         self.cuda = CudaDouble(folder, gpus=gpus, memory_mib=128, **(knobs or {}))
         (folder / "cu.py").write_text(CLIENT)
         env = {"REITOS_DEVICE_SECONDS": "600", **(env or {})}  # independent of the machine's load
-        self.daemon = Daemon(python=ML_PYTHON if torch else VENV / "bin/python", spares=0, lend_gpus=True,
-                             preload="torch,torch._dynamo" if torch else "ctypes",
-                             env={**self.cuda.env, "PYTHONPATH": str(folder), **env}, **options).start()
+        self.broker, self.daemons = None, []
+        if brokered:
+            policy = {name: options.pop(name) for name in BROKER_OPTIONS & options.keys()}
+            self.broker = Broker(env=self.cuda.env, **policy).start()
+            env["REITOS_BROKER"] = self.broker.socket
+        self.options = dict(python=ML_PYTHON if torch else VENV / "bin/python", spares=0, lend_gpus=not brokered,
+                            preload="torch,torch._dynamo" if torch else "ctypes",
+                            env={**self.cuda.env, "PYTHONPATH": str(folder), **env}, **options)
+        self.daemon = self.add_daemon()
 
-    def notebook(self, *cells):
-        notebook = Notebook(self.daemon, f"n{next(self.numbers)}.ipynb")
+    def add_daemon(self, **options):
+        self.daemons.append(Daemon(**self.options, **options))
+        return self.daemons[-1].start()
+
+    def close(self):
+        with contextlib.ExitStack() as stack:
+            for service in filter(None, [self.broker, *self.daemons]):
+                stack.callback(service.close)
+
+    def notebook(self, *cells, daemon=None):
+        notebook = Notebook(daemon or self.daemon, f"n{next(self.numbers)}.ipynb")
         self.notebooks.append(notebook)
         for cell in ("import cu, os, time", *cells):
             notebook.run(cell, timeout=120)

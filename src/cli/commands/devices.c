@@ -2,6 +2,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/log.h"
+#include "broker/query.h"
 #include "cli/core/ask.h"
 #include "shimc/shimc.h"
 
@@ -65,14 +67,18 @@ static char *state_of(const json_t *loan)
 static void print_text(struct cli *c, const json_t *answer, const json_t *kernels)
 {
     static const struct cli_column columns[] = {
-        {"notebook", "NOTEBOOK", 0}, {"state", "STATE", 0}, {"need", "NEEDS", 0},
-        {"devices", "DEVICES", 0},   {"cores", "CORES", 0}, {"seconds", "SECONDS", 1},
+        {"user", "USER", 0},       {"notebook", "NOTEBOOK", 0}, {"state", "STATE", 0},
+        {"need", "NEEDS", 0},      {"devices", "DEVICES", 0},   {"cores", "CORES", 0},
+        {"seconds", "SECONDS", 1},
     };
     const json_t *devices = json_object_get(answer, "devices");
     const char *fault = json_get_str(answer, "fault", "");
     autofree char *cores = joined(json_object_get(answer, "cores"));
     size_t i;
     json_t *v;
+    const char *broker = json_get_str(answer, "broker", NULL);
+    if (broker)
+        printf("broker   %s\n", broker);
     printf("policy   %s\ncores    %s\nmemory   %lld MiB\n", json_get_str(answer, "policy", "none"),
            cores, (long long)(json_get_int(answer, "memory", 0) >> 20));
     if (*json_get_str(answer, "user_limit", ""))
@@ -80,6 +86,12 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     if (*json_get_str(answer, "group_limit", ""))
         printf("groups   %s\n", json_get_str(answer, "group_limit", ""));
     json_array_foreach(devices, i, v) print_device(v);
+    json_array_foreach(json_object_get(answer, "unleased"), i, v)
+    {
+        printf("unleased %s, pid %lld, on GPU %lld for %.0f s\n", json_get_str(v, "user", ""),
+               (long long)json_get_int(v, "pid", 0), (long long)json_get_int(v, "device", 0),
+               json_number_value(json_object_get(v, "seconds")));
+    }
     if (*fault)
         printf("GPUs     %s\n", fault);
     autojson json_t *rows = json_array();
@@ -90,13 +102,13 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
         autofree char *state = state_of(v);
         json_array_append_new(
             rows,
-            json_pack("{s:s,s:s,s:s,s:s,s:s,s:I}", "notebook",
-                      notebook(kernels, json_get_str(v, "kernel", "")), "state", state, "need",
-                      json_get_str(v, "need", ""), "devices", has, "cores", on, "seconds",
+            json_pack("{s:s,s:s,s:s,s:s,s:s,s:s,s:I}", "user", json_get_str(v, "user", ""),
+                      "notebook", notebook(kernels, json_get_str(v, "kernel", "")), "state", state,
+                      "need", json_get_str(v, "need", ""), "devices", has, "cores", on, "seconds",
                       (json_int_t)json_number_value(json_object_get(v, "seconds"))));
     }
     if (json_array_size(rows))
-        cli_print_rows(c, rows, columns, COUNTOF(columns));
+        cli_print_rows(c, rows, columns + !broker, COUNTOF(columns) - !broker);
 }
 
 static int run_devices(struct cli *c, struct err *e)
@@ -104,6 +116,15 @@ static int run_devices(struct cli *c, struct err *e)
     autojson json_t *answer = NULL;
     autojson json_t *kernels = NULL;
     int rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
+    if (*c->conf.broker && strcmp(json_get_str(answer, "broker", ""), c->conf.broker) != 0) {
+        log_setup(LOG_ERROR, 0, "reitos");
+        json_decref(answer);
+        answer = broker_query(c->conf.broker);
+        rc = 0;
+    }
+    if (json_get_bool(answer, "unavailable", 0))
+        return err_set(e, ERR_UNAVAILABLE, "%s: %s", json_get_str(answer, "broker", ""),
+                       json_get_str(answer, "fault", ""));
     if (rc == 0)
         rc = ask_kernels(c, &kernels, e);
     if (rc < 0)
@@ -116,7 +137,7 @@ static int run_devices(struct cli *c, struct err *e)
     return 0;
 }
 
-static const struct cli_option options[] = {CLI_OUTPUT, CLI_OPTIONS_END};
+static const struct cli_option options[] = {CLI_BROKER, CLI_OUTPUT, CLI_OPTIONS_END};
 
 const struct cli_command cli_devices = {
     .name = "devices",
@@ -124,7 +145,8 @@ const struct cli_command cli_devices = {
     .summary = "show devices and cores, their leases and the queue",
     .description =
         "A cell gets a lease by a resource request, such as %%reitos gpu=1 cpu=4 mem=8G, or by "
-        "using CUDA under --lend-gpus. Exit code 3 when no kernel has been started yet.",
+        "using CUDA under --lend-gpus. With a broker, lists all users. Exit code 3 when the broker "
+        "is unavailable or, without one, no kernel has been started yet.",
     .examples =
         "reitos devices\nreitos devices -o json | jq '.loans[] | select(.state == \"waits\")'",
     .options = options,

@@ -113,11 +113,17 @@ static int run_completion(struct cli *c, struct err *e)
 static int load_conf(struct cli *c, struct err *e)
 {
     const char *data = cli_value(c, "data");
-    char *argv[] = {(char *)"reitos", (char *)"--data", (char *)data, NULL};
-    int used;
+    static const char *const flags[] = {"--data", "--broker"};
+    const char *argv[2 * COUNTOF(flags) + 2] = {"reitos"};
+    int argc = 1, used;
+    for (size_t i = 0; i < COUNTOF(flags); i++)
+        if (cli_given(c, flags[i] + 2)) {
+            argv[argc++] = flags[i];
+            argv[argc++] = cli_value(c, flags[i] + 2);
+        }
     if (data && !*data)
         return err_set(e, ERR_INVALID, "--data: the path is empty");
-    return conf_load(&c->conf, data ? 3 : 1, argv, &used, e);
+    return conf_load(&c->conf, argc, (char **)argv, &used, e);
 }
 
 static int run_command(struct cli *c, int argc, char **argv, struct err *e)

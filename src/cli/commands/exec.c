@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "cli/commands/exec_shim.h"
 #include "cli/core/ask.h"
 #include "gate/visible.h"
 
@@ -44,16 +45,25 @@ static int run_exec(struct cli *c, struct err *e)
     autojson json_t *answer = NULL;
     int64_t gpus;
     int rc = cli_number(c, "gpus", 1, &gpus, e);
-    if (rc == 0)
-        rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
+    if (rc == 0 && *c->conf.broker)
+        rc = exec_shim_retain(c, e);
+    if (rc < 0)
+        return rc;
+    rc = ask_shim(c, json_pack("{s:s}", "op", "devices"), ASK_MS, &answer, e);
     if (rc < 0 && rc != ERR_UNAVAILABLE)
         return rc;
     const json_t *gate = json_object_get(answer, "gate");
     size_t installed = json_array_size(json_object_get(answer, "devices"));
-    if (!gate)
+    if (*c->conf.broker && strcmp(json_get_str(answer, "broker", ""), c->conf.broker) != 0)
+        return err_set(e, ERR_CONFLICT,
+                       "the daemon of %s does not use the broker at %s; restart it", c->conf.data,
+                       c->conf.broker);
+    if (!installed && json_get_bool(answer, "unavailable", 0))
+        return err_set(e, ERR_UNAVAILABLE, "%s", json_get_str(answer, "fault", ""));
+    if (!gate && !*c->conf.broker)
         return err_set(e, ERR_UNAVAILABLE, "no GPU queue runs for %s; start reitosd --lend-gpus",
                        c->conf.data);
-    if (!installed)
+    if (!gate || !installed)
         return err_set(e, ERR_UNAVAILABLE, "this host has no usable GPU; run reitos doctor --gpu");
     if (gpus < 1 || (size_t)gpus > installed)
         return err_set(e, ERR_INVALID, "--gpus must be from 1 to %zu on this host", installed);
@@ -71,15 +81,18 @@ static int run_exec(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"gpus", 0, "N", "number of GPUs that the command sees (default: 1)"}, CLI_OPTIONS_END};
+    {"gpus", 0, "N", "number of GPUs that the command sees (default: 1)"},
+    CLI_BROKER,
+    CLI_OPTIONS_END};
 
 const struct cli_command cli_exec = {
     .name = "exec",
     .operands = "-- COMMAND [ARGUMENT...]",
     .summary = "run a command in the same GPU queue as notebook cells",
-    .description = "The command starts at once and waits for a lease at its first use of CUDA. Its "
-                   "child processes share the lease. Requires a daemon started with --lend-gpus. "
-                   "The exit code is the command's.",
+    .description =
+        "The command starts at once and waits for a lease at its first use of CUDA. Its "
+        "child processes share the lease. Requires a broker, or a daemon started with --lend-gpus. "
+        "The exit code is the command's.",
     .examples = "reitos exec -- python train.py\nreitos exec --gpus 2 -- torchrun --nproc-per-node "
                 "2 train.py\nreitos exec -- bash",
     .options = options,

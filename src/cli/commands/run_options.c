@@ -18,6 +18,7 @@ const struct cli_option run_options[] = {
     {"inject-output-path", 0, NULL, "set the parameter PAPERMILL_OUTPUT_PATH"},
     {"inject-paths", 0, NULL, "set both path parameters"},
     {"kernel", 'k', "NAME", "kernelspec (default: the notebook's, or the configured one)"},
+    CLI_BROKER,
     {"cwd", 0, "DIR", "working directory of the kernel (default: the notebook's folder)"},
     {"timeout", 't', "SECONDS", "interrupt a cell that runs longer, and exit with code 1"},
     {"allow-errors", 0, NULL, "continue after a cell raises an error"},

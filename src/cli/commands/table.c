@@ -19,6 +19,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_kill,
     &cli_devices,
     &cli_exec,
+    &cli_broker,
     &cli_status,
     &cli_doctor,
     &cli_usage,

@@ -12,6 +12,7 @@ extern const struct cli_command cli_builtin_version;
 extern const struct cli_command cli_cluster;
 extern const struct cli_command cli_devices;
 extern const struct cli_command cli_exec;
+extern const struct cli_command cli_broker;
 extern const struct cli_command cli_diff;
 extern const struct cli_command cli_doctor;
 extern const struct cli_command cli_drain;

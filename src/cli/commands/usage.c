@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "cli/commands/usage_trace.h"
 #include "cli/core/cli.h"
 
 #define HOUR 3600.0
@@ -70,6 +71,7 @@ static json_t *row_of(const struct cli *c, const struct usage_query *q, const st
         {"core_hours", u->cores / HOUR, 2, false},
         {"idle_device_hours", u->idle_devices / HOUR, 2, false},
         {"idle_core_hours", u->idle_cores / HOUR, 2, false},
+        {"unleased_device_hours", u->unleased / HOUR, 2, false},
         {"kwh", kwh, 3, false},
         {"kwh_measured", u->measured / KWH, 3, false},
         {"co2e_grams", u->grams, 2, !q->carbon},
@@ -102,6 +104,8 @@ static void print_notes(const struct cli *c, const struct usage_query *q, const 
         printf("Between cells, %.2f device-hours and %.2f core-hours were held by %%reitos hold or "
                "background work.\n",
                t->idle_devices / HOUR, t->idle_cores / HOUR);
+    if (t->unleased > 0)
+        printf("%.2f of the device-hours were used without a lease.\n", t->unleased / HOUR);
     if (t->joules > 0)
         printf("Energy: %.0f%% measured, the rest modelled from utilisation.\n",
                100 * t->measured / t->joules);
@@ -160,8 +164,12 @@ static int run_usage(struct cli *c, struct err *e)
     struct usage_query q = {0};
     struct usage u = {0};
     int r = read_query(c, &q, e);
+    if (r >= 0 && cli_given(c, "trace")) {
+        carbon_close(q.carbon);
+        return usage_trace_export(&c->conf, &q, cli_value(c, "trace"), e);
+    }
     if (r >= 0)
-        r = usage_sum(c->conf.data, &q, &u, e);
+        r = usage_report(&c->conf, &q, &u, e);
     autojson json_t *rows = json_array();
     for (size_t i = 0; i < u.n; i++)
         json_array_append_new(rows, row_of(c, &q, &u.rows[i]));
@@ -173,7 +181,8 @@ static int run_usage(struct cli *c, struct err *e)
         print_text(c, &q, &u, rows);
         if (u.unreadable)
             fprintf(stderr, "reitos usage: skipped unreadable lines in %s/usage: %llu\n",
-                    c->conf.data, (unsigned long long)u.unreadable);
+                    *c->conf.broker ? "the broker's DATA" : c->conf.data,
+                    (unsigned long long)u.unreadable);
     }
     usage_free(&u);
     carbon_close(q.carbon);
@@ -185,6 +194,8 @@ static const struct cli_option options[] = {
     {"since", 0, "DATE", "include only leases that ended on or after this date (UTC)"},
     {"before", 0, "DATE", "include only leases that ended before this date (UTC)"},
     {"carbon", 0, "FILE|COUNTRY|GRAMS", "source of grid carbon intensity (default: as configured)"},
+    {"trace", 0, "FILE", "write the leases as a CSV trace for reitos sim instead; - is stdout"},
+    CLI_BROKER,
     CLI_OUTPUT,
     CLI_OPTIONS_END};
 

@@ -24,6 +24,10 @@ struct cli_option {
     {                                                                 \
         "output", 'o', "json|table", "output format (default: table)" \
     }
+#define CLI_BROKER                                                                            \
+    {                                                                                         \
+        "broker", 0, "SOCKET|none", "the host's broker (default: as configured, or detected)" \
+    }
 #define CLI_OPTIONS_END     \
     {                       \
         NULL, 0, NULL, NULL \

@@ -1,0 +1,67 @@
+/* Users as the broker knows them: their names, rate limits and usage. */
+#include <pwd.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/sys.h"
+#include "broker/broker_own.h"
+
+#define REQUEST_COST_US 500 /* 2,000 requests per second */
+#define BURST_US SCHED_SECOND
+
+struct account *account_get(struct broker *b, uid_t uid)
+{
+    list_foreach(it, &b->accounts)
+    {
+        struct account *account = container_of(it, struct account, link);
+        if (account->uid == uid)
+            return account;
+    }
+    const struct passwd *entry = getpwuid(uid);
+    autojson json_t *utf8 = entry ? json_string(entry->pw_name) : NULL;
+    struct account *account = xcalloc(1, sizeof *account);
+    account->uid = uid;
+    account->name = utf8 ? xstrdup(json_string_value(utf8)) : xasprintf("%u", (unsigned)uid);
+    list_append(&b->accounts, &account->link);
+    return account;
+}
+
+/* The generic cell rate algorithm, a token bucket held in one number. */
+bool account_spend(struct account *account, unsigned requests)
+{
+    int64_t now = sys.mono_us();
+    if (account->budget_us > now + BURST_US)
+        return false;
+    account->budget_us =
+        (account->budget_us > now ? account->budget_us : now) + (int64_t)requests * REQUEST_COST_US;
+    return true;
+}
+
+void account_log_usage(struct broker *b, struct account *account, struct usage_entry entry)
+{
+    struct err e = {0};
+    entry.user = account->name;
+    entry.simulated = lend_simulates(b->lend);
+    account->totals.gpu_seconds += entry.held * entry.devices;
+    account->totals.unleased_seconds += entry.unleased ? entry.held * entry.devices : 0;
+    account->totals.wait_seconds += entry.waited;
+    account->totals.joules += entry.joules;
+    if (usage_add_public(b->data, &entry, &e) < 0)
+        log_warn("cannot write the usage log", "user", account->name, "reason", e.msg, NULL);
+}
+
+void account_charge(struct broker *b, struct account *account, const char *kernel,
+                    int64_t device_us)
+{
+    double seconds = (double)device_us / 1e6;
+    if (device_us <= 0)
+        return;
+    lend_charge(b->lend, account->name, 1, device_us);
+    account_log_usage(b, account,
+                      (struct usage_entry){.kernel = kernel ? kernel : "unleased",
+                                           .devices = 1,
+                                           .held = seconds,
+                                           .run = kernel ? 0 : seconds,
+                                           .unleased = !kernel});
+}

@@ -1,0 +1,221 @@
+/* The broker's life cycle and periodic work. */
+#include <errno.h>
+#include <libgen.h>
+#include <string.h>
+#include <sys/socket.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "broker/broker_own.h"
+#include "lease/residency.h"
+
+#define TICK_MS 200
+#define POLL_TICKS 5    /* between polls of NVML */
+#define RECORD_TICKS 25 /* between writes of the metrics and of running leases' usage */
+
+static void record_leases(struct broker *b, bool usage)
+{
+    struct err e = {0};
+    list_foreach(it, &b->leases)
+    {
+        IGNORE_RESULT(
+            recovery_record(container_of(it, struct lease, link), usage, &e)); /* in `e` */
+    }
+    if (e.code && !b->ledger_fault.code)
+        log_error("new leases are suspended", "reason", e.msg, NULL);
+    b->ledger_fault = e;
+}
+
+static void announce_leases(struct broker *b, bool progress)
+{
+    list_foreach(it, &b->leases) lease_announce(container_of(it, struct lease, link), progress);
+}
+
+void broker_publish(struct broker *b)
+{
+    b->publisher = loop_timer_stop(b->publisher);
+    record_leases(b, false);
+    announce_leases(b, false);
+    if (b->homes_changed) /* without delay, or notebooks that start together choose the same GPU */
+        status_send_capacity(b, NULL);
+    b->homes_changed = false;
+}
+
+static void on_publish(void *arg)
+{
+    broker_publish(arg);
+}
+
+void broker_publish_soon(struct broker *b)
+{
+    if (!b->publisher)
+        b->publisher = loop_timer_start(b->loop, 0, 0, on_publish, b);
+}
+
+static void on_connection(uv_poll_t *poll, int status, int events)
+{
+    struct broker *b = poll->data;
+    (void)status, (void)events;
+    int fd = accept4(b->listener.fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+    if (fd >= 0)
+        broker_client_open(b, fd);
+    else if (errno == EMFILE || errno == ENFILE)
+        uv_poll_stop(poll); /* until the next tick */
+}
+
+static void poll_devices(struct broker *b)
+{
+    struct err e = {0};
+    int64_t now = sys.mono_us();
+    if (status_update_inventory(b, &e) < 0)
+        log_warn("cannot write the inventory", "reason", e.msg, NULL);
+    unleased_settle(b, now);
+    status_send_capacity(b, NULL);
+}
+
+static void on_tick(void *arg)
+{
+    struct broker *b = arg;
+    int64_t now = sys.mono_us();
+    /* Time for which the broker was stalled does not count against holders. */
+    int64_t elapsed_us = now - b->tick_us < SCHED_SECOND ? now - b->tick_us : SCHED_SECOND;
+    b->tick_us = now;
+    if (b->ticks % POLL_TICKS == 0)
+        poll_devices(b);
+    list_foreach(it, &b->clients)
+    {
+        struct broker_client *client = container_of(it, struct broker_client, link);
+        if (client->hello_deadline_us && now > client->hello_deadline_us)
+            broker_client_reject(client, "no hello was received in time");
+    }
+    list_foreach(it, &b->leases) revocation_check(container_of(it, struct lease, link), elapsed_us);
+    lend_look(b->lend);
+    record_leases(b, b->ticks % RECORD_TICKS == 0);
+    announce_leases(b, true);
+    if (b->ticks++ % RECORD_TICKS == 0)
+        broker_write_metrics(b);
+    if (!uv_is_active((uv_handle_t *)b->acceptor))
+        uv_poll_start(b->acceptor, UV_READABLE, on_connection);
+}
+
+static int start_scheduler(struct broker *b, struct err *e)
+{
+    const struct conf *options = b->conf.options;
+    struct lend_conf conf = {.data = b->data,
+                             .policy = sched_policy(options->lend_policy),
+                             .half_life_us = options->lend_half_life * SCHED_SECOND,
+                             .long_us = options->lend_long * SCHED_SECOND,
+                             .hold_us = options->lend_hold * SCHED_SECOND,
+                             .gpus = options->lend_gpus || !options->simulated,
+                             .simulated = (uint32_t)options->simulated,
+                             .groups = options->group_limit,
+                             .ignore = options->gpu_ignore_processes,
+                             .audit = &unleased_audit,
+                             .arg = b};
+    if (sched_limit_parse(options->user_limit, &conf.limit, e) < 0)
+        return err_wrap(e, "user-limit");
+    if (conf.limit.kernels || strstr(conf.groups, "kernels="))
+        log_warn("the broker does not enforce kernels=; set that limit for the daemons", NULL);
+    return lend_set(b->lend, &conf, e);
+}
+
+static int open_data(struct broker *b, struct err *e)
+{
+    struct stat st;
+    int rc = fs_mkdirs(b->conf.data, 0755, e);
+    if (rc < 0)
+        return rc;
+    b->data = realpath(b->conf.data, NULL);
+    if (!b->data || stat(b->data, &st) < 0)
+        return err_errno(e, errno, "%s", b->conf.data);
+    if (st.st_uid != geteuid() || st.st_mode & S_IWOTH)
+        return err_set(
+            e, ERR_CONFIG,
+            "%s: the data folder must belong to the broker's user and not be writable by everyone",
+            b->data);
+    if (!(st.st_mode & S_IXOTH))
+        log_warn("other users cannot enter the data folder, so reitos usage fails for them", "data",
+                 b->data, NULL);
+    return ledger_open(b->data, &b->ledger, e);
+}
+
+static int open_socket(struct broker *b, struct err *e)
+{
+    autofree char *copy = xstrdup(b->conf.socket);
+    autofree char *spec = xasprintf("unix:%s", b->conf.socket);
+    int rc = fs_mkdirs(dirname(copy), 0755, e);
+    if (rc == 0)
+        rc = listener_open(spec, &b->listener, e);
+    if (rc == 0 && chmod(b->conf.socket, 0666) < 0)
+        rc = err_errno(e, errno, "%s", b->conf.socket);
+    return rc;
+}
+
+int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker **ret, struct err *e)
+{
+    struct broker *b = xcalloc(1, sizeof *b);
+    *b = (struct broker){.loop = loop, .conf = *conf, .lend = lend_new(loop), .listener.fd = -1};
+    list_init(&b->accounts);
+    list_init(&b->clients);
+    list_init(&b->leases);
+    list_init(&b->intrusions);
+    int rc = open_data(b, e);
+    if (rc == 0)
+        rc = start_scheduler(b, e);
+    if (rc == 0)
+        rc = open_socket(b, e);
+    if (rc == 0)
+        rc = status_update_inventory(b, e);
+    if (rc < 0) {
+        broker_close(b);
+        return rc;
+    }
+    recovery_restore(b);
+    b->serving = true;
+    b->acceptor = xcalloc(1, sizeof *b->acceptor);
+    uv_poll_init(loop, b->acceptor, b->listener.fd);
+    b->acceptor->data = b;
+    b->tick_us = sys.mono_us();
+    b->ticker = loop_timer_start(loop, 0, TICK_MS, on_tick, b); /* polls, then starts accepting */
+    *ret = b;
+    return 0;
+}
+
+static void free_handle(uv_handle_t *handle)
+{
+    free(handle);
+}
+
+void broker_close(struct broker *b)
+{
+    loop_timer_stop(b->ticker);
+    if (b->acceptor)
+        uv_close((uv_handle_t *)b->acceptor, free_handle);
+    listener_close(&b->listener);
+    loop_drain(b->loop);
+    record_leases(b, true);
+    list_foreach(it, &b->leases)
+    {
+        struct lease *lease = container_of(it, struct lease, link);
+        if (lease->loan.state == LOAN_STOPPED) /* it has no record, so its usage is logged now */
+            lease_vacate(lease);
+        lease_free(lease);
+    }
+    list_foreach(it, &b->clients) broker_client_close(container_of(it, struct broker_client, link));
+    unleased_settle(b, INT64_MAX);
+    list_foreach(it, &b->accounts)
+    {
+        struct account *account = container_of(it, struct account, link);
+        free(account->name);
+        free(account);
+    }
+    loop_timer_stop(b->publisher);
+    lend_free(b->lend);
+    ledger_close(b->ledger);
+    json_decref(b->inventory);
+    free(b->data);
+    free(b);
+}

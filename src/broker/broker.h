@@ -1,0 +1,26 @@
+/* The broker: one queue for the devices and cores of a host, shared by the shims of all users.
+ * Clients are untrusted; see docs/broker.md. Loop thread only. */
+#ifndef REITOS_BROKER_BROKER_H
+#define REITOS_BROKER_BROKER_H
+
+#include <uv.h>
+
+#include "base/conf.h"
+
+/* All pointers are borrowed until broker_close(). */
+struct broker_conf {
+    const struct conf *options; /* devices, policy and limits */
+    const char *socket, *data;
+    const char *metrics_file;    /* NULL: metrics.prom in `data` */
+    int64_t revoke_after_us;     /* 0: never */
+    int64_t unleased_timeout_us; /* 0: never */
+};
+
+struct broker;
+/* Restores the recorded leases and starts serving. ERR_CONFLICT: another broker uses `data`. */
+int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker **ret,
+                struct err *e) WARN_UNUSED;
+void broker_close(
+    struct broker *b); /* leases stay recorded for the next broker; not from a callback */
+
+#endif

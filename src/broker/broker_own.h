@@ -1,0 +1,135 @@
+/* State shared by the files of the broker. Loop thread only; times are monotonic microseconds.
+ *
+ * Invariants: a grant is in the ledger before it is announced; a closed connection frees no device;
+ * NVML is polled before a device changes hands, and a device with a foreign process is withheld.
+ */
+#ifndef REITOS_BROKER_BROKER_OWN_H
+#define REITOS_BROKER_BROKER_OWN_H
+
+#include "base/listener.h"
+#include "broker/broker.h"
+#include "broker/ledger.h"
+#include "device/usage.h"
+#include "lease/broker_link.h"
+
+#define CHARGE_INTERVAL_US (60 * SCHED_SECOND) /* between log entries for time without a lease */
+
+/* A Unix user. Lives as long as the broker. */
+struct account {
+    struct list link;
+    uid_t uid;
+    char *name;
+    unsigned clients, leases;
+    int64_t budget_us; /* rate limit: when its requests so far will have been paid for */
+    int64_t logged_us; /* its last rejection in the log */
+    struct account_totals {
+        double leases, gpu_seconds, wait_seconds, unleased_seconds, joules, revocations, rejections;
+    } totals;
+};
+
+struct broker_client {
+    struct list link;
+    struct broker *broker;
+    struct account *account;
+    struct process process;
+    struct broker_link *connection;
+    int64_t hello_deadline_us; /* 0 after the hello */
+    json_t *capacity;          /* the last one sent */
+};
+
+/* The broker's half of a loan: one kernel or job. */
+struct lease {
+    struct list link;
+    struct broker *broker;
+    struct account *account;
+    struct broker_client *client; /* NULL while its owner is disconnected */
+    struct process owner;
+    /* report.pids and report.pid, as far as they belong to the account */
+    struct process processes[LEASE_PROCESSES_MAX + 1];
+    struct loan loan;
+    struct lease_report report;
+    struct lease_decision decision, sent;
+    char *denial, *sent_text;
+    uint64_t vacating; /* devices that it is giving up */
+    size_t slot;
+    struct ledger_record recorded;
+    int64_t blocked_us; /* for how long it has ignored demands, since others began to wait */
+    int64_t unpaid_us;  /* device-microseconds of that which are still to be charged */
+    bool kill_failed;
+};
+
+struct broker {
+    uv_loop_t *loop;
+    struct broker_conf conf;
+    char *data; /* absolute */
+    struct lend *lend;
+    struct ledger *ledger;
+    bool slot_used[LEDGER_SLOTS];
+    struct listener listener;
+    uv_poll_t *acceptor;
+    struct loop_timer *ticker, *publisher;
+    struct list accounts, clients, leases, intrusions;
+    json_t *inventory;
+    uint64_t devices; /* all of them */
+    uint64_t ticks;
+    int64_t tick_us;
+    struct err ledger_fault;
+    bool serving; /* the recorded leases have been restored */
+    bool homes_changed, writing_metrics, metrics_failed;
+};
+
+/* broker.c */
+void broker_publish(struct broker *b); /* records and announces what has changed */
+void broker_publish_soon(struct broker *b);
+
+/* account.c */
+struct account *account_get(struct broker *b, uid_t uid);
+bool account_spend(struct account *account, unsigned requests); /* false: over its rate limit */
+void account_log_usage(struct broker *b, struct account *account, struct usage_entry entry);
+/* Logs and charges device time that the scheduler has not counted. `kernel` NULL: unleased use. */
+void account_charge(struct broker *b, struct account *account, const char *kernel,
+                    int64_t device_us);
+
+/* client.c */
+struct broker_client *broker_client_open(struct broker *b, int fd); /* takes fd; NULL: refused */
+/* Handles one message. After an error the client must be closed. */
+int broker_client_receive(void *client, json_t *message, struct err *e);
+void broker_client_close(struct broker_client *client);
+void broker_client_reject(struct broker_client *client, const char *why); /* also closes it */
+
+/* lease.c */
+struct lease *lease_new(struct broker *b, const struct process *owner, const char *kernel,
+                        size_t slot);
+int lease_receive_report(struct broker_client *client, const json_t *message, struct err *e);
+uint64_t lease_occupied(const struct lease *lease); /* granted, or occupied while idle */
+void lease_detach(struct lease *lease);             /* its connection is lost */
+void lease_vacate(struct lease *lease);             /* frees all its resources */
+void lease_close(struct lease *lease);              /* vacates it, erases its record and frees it */
+void lease_free(struct lease *lease);               /* keeps its record */
+/* Sends a changed decision. A change only of the queue position needs `progress`. */
+void lease_announce(struct lease *lease, bool progress);
+
+/* recovery.c. With `usage`, the time and energy used so far are recorded too. */
+int recovery_record(struct lease *lease, bool usage, struct err *e) WARN_UNUSED;
+void recovery_restore(struct broker *b);
+
+/* revocation.c */
+void revocation_check(struct lease *lease, int64_t elapsed_us); /* may close the lease */
+void revocation_settle(struct lease *lease);                    /* charges unpaid_us */
+
+/* unleased.c */
+extern const struct device_audit unleased_audit;
+/* Charges and forgets unleased use that was last seen before `poll_us`. */
+void unleased_settle(struct broker *b, int64_t poll_us);
+json_t *unleased_model(struct broker *b); /* [{user, device, pid, seconds}] */
+
+/* status.c */
+/* Polls the devices, and publishes a new inventory if there are more. */
+int status_update_inventory(struct broker *b, struct err *e) WARN_UNUSED;
+void status_send_capacity(struct broker *b, struct broker_client *only); /* NULL: to all */
+json_t *status_model(struct broker_client *client, bool history);
+
+/* metrics.c */
+void broker_write_metrics(struct broker *b); /* in the background */
+
+#endif

@@ -1,0 +1,322 @@
+/* Applies a client's reports to the scheduler, and announces the scheduler's decisions. */
+#include <assert.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/sys.h"
+#include "broker/broker_own.h"
+#include "lease/residency.h"
+
+#define LEASES_PER_USER 256
+
+uint64_t lease_occupied(const struct lease *lease)
+{
+    return lease->loan.left | (lease->loan.state == LOAN_HAS ? lease->loan.devices : 0);
+}
+
+static void on_loan_event(void *arg, enum loan_event event)
+{
+    struct lease *lease = arg;
+    struct loan *loan = &lease->loan;
+    if (loan->preempting && !lease->decision.pause)
+        lease->decision.pause = sys.mono_us();
+    if (event == LOAN_WANTED)
+        lease->decision.used_bytes =
+            (int64_t)residency_used_bytes(lease->broker->lend, loan, lease_occupied(lease));
+    broker_publish_soon(lease->broker);
+}
+
+struct lease *lease_new(struct broker *b, const struct process *owner, const char *kernel,
+                        size_t slot)
+{
+    assert(lease_name_valid(kernel) && !b->slot_used[slot]);
+    struct lease *lease = xcalloc(1, sizeof *lease);
+    lease->broker = b;
+    lease->owner = *owner;
+    lease->account = account_get(b, owner->uid);
+    lease->account->leases++;
+    lease->slot = slot;
+    b->slot_used[slot] = true;
+    memcpy(lease->report.kernel, kernel, strlen(kernel) + 1);
+    lease->loan = (struct loan){.kernel = lease->report.kernel,
+                                .user = lease->account->name,
+                                .proxy = true,
+                                .gated = true,
+                                .tell = on_loan_event,
+                                .arg = lease};
+    list_append(&b->leases, &lease->link);
+    return lease;
+}
+
+/* ---- giving up resources ---- */
+
+/* Any process that remains on `devices` is foreign from now on, so the scheduler withholds them. */
+static void audit_vacated(struct lease *lease, uint64_t devices)
+{
+    lease->vacating = devices;
+    if (devices)
+        lend_poll_devices(lease->broker->lend);
+    lease->vacating = 0;
+}
+
+/* Times come from the broker's clock. The client only says which part of them a cell ran. */
+static void log_usage(struct lease *lease, const struct loan *ended)
+{
+    const struct lease_report *r = &lease->report;
+    bool described = r->cell_serial == lease->decision.serial;
+    int64_t run_us =
+        described && !ended->implicit && r->run_us < ended->held_us ? r->run_us : ended->held_us;
+    lease->account->totals.leases++;
+    account_log_usage(
+        lease->broker, lease->account,
+        (struct usage_entry){.kernel = r->kernel,
+                             .count = described ? r->cell : 0,
+                             .waited = (double)(ended->granted_us - ended->asked_us) / 1e6,
+                             .held = (double)ended->held_us / 1e6,
+                             .run = (double)run_us / 1e6,
+                             .devices = ended->need.devices,
+                             .share = ended->need.share,
+                             .cores = ended->need.cores,
+                             .memory = ended->need.memory,
+                             .joules = ended->use.joules,
+                             .measured = ended->use.measured});
+}
+
+/* `left`: the devices on which its processes stay. */
+static void end_request(struct lease *lease, uint64_t left)
+{
+    struct loan *loan = &lease->loan;
+    if (!loan->state)
+        return;
+    loan->resident = left & loan->devices;
+    audit_vacated(lease, loan->state == LOAN_HAS && !loan->resident ? loan->devices : 0);
+    lend_end(lease->broker->lend, loan);
+    lease->decision.pause = 0;
+    if (loan->granted_us)
+        log_usage(lease, loan);
+}
+
+static void release_idle_devices(struct lease *lease)
+{
+    audit_vacated(lease, lease->loan.left);
+    lend_left(lease->broker->lend, &lease->loan);
+    revocation_settle(lease);
+}
+
+void lease_vacate(struct lease *lease)
+{
+    end_request(lease, 0);
+    release_idle_devices(lease);
+    broker_publish_soon(lease->broker);
+}
+
+void lease_detach(struct lease *lease)
+{
+    lease->client = NULL;
+    if (lease->loan.state != LOAN_HAS) /* it asks again if it reconnects */
+        end_request(lease, 0);
+    if (!lease->loan.state && !lease->loan.left)
+        lease_close(lease);
+}
+
+void lease_free(struct lease *lease)
+{
+    revocation_settle(lease);
+    lend_close(lease->broker->lend, &lease->loan);
+    lease->broker->slot_used[lease->slot] = false;
+    lease->account->leases--;
+    list_remove(&lease->link);
+    free(lease->loan.blocked);
+    free(lease->denial);
+    free(lease->sent_text);
+    free(lease);
+}
+
+void lease_close(struct lease *lease)
+{
+    struct err e = {0};
+    lease_vacate(lease);
+    if (recovery_record(lease, false, &e) < 0)
+        log_warn("cannot erase a finished lease", "reason", e.msg, NULL);
+    lease->broker->homes_changed |= lease->report.home != 0;
+    lease_free(lease);
+}
+
+/* ---- reports ---- */
+
+static void submit_request(struct lease *lease)
+{
+    const struct lease_report *r = &lease->report;
+    struct loan *loan = &lease->loan;
+    struct err e = {0};
+    loan->need = (struct sched_need){.devices = (uint32_t)r->gpus,
+                                     .share = r->gpus ? (uint32_t)r->share : SCHED_WHOLE,
+                                     .cores = (uint32_t)r->cores,
+                                     .memory = (uint32_t)r->memory};
+    loan->required = r->gpus ? (uint64_t)r->required : 0;
+    loan->implicit = r->implicit;
+    int rc =
+        loan->required & ~lease->broker->devices || __builtin_popcountll(loan->required) > r->gpus
+            ? err_set(&e, ERR_INVALID,
+                      "the request names GPUs that it cannot get; restart the kernel")
+            : lend_ask(lease->broker->lend, loan, &e);
+    if (rc < 0) {
+        lease->decision.denied = -rc;
+        lease->denial = xstrdup(e.msg);
+    }
+}
+
+static void identify_processes(struct lease *lease, const struct lease_report *report)
+{
+    for (size_t i = 0; i < COUNTOF(lease->processes); i++) {
+        pid_t pid = i < LEASE_PROCESSES_MAX ? report->pids[i] : (pid_t)report->pid;
+        if (pid == lease->processes[i].pid)
+            continue;
+        struct process process = process_identify(pid);
+        lease->processes[i] = process.uid == lease->account->uid ? process : (struct process){0};
+    }
+}
+
+static void update_granted(struct lease *lease, bool renewed)
+{
+    const struct lease_report *r = &lease->report;
+    struct lend *lend = lease->broker->lend;
+    struct loan *loan = &lease->loan;
+    pid_t pid = lease->processes[LEASE_PROCESSES_MAX].pid;
+    if (renewed) {
+        struct loan ended = lend_again(lend, loan);
+        log_usage(lease, &ended);
+    }
+    if (pid != loan->pid)
+        loan_runs(loan, pid);
+    residency_set_preemptible(lend, loan, r->preemptible && r->state == LOAN_HAS);
+    if (lease->decision.pause && r->paused == lease->decision.pause) {
+        assert(loan->preempting);
+        lease->decision.pause = 0;
+        audit_vacated(lease, r->state == LOAN_STOPPED ? loan->devices : 0);
+        lend_answer_pause(lend, loan, r->state == LOAN_STOPPED);
+    }
+}
+
+/* A report of LOAN_HAS or `left` never creates a reservation: the client may have invented it. */
+static void apply_report(struct lease *lease, const struct lease_report *r)
+{
+    struct loan *loan = &lease->loan;
+    bool renewed = r->renewals != lease->report.renewals;
+    lease->broker->homes_changed |= r->home != lease->report.home;
+    lease->report = *r;
+    identify_processes(lease, r);
+    if (r->serial != lease->decision.serial || r->state == LOAN_NONE) {
+        end_request(lease, (uint64_t)r->left);
+        lease->decision.serial = r->serial;
+        lease->decision.denied = 0;
+        free(STEAL(lease->denial));
+    }
+    if (!r->left)
+        release_idle_devices(lease);
+    if (!r->left && r->state != LOAN_HAS && !lease_occupied(lease))
+        lease->decision.revoked = lease->decision.deadline_us = lease->blocked_us = 0;
+    if (r->refused && r->refused == loan->wanted_us)
+        lend_stays(loan);
+    loan->rests = r->rests;
+    loan->hold_until_us = r->hold_until_us;
+    if (loan->since_us)
+        update_granted(lease, renewed);
+    else if (!loan->state && !lease->denial && (r->state == LOAN_WAITS || r->state == LOAN_STOPPED))
+        submit_request(lease);
+}
+
+static struct lease *find_or_create_lease(struct broker_client *client, const char *kernel)
+{
+    struct broker *b = client->broker;
+    list_foreach(it, &b->leases)
+    {
+        struct lease *lease = container_of(it, struct lease, link);
+        if (!memcmp(&lease->owner, &client->process, sizeof lease->owner) &&
+            !strcmp(lease->report.kernel, kernel))
+            return lease;
+    }
+    const bool *slot = memchr(b->slot_used, false, sizeof b->slot_used);
+    if (!slot || client->account->leases >= LEASES_PER_USER)
+        return NULL;
+    return lease_new(b, &client->process, kernel, (size_t)(slot - b->slot_used));
+}
+
+static void send_decision(struct broker_client *client, const struct lease_decision *decision,
+                          const struct loan *loan, const char *text)
+{
+    json_t *message = lease_decision_encode(decision), *cores = json_array();
+    for (uint32_t i = 0; i < loan->ncores; i++)
+        json_array_append_new(cores, json_integer(loan->cores[i]));
+    json_object_set_new(message, "kernel", json_string(loan->kernel));
+    json_object_set_new(message, "cores", cores);
+    if (text)
+        json_object_set_new(message, "text", json_string(text));
+    broker_link_send(client->connection, message);
+}
+
+int lease_receive_report(struct broker_client *client, const json_t *message, struct err *e)
+{
+    struct lease_report report;
+    int rc = lease_report_decode(message, &report, e);
+    if (rc < 0)
+        return rc;
+    struct lease *lease = find_or_create_lease(client, report.kernel);
+    if (!lease) {
+        send_decision(client,
+                      &(struct lease_decision){.serial = report.serial, .denied = -ERR_LIMIT},
+                      &(struct loan){.kernel = report.kernel},
+                      "too many kernels use the broker; stop some of yours");
+        return 0;
+    }
+    if (lease->client != client)
+        lease->sent = (struct lease_decision){.serial = -1};
+    lease->client = client;
+    apply_report(lease, &report);
+    if (report.closed)
+        lease_close(lease);
+    broker_publish(client->broker);
+    return 0;
+}
+
+/* ---- decisions ---- */
+
+static void update_decision(struct lease *lease)
+{
+    struct lease_decision *d = &lease->decision;
+    const struct loan *loan = &lease->loan;
+    struct broker *b = lease->broker;
+    bool announced = lease->sent.granted && lease->sent.serial == d->serial;
+    d->granted = loan->since_us && (announced || !b->ledger_fault.code);
+    d->devices = d->granted ? (int64_t)loan->devices : 0;
+    d->contended = lease_occupied(lease) && residency_contended(b->lend, loan);
+    d->release = loan->left && d->contended ? loan->wanted_us : 0;
+    if (lease->report.left && !lease_occupied(lease)) /* its record was lost */
+        d->release = d->contended = 1;
+}
+
+void lease_announce(struct lease *lease, bool progress)
+{
+    struct lease_decision *d = &lease->decision;
+    const struct loan *loan = &lease->loan;
+    struct broker *b = lease->broker;
+    if (!lease->client || broker_link_congested(lease->client->connection))
+        return;
+    update_decision(lease);
+    if (!progress && !memcmp(d, &lease->sent, sizeof *d))
+        return;
+    d->place = loan->state ? lend_place(b->lend, loan) : 0;
+    d->limited = loan->state && lend_limited(b->lend, loan);
+    autofree char *text = lease->denial ? xstrdup(lease->denial)
+                          : loan->since_us && !d->granted
+                              ? xasprintf("Waiting because %s.", b->ledger_fault.msg)
+                              : residency_describe_wait(b->lend, loan);
+    bool same_text = !text || (lease->sent_text && !strcmp(text, lease->sent_text));
+    if (same_text && !memcmp(d, &lease->sent, sizeof *d))
+        return;
+    send_decision(lease->client, d, loan, text);
+    lease->sent = *d;
+    free(lease->sent_text);
+    lease->sent_text = STEAL(text);
+}

@@ -1,0 +1,96 @@
+/* Converts between leases and their records in the ledger. */
+#include <string.h>
+
+#include "base/log.h"
+#include "broker/broker_own.h"
+
+static void describe_lease(const struct lease *lease, struct ledger_record *record)
+{
+    const struct loan *loan = &lease->loan;
+    memcpy(record->kernel, lease->report.kernel, sizeof record->kernel);
+    memcpy(record->processes, lease->processes, sizeof record->processes);
+    record->owner = lease->owner;
+    record->serial = lease->decision.serial;
+    record->renewals = lease->report.renewals;
+    record->left = loan->left;
+    record->left_share = loan->left_share;
+    if (loan->state != LOAN_HAS)
+        return;
+    record->granted = true;
+    record->need = loan->need;
+    record->devices = loan->devices;
+    for (uint32_t i = 0; i < loan->ncores; i++)
+        if (loan->cores[i] < LEDGER_CORES)
+            record->cores[loan->cores[i] / 64] |= 1ULL << loan->cores[i] % 64;
+    record->waited_us = loan->granted_us ? loan->granted_us - loan->asked_us : 0;
+    record->held_us = loan_held(loan);
+    record->joules = loan->use.joules;
+    record->measured = loan->use.measured;
+}
+
+int recovery_record(struct lease *lease, bool usage, struct err *e)
+{
+    struct ledger_record record = {0};
+    if (lease->loan.state == LOAN_HAS || lease->loan.left)
+        describe_lease(lease, &record);
+    if (!(usage && record.granted) &&
+        !memcmp(&record, &lease->recorded, offsetof(struct ledger_record, held_us)))
+        return 0;
+    int rc = ledger_write(lease->broker->ledger, lease->slot, &record, e);
+    if (rc == 0)
+        lease->recorded = record;
+    return rc;
+}
+
+static bool restore_idle_devices(struct lease *lease)
+{
+    struct loan *loan = &lease->loan;
+    for (uint64_t rest = lease->recorded.left; rest; rest &= rest - 1) {
+        loan->need = (struct sched_need){.devices = 1, .share = lease->recorded.left_share};
+        if (lend_adopt(lease->broker->lend, loan, rest & -rest, NULL) < 0)
+            return false;
+        loan->resident = true;
+        loan->since_us = 0; /* this was no period of use */
+        lend_end(lease->broker->lend, loan);
+    }
+    return true;
+}
+
+/* The time for which no broker ran is not charged, because the lease may have ended meanwhile. */
+static bool restore_grant(struct lease *lease)
+{
+    const struct ledger_record *record = &lease->recorded;
+    struct loan *loan = &lease->loan;
+    uint32_t cores[LEDGER_CORES] = {0}, count = 0;
+    for (uint32_t core = 0; core < LEDGER_CORES; core++)
+        if (record->cores[core / 64] >> core % 64 & 1)
+            cores[count++] = core;
+    loan->need = record->need;
+    loan->need.cores = count;
+    if (lend_adopt(lease->broker->lend, loan, record->devices, cores) < 0)
+        return false;
+    loan->asked_us -= record->waited_us;
+    loan->held_us = record->held_us;
+    loan->use.joules = record->joules;
+    loan->use.measured = record->measured;
+    lend_charge(lease->broker->lend, loan->user, loan->need.devices,
+                loan->held_us * loan->need.share / SCHED_WHOLE);
+    return true;
+}
+
+void recovery_restore(struct broker *b)
+{
+    struct ledger_record record;
+    for (size_t slot = 0; slot < LEDGER_SLOTS; slot++) {
+        if (!ledger_read(b->ledger, slot, &record))
+            continue;
+        struct lease *lease = lease_new(b, &record.owner, record.kernel, slot);
+        lease->recorded = record;
+        lease->decision.serial = record.serial;
+        lease->report.renewals = record.renewals;
+        memcpy(lease->processes, record.processes, sizeof lease->processes);
+        if (!restore_idle_devices(lease) || (record.granted && !restore_grant(lease)))
+            log_warn("cannot restore a lease: its resources are missing or taken", "user",
+                     lease->account->name, "kernel", record.kernel, NULL);
+    }
+}

@@ -1,0 +1,96 @@
+/* What the broker tells clients about the host: its inventory, free capacity and queue. */
+#include <string.h>
+#include <unistd.h>
+
+#include "broker/broker_own.h"
+#include "device/inventory.h"
+#include "lease/residency.h"
+#include "lease/timeline.h"
+
+/* A slow driver may add devices after the broker has started. */
+int status_update_inventory(struct broker *b, struct err *e)
+{
+    uint64_t devices = residency_responding_devices(b->lend);
+    devices |= residency_lost_devices(b->lend);
+    if (b->inventory && devices == b->devices)
+        return 0;
+    b->devices = devices;
+    json_decref(b->inventory);
+    b->inventory = lend_model(b->lend);
+    json_object_del(b->inventory, "loans");
+    json_object_update_new(b->inventory, json_pack("{s:s,s:s,s:b,s:b,s:I}", "op", "inventory",
+                                                   "data", b->data, "gpus", lend_gpus(b->lend),
+                                                   "simulated", lend_simulates(b->lend), "hold_us",
+                                                   (json_int_t)lend_hold_most(b->lend)));
+    list_foreach(it, &b->clients)
+    {
+        struct broker_client *client = container_of(it, struct broker_client, link);
+        if (!client->hello_deadline_us)
+            broker_link_send(client->connection, json_incref(b->inventory));
+    }
+    return inventory_write(b->conf.socket, b->inventory, e);
+}
+
+static json_t *loads_of_others(struct broker_client *client)
+{
+    json_t *loads = json_array();
+    for (uint64_t rest = client->broker->devices; rest; rest &= rest - 1) {
+        unsigned load = 0;
+        list_foreach(it, &client->broker->leases)
+        {
+            const struct lease *lease = container_of(it, struct lease, link);
+            if (lease->client != client)
+                load += residency_load(&lease->loan, (uint64_t)lease->report.home, rest & -rest);
+        }
+        json_array_append_new(loads, json_integer(load));
+    }
+    return loads;
+}
+
+void status_send_capacity(struct broker *b, struct broker_client *only)
+{
+    autojson json_t *room = lend_room(b->lend);
+    json_object_del(room, "waits");
+    json_object_del(room, "users");
+    list_foreach(it, &b->clients)
+    {
+        struct broker_client *client = container_of(it, struct broker_client, link);
+        if ((only && client != only) || client->hello_deadline_us ||
+            broker_link_congested(client->connection))
+            continue;
+        autojson json_t *previous = client->capacity;
+        client->capacity = json_pack("{s:s,s:I,s:I,s:o,s:O}", "op", "capacity", "withheld",
+                                     (json_int_t)residency_withheld_devices(b->lend), "lost",
+                                     (json_int_t)residency_lost_devices(b->lend), "loads",
+                                     loads_of_others(client), "room", room);
+        if (!json_equal(previous, client->capacity))
+            broker_link_send(client->connection, json_incref(client->capacity));
+    }
+}
+
+static void hide_kernels_of_others(json_t *rows, const struct account *viewer)
+{
+    size_t i;
+    json_t *row;
+    if (viewer->uid == 0 || viewer->uid == geteuid())
+        return;
+    json_array_foreach(rows, i, row)
+    {
+        if (strcmp(json_get_str(row, "user", ""), viewer->name) != 0)
+            json_object_set_new(row, "kernel", json_string(""));
+    }
+}
+
+json_t *status_model(struct broker_client *client, bool history)
+{
+    struct broker *b = client->broker;
+    json_t *model = lend_model(b->lend);
+    json_object_set_new(model, "unleased", unleased_model(b));
+    if (history)
+        json_object_set_new(model, "history", timeline_model(b->lend));
+    if (b->ledger_fault.code)
+        json_object_set_new(model, "fault", json_string(b->ledger_fault.msg));
+    hide_kernels_of_others(json_object_get(model, "loans"), client->account);
+    hide_kernels_of_others(json_object_get(model, "history"), client->account);
+    return model;
+}

@@ -1,0 +1,59 @@
+#include "device/usage_report.h"
+
+#include <errno.h>
+
+#include "base/alloc.h"
+#include "device/inventory.h"
+
+struct notebook_names {
+    const struct usage_query *query;
+    json_t *by_kernel;
+    char placeholder[256];
+};
+
+static void collect_name(void *arg, struct usage_entry *entry)
+{
+    json_object_set_new(arg, entry->kernel, json_string(entry->path));
+}
+
+static void insert_name(void *arg, struct usage_entry *entry)
+{
+    struct notebook_names *names = arg;
+    snprintf(names->placeholder, sizeof names->placeholder, "(%s)", entry->user);
+    entry->path = json_get_str(names->by_kernel, entry->kernel, names->placeholder);
+    if (names->query->visit)
+        names->query->visit(names->query->arg, entry);
+}
+
+static int sum_by_notebook(const char *own, const char *shared, const struct usage_query *q,
+                           struct usage *ret, struct err *e)
+{
+    autojson json_t *by_kernel = json_object();
+    struct notebook_names names = {.query = q, .by_kernel = by_kernel};
+    struct usage_query query = {.from_us = q->from_us, .visit = collect_name, .arg = by_kernel};
+    int rc = usage_sum(own, &query, ret, e);
+    if (rc < 0)
+        return rc;
+    usage_free(ret);
+    query = *q;
+    query.visit = insert_name;
+    query.arg = &names;
+    return usage_sum(shared, &query, ret, e);
+}
+
+int usage_report(const struct conf *conf, const struct usage_query *q, struct usage *ret,
+                 struct err *e)
+{
+    autojson json_t *inventory = NULL;
+    *ret = (struct usage){0};
+    if (!*conf->broker)
+        return usage_sum(conf->data, q, ret, e);
+    int rc = inventory_read(conf->broker, &inventory, e);
+    if (rc < 0)
+        return rc;
+    const char *shared = json_get_str(inventory, "data", "");
+    if (access(shared, X_OK) < 0)
+        return err_errno(e, errno, "cannot read the broker's data folder %s", shared);
+    return q->by == USAGE_NOTEBOOK ? sum_by_notebook(conf->data, shared, q, ret, e)
+                                   : usage_sum(shared, q, ret, e);
+}

@@ -1,0 +1,59 @@
+/* Messages between shims and the broker; docs/broker.md lists the operations. Any thread.
+ *
+ * Both sides send the whole state of a lease whenever it changes: the shim a report, the broker a
+ * decision. Messages are therefore idempotent, and a reconnection only repeats the reports.
+ * Device sets have one bit for each device of the broker's inventory. Flags are 0 or 1.
+ */
+#ifndef REITOS_LEASE_BROKER_PROTOCOL_H
+#define REITOS_LEASE_BROKER_PROTOCOL_H
+
+#include "lease/lend.h"
+
+#define BROKER_PROTOCOL 1
+#define BROKER_REQUEST_MAX 4096      /* bytes of a frame to the broker */
+#define BROKER_REPLY_MAX (4UL << 20) /* bytes of a frame from it */
+#define LEASE_NAME_SIZE 72
+#define LEASE_PROCESSES_MAX 64
+
+/* Has no padding, so reports can be compared with memcmp(). */
+struct lease_report {
+    char kernel[LEASE_NAME_SIZE];
+    int64_t serial;                               /* changes when a request starts or ends */
+    int64_t state;                                /* enum loan_state */
+    int64_t gpus, share, cores, memory, required; /* the request; see struct loan */
+    int64_t implicit, preemptible, rests, hold_until_us;
+    int64_t home;     /* devices that its processes see */
+    int64_t left;     /* devices that they occupy without a lease */
+    int64_t blocked;  /* it cannot release them */
+    int64_t refused;  /* the last `release` token that it refused */
+    int64_t paused;   /* the last `pause` token that it answered; `state` is the answer */
+    int64_t renewals; /* cells that continued under a held lease */
+    int64_t cell_serial, cell, run_us; /* the last finished cell, for the usage log */
+    int64_t closed;                    /* this is the kernel's last report */
+    int64_t pid;                       /* the process whose CPU time is metered */
+    int32_t pids[LEASE_PROCESSES_MAX]; /* processes with GPU memory; unused entries are 0 */
+};
+
+/* The message also has `kernel`, `cores`, and as `text` the reason for a wait or a denial. */
+struct lease_decision {
+    int64_t serial; /* of the report that it answers */
+    int64_t granted, devices;
+    int64_t denied;         /* a negated enum err_code, or 0 */
+    int64_t place;          /* requests ahead of it */
+    int64_t limited;        /* it waits because of a user or group limit */
+    int64_t contended;      /* another request could use its devices */
+    int64_t pause, release; /* tokens that identify a demand; 0: none */
+    int64_t used_bytes;     /* memory on its devices at the last demand */
+    int64_t deadline_us;    /* monotonic time of its revocation; 0: none */
+    int64_t revoked;        /* its GPU processes must be killed */
+};
+
+json_t *lease_report_encode(const struct lease_report *report); /* new reference */
+json_t *lease_decision_encode(const struct lease_decision *decision);
+/* An absent number is 0. ERR_PROTOCOL names the invalid field. */
+int lease_report_decode(const json_t *message, struct lease_report *ret, struct err *e) WARN_UNUSED;
+int lease_decision_decode(const json_t *message, struct lease_decision *ret,
+                          struct err *e) WARN_UNUSED;
+bool lease_name_valid(const char *name); /* printable ASCII without spaces, of bounded length */
+
+#endif

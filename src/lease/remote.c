@@ -1,0 +1,296 @@
+#include "lease/remote.h"
+
+#include <assert.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "device/inventory.h"
+
+#define POLL_MS 250 /* for reconnecting, and for fields that owners change without a call */
+#define QUERY_TIMEOUT_US (4 * SCHED_SECOND)
+
+struct query {
+    struct list link;
+    int64_t id, deadline_us;
+    bool history, sent;
+    lend_model_fn done;
+    void *arg;
+};
+
+static struct remote_loan *find_loan(struct remote *r, const char *kernel)
+{
+    list_foreach(it, &r->loans)
+    {
+        struct remote_loan *m = container_of(it, struct remote_loan, link);
+        if (!strcmp(m->report.kernel, kernel))
+            return m;
+    }
+    return NULL;
+}
+
+static const char *inventory_id(const json_t *inventory, size_t index)
+{
+    return json_get_str(json_array_get(json_object_get(inventory, "devices"), index), "id", "");
+}
+
+const char *remote_device_id(const struct remote *r, size_t index)
+{
+    return inventory_id(r->inventory, index);
+}
+
+/* Device sets are positional, so the devices in use must keep their positions. */
+static bool inventory_compatible(struct remote *r, const json_t *inventory)
+{
+    uint64_t used = 0;
+    list_foreach(it, &r->loans)
+    {
+        const struct remote_loan *m = container_of(it, struct remote_loan, link);
+        used |=
+            m->report.home | m->loan->left | (m->loan->state >= LOAN_HAS ? m->loan->devices : 0);
+    }
+    for (size_t i = 0; i < SCHED_DEVICES; i++)
+        if (used >> i & 1 && strcmp(inventory_id(inventory, i), remote_device_id(r, i)) != 0)
+            return false;
+    return true;
+}
+
+static int accept_inventory(struct remote *r, json_t *inventory, struct err *e)
+{
+    struct lend *l = r->lend;
+    struct sched_conf conf = sched_machine(sched_policy("on-demand"), 0);
+    struct sched_size size = {
+        .devices = (uint32_t)json_array_size(json_object_get(inventory, "devices")),
+        .cores = (uint32_t)json_array_size(json_object_get(inventory, "cores")),
+        .memory = (uint32_t)(json_get_int(inventory, "memory", 0) >> 20)};
+    if (size.devices > SCHED_DEVICES || !inventory_compatible(r, inventory))
+        return err_set(e, ERR_CONFLICT,
+                       "its GPUs have changed; restart the kernels that used a GPU");
+    json_decref(r->inventory);
+    r->inventory = json_incref(inventory);
+    l->ndevices = size.devices;
+    l->conf.gpus = json_get_bool(inventory, "gpus", 0);
+    l->conf.simulated = (uint32_t)json_get_bool(inventory, "simulated", 0);
+    l->conf.hold_us = json_get_int(inventory, "hold_us", 0);
+    sched_free(r->checker);
+    r->checker = sched_new(&conf, NULL, NULL);
+    sched_node(r->checker, 0, &size);
+    return 0;
+}
+
+/* ---- status queries ---- */
+
+/* `model` is NULL if the broker did not answer. */
+static void finish_query(struct remote *r, struct query *q, json_t *model)
+{
+    autojson json_t *answer = model          ? json_incref(model)
+                              : r->inventory ? json_copy(r->inventory)
+                                             : json_object();
+    size_t i;
+    json_t *row;
+    if (!model) {
+        json_object_set_new(answer, "fault",
+                            json_sprintf("the broker is unavailable: %s",
+                                         r->fault ? r->fault : "it does not answer"));
+        json_object_set_new(answer, "unavailable", json_true());
+        json_object_set_new(answer, "loans", json_array());
+    }
+    json_object_del(answer, "op");
+    json_object_set_new(answer, "broker", json_string(r->path));
+    json_array_foreach(json_object_get(answer, "loans"), i, row)
+    {
+        /* The cause names variables, so only this shim knows it. */
+        const struct remote_loan *m = find_loan(r, json_get_str(row, "kernel", ""));
+        if (m && m->loan->blocked && *json_get_str(row, "reason", ""))
+            json_object_set_new(row, "reason", json_string(m->loan->blocked));
+    }
+    list_remove(&q->link);
+    q->done(q->arg, answer);
+    free(q);
+}
+
+/* One query is outstanding at a time, because the broker does not buffer several answers. */
+static void sync_queries(struct remote *r)
+{
+    list_foreach(it, &r->queries)
+    {
+        struct query *q = container_of(it, struct query, link);
+        if (!r->link || sys.mono_us() > q->deadline_us) {
+            finish_query(r, q, NULL);
+            continue;
+        }
+        if (r->ready && !q->sent) {
+            q->sent = true;
+            broker_link_send(r->link, json_pack("{s:s,s:I,s:b}", "op", "status", "id",
+                                                (json_int_t)q->id, "history", q->history));
+        }
+        return;
+    }
+}
+
+void remote_query(struct remote *r, bool history, lend_model_fn done, void *arg)
+{
+    struct query *q = xcalloc(1, sizeof *q);
+    *q = (struct query){.id = ++r->serial,
+                        .deadline_us = sys.mono_us() + QUERY_TIMEOUT_US,
+                        .history = history,
+                        .done = done,
+                        .arg = arg};
+    list_append(&r->queries, &q->link);
+    r->dial_us = 0;
+    remote_wake(r);
+}
+
+/* ---- the connection ---- */
+
+static int on_message(void *arg, json_t *message, struct err *e)
+{
+    struct remote *r = arg;
+    const char *op = json_get_str(message, "op", "");
+    struct remote_loan *m = find_loan(r, json_get_str(message, "kernel", ""));
+    int rc = 0;
+    remote_wake(r);
+    if (!strcmp(op, "decision") && m) {
+        json_decref(m->message);
+        m->message = json_incref(message);
+        r->lend->changes++;
+        rc = lease_decision_decode(message, &m->decision, e);
+    } else if (!strcmp(op, "capacity")) {
+        json_decref(r->capacity);
+        r->capacity = json_incref(message);
+        r->lend->bad = (uint64_t)json_get_int(message, "withheld", 0);
+        r->lend->changes++;
+    } else if (!strcmp(op, "inventory")) {
+        rc = accept_inventory(r, message, e);
+        r->ready = rc == 0;
+    } else if (!strcmp(op, "status") && !list_empty(&r->queries)) {
+        struct query *q = container_of(r->queries.next, struct query, link);
+        if (q->id == json_get_int(message, "id", 0))
+            finish_query(r, q, json_object_get(message, "model"));
+    } else if (!strcmp(op, "error")) {
+        rc = err_set(e, ERR_DENIED, "%s", json_get_str(message, "text", ""));
+    }
+    return rc;
+}
+
+static void on_failed(void *arg, const struct err *why)
+{
+    struct remote *r = arg;
+    if (!r->fault)
+        log_warn("the broker is unavailable; new leases wait", "socket", r->path, "reason",
+                 why->msg, NULL);
+    free(r->fault);
+    r->fault = xstrdup(why->msg);
+    broker_link_close(STEAL(r->link));
+    r->lend->changes += r->ready;
+    r->ready = r->synced = false;
+    r->dial_us = sys.mono_us() + POLL_MS * 500LL;
+    list_foreach(it, &r->loans)
+    {
+        struct remote_loan *m = container_of(it, struct remote_loan, link);
+        m->decision = (struct lease_decision){0};
+        m->sent = (struct lease_report){0};
+    }
+    remote_wake(r);
+}
+
+static void connect_to_broker(struct remote *r)
+{
+    static const struct broker_link_ops ops = {BROKER_REPLY_MAX, on_message, on_failed};
+    struct err e = {0};
+    int fd = broker_link_dial(r->path, &e);
+    if (fd < 0) {
+        on_failed(r, &e);
+        return;
+    }
+    r->link = broker_link_open(r->lend->loop, fd, &ops, r);
+    broker_link_send(r->link, json_pack("{s:s,s:i}", "op", "hello", "version", BROKER_PROTOCOL));
+}
+
+static void synchronize(void *arg)
+{
+    struct remote *r = arg;
+    bool active = false;
+    r->timer = loop_timer_stop(r->timer);
+    if (!r->link && sys.mono_us() >= r->dial_us)
+        connect_to_broker(r);
+    list_foreach(it, &r->loans)
+    {
+        struct remote_loan *m = container_of(it, struct remote_loan, link);
+        remote_loan_sync(m);
+        active |= m->loan->state || m->loan->left || m->loan->unconfirmed;
+    }
+    if (r->ready && !r->synced) {
+        r->synced = true;
+        free(STEAL(r->fault));
+        log_info("connected to the broker", "socket", r->path, NULL);
+        broker_link_send(r->link, json_pack("{s:s}", "op", "synced"));
+    }
+    sync_queries(r);
+    if (!r->timer && (active || !r->link || !list_empty(&r->queries)))
+        r->timer = loop_timer_start(r->lend->loop, POLL_MS, 0, synchronize, r);
+}
+
+void remote_wake(struct remote *r)
+{
+    loop_timer_stop(r->timer);
+    r->timer = loop_timer_start(r->lend->loop, 0, 0, synchronize, r);
+}
+
+json_t *remote_room(struct remote *r)
+{
+    char need[NEED_TEXT_MAX];
+    json_t *known = r->ready ? json_object_get(r->capacity, "room") : NULL;
+    json_t *room = known ? json_copy(known) : json_object(), *waits = json_array();
+    list_foreach(it, &r->loans)
+    {
+        const struct remote_loan *m = container_of(it, struct remote_loan, link);
+        bool queued = m->decision.serial == m->report.serial && !m->decision.limited;
+        if (m->loan->state == LOAN_WAITS && queued && !m->loan->implicit &&
+            json_array_size(waits) < WAITS_MAX)
+            json_array_append_new(waits, json_pack("{s:s,s:s}", "kernel", m->loan->kernel, "need",
+                                                   need_text(&m->loan->need, need)));
+    }
+    json_object_set_new(room, "waits", waits);
+    json_object_set_new(room, "users", json_object());
+    return room;
+}
+
+struct remote *remote_new(struct lend *l, const char *path)
+{
+    struct remote *r = xcalloc(1, sizeof *r);
+    struct err e = {0};
+    autojson json_t *inventory = NULL;
+    *r = (struct remote){.lend = l, .path = xstrdup(path)};
+    list_init(&r->loans);
+    list_init(&r->queries);
+    l->ndevices = l->conf.simulated = 0;
+    l->conf.gpus = true; /* kernels that start before the broker does must not bypass it */
+    if (inventory_read(path, &inventory, &e) < 0 || accept_inventory(r, inventory, &e) < 0)
+        log_warn("the broker's devices are not known yet", "reason", e.msg, NULL);
+    remote_wake(r);
+    return r;
+}
+
+void remote_free(struct remote *r)
+{
+    if (!r)
+        return;
+    assert(list_empty(&r->loans));
+    list_foreach(it, &r->queries)
+    {
+        struct query *q = container_of(it, struct query, link);
+        q->done(q->arg, NULL);
+        free(q);
+    }
+    broker_link_close(r->link);
+    loop_timer_stop(r->timer);
+    sched_free(r->checker);
+    json_decref(r->inventory);
+    json_decref(r->capacity);
+    free(r->fault);
+    free(r->path);
+    free(r);
+}
