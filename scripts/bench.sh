@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing large_model run_scaling state_scaling responsiveness servers state sim live cluster crowd"
+names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness servers state sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python

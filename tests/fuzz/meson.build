@@ -1,5 +1,6 @@
 # Fuzz targets: name of fuzz_<name>.c and the library that it feeds.
 fuzz_targets = {
+  'broker': broker,
   'carbon': device,
   'conf': base,
   'folder': node,

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import os
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -64,9 +65,16 @@ class GpuLab:
                             env={**self.cuda.env, "PYTHONPATH": str(folder), **env}, **options)
         self.daemon = self.add_daemon()
 
-    def add_daemon(self, **options):
-        self.daemons.append(Daemon(**self.options, **options))
-        return self.daemons[-1].start()
+    def add_daemon(self, uid=None, **options):
+        """With `uid`, the option `under` must switch to that user."""
+        daemon = Daemon(**self.options, **options)
+        self.daemons.append(daemon)
+        if uid is not None:
+            self.folder.chmod(0o755)
+            (self.cuda.folder / "state").chmod(0o666)
+            for path in (daemon.home, daemon.root, daemon.jupyter_data):
+                os.chown(path, uid, uid)
+        return daemon.start()
 
     def close(self):
         with contextlib.ExitStack() as stack:
