@@ -342,6 +342,35 @@ paths:
       summary: "List the shim's kernel models; state can be asleep, and awake gives the reason why an idle kernel cannot sleep"
       responses:
         "200": {description: "kernels"}
+  /reitos/api/kernels/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      summary: "Stop a kernel; the same as DELETE /api/kernels/{id}"
+      responses:
+        "204": {description: "stopped"}
+        "404": {description: "no such kernel"}
+  /reitos/api/kernels/{id}/status:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a kernel's save status and leases without waking it"
+      responses:
+        "200": {description: "managed (false, and nothing else, for an unknown kernel); state; keeps_state; report (the status file of protocol.md, or null); versions ({lineage, version, branch, pending, failed}, or null without a connected process); leases (its loans from /reitos/api/devices), gpus and cores (the node's counts), or devices_error"}
+  /reitos/api/overview:
+    get:
+      summary: "List all kernels, and the devices and leases of each reachable node"
+      responses:
+        "200": {description: "now (Unix seconds); kernels: [{id, notebook, user, state, last_activity, node}]; hosts: [{node, and either error or the fields of /reitos/api/devices with history: [{user, kernel, devices, start, end}]}]. node is null for the node that answers"}
+  /reitos/api/savings:
+    get:
+      summary: "Compare this node's GPU usage with reservation"
+      parameters:
+        - {name: days, in: query, schema: {type: integer, minimum: 1, maximum: 366, default: 7}}
+      responses:
+        "200": {description: "device_hours, reserved_device_hours, simulated, kwh, co2e_grams (null without --carbon), idle_gpu_watts, saved: {device_hours, kwh, co2e_grams}"}
+        "400": {description: "invalid days"}
+        "503": {description: "the usage log or the carbon intensity cannot be read"}
   /reitos/api/kernels/{id}/running:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}

@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness servers state sim live cluster crowd"
+names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness dashboard servers state sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python
@@ -13,6 +13,7 @@ for name in $names; do
     case $name in
     servers) name=bench ;;
     gpu_sharing | large_model) scripts/testenv.sh ml tests/ml-requirements.txt ;;
+    dashboard) scripts/setup.sh check && scripts/npm.sh tests/e2e ;;
     state)
         [ -d build/peers ] || $python -m pip install -q --disable-pip-version-check --no-deps \
             --target build/peers -r tests/bench/requirements-peers.txt

@@ -17,3 +17,4 @@ ninja -C build >"$log" 2>&1 || { cat "$log" >&2; exit 1; }
 # Kernels cannot cache bytecode if build/ is read-only to them or PYTHONDONTWRITEBYTECODE is set.
 /usr/bin/python3 -m compileall -q build/python/reitos
 scripts/pyenv.sh build/venv python/requirements.txt python
+scripts/web.sh

@@ -92,6 +92,7 @@ stage_setup() {
     tests/doubles/build.sh
     scripts/npm.sh tests/e2e
     scripts/npm.sh scripts/lint/typescript
+    scripts/web.sh --types
 }
 
 stage_lint() {

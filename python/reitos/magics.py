@@ -22,6 +22,8 @@
     %reitos include NAME...        save excluded variables again
     %reitos off, %reitos on        disable or enable saving
     %reitos keep [on|off]          keep the kernel's process running while it is idle
+    %reitos devices                list GPUs, their holders and the queue
+    %reitos usage [OPTION...]      report GPU-hours and energy; takes the options of `reitos usage`
 
 Put one resource request at the top of a cell. Only comments and cell magics such as %%time may
 precede it.
@@ -42,26 +44,18 @@ import time
 
 from IPython.core.error import UsageError
 
-from reitos import lent, resource_requests, stale
+from reitos import lent, resource_reports, resource_requests, stale
 from reitos.state import ambient
 from reitos.state.channel import Closed
 from reitos.state.checkout import checkout
 from reitos.state.link import Refusal
 from reitos.state.restored import plural
+from reitos.tables import table
 
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
 
 # A cell of nothing else changes nothing that a version would hold.
 ONLY = re.compile(r"\s*%reitos[ \t]+(?!exclude|include|on\b|keep|forget|recompute\b.*--yes)[^\n]*\s*")
-
-
-def table(rows, titles, right=()):
-    """Lines of aligned columns; those in `right` are numbers."""
-    rows = [titles, *[[str(v) for v in row] for row in rows]]
-    widths = [max(map(len, column)) for column in zip(*rows)]
-    for row in rows:
-        cells = [v.rjust(w) if t in right else v.ljust(w) for v, w, t in zip(row, widths, titles)]
-        print("  ".join(cells).rstrip())
 
 
 def size(n):
@@ -86,8 +80,8 @@ def options(words, letter, value):
 class Commands:
     """One method for each command; its signature says how many words it takes."""
 
-    def __init__(self, keeper, why=""):
-        self.keeper, self.why = keeper, why
+    def __init__(self, keeper, why="", data=""):
+        self.keeper, self.why, self.data = keeper, why, data
 
     def __call__(self, line):
         """%reitos. See the head of this module."""
@@ -100,9 +94,9 @@ class Commands:
         command = getattr(self, "do_" + words[0].replace("-", "_"), None)
         if command is None:
             raise UsageError(f"%reitos {words[0]}: no such command; see %reitos help")
-        if self.keeper is None and words[0] not in ("help", "status", "need", "hold"):
+        if self.keeper is None and words[0] not in ("help", "status", "need", "hold", "devices", "usage"):
             raise UsageError(f"no state is kept in this kernel: {self.why}")
-        if self.keeper is not None and words[0] not in ("help", "need", "hold"):
+        if self.keeper is not None and words[0] not in ("help", "need", "hold", "devices", "usage"):
             self.keeper.flush_large_saves()
         try:
             command(*words[1:])
@@ -254,6 +248,12 @@ class Commands:
         resource_requests.require_granted("hold", words)
         print("Held resources were released." if words[:1] == ("off",) else held())
 
+    def do_devices(self):
+        resource_reports.show_devices(self.data)
+
+    def do_usage(self, *words):
+        resource_reports.show_usage(self.data, words)
+
     # ---- what could not be saved ----
 
     def do_recompute(self, *words):
@@ -387,9 +387,10 @@ def held():
     return f"{', '.join(what) or 'Memory'}: held until {until}, even between cells"
 
 
-def register(shell, keeper, why=""):
-    """Makes %reitos known to a shell. `keeper`: reitos.state.kernel.Keeper, or None and the reason."""
-    commands = Commands(keeper, why)
+def register(shell, keeper, why="", data=""):
+    """Makes %reitos known to a shell. `keeper`: reitos.state.kernel.Keeper, or None and the reason.
+    `data`: the data folder."""
+    commands = Commands(keeper, why, data)
 
     def reitos(line):
         commands(line)

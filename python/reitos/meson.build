@@ -4,6 +4,7 @@ fs = import('fs')
 package_dir = 'lib/reitos/python/reitos'
 package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 package_files += files('resource_requests.py')
+package_files += files('resource_reports.py', 'tables.py')
 foreach f : package_files
   fs.copyfile(f)
 endforeach

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/contents gateway/proxy "
-           "gateway/terminals gateway/lab")
+           "gateway/terminals gateway/dashboard gateway/lab")
 # folder or main program in src/ -> folders that it may include
 ALLOWED = {
     "gate": "",  # loaded into users' processes: libc only
@@ -35,6 +35,7 @@ ALLOWED = {
     "gateway/kernels": "base state sched http journal history shimc node gateway/core gateway/notebooks",
     "gateway/contents": "base wire http history gateway/core gateway/notebooks",
     "gateway/proxy": "base http gateway/core",
+    "gateway/dashboard": "base device http history gateway/core gateway/kernels",
     "gateway/terminals": "base gateway/core",
     "gateway/lab": "base http gateway/core gateway/auth",
     "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",

@@ -16,6 +16,7 @@
 #include "gateway/auth/auth.h"
 #include "gateway/contents/contents.h"
 #include "gateway/core/events.h"
+#include "gateway/dashboard/dashboard.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/kspecs.h"
 #include "gateway/lab/lab.h"
@@ -23,11 +24,11 @@
 #include "gateway/terminals/terminals.h"
 
 static const struct route *const tables[] = {
-    kernels_routes,    sessions_routes, channels_routes,  contents_routes, files_routes,
-    kspecs_routes,     status_routes,   nbconvert_routes, config_routes,   events_routes,
-    terminals_routes,  metrics_routes,  reitos_routes,    state_routes,    auth_routes,
-    lab_routes,        replay_routes,   cluster_routes,   move_routes,     drain_routes,
-    port_proxy_routes,
+    kernels_routes,   sessions_routes,   channels_routes,  contents_routes, files_routes,
+    kspecs_routes,    status_routes,     nbconvert_routes, config_routes,   events_routes,
+    terminals_routes, metrics_routes,    reitos_routes,    state_routes,    auth_routes,
+    lab_routes,       replay_routes,     cluster_routes,   move_routes,     drain_routes,
+    dashboard_routes, port_proxy_routes,
 };
 
 struct match {

@@ -13,8 +13,9 @@ export const pictures = join(repo, 'build', 'e2e');
 const browserPath = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome']
   .find(existsSync);
 
-/** A browser of its own, logged in. `errors` collects the script errors of its page. */
-export async function startBrowser(daemon) {
+/** A browser of its own, logged in. `errors` collects the script errors of its page, and
+ * `consoleErrors` what it logs as errors, failed requests included. */
+export async function startBrowser(daemon, path = 'lab') {
   assert.ok(browserPath, 'chromium is installed');
   mkdirSync(pictures, { recursive: true });
   const profile = mkdtempSync(join(tmpdir(), 'reitos-chromium-'));
@@ -26,12 +27,18 @@ export async function startBrowser(daemon) {
   const page = context.pages()[0] ?? await context.newPage();
   const errors = [];
   page.on('pageerror', error => errors.push(String(error)));
+  const consoleErrors = [];
+  page.on('console', message => {
+    if (message.type() === 'error') consoleErrors.push(`${message.text()} ${message.location().url}`);
+  });
+  page.setDefaultTimeout(120000);
   page.on('dialog', dialog => dialog.accept());
-  await page.goto(`${daemon.url}lab?token=${daemon.token}`);
+  await page.goto(`${daemon.url}${path}?token=${daemon.token}`);
   await page.locator('#jupyterlab-splash').waitFor({ state: 'detached', timeout: 60000 });
   return {
     page,
     errors,
+    consoleErrors,
     async close() {
       await context.close();
       rmSync(profile, { recursive: true, force: true });

@@ -17,7 +17,7 @@ function saved(name) {
 }
 
 function text(cell) {
-  return cell.outputs.map(o => [o.text ?? ''].flat().join('')).join('');
+  return cell.outputs.map(o => [o.text ?? o.data?.['text/plain'] ?? ''].flat().join('')).join('');
 }
 
 const open = name => openNotebook(page, daemon, name);

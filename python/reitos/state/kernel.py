@@ -36,6 +36,7 @@ from reitos.state.mark import Mark
 from reitos.state.mentions import MAY_LOOK, Looks
 from reitos.state.record import Background, Cell, Savepoint, text_of
 from reitos.state.restored import Restored, missing_of, shown
+from reitos.state.status_file import StatusFile
 
 RESTORE_S = 60     # for a daemon that may be starting, too, and has what is to be restored
 ROOM_S = 30        # for a daemon that does not keep up with our saves
@@ -136,6 +137,7 @@ class Keeper:
         self.stopping = False  # a shutdown was requested
         self.last_looked = None  # `looked` of the last record with state
         self.durable_cell = None  # count of the last cell whose changes are all durable
+        self.status_file = StatusFile(self)
 
     # ---- what a user may ask ----
 
@@ -247,6 +249,8 @@ class Keeper:
         if not self.link.welcomed:
             self.link.lose("the daemon does not answer")
         self.take_place()
+        self.status_file.record_restore()
+        self.status_file.publish()
 
     def take_place(self):
         self.count = self.shell.execution_count
@@ -469,6 +473,7 @@ class Keeper:
         elif op == "rewritten":  # a name was erased from the versions
             self.changes.forget()
         close_all(files)
+        self.status_file.publish()
 
     def note_durable(self, save):
         if not save.cell.coalesced:
@@ -582,6 +587,7 @@ class Keeper:
                 later = self.loop.call_soon if self.on_loop() else self.loop.call_soon_threadsafe
                 later(self.save_due, self.defer)
             self.count = self.shell.execution_count
+            self.status_file.publish()
             if result is not None and isinstance(result.error_in_exec, NameError) and self.on_loop():
                 self.hint(getattr(result.error_in_exec, "name", None))
         except Exception:
@@ -623,6 +629,7 @@ class Keeper:
                 self.not_saved(cell, text_of(e))
             finally:
                 gate.set_save_pending(self.due is not None)
+                self.status_file.publish()
 
     def let_reply_go(self):
         """The reply and the output are sent by threads of ipykernel's, which wait for the interpreter while
@@ -688,6 +695,7 @@ class Keeper:
         """Takes the image over. `whole`: it needs no other; `looked`: names that were compared, None: all."""
         seal(image)
         self.held.saw(self.changes.report, self.shell.user_ns, cell)
+        self.status_file.record_capture()
         notes, self.lost = self.lost, []
         record = {**cell.record(notes), **cell.names}
         if looked is not None:
@@ -955,5 +963,5 @@ def attach(app, path, restore, log_fd):
         log(log_fd, f"no state is kept: {made.link.refused}")
     gate.follow_leases(app.shell, ambient.given)
     keeper = None if made.link.refused else made
-    magics.register(app.shell, keeper, made.link.refused or "")
+    magics.register(app.shell, keeper, made.link.refused or "", os.path.dirname(os.path.dirname(path)))
     return keeper is not None

@@ -26,6 +26,7 @@ state_files = files(
   'restored.py',
   'resume.py',
   'save.py',
+  'status_file.py',
 )
 foreach f : state_files
   fs.copyfile(f)

@@ -34,7 +34,7 @@ static void announce(struct lab *l, const char *problems)
 /* REITOS's own extension: beside the program in a source tree, or under share/ when installed. */
 static char *find_own_ext(const struct gw *gw)
 {
-    static const char *const places[] = {"../web/labextension", "../share/reitos/labextension"};
+    static const char *const places[] = {"web/labextension", "../share/reitos/labextension"};
     const char *slash = gw->shim_program ? strrchr(gw->shim_program, '/') : NULL;
     if (!slash)
         return NULL;

@@ -11,8 +11,8 @@ from daemon import BUILD, REPO
 FASTER = {"close-the-page": ["-p", "pause=0.01"]}
 # not what `reitos run` wrote beside them
 EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match("*.out.ipynb"))
-# gpu-sharing needs PyTorch and runs in tests/integration/gpu.
-CPU_EXAMPLES = [p for p in EXAMPLES if p.stem != "gpu-sharing"]
+# gpu-sharing needs PyTorch and runs in tests/integration/gpu. tour kills its kernel; see test_tour.py.
+CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in ("gpu-sharing", "tour")]
 
 
 @pytest.mark.parametrize("path", CPU_EXAMPLES, ids=lambda p: p.stem)

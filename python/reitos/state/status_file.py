@@ -1,0 +1,77 @@
+"""Publishes a kernel's save status in a file that the daemon reads (docs/protocol.md).
+
+A file can be read while the kernel is busy or asleep. It is preallocated and mapped, so an update
+needs no system call and works on a full disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import mmap
+import os
+from typing import Any
+
+from reitos.state.restored import missing_of
+
+FILE_BYTES = 65536  # as in src/gateway/dashboard/kernel_status.c
+MAX_VARIABLES = 20
+MAX_CHARACTERS = 200
+
+
+def _abridge(missing: dict[str, str]) -> dict[str, str]:
+    return {name[:MAX_CHARACTERS]: why[:MAX_CHARACTERS]
+            for name, why in itertools.islice(missing.items(), MAX_VARIABLES)}
+
+
+class StatusFile:
+    """The status of one Keeper. Does nothing if the kernel has no folder."""
+
+    def __init__(self, keeper: Any) -> None:
+        self._keeper = keeper
+        self._memory: mmap.mmap | None = None
+        self._unsaved: dict[str, str] = {}
+        self._unrestored: dict[str, str] = {}
+        self._recovery: dict[str, Any] | None = None
+        if not keeper.mark.path:
+            return
+        try:
+            path = os.path.join(os.path.dirname(keeper.mark.path), "status")
+            fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            try:
+                os.posix_fallocate(fd, 0, FILE_BYTES)
+                self._memory = mmap.mmap(fd, FILE_BYTES)
+                self._memory[0] = 0  # discard the status of the previous process
+            finally:
+                os.close(fd)
+        except OSError as error:
+            keeper.log(f"cannot create the status file: {error}")
+
+    def record_restore(self) -> None:
+        """Records the outcome of a restore. Waking from sleep with nothing lost is not a recovery."""
+        keeper, restored = self._keeper, self._keeper.restored
+        if restored is None:
+            return
+        self._unrestored = _abridge(restored.missing())
+        if keeper.slept is None or restored.error or restored.lost:
+            self._recovery = {"id": keeper.process, "version": restored.version,
+                              "error": restored.error and restored.error[:MAX_CHARACTERS],
+                              "lost_cells": restored.lost and restored.lost[:2]}
+
+    def record_capture(self) -> None:
+        """Records which variables the last save had to omit."""
+        self._unsaved = _abridge(missing_of(self._keeper.changes.report))
+
+    def publish(self) -> None:
+        """Writes the current status. Its cost does not depend on the number of variables."""
+        keeper = self._keeper
+        if self._memory is None or not keeper.link.mine():
+            return
+        self._unrestored = {name: why for name, why in self._unrestored.items()
+                            if name not in keeper.shell.user_ns}
+        status = {"version": keeper.version, "off": keeper.off,
+                  "capturing": keeper.due is not None or keeper.deferred,
+                  "failure": keeper.complaint and keeper.complaint[:MAX_CHARACTERS],
+                  "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._recovery}
+        data = json.dumps(status, ensure_ascii=False).encode("utf-8", "replace")[:FILE_BYTES - 1] + b"\0"
+        self._memory[:len(data)] = data

@@ -1,0 +1,128 @@
+// The JupyterLab extension under reitosd. The tests continue from one another in one notebook.
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, afterEach, before, test } from 'node:test';
+
+import { notebook, startBrowser, takePicture } from './browser.mjs';
+import { Daemon } from './daemon.mjs';
+import { assertAccessible, Lab, press } from './interface.mjs';
+import { blockUntil, startKernel } from './kernel.mjs';
+
+const MARKUP = '<img src=x>';
+const daemon = new Daemon();
+let browser;
+let page;
+let lab;
+
+const touch = name => writeFileSync(join(daemon.root, name), '');
+
+before(async () => {
+  writeFileSync(join(daemon.root, 'work.ipynb'), notebook(`x = 1  # ${MARKUP}`, 'y = x + 1; print("y is", y)', ''));
+  await daemon.start('--simulated-devices', '1', '--preload', '');
+  browser = await startBrowser(daemon, 'lab/tree/work.ipynb');
+  page = browser.page;
+  lab = new Lab(page);
+  await lab.indicator('Nothing to save').waitFor();
+  await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').waitFor();
+});
+
+afterEach(context => takePicture(page, context));
+
+after(async () => {
+  await browser?.close();
+  await daemon.stop();
+});
+
+test('the history lists versions and their changes, and tags one', async () => {
+  await lab.indicator('Nothing to save').click();
+  await page.getByText('No versions yet').waitFor();
+  await lab.run(0);
+  await lab.run(1);
+  await lab.indicator('Saved v2').waitFor();
+  await lab.details.getByRole('row', { name: /^y int added/ }).waitFor();
+  await lab.version(MARKUP).click();
+  await lab.details.getByLabel('Compare with').selectOption('2');
+  await lab.details.getByRole('row', { name: /^y int removed/ }).waitFor();
+  await press(lab.details, 'Tag');
+  await lab.dialog.getByRole('textbox').fill('baseline');
+  await press(lab.dialog, 'Tag');
+  await lab.version(/v1.*baseline/).waitFor();
+});
+
+test('stale cells are marked and run', async () => {
+  await lab.run(0, 'x = 10');
+  await lab.cell(1).and(page.locator('[data-reitos-stale*="x"]')).waitFor();
+  await takePicture(page, { name: 'stale mark' });
+  await lab.command('Run Stale Cells');
+  await lab.output(1, 'y is 11').waitFor();
+  await page.locator('[data-reitos-stale]').first().waitFor({ state: 'detached' });
+});
+
+test('a checkout restores variables and starts a branch', async () => {
+  await press(lab.details, 'Check Out');
+  await press(lab.dialog, 'Check Out');
+  await lab.version(/v1current/).waitFor();
+  await lab.run(2, 'print("x is", x, "y" in dir())');
+  await lab.output(2, 'x is 1 False').waitFor();
+  await lab.version('x = 10').locator('circle.reitos-lane-1').waitFor();
+});
+
+test('magics show tables, and the interface is accessible', async () => {
+  await lab.run(2, '%reitos log');
+  await lab.cell(2).getByRole('cell', { name: MARKUP }).waitFor();
+  await assertAccessible(page, '.reitos-History', '.reitos-Status', '.reitos-table');
+});
+
+test('a cell with picked resources queues, holds and releases the GPU', async () => {
+  const other = await startKernel(daemon, 'other.ipynb');
+  await other.run('%reitos hold 30m gpu=1');
+  await lab.edit(2, `# train\n%%reitos --cpus 1\n${blockUntil('trained')}`);
+  await lab.command('Set Cell Resources');
+  await lab.dialog.getByLabel('GPUs', { exact: true }).fill('many');
+  await press(lab.dialog, 'Apply');
+  await lab.dialog.getByText('GPUs: enter a value').waitFor();
+  await assertAccessible(page, '.reitos-Resources');
+  await takePicture(page, { name: 'resource picker' });
+  await lab.dialog.getByLabel('GPUs', { exact: true }).fill('1');
+  await press(lab.dialog, 'Apply');
+  await lab.cell(2).getByText('# train%%reitos gpu=1 cpu=1import os').waitFor();
+  await lab.run(2);
+  await lab.indicator('GPU queue: position 1').waitFor();
+  await lab.version('x = 10').click(); // the history needs no kernel
+  await lab.details.getByRole('row', { name: /^x int changed/ }).waitFor();
+  await other.run('%reitos hold off');
+  await lab.indicator('GPU held').waitFor();
+  touch('trained');
+  await lab.indicator('GPU released').waitFor();
+});
+
+test('a recovery is announced, and its button recomputes what is missing', async () => {
+  await lab.run(2, 'g = (i + 40 for i in range(3))');
+  await lab.indicator('except g').waitFor();
+  const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
+  process.kill(kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb').pid, 'SIGKILL');
+  await lab.acceptRestartDialog();
+  await press(lab.toast('Not restored: g'), 'Recompute');
+  await lab.dialog.getByText('1 cell would run').waitFor();
+  await takePicture(page, { name: 'recompute plan' });
+  await press(lab.dialog, 'Run Cells');
+  await lab.run(2, 'print("next", next(g))');
+  await lab.output(2, 'next 40').waitFor();
+});
+
+test('the status item shows a save in progress, and why nothing is saved', async () => {
+  await lab.run(2, `class Slow:
+  def __reduce__(self):
+    while not os.path.exists('reduced'): time.sleep(0.02)
+    return Slow, ()
+slow = Slow()`);
+  await lab.indicator('Saving…').waitFor();
+  touch('reduced');
+  await lab.run(2, '%reitos off');
+  await lab.indicator('Not saved: saving is off').waitFor();
+});
+
+test('the extension logs no errors', () => {
+  assert.deepEqual([...browser.errors, ...browser.consoleErrors], []);
+});

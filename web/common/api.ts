@@ -1,0 +1,42 @@
+/** The parts of the HTTP API (docs/openapi.yaml) that both the extension and the dashboard use. */
+
+export interface Lease {
+  kernel?: string;
+  user?: string;
+  /** `left`: the lease has ended, but the process is still resident on its GPUs. */
+  state: 'waits' | 'runs' | 'paused' | 'idle' | 'left';
+  need: string;
+  devices: string[];
+  seconds: number;
+  /** Number of requests ahead in the queue. */
+  before: number;
+  /** Expiry of a hold, or empty. */
+  until: string;
+  /** Why the request is waiting. */
+  why?: string;
+  /** Why a resident process cannot release its GPUs. */
+  reason?: string;
+}
+
+export function isWaiting(lease: Lease): boolean {
+  return lease.state === 'waits' || lease.state === 'paused';
+}
+
+/** Whether other cells have to wait for the lease's GPUs. */
+export function holdsGpu(lease: Lease): boolean {
+  return lease.devices.length > 0 && (lease.state !== 'left' || Boolean(lease.reason));
+}
+
+export class HttpError extends Error {
+  constructor(message: string, readonly status: number) {
+    super(message);
+  }
+}
+
+/** Returns the JSON body, or throws an HttpError with the server's message. */
+export async function readReply<T>(response: Response): Promise<T> {
+  const body = response.headers.get('content-type')?.includes('json') ? await response.text() : '';
+  const value = body ? JSON.parse(body) : undefined;
+  if (!response.ok) throw new HttpError(value?.message ?? `HTTP status ${response.status}`, response.status);
+  return value;
+}

@@ -1,0 +1,51 @@
+/** The dialog that confirms and runs an action, and shows why it failed. */
+import React, { useEffect, useRef, useState } from 'react';
+
+import { errorMessage } from '../common/format';
+import { Problem } from './components';
+
+export interface Action {
+  verb: string;
+  subject: string;
+  effect: string;
+  /** Nodes for the user to choose from. */
+  targets?: string[];
+  run(target?: string): Promise<unknown>;
+}
+
+export function ActionDialog({ action, onClose }: { action: Action; onClose(): void }): JSX.Element {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const [target, setTarget] = useState(action.targets?.[0]);
+  const [running, setRunning] = useState(false);
+  const [error, setError] = useState('');
+  useEffect(() => dialog.current?.showModal(), []);
+  const run = async () => {
+    setRunning(true);
+    try {
+      await action.run(target);
+      dialog.current?.close();
+    } catch (cause) {
+      setError(errorMessage(cause));
+    }
+    setRunning(false);
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="action" onClose={onClose} onCancel={event => running && event.preventDefault()}>
+      <h2 id="action">{action.verb} {action.subject}?</h2>
+      <p>{action.effect}</p>
+      {action.targets && (
+        <label>
+          Target node{' '}
+          <select value={target} onChange={event => setTarget(event.target.value)}>
+            {action.targets.map(name => <option key={name}>{name}</option>)}
+          </select>
+        </label>
+      )}
+      {error && <Problem>{error}</Problem>}
+      <div className="actions">
+        <button disabled={running} onClick={() => dialog.current?.close()}>Cancel</button>
+        <button disabled={running} className="primary" onClick={run}>{running ? 'Working…' : action.verb}</button>
+      </div>
+    </dialog>
+  );
+}

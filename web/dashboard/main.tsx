@@ -1,0 +1,64 @@
+/** The dashboard at /reitos. */
+import React, { useState } from 'react';
+import { createRoot } from 'react-dom/client';
+
+import { isWaiting } from '../common/api';
+import { type Action, ActionDialog } from './action';
+import { type Node, type Overview, usePoll } from './api';
+import { Badge, Problem } from './components';
+import { Gpus, Queue } from './gpus';
+import { createHolderNamer } from './holders';
+import { Kernels } from './kernels';
+import { Nodes } from './nodes';
+import { Savings } from './savings';
+
+const POLL_MS = 2000;
+
+function Sections({ overview, ...props }: { overview: Overview; nodes: Node[]; onAction(action: Action): void }): JSX.Element {
+  const local = props.nodes[0]?.name ?? null;
+  const hosts = overview.hosts.map(host => ({ ...host, node: host.node ?? local }));
+  const queued = new Set(hosts.flatMap(host => host.loans ?? []).filter(isWaiting).map(lease => lease.kernel));
+  const kernels = overview.kernels.map(kernel => ({
+    ...kernel, node: kernel.node ?? local, state: queued.has(kernel.id) ? 'queued' : kernel.state
+  }));
+  const nameHolder = createHolderNamer(kernels);
+  return (
+    <>
+      <Gpus hosts={hosts} now={overview.now} nameHolder={nameHolder} />
+      <Queue hosts={hosts} nameHolder={nameHolder} />
+      <Nodes {...props} />
+      <Kernels kernels={kernels} {...props} />
+    </>
+  );
+}
+
+function Dashboard(): JSX.Element {
+  const [action, setAction] = useState<Action>();
+  const [revision, setRevision] = useState(0);
+  const overview = usePoll<Overview>('overview', POLL_MS, revision);
+  const nodes = usePoll<Node[]>('nodes', POLL_MS, revision);
+  const error = overview.error ?? nodes.error;
+  const closeAction = () => {
+    setAction(undefined);
+    setRevision(revision + 1);
+  };
+  return (
+    <>
+      <header>
+        <h1>REITOS <span>Dashboard</span></h1>
+        {error ? <Badge tone="bad">Disconnected</Badge> : overview.value && <Badge tone="good">Live</Badge>}
+        <a href="lab">JupyterLab</a>
+      </header>
+      <main>
+        {error && <Problem>This page is out of date: {error}.</Problem>}
+        <Savings node={nodes.value?.[0]?.name} />
+        {overview.value && nodes.value && <Sections overview={overview.value} nodes={nodes.value} onAction={setAction} />}
+        {action && <ActionDialog action={action} onClose={closeAction} />}
+      </main>
+    </>
+  );
+}
+
+// The server has exchanged any token for a cookie; keep it out of bookmarks.
+history.replaceState(null, '', location.pathname);
+createRoot(document.getElementById('dashboard') as HTMLElement).render(<Dashboard />);

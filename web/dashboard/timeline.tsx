@@ -1,0 +1,82 @@
+/** A Chart.js timeline with one row per GPU and one bar per lease. */
+import { BarController, BarElement, CategoryScale, Chart, LinearScale, Tooltip } from 'chart.js';
+import React, { useEffect, useRef } from 'react';
+
+import { formatDuration, plural } from '../common/format';
+
+Chart.register(BarController, BarElement, CategoryScale, LinearScale, Tooltip);
+
+const COLORS = ['#3b82f6', '#f59e0b', '#10b981', '#a855f7', '#ef4444', '#06b6d4', '#ec4899', '#84cc16', '#a16207', '#64748b'];
+const ROW_PX = 36;
+const AXIS_PX = 32;
+const MAX_LEGEND = 20;
+
+/** One lease of one GPU. `x` is its start and end in seconds from now (so at most 0); `y` is its row. */
+export interface Span {
+  x: [number, number];
+  y: string;
+  holder: string;
+}
+
+const assignedColors = new Map<string, string>();
+
+/** A holder keeps its colour for as long as the page is open. */
+function colorOf(holder: string): string {
+  const color = assignedColors.get(holder) ?? COLORS[assignedColors.size % COLORS.length];
+  assignedColors.set(holder, color);
+  return color;
+}
+
+function createOptions(seconds: number): Chart<'bar', Span[]>['options'] {
+  const style = getComputedStyle(document.documentElement);
+  const color = style.getPropertyValue('--muted');
+  const describe = ({ holder, x }: Span) => `${holder}: ${formatDuration(x[1] - x[0])}`;
+  const formatAge = (time: unknown) => (time ? `${formatDuration(-Number(time))} ago` : 'now');
+  return {
+    indexAxis: 'y',
+    animation: false,
+    responsive: true,
+    maintainAspectRatio: false,
+    scales: {
+      x: {
+        min: -seconds,
+        max: 0,
+        border: { display: false },
+        grid: { color: style.getPropertyValue('--line') },
+        ticks: { color, count: 7, maxRotation: 0, align: 'inner', callback: formatAge }
+      },
+      y: { border: { display: false }, grid: { display: false }, ticks: { color, autoSkip: false } }
+    },
+    plugins: { tooltip: { callbacks: { label: item => describe(item.raw as Span) } } }
+  };
+}
+
+export function Timeline({ rows, spans, seconds }: { rows: string[]; spans: Span[]; seconds: number }): JSX.Element {
+  const canvas = useRef<HTMLCanvasElement>(null);
+  const chart = useRef<Chart<'bar', Span[]>>();
+  useEffect(() => () => chart.current?.destroy(), []);
+  useEffect(() => {
+    const bars = {
+      data: spans, backgroundColor: spans.map(span => colorOf(span.holder)),
+      barThickness: 22, minBarLength: 2, borderRadius: 3, borderSkipped: false as const
+    };
+    const content = { data: { labels: rows, datasets: [bars] }, options: createOptions(seconds) };
+    if (chart.current) Object.assign(chart.current, content).update();
+    else if (canvas.current) chart.current = new Chart<'bar', Span[]>(canvas.current, { type: 'bar', ...content });
+  });
+
+  const totals = new Map<string, number>();
+  for (const { holder, x } of spans) totals.set(holder, (totals.get(holder) ?? 0) + x[1] - Math.max(x[0], -seconds));
+  return (
+    <>
+      <div className="timeline" style={{ height: rows.length * ROW_PX + AXIS_PX }}>
+        <canvas ref={canvas} role="img" aria-label={`Timeline of ${plural(spans.length, 'GPU lease')}`} />
+      </div>
+      <ul className="legend" aria-label="GPU time by holder">
+        {[...totals].sort((a, b) => b[1] - a[1]).slice(0, MAX_LEGEND).map(([holder, total]) => (
+          <li key={holder}><i style={{ background: colorOf(holder) }} />{holder} <small>{formatDuration(total)}</small></li>
+        ))}
+      </ul>
+    </>
+  );
+}

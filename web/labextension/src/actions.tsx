@@ -1,0 +1,92 @@
+/** Operations on a kernel's versions, with their dialogs. Each rejects with a message for the user. */
+import { Dialog, InputDialog, Notification, showDialog, showErrorMessage } from '@jupyterlab/apputils';
+import { type Kernel, KernelMessage } from '@jupyterlab/services';
+import React from 'react';
+
+import { errorMessage } from '../../common/format';
+import { requestKernel } from './api';
+
+export const NOTICE_MS = 5000;
+
+export async function reportFailure(title: string, operation: Promise<unknown>): Promise<void> {
+  try {
+    await operation;
+  } catch (error) {
+    await showErrorMessage(title, errorMessage(error));
+  }
+}
+
+/** Runs `%reitos WORDS` after any queued cells and returns its output. */
+async function runMagic(kernel: Kernel.IKernelConnection, ...words: string[]): Promise<string> {
+  const invalid = words.find(word => !/^[\p{ID_Continue}-]+$/u.test(word));
+  if (invalid !== undefined) throw new Error(`"${invalid}" is not a variable name.`);
+  const code = `%reitos ${words.join(' ')}`;
+  const future = kernel.requestExecute({ code, store_history: false, stop_on_error: false, allow_stdin: false });
+  let output = '';
+  future.onIOPub = message => {
+    if (KernelMessage.isStreamMsg(message)) output += message.content.text;
+    // The kernel attaches pending notices to the next request, and sends them only once.
+    if (KernelMessage.isDisplayDataMsg(message)) output += `${message.content.data['text/plain'] ?? ''}\n\n`;
+  };
+  const progress = Notification.emit(`Waiting for ${code}`, 'in-progress', { autoClose: kernel.status === 'busy' ? false : 0 });
+  try {
+    const { content } = await future.done;
+    if (content.status === 'error') throw new Error(content.evalue);
+    if (content.status !== 'ok') throw new Error('The request was aborted because an earlier cell failed.');
+    return output.trim();
+  } finally {
+    Notification.dismiss(progress);
+  }
+}
+
+function preformatted(text: string): JSX.Element {
+  return <pre className="reitos-Output">{text}</pre>;
+}
+
+async function confirm(title: string, body: string | JSX.Element, label: string): Promise<boolean> {
+  const { button } = await showDialog({ title, body, buttons: [Dialog.cancelButton(), Dialog.okButton({ label })] });
+  return button.accept;
+}
+
+export async function showText(title: string, text: string): Promise<void> {
+  await showDialog({ title, body: preformatted(text), buttons: [Dialog.okButton({ label: 'Close' })] });
+}
+
+/** Shows the first line in a notification, and offers the rest. */
+function announce(title: string, output: string): void {
+  const [first, ...rest] = output.split('\n');
+  const details = { label: 'Details', callback: () => void showText(title, output) };
+  Notification.success(first, { autoClose: rest.length ? 3 * NOTICE_MS : NOTICE_MS, actions: rest.length ? [details] : [] });
+}
+
+export async function checkOut(kernel: Kernel.IKernelConnection, version: number): Promise<void> {
+  const effect = "This replaces the kernel's variables. Saved versions, cells and files do not change.";
+  if (await confirm(`Check out version ${version}?`, effect, 'Check Out')) {
+    announce('Checkout', await runMagic(kernel, 'checkout', String(version)));
+  }
+}
+
+export async function tagVersion(kernel: Kernel.IKernelConnection, version: number | 'head'): Promise<void> {
+  const { value } = await InputDialog.getText({
+    title: version === 'head' ? 'Tag the current version' : `Tag version ${version}`,
+    label: 'Name (a tagged version is never pruned)',
+    okLabel: 'Tag'
+  });
+  if (value?.trim()) await requestKernel(kernel.id, 'versions', { what: 'tag', name: value.trim(), version });
+}
+
+/** Shows the cells and side effects involved, then runs them if the user agrees. */
+export async function recompute(kernel: Kernel.IKernelConnection, names: string[]): Promise<void> {
+  const plan = (await runMagic(kernel, 'recompute', ...names)).replace(/ To run the cells: .*$/, '');
+  if (await confirm(`Recompute ${names.join(', ')}?`, preformatted(plan), 'Run Cells')) {
+    announce('Recompute', await runMagic(kernel, 'recompute', ...names, '--yes'));
+  }
+}
+
+export async function showStatus(kernel: Kernel.IKernelConnection): Promise<void> {
+  await showText('Save status', await runMagic(kernel, 'status'));
+}
+
+export async function releaseResources(kernel: Kernel.IKernelConnection): Promise<void> {
+  announce('Release', await runMagic(kernel, 'hold', 'off'));
+}

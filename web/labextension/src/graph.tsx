@@ -1,0 +1,49 @@
+/** Draws the version tree beside a list of versions, newest first. */
+import React from 'react';
+
+import type { Version } from './api';
+
+const LANE_PX = 12;
+const ROW_PX = 44;
+const MAX_LANES = 6; // further lanes share the last column
+
+/** The lines of one row, as lane numbers. */
+export interface GraphRow {
+  lane: number;
+  /** Lanes that come from this version's children. */
+  children: number[];
+  /** Lanes of other branches, which pass through. */
+  passing: number[];
+  hasParent: boolean;
+}
+
+export function layOutGraph(versions: Version[]): GraphRow[] {
+  const awaited: (number | null)[] = []; // per lane, the version that it leads to
+  const findLanes = (test: (version: number | null) => boolean) => awaited.flatMap((v, lane) => (test(v) ? [lane] : []));
+  return versions.map(({ version, parent }) => {
+    const children = findLanes(v => v === version);
+    const passing = findLanes(v => v !== null && v !== version);
+    const lane = children[0] ?? findLanes(v => v === null)[0] ?? awaited.length;
+    for (const child of children) awaited[child] = null;
+    awaited[lane] = parent;
+    return { lane, children, passing, hasParent: parent !== null };
+  });
+}
+
+const laneX = (lane: number) => (Math.min(lane, MAX_LANES - 1) + 1) * LANE_PX;
+const laneClass = (lane: number) => `reitos-lane-${lane % 3}`;
+
+export function Graph({ row, lanes, current }: { row: GraphRow; lanes: number; current: boolean }): JSX.Element {
+  const x = laneX(row.lane);
+  const y = ROW_PX / 2;
+  return (
+    <svg className="reitos-Graph" width={laneX(lanes - 1) + LANE_PX} height={ROW_PX} aria-hidden="true">
+      {row.passing.map(lane => <path key={lane} className={laneClass(lane)} d={`M${laneX(lane)} 0V${ROW_PX}`} />)}
+      {row.children.map(lane => (
+        <path key={lane} className={laneClass(lane)} d={`M${laneX(lane)} 0Q${laneX(lane)} ${y} ${x} ${y}`} />
+      ))}
+      {row.hasParent && <path className={laneClass(row.lane)} d={`M${x} ${y}V${ROW_PX}`} />}
+      <circle className={laneClass(row.lane)} cx={x} cy={y} r={current ? 5 : 3.5} data-current={current} />
+    </svg>
+  );
+}

@@ -1,0 +1,189 @@
+/** The history panel: the version tree, and the details of the selected version. */
+import type { Kernel } from '@jupyterlab/services';
+import { Button, HTMLSelect, historyIcon, ReactWidget } from '@jupyterlab/ui-components';
+import React, { useEffect, useState } from 'react';
+
+import { HttpError } from '../../common/api';
+import { errorMessage, formatBytes, formatDuration, formatTime, plural } from '../../common/format';
+import { checkOut, reportFailure, tagVersion } from './actions';
+import { type Diff, type Log, requestKernel, type Version } from './api';
+import { Graph, layOutGraph } from './graph';
+import type { StatusMonitor } from './monitor';
+
+const PAGE_VERSIONS = 100;
+const MAX_VARIABLES = 200;
+const IPYTHON_VARIABLE = /^(_\d*|__|___|_exit_code)$/;
+
+/** Runs a version query whenever an argument changes. The previous result stays until then. */
+function useQuery<T>(kernelId: string, query: string, revision = ''): { value?: T; error?: unknown } {
+  const [result, setResult] = useState({});
+  useEffect(() => {
+    let wanted = true;
+    requestKernel<T>(kernelId, `versions?${query}`).then(
+      value => wanted && setResult({ value }),
+      error => wanted && setResult({ error })
+    );
+    return () => void (wanted = false);
+  }, [kernelId, query, revision]);
+  return result;
+}
+
+function Note({ children }: { children: React.ReactNode }): JSX.Element {
+  return <p className="reitos-Note">{children}</p>;
+}
+
+/** Why a version cannot be compared or checked out, or empty. */
+function explainMissingState(version: Version): string {
+  if (version.damaged) return `This version is damaged: ${version.damaged}`;
+  if (version.coalesced) return "This cell's changes were saved together with those of a later cell.";
+  return version.restore === 'replay' ? 'This kernel does not save variables. Use reitos replay to run its cells.' : '';
+}
+
+function Changes({ kernelId, from, to }: { kernelId: string; from: string; to: number }): JSX.Element {
+  const { value, error } = useQuery<Diff>(kernelId, `what=diff&to=${to}${from && `&from=${from}`}`);
+  if (!value) return <Note>{error ? errorMessage(error) : 'Loading…'}</Note>;
+  const rows = (['added', 'changed', 'removed'] as const)
+    .flatMap(change => value[change].map(variable => ({ ...variable, change })))
+    .filter(({ kind, name }) => kind !== 'ambient' && !IPYTHON_VARIABLE.test(name));
+  if (!rows.length) return <Note>No variable differs.</Note>;
+  return (
+    <>
+      <table className="reitos-Changes">
+        <thead><tr><th>Variable</th><th>Change</th><th>Size</th></tr></thead>
+        <tbody>
+          {rows.slice(0, MAX_VARIABLES).map(({ name, type, change, bytes, kind, reason }) => (
+            <tr key={`${change} ${name}`}>
+              <td title={`${name}: ${type}`}><code>{name}</code> <small>{type.split('.').pop()}</small></td>
+              <td data-change={change}>{change}</td>
+              <td title={reason}>{kind === 'missing' ? 'not saved' : formatBytes(bytes)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {rows.length > MAX_VARIABLES && <Note>And {rows.length - MAX_VARIABLES} more; %reitos diff lists all.</Note>}
+    </>
+  );
+}
+
+function Source({ kernelId, version }: { kernelId: string; version: number }): JSX.Element {
+  const { value, error } = useQuery<{ cell?: { source: string } }>(kernelId, `what=show&version=${version}`);
+  return <pre className="reitos-Source" tabIndex={0}>{error ? errorMessage(error) : value?.cell?.source}</pre>;
+}
+
+interface KernelProps {
+  kernel: Kernel.IKernelConnection;
+  monitor: StatusMonitor;
+}
+
+function Details({ kernel, monitor, entry, log }: KernelProps & { entry: Version; log: Log }): JSX.Element {
+  const [from, setFrom] = useState('');
+  const { version } = entry;
+  const problem = explainMissingState(entry);
+  const perform = (title: string, operation: Promise<void>) =>
+    reportFailure(title, operation).then(() => monitor.refresh());
+  return (
+    <section className="reitos-Details" aria-label={`Version ${version}`}>
+      <div className="reitos-Details-header">
+        <h3>Version {version}</h3>
+        <Button small disabled={entry.coalesced} onClick={() => perform('Cannot tag', tagVersion(kernel, version))}>
+          Tag
+        </Button>
+        <Button small disabled={Boolean(problem)} onClick={() => perform('Cannot check out', checkOut(kernel, version))}>
+          Check Out
+        </Button>
+      </div>
+      {!entry.damaged && <Source kernelId={kernel.id} version={version} />}
+      {problem ? <Note>{problem}</Note> : (
+        <>
+          <HTMLSelect aria-label="Compare with" value={from} onChange={event => setFrom(event.target.value)}>
+            <option value="">Changes made by this cell</option>
+            {log.versions.filter(other => other !== entry && !explainMissingState(other)).map(other => (
+              <option key={other.version} value={other.version}>
+                Changes from v{other.version} {other.tags?.join(' ')}
+              </option>
+            ))}
+          </HTMLSelect>
+          <Changes key={from} kernelId={kernel.id} from={from} to={version} />
+        </>
+      )}
+    </section>
+  );
+}
+
+function Summary({ entry, current }: { entry: Version; current: boolean }): JSX.Element {
+  return (
+    <span className="reitos-Version-text">
+      <code>{entry.summary ?? 'Damaged version'}</code>
+      <small>
+        <b>v{entry.version}</b>
+        {current && <span className="reitos-Badge" data-kind="current">current</span>}
+        {entry.tags?.map(tag => <span key={tag} className="reitos-Badge" data-kind="tag">{tag}</span>)}
+        {entry.status === 'error' && <span className="reitos-Badge" data-kind="error">failed</span>}
+        {entry.started && <span>{formatTime(entry.started)} · {formatDuration(entry.seconds ?? 0)}</span>}
+        {entry.branches?.map(branch => <span key={branch} className="reitos-Badge">{branch}</span>)}
+      </small>
+    </span>
+  );
+}
+
+function History({ kernel, monitor }: KernelProps): JSX.Element {
+  const [limit, setLimit] = useState(PAGE_VERSIONS);
+  const [chosen, setChosen] = useState<number>();
+  const revision = `${monitor.revision} ${monitor.status?.versions?.version} ${monitor.error}`;
+  const { value: log, error } = useQuery<Log>(kernel.id, `limit=${limit}`, revision);
+  if (log?.count === 0 || (error instanceof HttpError && error.status === 404)) {
+    return <Note>No versions yet. Each cell that you run saves one.</Note>;
+  }
+  if (!log) return <Note>{error ? `Cannot read the history: ${errorMessage(error)}` : 'Loading…'}</Note>;
+  const rows = layOutGraph(log.versions);
+  const lanes = Math.max(...rows.map(row => row.lane)) + 1;
+  const selected = log.versions.find(entry => entry.version === (chosen ?? log.head)) ?? log.versions[0];
+  return (
+    <>
+      <ol className="reitos-Versions" aria-label={plural(log.count, 'version')}>
+        {log.versions.map((entry, i) => (
+          <li key={entry.version}>
+            <button className="reitos-Version" aria-pressed={entry === selected} onClick={() => setChosen(entry.version)}>
+              <Graph row={rows[i]} lanes={lanes} current={entry.version === log.head} />
+              <Summary entry={entry} current={entry.version === log.head} />
+            </button>
+          </li>
+        ))}
+        {log.count > log.versions.length && (
+          <li className="reitos-Note">
+            <Button small onClick={() => setLimit(limit + PAGE_VERSIONS)}>Show Older Versions</Button>
+          </li>
+        )}
+      </ol>
+      <Details key={selected.version} kernel={kernel} monitor={monitor} entry={selected} log={log} />
+    </>
+  );
+}
+
+export class HistoryPanel extends ReactWidget {
+  constructor(private readonly monitor: StatusMonitor) {
+    super();
+    this.id = 'reitos-history';
+    this.title.icon = historyIcon;
+    this.title.caption = 'REITOS History';
+    this.addClass('reitos-History');
+    monitor.changed.connect(() => this.update());
+  }
+
+  protected onAfterShow(): void {
+    this.update();
+  }
+
+  render(): JSX.Element {
+    const { kernel, panel, status } = this.monitor;
+    if (!this.isVisible) return <></>; // a hidden panel sends no queries
+    return (
+      <>
+        <h2>History <span>{panel?.title.label}</span></h2>
+        {kernel && status
+          ? <History key={kernel.id} kernel={kernel} monitor={this.monitor} />
+          : <Note>Open a notebook with a REITOS kernel to see its versions.</Note>}
+      </>
+    );
+  }
+}

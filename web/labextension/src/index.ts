@@ -1,0 +1,133 @@
+/** The JupyterLab plugins of REITOS, and their commands. */
+import { ILayoutRestorer, type JupyterFrontEnd, type JupyterFrontEndPlugin } from '@jupyterlab/application';
+import { ICommandPalette } from '@jupyterlab/apputils';
+import { PageConfig, URLExt } from '@jupyterlab/coreutils';
+import { INotebookTracker, type NotebookPanel } from '@jupyterlab/notebook';
+import type { Kernel } from '@jupyterlab/services';
+import { IStatusBar } from '@jupyterlab/statusbar';
+
+import { recompute, releaseResources, reportFailure, showStatus, tagVersion } from './actions';
+import type { KernelStatus } from './api';
+import { HistoryPanel } from './history';
+import { StatusMonitor } from './monitor';
+import { announceDisabledExtensions, announceRecovery } from './notifications';
+import { OutputReattacher } from './reattach';
+import { pickResources } from './resources';
+import { StaleCells } from './stale';
+import { StatusItem } from './status';
+
+interface Target {
+  panel: NotebookPanel;
+  kernel: Kernel.IKernelConnection;
+  status: KernelStatus;
+}
+
+/** A command on the current notebook. By default it is enabled if the kernel saves its state. */
+interface KernelCommand {
+  label: string;
+  run(target: Target): Promise<unknown>;
+  isEnabled?(target: Target): unknown;
+}
+
+const staleCells = new WeakMap<NotebookPanel, StaleCells>();
+
+const KERNEL_COMMANDS: Record<string, KernelCommand> = {
+  'reitos:show-status': { label: 'Show Save Status', run: ({ kernel }) => showStatus(kernel) },
+  'reitos:tag': { label: 'Tag Current Version…', run: ({ kernel }) => tagVersion(kernel, 'head') },
+  'reitos:run-stale': { label: 'Run Stale Cells', run: async ({ panel }) => staleCells.get(panel)?.run() },
+  'reitos:recompute': {
+    label: 'Recompute Missing Variables…',
+    run: ({ kernel, status }) => recompute(kernel, status.report?.unrestored ?? []),
+    isEnabled: ({ status }) => status.report?.unrestored.length
+  },
+  'reitos:pick-resources': {
+    label: 'Set Cell Resources…',
+    run: async ({ panel: { content }, status }) => content.activeCell && pickResources(content.activeCell.model, status),
+    isEnabled: ({ panel }) => panel.content.activeCell?.model.type === 'code' && !panel.content.activeCell.readOnly
+  },
+  'reitos:release': {
+    label: 'Release Held Resources',
+    run: ({ kernel }) => releaseResources(kernel),
+    isEnabled: ({ status }) => status.leases?.some(lease => lease.until)
+  }
+};
+
+function addKernelCommands({ commands }: JupyterFrontEnd, monitor: StatusMonitor): void {
+  for (const [id, { label, run, isEnabled }] of Object.entries(KERNEL_COMMANDS)) {
+    const findTarget = (): Target | null => {
+      const { panel, kernel, status } = monitor;
+      const target = panel && kernel && status && { panel, kernel, status };
+      return target && (isEnabled ? isEnabled(target) : target.status.keeps_state) ? target : null;
+    };
+    commands.addCommand(id, {
+      label,
+      isEnabled: () => findTarget() !== null,
+      execute: async () => {
+        const target = findTarget();
+        if (target) await reportFailure(`Cannot ${label.replace('…', '').toLowerCase()}`, run(target));
+        monitor.refresh();
+      }
+    });
+    let wasEnabled = false;
+    monitor.changed.connect(() => {
+      if (wasEnabled === commands.isEnabled(id)) return;
+      wasEnabled = !wasEnabled;
+      commands.notifyCommandChanged(id);
+    });
+  }
+}
+
+function activateInterface(
+  app: JupyterFrontEnd,
+  tracker: INotebookTracker,
+  palette: ICommandPalette | null,
+  statusBar: IStatusBar | null,
+  restorer: ILayoutRestorer | null
+): void {
+  const monitor = new StatusMonitor(tracker);
+  monitor.changed.connect(announceRecovery);
+  tracker.widgetAdded.connect((_, panel) => staleCells.set(panel, new StaleCells(panel, monitor)));
+  void app.restored.then(announceDisabledExtensions);
+
+  const history = new HistoryPanel(monitor);
+  app.shell.add(history, 'right', { rank: 50 });
+  restorer?.add(history, history.id);
+  const showHistory = () => app.shell.activateById(history.id);
+  const showDashboard = () => void window.open(URLExt.join(PageConfig.getBaseUrl(), 'reitos'), 'reitos-dashboard');
+  const item = new StatusItem(monitor, showHistory, showDashboard);
+  statusBar?.registerStatusItem('reitos:status', { item, align: 'left', rank: 10 });
+
+  app.commands.addCommand('reitos:show-history', { label: 'Show Version History', execute: showHistory });
+  app.commands.addCommand('reitos:open-dashboard', { label: 'Open Dashboard', execute: showDashboard });
+  addKernelCommands(app, monitor);
+  for (const command of app.commands.listCommands().filter(id => id.startsWith('reitos:'))) {
+    palette?.addItem({ command, category: 'REITOS' });
+  }
+  for (const command of ['reitos:pick-resources', 'reitos:run-stale']) {
+    app.contextMenu.addItem({ command, selector: '.jp-Notebook .jp-CodeCell', rank: 20 });
+  }
+}
+
+const plugins: JupyterFrontEndPlugin<void>[] = [
+  {
+    id: '@reitos/labextension:interface',
+    description: 'Adds the status item, history panel, notifications and commands.',
+    autoStart: true,
+    requires: [INotebookTracker],
+    optional: [ICommandPalette, IStatusBar, ILayoutRestorer],
+    activate: activateInterface
+  },
+  {
+    id: '@reitos/labextension:reattach',
+    description: 'Shows the output of a cell that was running when the tab was opened.',
+    autoStart: true,
+    requires: [INotebookTracker],
+    activate: (_app, tracker: INotebookTracker) => {
+      // Only reitosd sets this option. Jupyter Server does not replay a request from its start.
+      if (!PageConfig.getOption('reitosDisabledExtensions')) return;
+      tracker.widgetAdded.connect((_, panel) => new OutputReattacher(panel));
+    }
+  }
+];
+
+export default plugins;

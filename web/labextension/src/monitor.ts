@@ -1,0 +1,88 @@
+/** Polls the status of the current notebook's kernel. */
+import type { INotebookTracker, NotebookPanel } from '@jupyterlab/notebook';
+import type { Kernel } from '@jupyterlab/services';
+import { Poll, Throttler } from '@lumino/polling';
+import { Signal } from '@lumino/signaling';
+
+import { HttpError } from '../../common/api';
+import { errorMessage } from '../../common/format';
+import { type KernelStatus, requestKernel } from './api';
+
+const ACTIVE_MS = 500;
+const IDLE_MS = 3000;
+const UNMANAGED_MS = 30_000;
+
+export class StatusMonitor {
+  readonly changed = new Signal<this, void>(this);
+  /** The last known status of `kernel`; null if REITOS does not run it. */
+  status: KernelStatus | null = null;
+  /** Why the last poll failed, or empty. */
+  error = '';
+  /** Increases whenever the history may have changed without a new version, as with a new tag. */
+  revision = 0;
+
+  private readonly poll: Poll = new Poll({
+    factory: () => this.update(),
+    frequency: { interval: IDLE_MS, backoff: false }
+  });
+  private readonly throttler = new Throttler(() => {
+    this.revision++;
+    return this.poll.refresh();
+  }, { limit: ACTIVE_MS / 2, edge: 'trailing' });
+  private requests = 0;
+  private newestAnswered = 0;
+
+  constructor(private readonly tracker: INotebookTracker) {
+    tracker.currentChanged.connect(() => this.reset());
+    tracker.widgetAdded.connect((_, panel) => {
+      panel.sessionContext.kernelChanged.connect(() => panel === this.panel && this.reset());
+      panel.sessionContext.statusChanged.connect(() => panel === this.panel && this.refresh());
+    });
+  }
+
+  get panel(): NotebookPanel | null {
+    return this.tracker.currentWidget;
+  }
+
+  get kernel(): Kernel.IKernelConnection | null {
+    return this.panel?.sessionContext.session?.kernel ?? null;
+  }
+
+  refresh(): void {
+    void this.throttler.invoke();
+  }
+
+  private reset(): void {
+    this.status = null;
+    this.error = '';
+    this.changed.emit();
+    this.refresh();
+  }
+
+  private async update(): Promise<void> {
+    const kernel = this.kernel;
+    if (!kernel) return;
+    const request = ++this.requests;
+    let status = this.status;
+    let error = '';
+    try {
+      status = await requestKernel<KernelStatus>(kernel.id, 'status');
+    } catch (cause) {
+      if (cause instanceof HttpError && cause.status === 404) status = null; // no server extension
+      else error = errorMessage(cause);
+    }
+    if (kernel !== this.kernel || request < this.newestAnswered) return;
+    this.newestAnswered = request;
+    this.status = status?.managed ? status : null;
+    this.error = error;
+    this.poll.frequency = { ...this.poll.frequency, interval: this.chooseInterval() };
+    this.changed.emit();
+  }
+
+  private chooseInterval(): number {
+    if (this.error) return IDLE_MS;
+    if (!this.status) return UNMANAGED_MS;
+    const { state, report, versions } = this.status;
+    return ['idle', 'asleep', 'dead'].includes(state) && !report?.capturing && !versions?.pending ? IDLE_MS : ACTIVE_MS;
+  }
+}

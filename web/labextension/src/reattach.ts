@@ -1,0 +1,107 @@
+/**
+ * Shows the output of a cell that was already running when the tab was opened.
+ *
+ * JupyterLab ignores the output of requests that it did not send. reitosd replays the running
+ * request to a new tab; this module finds the request's cell and feeds the messages to it.
+ */
+import { CodeCell } from '@jupyterlab/cells';
+import type { NotebookPanel } from '@jupyterlab/notebook';
+import { KernelMessage } from '@jupyterlab/services';
+
+import { HttpError } from '../../common/api';
+import { requestKernel } from './api';
+
+const MAX_BUFFERED = 10_000; // messages per request, until its cell is known
+const OUTPUT_TYPES = ['stream', 'display_data', 'execute_result', 'error'];
+
+type Message = KernelMessage.IIOPubMessage;
+
+/** Applies the messages of one request to a cell. */
+class CellFeed {
+  private count: number | null = null;
+  /** Output indices by display ID. */
+  private readonly displays = new Map<string, number[]>();
+
+  constructor(private readonly cell: CodeCell) {
+    cell.model.outputs.clear();
+    cell.setPrompt('*');
+  }
+
+  add(message: Message): void {
+    const { outputs } = this.cell.model;
+    const { transient, ...output } = message.content as KernelMessage.IDisplayDataMsg['content'];
+    const id = transient?.display_id ?? '';
+    const indices = this.displays.get(id) ?? [];
+    if (OUTPUT_TYPES.includes(message.header.msg_type)) {
+      outputs.add({ ...output, output_type: message.header.msg_type });
+      if (id) this.displays.set(id, [...indices, outputs.length - 1]);
+    } else if (KernelMessage.isUpdateDisplayDataMsg(message)) {
+      for (const index of indices) outputs.set(index, { ...output, output_type: 'display_data' });
+    } else if (KernelMessage.isClearOutputMsg(message)) {
+      outputs.clear(message.content.wait);
+      this.displays.clear();
+    } else if (KernelMessage.isExecuteInputMsg(message)) {
+      this.count = message.content.execution_count;
+    }
+  }
+
+  finish(): void {
+    this.cell.model.executionCount = this.count;
+    this.cell.setPrompt(String(this.count ?? ''));
+  }
+}
+
+/** Watches one notebook. Its collections are keyed by request ID. */
+export class OutputReattacher {
+  private readonly feeds = new Map<string, CellFeed>();
+  private readonly buffers = new Map<string, Message[]>();
+  private readonly ignored = new Set<string>();
+
+  constructor(private readonly panel: NotebookPanel) {
+    panel.sessionContext.iopubMessage.connect((_, message) => this.onMessage(message as Message));
+    panel.disposed.connect(() => this.buffers.clear());
+  }
+
+  private onMessage(message: Message): void {
+    const { msg_id: id, msg_type: type, session } = message.parent_header;
+    const kernel = this.panel.sessionContext.session?.kernel;
+    if (!kernel || type !== 'execute_request' || session === kernel.clientId || this.ignored.has(id)) return;
+    const feed = this.feeds.get(id);
+    const buffer = this.buffers.get(id);
+    if (feed) {
+      this.deliver(id, feed, message);
+    } else if (!buffer) {
+      this.buffers.set(id, [message]);
+      void this.attach(kernel.id, id);
+    } else if (buffer.length < MAX_BUFFERED) {
+      buffer.push(message);
+    }
+  }
+
+  private deliver(id: string, feed: CellFeed, message: Message): void {
+    if (KernelMessage.isStatusMsg(message) && message.content.execution_state === 'idle') {
+      feed.finish();
+      this.feeds.delete(id);
+    } else {
+      feed.add(message);
+    }
+  }
+
+  private async attach(kernelId: string, id: string): Promise<void> {
+    const running = await requestKernel<{ msg_id: string; cell_id: string }>(kernelId, 'running').catch(error => {
+      const ended = error instanceof HttpError && error.status === 404;
+      if (!ended) console.warn('REITOS: cannot find the running cell', error);
+    });
+    await this.panel.context.ready;
+    const buffer = this.buffers.get(id) ?? [];
+    this.buffers.delete(id);
+    const cell = running?.msg_id === id && this.panel.content.widgets.find(({ model }) => model.id === running.cell_id);
+    if (!(cell instanceof CodeCell)) {
+      this.ignored.add(id);
+      return;
+    }
+    const feed = new CellFeed(cell);
+    this.feeds.set(id, feed);
+    for (const message of buffer) this.deliver(id, feed, message);
+  }
+}

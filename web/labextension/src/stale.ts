@@ -1,0 +1,122 @@
+/** Marks cells whose results are out of date, and runs them. The kernel decides which those are. */
+import { Notification } from '@jupyterlab/apputils';
+import { CodeCell } from '@jupyterlab/cells';
+import { NotebookActions, type NotebookPanel } from '@jupyterlab/notebook';
+import { KernelMessage } from '@jupyterlab/services';
+import { Debouncer } from '@lumino/polling';
+
+import { plural } from '../../common/format';
+import { NOTICE_MS } from './actions';
+import { type KernelStatus, requestKernel } from './api';
+import type { StatusMonitor } from './monitor';
+
+const DEBOUNCE_MS = 700;
+const PENDING_RETRY_MS = 1000;
+const MAX_PENDING_RETRIES = 300;
+const MAX_RUNS_PER_CELL = 3;
+
+interface StaleReply {
+  status: string;
+  evalue?: string;
+  /** A large save is in progress, and the lists are empty. */
+  pending?: boolean;
+  stale?: { id: string; cause: string; reason: string }[];
+  /** The cells to run, in order. */
+  run?: string[];
+}
+
+export class StaleCells {
+  private readonly debouncer = new Debouncer(() => void this.updateMarks(), DEBOUNCE_MS);
+  /** The kernel version and cells that the marks describe. */
+  private markedFor = '';
+  private running = false;
+
+  constructor(private readonly panel: NotebookPanel, private readonly monitor: StatusMonitor) {
+    const schedule = () => panel === monitor.panel && void this.debouncer.invoke();
+    panel.context.model.contentChanged.connect(schedule);
+    monitor.changed.connect(schedule);
+    panel.sessionContext.kernelChanged.connect(() => this.showMarks([]));
+    panel.disposed.connect(() => monitor.changed.disconnect(schedule));
+  }
+
+  /** Asks again after each cell, because a cell that yields equal values leaves its dependents fresh. */
+  async run(): Promise<void> {
+    if (this.running) return;
+    this.running = true;
+    try {
+      for (let count = 0; count <= MAX_RUNS_PER_CELL * this.cells.length; count++) {
+        const next = await this.findNextCell();
+        if (!next) {
+          const ran = count ? `Ran ${plural(count, 'cell')}. ` : '';
+          Notification.success(`${ran}No cell is stale.`, { autoClose: NOTICE_MS });
+          return;
+        }
+        if (!(await NotebookActions.runCells(this.panel.content, [next], this.panel.sessionContext))) return;
+      }
+      throw new Error('Some cells keep making each other stale. Run %reitos stale to see why.');
+    } finally {
+      this.running = false;
+    }
+  }
+
+  private get cells(): CodeCell[] {
+    return this.panel.content.widgets.filter(cell => cell instanceof CodeCell);
+  }
+
+  private describeCells(): object[] {
+    return this.cells.map(({ model }) => ({
+      id: model.id, source: model.sharedModel.getSource(), execution_count: model.executionCount
+    }));
+  }
+
+  private async findNextCell(): Promise<CodeCell | undefined> {
+    for (let retry = 0; retry < MAX_PENDING_RETRIES; retry++) {
+      const reply = await this.query();
+      if (reply.status !== 'ok') throw new Error(reply.evalue ?? 'The request was aborted.');
+      if (!reply.pending) return this.cells.find(cell => cell.model.id === reply.run?.[0]);
+      await new Promise(resolve => setTimeout(resolve, PENDING_RETRY_MS));
+    }
+    throw new Error('The kernel is still saving. Try again when it has finished.');
+  }
+
+  private async query(): Promise<StaleReply> {
+    const kernel = this.panel.sessionContext.session?.kernel;
+    if (!kernel) throw new Error('The notebook has no kernel.');
+    // JupyterLab's types admit only the standard messages.
+    const message = KernelMessage.createMessage<KernelMessage.IInfoRequestMsg>({
+      msgType: 'reitos_stale_request' as 'kernel_info_request',
+      channel: 'shell',
+      session: kernel.clientId,
+      username: kernel.username,
+      content: { cells: this.describeCells() } as never
+    });
+    const reply = (await kernel.sendShellMessage(message, true).done).content as StaleReply;
+    if (!reply.pending && !this.panel.isDisposed) this.showMarks(reply.stale);
+    return reply;
+  }
+
+  /** Queries only after a change, and never a sleeping kernel: any message would wake it. */
+  private async updateMarks(): Promise<void> {
+    const { panel, kernel, status } = this.monitor;
+    if (panel !== this.panel || this.running || kernel?.status !== 'idle' || !status?.report || !status.versions) return;
+    const subject = JSON.stringify([kernel.id, status.versions.version, this.describeCells()]);
+    if (subject === this.markedFor) return;
+    this.markedFor = subject;
+    try {
+      const { state } = await requestKernel<KernelStatus>(kernel.id, 'status');
+      if (state !== 'idle' || (await this.query()).pending) this.markedFor = '';
+    } catch (error) {
+      this.markedFor = ''; // the kernel or daemon is restarting; the next poll retries
+      console.warn('REITOS: cannot find stale cells', error);
+    }
+  }
+
+  private showMarks(stale: StaleReply['stale'] = []): void {
+    const reasons = new Map(stale.filter(({ cause }) => cause !== 'not-run').map(({ id, reason }) => [id, reason]));
+    for (const { model, node } of this.panel.isDisposed ? [] : this.cells) {
+      const reason = reasons.get(model.id);
+      if (reason === undefined) delete node.dataset.reitosStale;
+      else node.dataset.reitosStale = reason;
+    }
+  }
+}

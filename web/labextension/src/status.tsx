@@ -1,0 +1,100 @@
+/** The status bar item: whether the kernel's state is saved, and whether it has a GPU. */
+import { ReactWidget } from '@jupyterlab/ui-components';
+import React from 'react';
+
+import { holdsGpu, isWaiting } from '../../common/api';
+import { formatTime, plural } from '../../common/format';
+import type { KernelStatus } from './api';
+import type { StatusMonitor } from './monitor';
+
+interface Indication {
+  tone: 'good' | 'active' | 'warning' | 'bad' | 'neutral';
+  label: string;
+  detail: string;
+}
+
+function notSaved(reason: string, advice: string): Indication {
+  return { tone: 'bad', label: `Not saved: ${reason}`, detail: `Not saved: ${reason}. ${advice}` };
+}
+
+function describeSave({ state, keeps_state, report, versions }: KernelStatus): Indication {
+  if (state === 'starting' || state === 'restarting') {
+    return { tone: 'active', label: 'Starting…', detail: 'The kernel is starting.' };
+  }
+  if (state === 'dead') return { tone: 'bad', label: 'Kernel stopped', detail: 'Its saved versions are kept.' };
+  if (!keeps_state) return notSaved('this kernel keeps no state', 'In Python, %reitos status gives the reason.');
+  if (report?.off) return notSaved('saving is off', 'Run %reitos on to enable it.');
+  const failure = versions?.failed ?? report?.failure;
+  if (failure) return notSaved(failure, 'Earlier versions are kept.');
+  if (!versions && state !== 'asleep') {
+    return { tone: 'warning', label: 'Connecting…', detail: 'Saving resumes when the kernel reaches the daemon.' };
+  }
+  if (report?.capturing || versions?.pending) {
+    return { tone: 'active', label: 'Saving…', detail: 'The latest changes are not on disk yet.' };
+  }
+  const version = versions?.version ?? report?.version;
+  if (!version) return { tone: 'neutral', label: 'Nothing to save', detail: 'Variables are saved after each cell.' };
+  const unsaved = Object.entries(report?.unsaved ?? {});
+  if (unsaved.length) {
+    return {
+      tone: 'warning',
+      label: `Saved v${version}, except ${unsaved.map(([name]) => name).join(', ')}`,
+      detail: unsaved.map(([name, reason]) => `${name} is not saved: ${reason}`).join('\n')
+    };
+  }
+  const running = state === 'busy' ? ' The running cell is saved when it ends.' : '';
+  return {
+    tone: 'good',
+    label: `Saved v${version}${state === 'asleep' ? ', asleep' : ''}`,
+    detail: `The kernel's variables are on disk as version ${version}.${running}`
+  };
+}
+
+function describeLease({ leases = [], gpus, devices_error }: KernelStatus): Indication | null {
+  if (devices_error) return { tone: 'warning', label: 'Resources unknown', detail: devices_error };
+  const waiting = leases.find(isWaiting);
+  if (waiting) {
+    const queue = waiting.need.includes('gpu') ? 'GPU queue' : 'Queue';
+    const label = waiting.state === 'paused' ? 'Paused for shorter cells' : `${queue}: position ${waiting.before + 1}`;
+    return { tone: 'warning', label, detail: waiting.why || `Waiting for ${waiting.need}.` };
+  }
+  const held = leases.find(holdsGpu);
+  if (held) {
+    const count = held.devices.length;
+    return {
+      tone: held.reason ? 'warning' : 'active',
+      label: `${count > 1 ? plural(count, 'GPU') : 'GPU'} held${held.until && ` until ${formatTime(held.until)}`}`,
+      detail: held.reason ? `Cannot release: ${held.reason}` : held.devices.join(', ')
+    };
+  }
+  return gpus ? { tone: 'neutral', label: 'GPU released', detail: 'This kernel keeps no GPU from others.' } : null;
+}
+
+function Indicator({ tone, label, detail, onClick }: Indication & { onClick: () => void }): JSX.Element {
+  return <button className="reitos-Indicator" data-tone={tone} title={detail} onClick={onClick}>{label}</button>;
+}
+
+export class StatusItem extends ReactWidget {
+  constructor(
+    private readonly monitor: StatusMonitor,
+    private readonly showHistory: () => void,
+    private readonly showDashboard: () => void
+  ) {
+    super();
+    this.addClass('reitos-Status');
+    monitor.changed.connect(() => this.update());
+  }
+
+  render(): JSX.Element {
+    const { status, error } = this.monitor;
+    if (!status) return <></>;
+    if (error) return <Indicator tone="bad" label="REITOS unreachable" detail={error} onClick={this.showHistory} />;
+    const lease = describeLease(status);
+    return (
+      <>
+        <Indicator {...describeSave(status)} onClick={this.showHistory} />
+        {lease && <Indicator {...lease} onClick={this.showDashboard} />}
+      </>
+    );
+  }
+}
