@@ -24,7 +24,7 @@ def format_text(rows: list[list[str]], titles: Sequence[str], right: Collection[
 def format_html(rows: list[list[str]], titles: Sequence[str], right: Collection[str]) -> str:
     """Returns a table whose values are neither parsed as markup nor typeset as formulas."""
     def format_row(tag: str, values: Sequence[str]) -> str:
-        cells = (f'<{tag} style="text-align:{"right" if titles[i] in right else "left"}">'
+        cells = (f'<{tag} style="white-space:nowrap;text-align:{"right" if titles[i] in right else "left"}">'
                  f"{html.escape(value)}</{tag}>" for i, value in enumerate(values))
         return f"<tr>{''.join(cells)}</tr>"
 

@@ -31,7 +31,7 @@ export async function startBrowser(daemon, path = 'lab') {
   page.on('console', message => {
     if (message.type() === 'error') consoleErrors.push(`${message.text()} ${message.location().url}`);
   });
-  page.setDefaultTimeout(120000);
+  page.setDefaultTimeout(60000);
   page.on('dialog', dialog => dialog.accept());
   await page.goto(`${daemon.url}${path}?token=${daemon.token}`);
   await page.locator('#jupyterlab-splash').waitFor({ state: 'detached', timeout: 60000 });

@@ -102,11 +102,11 @@ test('a recovery is announced, and its button recomputes what is missing', async
   await lab.indicator('except g').waitFor();
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   process.kill(kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb').pid, 'SIGKILL');
-  await lab.acceptRestartDialog();
   await press(lab.toast('Not restored: g'), 'Recompute');
   await lab.dialog.getByText('1 cell would run').waitFor();
   await takePicture(page, { name: 'recompute plan' });
   await press(lab.dialog, 'Run Cells');
+  await lab.version('%reitos recompute g').waitFor();
   await lab.run(2, 'print("next", next(g))');
   await lab.output(2, 'next 40').waitFor();
 });

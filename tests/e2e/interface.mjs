@@ -70,8 +70,4 @@ export class Lab {
     await this.toast(hasText).waitFor();
     await this.toast(hasText).locator('.jp-Notification-Toast-Close').evaluateAll(all => all.forEach(x => x.click()));
   }
-
-  async acceptRestartDialog() {
-    await this.dialog.filter({ hasText: 'Kernel Restarting' }).locator('.jp-mod-accept').click();
-  }
 }
