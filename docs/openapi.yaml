@@ -481,6 +481,19 @@ paths:
       responses:
         "200": {description: "node, draining; GET /reitos/api/nodes reports the remaining kernels"}
         "404": {description: "the node is unknown or down"}
+  /reitos/api/nodes/{name}/usage:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Read the usage log of a node, or of its broker"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {from: {type: integer, description: "microseconds since 1970"}, to: {type: integer, description: "exclusive"}, skip: {type: integer, description: "number of lines received so far; omit it to list the days that have entries"}}}
+      responses:
+        "200": {description: "days, or lines (about 8 MiB at most) and more; unreadable (a count of lines); broker (its socket, or empty)"}
+        "400": {description: "invalid time"}
+        "404": {description: "the node is unknown or down"}
   /reitos/api/versions:
     get:
       summary: "Query a notebook's versions"

@@ -41,6 +41,12 @@ static char *entry_text(const struct usage_entry *u, const char *end)
     return o ? json_dumps(o, JSON_COMPACT | JSON_REAL_PRECISION(9)) : NULL;
 }
 
+char *usage_format(const struct usage_entry *u)
+{
+    char end[SYS_TIME_MAX];
+    return entry_text(u, sys_time_iso(u->end_us, end));
+}
+
 /* What a crash has left of the last line must not spoil this one. */
 static bool torn(int fd)
 {

@@ -42,6 +42,9 @@ int usage_add(const char *data, const struct usage_entry *u, struct err *e) WARN
 /* The same, in a log that all users can read. */
 int usage_add_public(const char *data, const struct usage_entry *u, struct err *e) WARN_UNUSED;
 
+/* An entry's line in the log, which starts with its time. Heap; NULL if the entry is invalid. */
+char *usage_format(const struct usage_entry *u);
+
 enum usage_by { USAGE_USER, USAGE_KERNEL, USAGE_NOTEBOOK, USAGE_DAY };
 
 struct usage_query {

@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "cli/commands/usage_cluster.h"
 #include "cli/commands/usage_trace.h"
 #include "cli/core/cli.h"
 
@@ -163,13 +164,20 @@ static int run_usage(struct cli *c, struct err *e)
 {
     struct usage_query q = {0};
     struct usage u = {0};
+    struct usage_source source = {0};
     int r = read_query(c, &q, e);
+    if (r >= 0)
+        r = usage_source_open(c, &q, &source, e);
     if (r >= 0 && cli_given(c, "trace")) {
         carbon_close(q.carbon);
-        return usage_trace_export(&c->conf, &q, cli_value(c, "trace"), e);
+        r = usage_trace_export(&source.conf, &q, cli_value(c, "trace"), e);
+        usage_source_close(&source);
+        return r;
     }
     if (r >= 0)
-        r = usage_report(&c->conf, &q, &u, e);
+        r = usage_report(&source.conf, &q, &u, e);
+    u.unreadable += source.unreadable;
+    usage_source_close(&source);
     autojson json_t *rows = json_array();
     for (size_t i = 0; i < u.n; i++)
         json_array_append_new(rows, row_of(c, &q, &u.rows[i]));
@@ -195,6 +203,7 @@ static const struct cli_option options[] = {
     {"before", 0, "DATE", "include only leases that ended before this date (UTC)"},
     {"carbon", 0, "FILE|COUNTRY|GRAMS", "source of grid carbon intensity (default: as configured)"},
     {"trace", 0, "FILE", "write the leases as a CSV trace for reitos sim instead; - is stdout"},
+    {"local", 0, NULL, "in a cluster, report only this node"},
     CLI_BROKER,
     CLI_OUTPUT,
     CLI_OPTIONS_END};
