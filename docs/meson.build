@@ -11,6 +11,7 @@ custom_target('completion-reitosd', output: 'reitosd', command: [reitosd, '--com
   capture: true, build_by_default: true, install: true, install_dir: completions)
 programs = {'BINDIR': get_option('prefix') / get_option('bindir')}
 foreach unit, kind : {'reitosd.service': 'user', 'reitosd@.service': 'system',
+                       'reitos-site-etcd.service': 'system', 'reitos-site-node@.service': 'system',
                        'reitos-node@.service': 'system', 'reitos-broker.service': 'system'}
   configure_file(input: '../packaging' / unit + '.in', output: unit, configuration: programs,
     install: true, install_dir: 'lib/systemd' / kind)

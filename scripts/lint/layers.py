@@ -26,7 +26,7 @@ ALLOWED = {
     "history": "base store state meta",
     "shimc": "base wire proc",
     "lease": "gate base wire device sched proc",
-    "broker": "base device sched proc lease",
+    "broker": "base meta device sched proc lease",
     "shim": "gate base wire device sched journal proc shimc lease",
     "node": "base store wire meta journal shimc",
     "gateway/core": "base http shimc",
@@ -44,7 +44,7 @@ ALLOWED = {
     "cli/core": "base wire device journal shimc",
     "cli/runner": "base wire history cli/core",
     "cli/proxy": "base wire",
-    "cli/commands": "gate base store wire device sched journal history shimc sim "
+    "cli/commands": "gate base store wire meta device sched journal history shimc sim "
                     "broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_gpu_helper.c": "lease",

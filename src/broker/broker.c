@@ -165,6 +165,8 @@ int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker *
     int rc = open_data(b, e);
     if (rc == 0)
         rc = start_scheduler(b, e);
+    if (rc == 0 && conf->site)
+        rc = site_open(loop, conf->site, conf->options, b->lend, &b->site, e);
     if (rc == 0)
         rc = open_socket(b, e);
     if (rc == 0)
@@ -191,6 +193,7 @@ static void free_handle(uv_handle_t *handle)
 
 void broker_close(struct broker *b)
 {
+    site_close(STEAL(b->site));
     loop_timer_stop(b->ticker);
     if (b->acceptor)
         uv_close((uv_handle_t *)b->acceptor, free_handle);

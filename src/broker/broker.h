@@ -12,6 +12,7 @@ struct broker_conf {
     const struct conf *options; /* devices, policy and limits */
     const char *socket, *data;
     const char *metrics_file;    /* NULL: metrics.prom in `data` */
+    const char *site;            /* folder written by `reitos site join`; NULL: a single host */
     int64_t revoke_after_us;     /* 0: never */
     int64_t unleased_timeout_us; /* 0: never */
 };

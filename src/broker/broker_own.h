@@ -9,6 +9,7 @@
 #include "base/listener.h"
 #include "broker/broker.h"
 #include "broker/ledger.h"
+#include "broker/site.h"
 #include "device/usage.h"
 #include "lease/broker_link.h"
 
@@ -63,6 +64,7 @@ struct broker {
     struct broker_conf conf;
     char *data; /* absolute */
     struct lend *lend;
+    struct site *site; /* NULL on a single host */
     struct ledger *ledger;
     bool slot_used[LEDGER_SLOTS];
     struct listener listener;

@@ -1,4 +1,4 @@
-broker_deps = [lease]
+broker_deps = [lease, meta]
 broker_lib = static_library('broker',
   'account.c',
   'broker.c',
@@ -10,6 +10,8 @@ broker_lib = static_library('broker',
   'query.c',
   'recovery.c',
   'revocation.c',
+  'site.c',
+  'site_usage.c',
   'status.c',
   'unleased.c',
   dependencies: broker_deps)

@@ -86,6 +86,8 @@ json_t *status_model(struct broker_client *client, bool history)
     struct broker *b = client->broker;
     json_t *model = lend_model(b->lend);
     json_object_set_new(model, "unleased", unleased_model(b));
+    if (b->site)
+        json_object_set_new(model, "site", site_model(b->site));
     if (history)
         json_object_set_new(model, "history", timeline_model(b->lend));
     if (b->ledger_fault.code)

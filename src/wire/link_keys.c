@@ -47,15 +47,18 @@ static int describe(X509 *cert, X509 *issuer, const char *name, const char *host
 {
     X509_NAME *subject = X509_get_subject_name(cert);
     BIGNUM *serial = BN_new();
-    int ok = serial && BN_rand(serial, 127, BN_RAND_TOP_ANY, BN_RAND_BOTTOM_ANY) &&
-             BN_to_ASN1_INTEGER(serial, X509_get_serialNumber(cert)) &&
-             X509_set_version(cert, X509_VERSION_3) &&
-             X509_gmtime_adj(X509_getm_notBefore(cert), -DAY_S) &&
-             X509_gmtime_adj(X509_getm_notAfter(cert), 3650 * DAY_S) &&
-             X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, (const unsigned char *)name,
-                                        -1, -1, 0) &&
-             X509_set_issuer_name(cert, X509_get_subject_name(issuer));
+    int ok =
+        serial && BN_rand(serial, 127, BN_RAND_TOP_ANY, BN_RAND_BOTTOM_ANY) &&
+        BN_to_ASN1_INTEGER(serial, X509_get_serialNumber(cert)) &&
+        X509_set_version(cert, X509_VERSION_3) &&
+        X509_gmtime_adj(X509_getm_notBefore(cert), -DAY_S) &&
+        X509_gmtime_adj(X509_getm_notAfter(cert), 3650 * DAY_S) &&
+        X509_NAME_add_entry_by_txt(subject, name ? "CN" : "O", MBSTRING_UTF8,
+                                   (const unsigned char *)(name ? name : "reitos"), -1, -1, 0) &&
+        X509_set_issuer_name(cert, X509_get_subject_name(issuer));
     BN_free(serial);
+    if (!name)
+        return ok && add_extension(cert, issuer, NID_ext_key_usage, "clientAuth");
     if (!host)
         return ok && add_extension(cert, issuer, NID_basic_constraints, "critical,CA:TRUE");
     autofree char *names =
@@ -100,7 +103,9 @@ int link_identity_new(const struct link_identity *authority, const char *name, c
     char why[256];
     ERR_error_string_n(ERR_get_error(), why, sizeof why);
     ERR_clear_error();
-    return ok ? 0 : err_set(e, ERR_INTERNAL, "cannot create a key for %s: %s", name, why);
+    return ok ? 0
+              : err_set(e, ERR_INTERNAL, "cannot create a key for %s: %s", name ? name : "etcd",
+                        why);
 }
 
 #define SECRET "REITOS CLUSTER SECRET"

@@ -14,7 +14,8 @@ void link_identity_free(struct link_identity *i);
 
 /* `authority` NULL: a new one of that name, which signs itself. `host`: address or name under which
  * the node is reached; NULL for an authority. Valid for ten years from a day ago, for clocks
- * differ. */
+ * differ. `name` and `host` NULL: a client certificate without a common name, which etcd's JSON
+ * gateway requires when authentication is enabled. */
 int link_identity_new(const struct link_identity *authority, const char *name, const char *host,
                       struct link_identity *ret, struct err *e) WARN_UNUSED;
 

@@ -18,6 +18,7 @@ fuzz_targets = {
   'relay_head': http,
   'request': sched,
   'run_input': cli,
+  'site_usage': broker,
   'state_image': state,
   'state_tree': state,
   'usage': device,

@@ -30,6 +30,18 @@ def possible():
     return True
 
 
+def add_bridges(net):
+    for kind, subnet in (("c", 98), ("d", 97)):
+        ip("link", "add", f"r{kind}{net}", "type", "bridge")
+        ip("addr", "add", f"10.{subnet}.{net}.1/24", "dev", f"r{kind}{net}")
+        ip("link", "set", f"r{kind}{net}", "up")
+
+
+def remove_bridges(net):
+    for kind in "cd":
+        ip("link", "del", f"r{kind}{net}")
+
+
 class Host:
     """`name`, `url` for clients, `daemon`, and the etcd member beside it."""
 
@@ -103,10 +115,7 @@ class Hosts:
         self.net, self.home = next(numbers) % 250, tempfile.mkdtemp(prefix="reitos-hosts-")
         self.root = f"{self.home}/root"
         os.mkdir(self.root)
-        for kind, net in (("c", 98), ("d", 97)):
-            ip("link", "add", f"r{kind}{self.net}", "type", "bridge")
-            ip("addr", "add", f"10.{net}.{self.net}.1/24", "dev", f"r{kind}{self.net}")
-            ip("link", "set", f"r{kind}{self.net}", "up")
+        add_bridges(self.net)
         self.all = [Host(self.net, i, **options) for i in range(n)]
         subprocess.run([str(BUILD / "reitos"), "cluster", "init", "-d", self.home,
                         *(f"{h.name}={h.address}" for h in self.all)], check=True, capture_output=True)
@@ -125,6 +134,5 @@ class Hosts:
     def close(self):
         for h in self.all:
             h.close()
-        for kind in "cd":
-            ip("link", "del", f"r{kind}{self.net}")
+        remove_bridges(self.net)
         shutil.rmtree(self.home, ignore_errors=True)

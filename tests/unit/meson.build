@@ -46,6 +46,7 @@ unit_tests = {
   'sched_random': sched,
   'shimc': shimc,
   'sim': sim,
+  'site_usage': broker,
   'state_diff': state,
   'state_edit': state,
   'state_image': state,

@@ -85,6 +85,7 @@ static int run_broker(struct cli *c, struct err *e)
                                .socket =
                                    cli_given(c, "socket") ? cli_value(c, "socket") : configured,
                                .data = c->conf.data,
+                               .site = cli_value(c, "site"),
                                .metrics_file = cli_value(c, "metrics-file"),
                                .revoke_after_us = revoke_s * 1000000,
                                .unleased_timeout_us = unleased_s * 1000000};
@@ -98,6 +99,7 @@ static const struct cli_option options[] = {
     {"unleased-timeout", 0, "SECONDS",
      "terminate processes that use a GPU without a lease for this long (default: never)"},
     {"metrics-file", 0, "FILE", "where to write Prometheus metrics (default: DATA/metrics.prom)"},
+    {"site", 0, "DIR", "apply limits across hosts, with the folder written by reitos site join"},
     {"config", 0, "FILE", "configuration file for the options below, in the daemon's format"},
     {"lend-policy", 0, "on-demand|fair-share|las", "queue order"},
     {"lend-half-life", 0, "SECONDS", "fair-share: half-life of past usage"},

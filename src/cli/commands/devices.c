@@ -64,6 +64,24 @@ static char *state_of(const json_t *loan)
                               : xasprintf("%s, held until %.8s UTC", state, until + 11);
 }
 
+static void print_site(const json_t *site)
+{
+    size_t i;
+    json_t *host;
+    json_array_foreach(json_object_get(site, "others"), i, host)
+    {
+        printf("host     %s: ", json_get_str(host, "host", ""));
+        if (json_get_bool(host, "up", 0))
+            printf("%lld of %lld devices free\n", (long long)json_get_int(host, "free", 0),
+                   (long long)json_get_int(host, "devices", 0));
+        else
+            puts("unreachable");
+    }
+    if (json_get_str(site, "reason", NULL))
+        printf("site     usage of other hosts is out of date: %s\n",
+               json_get_str(site, "reason", ""));
+}
+
 static void print_text(struct cli *c, const json_t *answer, const json_t *kernels)
 {
     static const struct cli_column columns[] = {
@@ -86,6 +104,7 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
     if (*json_get_str(answer, "group_limit", ""))
         printf("groups   %s\n", json_get_str(answer, "group_limit", ""));
     json_array_foreach(devices, i, v) print_device(v);
+    print_site(json_object_get(answer, "site"));
     json_array_foreach(json_object_get(answer, "unleased"), i, v)
     {
         printf("unleased %s, pid %lld, on GPU %lld for %.0f s\n", json_get_str(v, "user", ""),

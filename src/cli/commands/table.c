@@ -28,6 +28,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_store,
     &cli_sim,
     &cli_cluster,
+    &cli_site,
     &cli_nodes,
     &cli_move,
     &cli_drain,

@@ -10,6 +10,7 @@ extern const struct cli_command cli_builtin_completion;
 extern const struct cli_command cli_builtin_help;
 extern const struct cli_command cli_builtin_version;
 extern const struct cli_command cli_cluster;
+extern const struct cli_command cli_site;
 extern const struct cli_command cli_devices;
 extern const struct cli_command cli_exec;
 extern const struct cli_command cli_broker;

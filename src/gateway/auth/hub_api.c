@@ -65,6 +65,7 @@ static int call(const char *url, const char *token, const char *type, const char
                                     .body = body,
                                     .body_len = body ? strlen(body) : 0,
                                     .timeout_ms = HUB_TIMEOUT_MS,
+                                    .direct = 1,
                                     .max_body = HUB_ANSWER_MAX};
     struct httpc_response a = {0};
     int rc = httpc_call(&q, &a, e);
