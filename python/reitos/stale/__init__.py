@@ -4,14 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
+REQUEST = "reitos_stale_request"
+
 
 def register(keeper: Any) -> None:
     """Installs the handler of `reitos_stale_request`. The analysis is imported on first use."""
     kernel = keeper.app.kernel
 
-    def handle(stream: Any, ident: Any, request: dict[str, Any]) -> None:
+    async def handle(stream: Any, ident: Any, request: dict[str, Any]) -> None:
         from reitos.stale.service import for_kernel
         reply = for_kernel(keeper).answer(request["content"])
         kernel.session.send(stream, "reitos_stale_reply", reply, request, ident=ident)
 
-    kernel.shell_handlers["reitos_stale_request"] = handle
+    def set_parent(request: dict[str, Any]) -> None:
+        """Keeps the output of background threads with the last cell."""
+        if request.get("header", {}).get("msg_type") != REQUEST:
+            set_output_parent(request)
+
+    set_output_parent, keeper.shell.set_parent = keeper.shell.set_parent, set_parent
+    kernel.shell_handlers[REQUEST] = handle

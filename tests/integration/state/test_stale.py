@@ -111,6 +111,16 @@ def test_modified_file(editor, tmp_path):
     assert tab.run_stale() == [1] and tab.outputs[1] == "new"
 
 
+def test_output_of_threads_stays_with_a_cell(editor, notebook, tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    tab = editor(f"import threading\nthreading.Thread(target=lambda: print(open({str(pipe)!r}).read())).start()")
+    tab.ask()
+    pipe.write_text("late")
+    while (message := notebook.c.recv(60))["header"]["msg_type"] != "stream":
+        pass
+    assert message["parent_header"]["msg_type"] == "execute_request"
+
+
 def test_bad_requests_get_an_error(editor, notebook):
     tab = editor("a = 1")
     notebook.run("%reitos off")
