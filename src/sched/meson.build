@@ -2,3 +2,13 @@ sched_lib = static_library('sched', 'choose.c', 'groups.c', 'need.c', 'place.c',
   'policies/fair_share.c', 'policies/las.c', 'policies/on_demand.c', 'policies/oracle.c', 'policies/replicated.c',
   'policies/reserve.c', dependencies: [base, cc.find_library('m')])
 sched = declare_dependency(link_with: sched_lib, dependencies: base)
+
+# For other programs; see docs/scheduler-library.md.
+sched_map = meson.current_source_dir() / 'sched.map'
+libreitos_sched = shared_library('reitos-sched', link_whole: sched_lib,
+  dependencies: [base, cc.find_library('m')], version: meson.project_version(), install: true,
+  link_depends: sched_map, link_args: ['-Wl,--version-script=' + sched_map, '-Wl,--as-needed'])
+install_headers('sched.h', 'policy.h', 'need.h', subdir: 'reitos/sched')
+install_headers('../base/list.h', subdir: 'reitos/base')
+import('pkgconfig').generate(libreitos_sched, name: 'reitos-sched', subdirs: 'reitos',
+  description: 'A deterministic scheduler for GPUs, cores and memory')
