@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness dashboard servers state sim live cluster crowd"
+names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python
@@ -14,6 +14,11 @@ for name in $names; do
     servers) name=bench ;;
     gpu_sharing | large_model) scripts/testenv.sh ml tests/ml-requirements.txt ;;
     dashboard) scripts/setup.sh check && scripts/npm.sh tests/e2e ;;
+    les)
+        scripts/les.sh
+        build/venv/bin/python tests/bench/les.py "$@" || status=1
+        continue
+        ;;
     state)
         [ -d build/peers ] || $python -m pip install -q --disable-pip-version-check --no-deps \
             --target build/peers -r tests/bench/requirements-peers.txt

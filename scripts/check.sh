@@ -90,6 +90,8 @@ stage_setup() {
     scripts/testenv.sh ml tests/ml-requirements.txt
     scripts/testenv.sh hub tests/hub-requirements.txt
     tests/doubles/build.sh
+    scripts/les.sh
+    scripts/testenv.sh les tests/les-requirements.txt
     scripts/npm.sh tests/e2e
     scripts/npm.sh scripts/lint/typescript
     scripts/web.sh --types

@@ -46,6 +46,9 @@ def check_c(path: Path) -> str:
         flags.append(f"-I{Path('build/doubles').resolve()}")
         for site in Path("build/venv-ml").resolve().glob("lib/python3*/site-packages"):
             flags += [f"-isystem{site}/nvidia/cu13/include", f"-idirafter{site}/triton/backends/nvidia/include"]
+    if path.is_relative_to("workloads/les") or path.match("fuzz_les_*"):  # a separate Meson project
+        flags.append(f"-I{Path('workloads/les/src').resolve()}")
+        flags += subprocess.check_output(["pkg-config", "--cflags", "ompi-c"], text=True).split()
     options = []
     if is_test(path):
         # The analyzer does not know that a failed cmocka assertion ends the test.

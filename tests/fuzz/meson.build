@@ -30,3 +30,13 @@ foreach name, deps : fuzz_targets
   executable('fuzz_' + name, 'fuzz_' + name + '.c', dependencies: deps,
     c_args: ['-Wno-conversion'], link_args: ['-fsanitize=fuzzer'])
 endforeach
+
+les_source = '../../workloads/les/src'
+les_parsers = []
+foreach name : ['cli/arguments', 'model/config', 'model/case', 'model/thermo', 'cases/bomex',
+    'cases/density_current', 'cases/isentropic_vortex', 'cases/mountain_wave', 'cases/rising_bubble',
+    'cases/taylor_green']
+  les_parsers += les_source / name + '.c'
+endforeach
+executable('fuzz_les_options', 'fuzz_les_options.c', les_parsers, include_directories: les_source,
+  dependencies: [base, cc.find_library('m')], link_args: ['-fsanitize=fuzzer'])

@@ -1,0 +1,57 @@
+"""ctypes declarations for src/solver/les.h."""
+
+import ctypes
+from ctypes import POINTER, c_char, c_char_p, c_double, c_int, c_int64, c_void_p
+from itertools import count, takewhile
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+
+class Error(ctypes.Structure):
+    _fields_ = [("code", c_int), ("message", c_char * 1024)]
+
+
+class Info(ctypes.Structure):
+    _fields_ = [("step", c_int64), ("dt", c_double), ("duration", c_double), ("dim", c_int), ("elements", c_int),
+                ("nodes", c_int), ("variables", c_int), ("lines", c_int * 3), ("kernels", c_char_p)]
+
+
+class Quantity(ctypes.Structure):
+    _fields_ = [("name", c_char_p), ("units", c_char_p), ("description", c_char_p)]
+
+
+def load_library() -> ctypes.CDLL:
+    try:
+        loaded = ctypes.CDLL(str(Path(__file__).with_name("libreitos-les.so").resolve()))
+    except OSError as error:
+        raise ImportError(f"cannot load the solver; run `make les` ({error})") from error
+    doubles = np.ctypeslib.ndpointer(np.float64, flags="C_CONTIGUOUS")
+    signatures: dict[str, tuple[Any, list[Any]]] = {
+        "les_create": (c_int, [c_char_p, POINTER(c_char_p), c_void_p, POINTER(c_void_p), POINTER(Error)]),
+        "les_free": (None, [c_void_p]),
+        "les_info": (POINTER(Info), [c_void_p]),
+        "les_step_at": (c_int64, [c_void_p, c_double]),
+        "les_advance": (c_int, [c_void_p, c_int64, POINTER(Error)]),
+        "les_get_state": (None, [c_void_p, doubles]),
+        "les_set_state": (c_int, [c_void_p, doubles, c_int64, POINTER(Error)]),
+        "les_get_coordinates": (None, [c_void_p, c_int, doubles]),
+        "les_get_field": (None, [c_void_p, c_int, doubles]),
+        "les_get_diagnostics": (None, [c_void_p, doubles]),
+    }
+    for name, (result, arguments) in signatures.items():
+        function = getattr(loaded, name)
+        function.restype, function.argtypes = result, arguments
+    return loaded
+
+
+def read_names(symbol: str) -> tuple[str, ...]:
+    table = ctypes.pointer(Quantity.in_dll(library, symbol))
+    return tuple(name.decode() for name in takewhile(bool, (table[i].name for i in count())))
+
+
+library = load_library()
+SINGLE_PROCESS = ctypes.addressof(c_int.in_dll(library, "les_single_process"))
+FIELDS = read_names("les_fields")
+DIAGNOSTICS = read_names("les_diagnostics")

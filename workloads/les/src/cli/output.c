@@ -1,0 +1,188 @@
+/* The classic format appends records without rewriting an index, so a killed run leaves a readable
+ * file. Records written after the last checkpoint stay valid, because the solver is deterministic.
+ */
+#include "cli/output.h"
+
+#include <netcdf.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "cli/files.h"
+
+#define TEMPORARY OUTPUT_FILE ".tmp"
+
+static const struct les_quantity axes[] = {
+    {"x", "m", "distance along x"},
+    {"y", "m", "distance along y"},
+    {"z", "m", "terrain-following height"},
+};
+
+static void keep_error(struct output *o, int status)
+{
+    if (o->status == NC_NOERR)
+        o->status = status;
+}
+
+static int report_error(const struct output *o, struct err *e)
+{
+    if (o->status == NC_NOERR)
+        return 0;
+    return err_set(e, ERR_IO, "cannot write %s/" OUTPUT_FILE ": %s", o->folder,
+                   nc_strerror(o->status));
+}
+
+static bool has_field(const struct output *o, int field)
+{
+    const struct les_config *config = les_config(o->les);
+    if (field == FIELD_TOTAL_WATER || field == FIELD_CONDENSATE)
+        return config->moist;
+    if (field == FIELD_HEIGHT)
+        return config->mountain_height > 0;
+    return field != FIELD_V || config->dim == 3;
+}
+
+static void put_attribute(struct output *o, int variable, const char *name, const char *text)
+{
+    keep_error(o, nc_put_att_text(o->file, variable, name, strlen(text), text));
+}
+
+static int define_variable(struct output *o, const struct les_quantity *q, int rank,
+                           const int *dimensions)
+{
+    int id = 0;
+    keep_error(o, nc_def_var(o->file, q->name, NC_DOUBLE, rank, dimensions, &id));
+    put_attribute(o, id, "units", q->units);
+    put_attribute(o, id, "long_name", q->description);
+    return id;
+}
+
+static int find_variable(struct output *o, const char *name)
+{
+    int id = -1;
+    keep_error(o, nc_inq_varid(o->file, name, &id));
+    return id;
+}
+
+static int create_file(struct output *o, struct err *e)
+{
+    const struct les_info *info = les_info(o->les);
+    char path[PATH_MAX];
+    int dim = info->dim, dimensions[4] = {0}, coordinates[3];
+    keep_error(o, nc_create(path_join(path, o->folder, TEMPORARY), NC_64BIT_OFFSET, &o->file));
+    if (o->status != NC_NOERR)
+        return report_error(o, e);
+    put_attribute(o, NC_GLOBAL, "source", "reitos-les");
+    put_attribute(o, NC_GLOBAL, "configuration", o->configuration);
+    keep_error(o, nc_def_dim(o->file, "time", NC_UNLIMITED, &dimensions[0]));
+    for (int d = 0; d < dim; d++) {
+        const struct les_quantity *axis = &axes[d == dim - 1 ? 2 : d];
+        keep_error(o, nc_def_dim(o->file, axis->name, info->lines[d], &dimensions[dim - d]));
+        coordinates[d] = define_variable(o, axis, 1, &dimensions[dim - d]);
+    }
+    for (int i = 0; i < LES_FIELDS; i++)
+        if (has_field(o, i))
+            define_variable(o, &les_fields[i], dim + 1, dimensions);
+    for (int i = 0; i < LES_DIAGNOSTICS; i++)
+        define_variable(o, &les_diagnostics[i], 1, dimensions);
+    define_variable(o, &(struct les_quantity){"time", "s", "simulated time"}, 1, dimensions);
+    keep_error(o, nc_enddef(o->file));
+    for (int d = 0; d < dim; d++) {
+        les_get_coordinates(o->les, d, o->scratch);
+        keep_error(o, nc_put_var_double(o->file, coordinates[d], o->scratch));
+    }
+    keep_error(o, nc_close(o->file));
+    return o->status != NC_NOERR ? report_error(o, e)
+                                 : path_publish(o->folder, TEMPORARY, OUTPUT_FILE, e);
+}
+
+/* Time is written last, so a record without it is incomplete and will be overwritten. */
+static void find_last_record(struct output *o)
+{
+    int dimension = 0;
+    keep_error(o, nc_inq_unlimdim(o->file, &dimension));
+    keep_error(o, nc_inq_dimlen(o->file, dimension, &o->records));
+    for (; o->records > 0 && o->status == NC_NOERR; o->records--) {
+        double time = 0;
+        size_t last = o->records - 1;
+        keep_error(o, nc_get_var1_double(o->file, find_variable(o, "time"), &last, &time));
+        if (time != NC_FILL_DOUBLE && (time > 0 || last == 0)) {
+            o->last_step = les_step_at(o->les, time);
+            return;
+        }
+    }
+}
+
+static int open_file(struct output *o, struct err *e)
+{
+    char path[PATH_MAX], saved[LES_CONFIG_TEXT] = "";
+    size_t length = 0;
+    if (access(path_join(path, o->folder, OUTPUT_FILE), F_OK) < 0 && create_file(o, e) < 0)
+        return e->code;
+    int status = nc_open(path, NC_WRITE, &o->file);
+    o->is_open = status == NC_NOERR;
+    if (o->is_open)
+        status = nc_inq_attlen(o->file, NC_GLOBAL, "configuration", &length);
+    if (status == NC_NOERR && length < sizeof saved)
+        status = nc_get_att_text(o->file, NC_GLOBAL, "configuration", saved);
+    if (status != NC_NOERR)
+        return err_set(e, ERR_IO, "cannot append to %s: %s; move it away to start a new file", path,
+                       nc_strerror(status));
+    if (les_config_compare(saved, o->configuration, e) < 0)
+        return err_wrap(e, "cannot append to %s", path);
+    find_last_record(o);
+    return report_error(o, e);
+}
+
+int output_open(struct output *o, struct err *e)
+{
+    o->last_step = -1;
+    int r = o->comm->rank == 0 ? open_file(o, e) : 0;
+    o->comm->broadcast(&o->last_step, sizeof o->last_step, 0);
+    return les_comm_agree(o->comm, r, e);
+}
+
+/* NetCDF ignores the spatial counts for variables that have only a time dimension. */
+static void put_record(struct output *o, const char *name, const double *values)
+{
+    const struct les_info *info = les_info(o->les);
+    size_t start[4] = {o->records}, count[4] = {1};
+    for (int d = 0; d < info->dim; d++)
+        count[info->dim - d] = info->lines[d];
+    if (o->is_open && o->status == NC_NOERR)
+        keep_error(o, nc_put_vara_double(o->file, find_variable(o, name), start, count, values));
+}
+
+static int flush_file(struct output *o, struct err *e)
+{
+    char path[PATH_MAX];
+    keep_error(o, nc_sync(o->file));
+    return o->status != NC_NOERR ? report_error(o, e)
+                                 : path_sync(path_join(path, o->folder, OUTPUT_FILE), e);
+}
+
+int output_append(struct output *o, struct err *e)
+{
+    const struct les_info *info = les_info(o->les);
+    if (info->step <= o->last_step)
+        return 0;
+    for (int i = 0; i < LES_FIELDS; i++) {
+        if (has_field(o, i)) {
+            les_get_field(o->les, i, o->scratch);
+            put_record(o, les_fields[i].name, o->scratch);
+        }
+    }
+    double values[LES_DIAGNOSTICS], time = (double)info->step * info->dt;
+    les_get_diagnostics(o->les, values);
+    for (int i = 0; i < LES_DIAGNOSTICS; i++)
+        put_record(o, les_diagnostics[i].name, &values[i]);
+    put_record(o, "time", &time);
+    o->records++;
+    o->last_step = info->step;
+    return les_comm_agree(o->comm, o->is_open ? flush_file(o, e) : 0, e);
+}
+
+void output_close(struct output *o)
+{
+    if (o->is_open)
+        nc_close(o->file); /* output_append() has flushed all data and reported any error */
+}

@@ -1,0 +1,196 @@
+/* First pass: gradients (Bassi-Rebay 1), sources and the volume part of the flux divergence.
+ *
+ * Over terrain with stretch G and slope s, the equations in grid coordinates are
+ * G dQ/dt + d(G Fx)/dx + d(G Fy)/dy + d(Fz - s Fx)/dz = G S, and the tendency holds G dQ/dt. */
+#ifndef LES_KERNELS_VOLUME_H
+#define LES_KERNELS_VOLUME_H
+
+#include "kernels/closure.h"
+#include "kernels/neighbor.h"
+#include "kernels/riemann.h"
+
+INLINE void differentiate_line(const struct les_derivative *d, const vec in[POINTS],
+                               vec out[POINTS])
+{
+    vec sum0 = in[0] + in[4], sum1 = in[1] + in[3], diff0 = in[0] - in[4], diff1 = in[1] - in[3];
+    UNROLLED (i, 2) {
+        vec even = d->even[i][0] * sum0 + d->even[i][1] * sum1 + d->even[i][2] * in[2];
+        vec odd = d->odd[i][0] * diff0 + d->odd[i][1] * diff1;
+        out[i] = odd + even;
+        out[DEGREE - i] = odd - even;
+    }
+    out[2] = d->odd[2][0] * diff0 + d->odd[2][1] * diff1;
+}
+
+INLINE void compute_gradients(const struct les_storage *s, int block, int axis,
+                              vec gradient[NODES][DIM][SPECIFICS])
+{
+    const struct les_derivative derivative = s->derivative[axis];
+    const struct flow *flow = block_flow(s, block);
+    const struct les_neighbors *across = &s->neighbors[block * FACES + 2 * axis];
+    bool stratified = s->config->closure != CLOSURE_NONE && s->config->problem->gravity > 0;
+    int stride = les_stride(axis), count = axis == UP && stratified ? SPECIFICS : STATIC_ENERGY;
+    for (int line = 0; line < FACE_NODES; line++) {
+        int first = les_face_node(2 * axis, line);
+        struct flow scratch[2];
+        const struct flow *low = flow_across(s, block, axis, 0, first, &scratch[0]);
+        const struct flow *high =
+            flow_across(s, block, axis, 1, first + DEGREE * stride, &scratch[1]);
+        UNROLLED (side, 2) /* the next block's neighbors usually follow this block's */
+            if (across[side].block >= 0)
+                prefetch_fields((side ? high : low)[NODES].specific, SPECIFICS);
+        for (int k = 0; k < count; k++) {
+            vec in[POINTS], out[POINTS];
+            UNROLLED (i, POINTS)
+                in[i] = flow[first + i * stride].specific[k];
+            differentiate_line(&derivative, in, out);
+            out[0] -= 0.5 * derivative.lift * (in[0] + low->specific[k]);
+            out[DEGREE] += 0.5 * derivative.lift * (in[DEGREE] + high->specific[k]);
+            UNROLLED (i, POINTS)
+                gradient[first + i * stride][axis][k] = out[i];
+        }
+    }
+    if (axis != UP || !s->metric.data)
+        return;
+    /* The vertical axis comes last, so both derivatives of the chain rule are available. */
+    for (int node = 0; node < NODES; node++) {
+        const vec *metric = node_metric(s, block, node);
+        for (int k = 0; k < count; k++)
+            gradient[node][UP][k] /= metric[METRIC_STRETCH];
+        for (int k = 0; k < STATIC_ENERGY; k++)
+            gradient[node][0][k] -= metric[METRIC_SLOPE] * gradient[node][UP][k];
+    }
+}
+
+INLINE void transform_flux(const vec *metric, vec flux[DIM][VARIABLES])
+{
+    UNROLLED (v, VARIABLES) {
+        flux[UP][v] -= metric[METRIC_SLOPE] * flux[0][v];
+        UNROLLED (d, UP)
+            flux[d][v] *= metric[METRIC_STRETCH];
+    }
+}
+
+/* Also publishes the values on the faces, for the second pass. */
+INLINE void compute_diffusion(const struct les_storage *s, int block,
+                              vec gradient[NODES][DIM][SPECIFICS], vec flux[NODES][DIM][VARIABLES])
+{
+    UNROLLED (axis, DIM)
+        compute_gradients(s, block, axis, gradient);
+    for (int node = 0; node < NODES; node++) {
+        prefetch_fields(node_fields(&s->tendency, VARIABLES, block, node), VARIABLES);
+        prefetch_fields(node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node), HYDRO_FIELDS);
+        prefetch_fields(face_fields(&s->diffusion, block, 0, node), VARIABLES);
+        diffusive_flux(s, &block_flow(s, block)[node], gradient[node], flux[node]);
+        if (s->metric.data)
+            transform_flux(node_metric(s, block, node), flux[node]);
+    }
+    UNROLLED (face, FACES)
+        for (int i = 0; i < FACE_NODES; i++)
+            UNROLLED (v, VARIABLES)
+                face_fields(&s->diffusion, block, face, i)[v] =
+                    flux[les_face_node(face, i)][face / 2][v];
+}
+
+INLINE void add_forcing(const struct les_storage *s, const vec *forcing, const struct flow *f,
+                        const vec *vertical_gradient, vec source[VARIABLES])
+{
+    vec density = f->state[DENSITY];
+    UNROLLED (d, DIM) {
+        vec excess = d == 0 ? f->specific[0] - forcing[FORCE_WIND] : f->specific[d];
+        vec drag = forcing[FORCE_SPONGE] * density * excess;
+        source[MOMENTUM + d] -= drag;
+        source[ENERGY] -= drag * f->specific[d];
+    }
+    if (DIM == 3) {
+        vec rotation = s->config->problem->coriolis * density;
+        source[MOMENTUM] += rotation * f->specific[1];
+        source[MOMENTUM + 1] -= rotation * (f->specific[0] - forcing[FORCE_GEOSTROPHIC]);
+    }
+    UNROLLED (k, 1 + MOIST) { /* energy, then water */
+        source[ENERGY + k] += density * forcing[FORCE_HEATING + k];
+        if (s->diffusion.data)
+            source[ENERGY + k] -=
+                density * forcing[FORCE_SUBSIDENCE] * vertical_gradient[ENTHALPY + k];
+    }
+}
+
+INLINE void start_tendency(const struct les_storage *s, int block, double decay,
+                           vec gradient[NODES][DIM][SPECIFICS])
+{
+    double gravity = s->config->problem->gravity;
+    for (int node = 0; node < NODES; node++) {
+        const struct flow *f = &block_flow(s, block)[node];
+        const vec *hydrostatic = node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node);
+        vec *tendency = node_fields(&s->tendency, VARIABLES, block, node), source[VARIABLES] = {0};
+        source[MOMENTUM + UP] = gravity * (hydrostatic[HYDRO_DENSITY] - f->state[DENSITY]);
+        if (s->forcing.data)
+            add_forcing(s, node_fields(&s->forcing, FORCE_FIELDS, block, node), f,
+                        gradient[node][UP], source);
+        if (s->metric.data)
+            UNROLLED (v, VARIABLES)
+                source[v] *= node_metric(s, block, node)[METRIC_STRETCH];
+        /* Multiplying by zero would carry the sign of the previous step's register into this step,
+         * and checkpoints do not store it. */
+        if (decay != 0)
+            UNROLLED (v, VARIABLES)
+                source[v] += decay * tendency[v];
+        UNROLLED (v, VARIABLES)
+            tendency[v] = source[v];
+    }
+}
+
+INLINE void add_inviscid_flux(const struct les_storage *s, int block,
+                              vec flux[NODES][DIM][VARIABLES])
+{
+    for (int node = 0; node < NODES; node++) {
+        prefetch_fields(block_flow(s, block + 1)[node].state, FLOW_FIELDS);
+        vec total[DIM][VARIABLES];
+        UNROLLED (d, DIM) {
+            euler_flux(&block_flow(s, block)[node], d, total[d]);
+            total[d][MOMENTUM + d] -=
+                node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node)[HYDRO_PRESSURE];
+        }
+        if (s->metric.data)
+            transform_flux(node_metric(s, block, node), total);
+        if (s->diffusion.data)
+            UNROLLED (d, DIM)
+                UNROLLED (v, VARIABLES)
+                    total[d][v] += flux[node][d][v];
+        UNROLLED (d, DIM)
+            UNROLLED (v, VARIABLES)
+                flux[node][d][v] = total[d][v];
+    }
+}
+
+INLINE void subtract_divergence(const struct les_storage *s, int block, int axis,
+                                vec flux[NODES][DIM][VARIABLES])
+{
+    const struct les_derivative derivative = s->derivative[axis];
+    int stride = les_stride(axis);
+    for (int line = 0; line < FACE_NODES; line++) {
+        int first = les_face_node(2 * axis, line);
+        vec *tendency = node_fields(&s->tendency, VARIABLES, block, first);
+        for (int v = 0; v < VARIABLES; v++) {
+            vec in[POINTS], out[POINTS];
+            UNROLLED (i, POINTS)
+                in[i] = flux[first + i * stride][axis][v];
+            differentiate_line(&derivative, in, out);
+            UNROLLED (i, POINTS)
+                tendency[i * stride * VARIABLES + v] -= out[i];
+        }
+    }
+}
+
+static inline void integrate_volume(const struct les_storage *s, int block, double decay)
+{
+    vec gradient[NODES][DIM][SPECIFICS], flux[NODES][DIM][VARIABLES];
+    if (s->diffusion.data)
+        compute_diffusion(s, block, gradient, flux);
+    start_tendency(s, block, decay, gradient);
+    add_inviscid_flux(s, block, flux);
+    UNROLLED (axis, DIM)
+        subtract_divergence(s, block, axis, flux);
+}
+
+#endif
