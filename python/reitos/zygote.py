@@ -513,6 +513,7 @@ def fill_pools():
             os.close(saved)
         f.seek(0)
         rows = [line.split() for line in f.read().decode("ascii", "replace").splitlines()]
+    tempfile.tempdir = None  # cached by now, but each kernel may have its own TMPDIR
     filling = []
     for row in rows:  # class, size, pools, blocks in use, free blocks
         if len(row) == 5 and all(word.isdigit() for word in row):
