@@ -478,7 +478,7 @@ static int serve(struct daemon *d, struct err *e)
                         .started_us = sys.wall_us(),
                         .last_activity_us = sys.wall_us()};
     list_init(&d->gw.session_starts);
-    port_proxy_export_url(&d->gw);
+    port_proxy_set_environment(&d->gw);
     if ((rc = served_root_open(&d->conf, &d->gw.root, e)) < 0 || (rc = lock_data(d, e)) < 0 ||
         (rc = start_modules(d, e)) < 0)
         return rc;

@@ -42,18 +42,19 @@ class Accounts:
     """`folder` is a temporary folder that every account can enter; homes are `folder`/home/NAME, with mode 0700.
 
     Prefix a command with `as_root` or `as_user(name)` to run it where the accounts exist; it starts in `folder`.
-    `groups` maps further group names to their members.
+    `groups` maps further group names to their members. With `password`, PAM accepts logins.
     """
 
-    def __init__(self, *names, groups=None):
+    def __init__(self, *names, groups=None, password=None):
         self.folder = Path(tempfile.mkdtemp(prefix="reitos-users-", dir="/tmp"))
         self.folder.chmod(0o755)
         self.uids = {name: unused_uid() for name in names}
+        digest = subprocess.check_output(["openssl", "passwd", "-6", password], text=True).strip() if password else "x"
         entries = {"passwd": "", "group": ""}
         for name, uid in self.uids.items():
             self.home(name).mkdir(0o700, parents=True)
             os.chown(self.home(name), uid, uid)
-            entries["passwd"] += f"{name}:x:{uid}:{uid}::{self.home(name)}:/bin/sh\n"
+            entries["passwd"] += f"{name}:{digest}:{uid}:{uid}::{self.home(name)}:/bin/sh\n"
             entries["group"] += f"{name}:x:{uid}:\n"
         for name, members in (groups or {}).items():
             entries["group"] += f"{name}:x:{unused_uid()}:{','.join(members)}\n"

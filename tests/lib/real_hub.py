@@ -18,8 +18,6 @@ c.JupyterHub.bind_url = "{url}"
 c.JupyterHub.hub_bind_url = "http://127.0.0.1:{hub_port}"
 c.JupyterHub.ssl_cert = c.JupyterHub.ssl_key = c.JupyterHub.subdomain_host = ""
 c.ConfigurableHTTPProxy.api_url = "http://127.0.0.1:{proxy_port}"
-c.JupyterHub.authenticator_class = "dummy"
-c.DummyAuthenticator.password = "pass"
 c.JupyterHub.log_level = 10
 c.JupyterHub.services = [{{"name": "operator", "api_token": "{token}"}},
                          {{"name": "stranger", "api_token": "not-{token}"}}]

@@ -2,17 +2,23 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "http/relay.h"
 #include "http/urltext.h"
 
-void port_proxy_export_url(const struct gw *gw)
+void port_proxy_set_environment(const struct gw *gw)
 {
     autofree char *url = xasprintf("%sproxy/%%PORT%%/", gw->base_url);
     if (gw->conf->port_proxy)
         sys_default_env("TENSORBOARD_PROXY_URL", url);
+    /* %tensorboard searches PATH, and a spawner does not activate the Python environment. */
+    autofree char *bin = xasprintf("%s/bin", gw->prefix);
+    autofree char *program = xasprintf("%s/tensorboard", bin);
+    if (access(program, X_OK) == 0)
+        sys_add_to_path(bin);
 }
 
 /* 0 unless `text` is a port number. */

@@ -4,8 +4,8 @@
 
 #include "gateway/core/gw.h"
 
-/* Tells kernels about the proxy through the environment. Call it before any thread starts. */
-void port_proxy_export_url(const struct gw *gw);
+/* Sets the variables that %tensorboard needs in kernels. Call it before any thread starts. */
+void port_proxy_set_environment(const struct gw *gw);
 
 extern const struct route port_proxy_routes[];
 

@@ -16,6 +16,8 @@ from real_hub import Hub, documented_config
 from waiting import wait_until
 
 CONFIG = """
+c.JupyterHub.authenticator_class = "dummy"
+c.DummyAuthenticator.password = "pass"
 c.JupyterHub.spawner_class = "simple"
 c.SimpleLocalProcessSpawner.home_dir_template = "{folder}/home/{{username}}"
 c.JupyterHub.allow_named_servers = True
@@ -23,7 +25,7 @@ c.Spawner.notebook_dir = "~/work"
 c.Spawner.default_url = "/lab/tree/welcome.txt"
 c.Spawner.args = ["--spares=0", "--no-zygote"]
 c.Spawner.environment = {{"LD_PRELOAD": lambda spawner: "{library}" if spawner.user.name == "idle" else "",
-                         "CLOCK_SHIFT": "{folder}/clock", "CLOCK_SHIFT_ALL": "1"}}
+                         "CLOCK_SHIFT": "{folder}/clock", "CLOCK_SHIFT_ALL": "1", "REITOS_BROKER": "none"}}
 """
 
 

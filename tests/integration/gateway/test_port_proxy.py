@@ -1,9 +1,10 @@
-"""/proxy/PORT/, with the test itself as the application. tests/e2e/tensorboard.test.mjs runs a real one."""
+"""/proxy/PORT/, with TensorBoard and with the test itself as the application."""
 
 import contextlib
 import http.client
 import os
 import random
+import re
 import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +13,9 @@ import pytest
 import requests
 import websocket
 from accounts import needs_root, unused_uid
-from daemon import Daemon, free_port
+from cuda_double import ML_PYTHON
+from daemon import REPO, Daemon, free_port
+from jupyter_ws import Server
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 UPGRADE = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13",
@@ -74,6 +77,24 @@ def get(daemon, path):
 def app(daemon):
     with contextlib.ExitStack() as stack:
         yield Application(daemon, stack)
+
+
+def test_tensorboard_magic(daemon_factory, tmp_path):
+    """The environment is not on PATH, and the kernel must find TensorBoard's address in its own TMPDIR."""
+    daemon = daemon_factory(python=ML_PYTHON, base_url="/base/", spares=0, preload="")
+    server = Server(daemon.url, daemon.token)
+    with contextlib.closing(server.connect(server.start_kernel(env={"TMPDIR": str(tmp_path)}))) as kernel:
+        result = kernel.execute("%load_ext tensorboard\n%tensorboard --logdir runs --port 0", timeout=120)
+    frame = re.search(r'"/base/(proxy/\d+/)"', str(result.messages))
+    assert frame, result.messages
+    assert "<title>TensorBoard" in get(daemon, frame[1]).text
+    assert get(daemon, frame[1] + "data/environment").json()["data_location"] == "runs"
+
+
+@pytest.mark.extended
+@pytest.mark.serial
+def test_tensorboard_in_chromium():
+    subprocess.run(["node", "--test", REPO / "tests/e2e/tensorboard.extended.mjs"], check=True)
 
 
 def test_request_arrives_unchanged_but_without_credentials(app, daemon):
