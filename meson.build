@@ -32,6 +32,7 @@ py = import('python').find_installation('/usr/bin/python3')
 
 # One static library per layer; a layer links only itself and the rows above it.
 subdir('src/gate')
+subdir('src/audit')
 subdir('src/base')
 subdir('src/store')
 subdir('src/state')
@@ -62,6 +63,9 @@ executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
 shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden',
   override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: 'lib/reitos')
+shared_library('reitos-audit', audit_sources, include_directories: src, c_args: '-fno-sanitize=all',
+  link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
+  override_options: ['b_sanitize=none'], install: true, install_dir: 'lib/reitos')
 reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true)
 subdir('python/reitos')
 subdir('docs')

@@ -13,6 +13,7 @@ GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/
 # folder or main program in src/ -> folders that it may include
 ALLOWED = {
     "gate": "",  # loaded into users' processes: libc only
+    "audit": "",  # likewise
     "base": "",
     "store": "base",
     "state": "base store",
@@ -42,7 +43,7 @@ ALLOWED = {
     "daemon": f"base store wire device history node {GATEWAY} cluster",
     "sim": "base device sched",
     "cli/core": "base wire device journal shimc",
-    "cli/runner": "base wire history cli/core",
+    "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
                     "broker cli/core cli/runner cli/proxy",

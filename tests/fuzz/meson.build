@@ -16,6 +16,7 @@ fuzz_targets = {
   'login': gateway,
   'pack': store,
   'relay_head': http,
+  'program': audit_program,
   'request': sched,
   'run_input': cli,
   'site_usage': broker,

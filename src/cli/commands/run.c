@@ -1,4 +1,4 @@
-/* reitos run: a notebook from top to bottom, without a page. */
+/* reitos run and reitos repeat: a notebook from top to bottom, without a page. */
 #include <errno.h>
 #include <fnmatch.h>
 #include <limits.h>
@@ -18,6 +18,7 @@
 #include "cli/runner/nbresume.h"
 #include "cli/runner/nbrun.h"
 #include "cli/runner/params.h"
+#include "cli/runner/repeat.h"
 #include "cli/runner/resume_log.h"
 #include "cli/runner/run_io.h"
 #include "wire/nb.h"
@@ -29,7 +30,8 @@ struct run {
     uv_signal_t signals[2];
     struct kern *kern;
     struct nbrun *nbrun;
-    struct keep *keep; /* NULL: no state is kept */
+    struct keep *keep;     /* NULL: no state is kept */
+    struct repeat *repeat; /* NULL for reitos run */
     json_t *notebook;
     char *in, *out, *folder;
     int code;
@@ -299,6 +301,12 @@ static void watch_signals(struct run *r)
     }
 }
 
+static const char *choose_kernelspec(const struct run *r, const struct cli *c)
+{
+    const char *spec = cli_value(c, "kernel");
+    return spec ? spec : nbprep_kernel(r->notebook);
+}
+
 static int start_kernel(struct run *r, const struct cli *c, struct err *e)
 {
     static const struct kern_ops ops = {on_up, on_message, on_ended, NULL};
@@ -308,11 +316,18 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
     if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
         json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
     struct kern_conf kc = {.id = r->keep ? keep_kernel(r->keep) : NULL,
-                           .spec = spec ? spec : nbprep_kernel(r->notebook),
+                           .spec = choose_kernelspec(r, c),
                            .cwd = r->folder,
                            .annotation = annotation,
                            .env = env,
                            .needs_python = r->has_params || r->keep};
+    if (r->repeat) { /* a zygote has imported libraries where no audit could observe them */
+        static char *const args[] = {"--HistoryManager.hist_file=:memory:"};
+        repeat_prepare_kernel(r->repeat, env);
+        kc.needs_python = kc.no_zygote = 1;
+        kc.args = args;
+        kc.nargs = COUNTOF(args);
+    }
     int rc = kern_open(&r->loop, c, &kc, &ops, r, &r->kern, e);
     if (rc != ERR_NOT_FOUND)
         return rc;
@@ -329,6 +344,7 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
                             .allow_errors = cli_given(c, "allow-errors"),
                             .log_output = cli_given(c, "log-output"),
                             .hide_progress = cli_given(c, "no-progress-bar"),
+                            .repeat = r->repeat,
                             .send = on_send,
                             .interrupt = on_interrupt,
                             .done = on_done,
@@ -338,7 +354,7 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
         return rc;
     autofree char *restore = NULL;
     uv_loop_init(&r->loop);
-    if (cli_given(c, "resume"))
+    if (cli_given(c, "resume") && !r->repeat)
         rc = resume(r, c, &nc, &restore, e);
     else
         keep_tidy(c);
@@ -354,28 +370,89 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
         uv_run(&r->loop, UV_RUN_DEFAULT);
         rc = r->code;
     }
-    kern_close(r->kern);
+    kern_close(STEAL(r->kern));
     r->nbrun = nbrun_free(r->nbrun);
     keep_close(r->keep);
     loop_fini(&r->loop);
     return rc;
 }
 
-static int run_run(struct cli *c, struct err *e)
+static int repeat_notebook(struct run *r, const struct cli *c, struct err *e)
+{
+    autojson json_t *env = kern_environ();
+    autofree char *out = run_io_is_stream(r->out) ? xstrdup("") : absolute_path(r->out, e);
+    struct kern_conf kernel = {
+        .spec = choose_kernelspec(r, c), .cwd = r->folder, .env = env, .needs_python = 1};
+    int64_t timeout_s;
+    if (!out)
+        return ERR_NOT_FOUND;
+    int rc = cli_number(c, "timeout", 0, &timeout_s, e);
+    if (rc < 0 || (rc = repeat_open(c, r->notebook, r->in, out, r->folder, &r->repeat, e)) < 0)
+        return rc;
+    if (cli_given(c, "plan"))
+        return repeat_print_plan(r->repeat, c, &kernel, e);
+    rc = repeat_reuse_all(r->repeat, c, &kernel, e);
+    if (rc > 0) {
+        nbrun_clear_skipped(r->notebook);
+        rc = write_prepared(r, e);
+    } else if (rc == 0) {
+        do /* the kernel bounds the restarts: the last one disables reuse */
+            rc = run_notebook(r, c, e);
+        while (rc == 1 && repeat_needs_restart(r->repeat));
+    }
+    if (rc >= 0)
+        repeat_print_summary(r->repeat);
+    return rc;
+}
+
+static int run_command(struct cli *c,
+                       int (*execute)(struct run *, const struct cli *, struct err *),
+                       struct err *e)
 {
     struct run r = {0};
     int rc = prepare(&r, c, e);
     if (rc >= 0)
-        rc = cli_given(c, "prepare-only") ? write_prepared(&r, e) : run_notebook(&r, c, e);
-    if (rc >= 0)
+        rc = cli_given(c, "prepare-only") ? write_prepared(&r, e) : execute(&r, c, e);
+    if (rc >= 0 && !cli_given(c, "plan"))
         fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped",
                 strcmp(r.out, "-") ? r.out : "standard output");
+    repeat_free(r.repeat);
     json_decref(r.notebook);
     free(r.in);
     free(r.out);
     free(r.folder);
     return rc;
 }
+
+static int run_run(struct cli *c, struct err *e)
+{
+    return run_command(c, run_notebook, e);
+}
+
+static int run_repeat(struct cli *c, struct err *e)
+{
+    if (cli_given(c, "json") && !cli_given(c, "plan"))
+        return err_set(e, ERR_INVALID, "--json requires --plan");
+    return run_command(c, repeat_notebook, e);
+}
+
+const struct cli_command cli_repeat = {
+    .name = "repeat",
+    .operands = "NOTEBOOK [OUTPUT]",
+    .summary = "run only the cells that a change affects",
+    .description =
+        "Works like reitos run, but records what each cell reads and writes. Later runs "
+        "reuse a cell if its code, variables, files, environment and packages are unchanged.\n"
+        "A cell that uses the network or an untraceable program runs every time, unless it is "
+        "tagged not-volatile. A cell tagged volatile always runs. --resume is implied.",
+    .examples = "reitos repeat train.ipynb -o out.ipynb\n"
+                "reitos repeat train.ipynb -p lr=0.001 --plan",
+    .options = repeat_options,
+    .parse_option = run_options_parse,
+    .min = 1,
+    .max = 2,
+    .run = run_repeat,
+};
 
 const struct cli_command cli_run = {
     .name = "run",
@@ -396,7 +473,7 @@ const struct cli_command cli_run = {
                 "reitos run train.ipynb out.ipynb -p lr 0.001 -r tag 007 -f params.yaml\n"
                 "reitos run report.ipynb --timeout 600 --allow-errors\n"
                 "reitos run overnight.ipynb --resume",
-    .options = run_options,
+    .options = repeat_options + REPEAT_ONLY_OPTIONS,
     .parse_option = run_options_parse,
     .min = 1,
     .max = 2,

@@ -5,8 +5,12 @@
 
 #include "base/alloc.h"
 
-const struct cli_option run_options[] = {
-    {"output", 'o', "FILE", "notebook to write (default: NAME.out.ipynb next to the input)"},
+const struct cli_option repeat_options[] = {
+    {"plan", 0, NULL, "show which cells would run, why and for how long; run nothing"},
+    {"json", 0, NULL, "print the plan as JSON"},
+    {"force", 0, NULL, "run and audit every cell"},
+    [REPEAT_ONLY_OPTIONS] = {"output", 'o', "FILE",
+                             "notebook to write (default: NAME.out.ipynb next to the input)"},
     {"param", 'p', "NAME=VALUE",
      "set a parameter to a number, true, false, none, a JSON value or a string; -p NAME VALUE "
      "follows papermill's rules instead"},
@@ -41,7 +45,7 @@ static int is_raw_parameter(const struct cli *c, int argc, char **argv)
     return argc > 2 && fnmatch("-[-a-z]*", argv[2], 0) != 0;
 }
 
-/* Returns `word` with the option's name as in run_options. The caller frees it. */
+/* Returns `word` with the option's name as in the table. The caller frees it. */
 static char *normalize_option(const char *word)
 {
     if (word[1] != '-')

@@ -4,7 +4,9 @@
 
 #include "cli/core/cli.h"
 
-extern const struct cli_option run_options[];
+/* `reitos repeat` has a few options of its own, followed by those of `reitos run`. */
+#define REPEAT_ONLY_OPTIONS 3
+extern const struct cli_option repeat_options[];
 
 /* Implements cli_command.parse_option. */
 int run_options_parse(struct cli *c, int argc, char **argv, struct err *e) WARN_UNUSED;

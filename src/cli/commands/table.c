@@ -6,6 +6,7 @@
 const struct cli_command *const cli_commands[] = {
     &cli_up,
     &cli_run,
+    &cli_repeat,
     &cli_ps,
     &cli_log,
     &cli_show,

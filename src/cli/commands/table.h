@@ -27,6 +27,7 @@ extern const struct cli_command cli_nodes;
 extern const struct cli_command cli_ps;
 extern const struct cli_command cli_replay;
 extern const struct cli_command cli_run;
+extern const struct cli_command cli_repeat;
 extern const struct cli_command cli_show;
 extern const struct cli_command cli_sim;
 extern const struct cli_command cli_status;

@@ -234,7 +234,8 @@ static int not_python(const json_t *entry, struct err *e)
     const char *language = json_get_str(spec, "language", "");
     if (!strcmp(language, "python") || !*language)
         return 0;
-    return err_set(e, ERR_UNSUPPORTED, "parameters and --resume need a Python kernel; %s is for %s",
+    return err_set(e, ERR_UNSUPPORTED,
+                   "repeat, parameters and --resume need a Python kernel; %s is for %s",
                    json_get_str(entry, "name", "this kernel"), language);
 }
 
@@ -293,14 +294,14 @@ static int find_spec(const struct kspec_conf *kc, const char *name, json_t **ret
     return 0;
 }
 
-static int make_request(const struct cli *c, const struct kern_conf *conf, json_t **ret,
-                        struct err *e)
+int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t **ret,
+                      struct err *e)
 {
     struct paths p;
     paths_find(&p, &c->conf);
     struct kspec_conf kc = {.prefix = p.prefix,
                             .default_python = p.python,
-                            .zygote = c->conf.zygote,
+                            .zygote = c->conf.zygote && !conf->no_zygote,
                             .preload = c->conf.preload};
     autojson json_t *entry = NULL;
     json_t *request = NULL;
@@ -329,7 +330,7 @@ int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf
               const struct kern_ops *ops, void *arg, struct kern **ret, struct err *e)
 {
     json_t *request = NULL;
-    int r = make_request(c, conf, &request, e);
+    int r = kern_make_request(c, conf, &request, e);
     if (r < 0)
         return r;
     struct kern *k = xcalloc(1, sizeof(*k));

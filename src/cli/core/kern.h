@@ -45,7 +45,12 @@ struct kern_conf {
     char *const *args;  /* nargs further arguments for the kernel's program */
     int nargs;
     int needs_python; /* refuse kernels of other languages, ERR_UNSUPPORTED */
+    int no_zygote;    /* start a new interpreter */
 };
+
+/* The request that kern_open() would send, with the kernel's `argv` and `env`. New reference. */
+int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t **ret,
+                      struct err *e) WARN_UNUSED;
 
 struct kern;
 int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf,

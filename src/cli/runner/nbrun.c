@@ -11,6 +11,7 @@
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/progress.h"
+#include "cli/runner/repeat.h"
 #include "cli/runner/resume_log.h"
 #include "cli/runner/run_io.h"
 #include "wire/nb.h"
@@ -34,7 +35,7 @@ struct nbrun {
     struct run_cell *cells; /* code cells that hold code */
     size_t ncells, at, done;
     int usage_error; /* IPython reports this exception on stderr, without an error output */
-    enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE } step; /* what the request is for */
+    enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_REPEAT } step; /* what the request is for */
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
     int replied, idle, failed;
@@ -60,6 +61,17 @@ static void clear_outputs(json_t *cell)
     json_object_set_new(cell, "execution_count", json_null());
 }
 
+void nbrun_clear_skipped(json_t *notebook)
+{
+    json_t *cell;
+    size_t i;
+    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
+    {
+        if (nbprep_tagged(cell, "skip-execution"))
+            clear_outputs(cell);
+    }
+}
+
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
 {
     struct nbrun *r = xcalloc(1, sizeof(*r));
@@ -75,9 +87,8 @@ struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
     {
         if (nbresume_cell(cell, NULL))
             r->cells[r->ncells++].cell = cell;
-        else if (nbprep_tagged(cell, "skip-execution"))
-            clear_outputs(cell);
     }
+    nbrun_clear_skipped(conf->notebook);
     r->at = r->done = conf->skip;
     progress_init(&r->progress, r->ncells);
     r->progress.hidden = conf->hide_progress;
@@ -120,7 +131,7 @@ static void take_outputs(struct run_cell *c)
 int nbrun_save(struct nbrun *r, struct err *e)
 {
     size_t bytes = 0;
-    if (r->streaming && !r->over)
+    if (r->streaming && (!r->over || (r->conf.repeat && repeat_needs_restart(r->conf.repeat))))
         return 0;
     if (r->at < r->ncells && r->cells[r->at].fold)
         take_outputs(&r->cells[r->at]);
@@ -128,7 +139,7 @@ int nbrun_save(struct nbrun *r, struct err *e)
     autojson json_t *before =
         json_incref(json_object_get(json_object_get(r->conf.notebook, "metadata"), "widgets"));
     nb_widgets_put(r->widgets, r->conf.notebook);
-    if (r->conf.skip)
+    if (r->conf.skip || r->conf.repeat)
         nbresume_widgets(r->conf.notebook, before);
     if (r->conf.keep)
         nbresume_mark(r->conf.notebook, r->done);
@@ -280,6 +291,43 @@ static void next_cell(struct nbrun *r)
     }
 }
 
+/* `executed` is the cell that has just ended, or NULL before the first one. */
+static void begin_repeat_step(struct nbrun *r, struct run_cell *executed)
+{
+    autojson json_t *scratch = json_pack("{s:{}}", "metadata");
+    autofree char *code = NULL;
+    struct err e = {0};
+    nbcapture_put(r->capture);
+    nb_widgets_put(r->widgets, scratch);
+    struct repeat_step step = {.outputs = executed ? nb_cell_outputs(executed->fold) : NULL,
+                               .widgets =
+                                   json_object_get(json_object_get(scratch, "metadata"), "widgets"),
+                               .failed = r->failed || r->ending,
+                               .stop = r->ending || r->at == r->ncells};
+    if (repeat_begin_step(r->conf.repeat, &step, &code, &e) < 0) {
+        nbrun_lost(r, &e);
+        return;
+    }
+    r->step = RUN_REPEAT;
+    send_code(r, code);
+}
+
+static void end_repeat_step(struct nbrun *r)
+{
+    struct err e = {0};
+    int reused = r->failed
+                     ? err_set(&e, ERR_KERNEL,
+                               "The audit failed; reitos run executes the notebook without it.")
+                     : repeat_end_step(r->conf.repeat, r->at, &e);
+    r->step = RUN_CELLS;
+    if (reused < 0 && !r->ending)
+        progress_note(&r->progress, e.msg);
+    if (reused < 0 || repeat_needs_restart(r->conf.repeat))
+        r->ending = r->ending ? r->ending : 1;
+    else if (reused > 0)
+        r->done = r->at += (size_t)reused;
+}
+
 static const json_t *error_output(struct nb_cell *fold)
 {
     const json_t *outputs = nb_cell_outputs(fold), *o, *found = NULL;
@@ -358,12 +406,17 @@ static void cell_ended(struct nbrun *r)
     }
     r->at++;
     tell_captured(r);
-    next_cell(r);
+    if (r->conf.repeat)
+        begin_repeat_step(r, c);
+    else
+        next_cell(r);
 }
 
 /* A request of our own has ended. */
 static void step_ended(struct nbrun *r)
 {
+    if (r->step == RUN_REPEAT)
+        end_repeat_step(r);
     if (r->step == RUN_RESTORE) {
         r->step = RUN_CELLS;
         if (r->failed) {
@@ -406,6 +459,8 @@ static void take_info(struct nbrun *r, const struct jmsg *m)
     if (r->conf.restore) {
         r->step = RUN_RESTORE;
         send_code(r, r->conf.restore);
+    } else if (r->conf.repeat) {
+        begin_repeat_step(r, NULL);
     } else {
         next_cell(r);
     }

@@ -21,13 +21,17 @@ struct nbrun_conf {
     int log_output, hide_progress;
     int keep;    /* the kernel's state is kept; the notebook tells how many cells are done */
     size_t skip; /* cells that are done, with what they have said in the notebook */
-    const char *restore; /* code that takes a fresh kernel to where they left it; NULL: none */
+    const char *restore;   /* code that takes a fresh kernel to where they left it; NULL: none */
+    struct repeat *repeat; /* borrowed; decides which cells are reused. NULL: all run. */
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);
     /* Once: 0 when all cells ran, else the exit code. `now`: a cell still runs, kill the kernel. */
     void (*done)(void *arg, int code, int now);
     void *arg;
 };
+
+/* Clears the outputs of cells tagged skip-execution, as nbrun_new() does. */
+void nbrun_clear_skipped(json_t *notebook);
 
 struct nbrun;
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf);

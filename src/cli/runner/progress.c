@@ -44,6 +44,15 @@ void progress_cell(const struct progress *p, size_t n, int64_t elapsed_us, const
     fflush(stderr);
 }
 
+void progress_reused(const struct progress *p, size_t n, const char *source)
+{
+    if (p->hidden)
+        return;
+    autofree char *line = headline(source);
+    autofree char *total = xasprintf("%zu", p->total);
+    fprintf(stderr, "[%*zu/%s]    reused  %s\n", (int)strlen(total), n, total, line);
+}
+
 void progress_note(const struct progress *p, const char *text)
 {
     fprintf(stderr, "%s%s\n", p->terminal ? "\r\033[K" : "", text);

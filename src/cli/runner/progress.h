@@ -18,6 +18,7 @@ void progress_init(struct progress *p, size_t total);
 /* `n` counts from 1; `source` is the cell's text. Without a terminal only `done` prints. */
 void progress_cell(const struct progress *p, size_t n, int64_t elapsed_us, const char *source,
                    int done);
+void progress_reused(const struct progress *p, size_t n, const char *source);
 /* The last lines of an error output's traceback. */
 void progress_error(const struct progress *p, size_t n, const json_t *output);
 /* Prints the text of a stream, result or display message, given its content. */

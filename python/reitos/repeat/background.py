@@ -1,0 +1,77 @@
+"""Detects work and connections that outlive a cell, and so can affect later ones."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import socket
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+
+from reitos.repeat import events
+from reitos.repeat.events import Event
+
+TCP_BYTES_MOVED = slice(120, 136)  # tcpi_bytes_acked and tcpi_bytes_received in struct tcp_info
+POOL_WORKER = re.compile(rb"multiprocessing|loky|torch_shm_manager|compile_worker")  # idle between tasks
+
+
+def runs_user_code(is_user_frame: Callable[[FrameType], bool]) -> bool:
+    """Whether another thread or an asyncio task is running the user's code, or is about to."""
+    frames = [frame for thread, top in sys._current_frames().items() if thread != threading.get_ident()
+              for frame, _ in traceback.walk_stack(top)]
+    with contextlib.suppress(RuntimeError):  # there is no event loop
+        frames += [frame for task in asyncio.all_tasks() - {asyncio.current_task()} for frame in task.get_stack()]
+    return any(map(is_user_frame, frames)) or any(
+        type(thread) is threading.Thread and getattr(getattr(thread, "_target", None), "__module__", "") == "__main__"
+        or isinstance(thread, threading.Timer) and not thread.finished.is_set() for thread in threading.enumerate())
+
+
+def read_socket_counters(inodes: set[int]) -> dict[int, bytes]:
+    """A value for each of these sockets that is still open. It changes if the socket may have been used."""
+    counters = {}
+    for fd in map(int, os.listdir("/proc/self/fd") if inodes else ()):
+        with contextlib.suppress(OSError):  # closed in the meantime, or not TCP
+            if (inode := os.fstat(fd).st_ino) in inodes:
+                counters[inode] = os.urandom(8)
+                blocking = os.get_blocking(fd)
+                with socket.socket(fileno=os.dup(fd)) as copy:
+                    os.set_blocking(fd, blocking)  # a default timeout would change it
+                    counters[inode] = copy.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)[TCP_BYTES_MOVED]
+    return counters
+
+
+def is_running_program(pid: int) -> bool:
+    try:
+        command = Path(f"/proc/{pid}/cmdline").read_bytes()  # empty for a zombie
+    except OSError:
+        return False
+    return bool(command) and not POOL_WORKER.search(command) and command != Path("/proc/self/cmdline").read_bytes()
+
+
+class ExternalActivity:
+    """Follows connections and child programs from cell to cell."""
+
+    def __init__(self) -> None:
+        self._listeners: set[str] = set()
+        self._counters: dict[int, bytes] = {}
+        self._programs: set[int] = set()
+
+    def find_volatile(self, found: list[Event]) -> str | None:
+        """Call once after each executed cell, with its events."""
+        self._listeners.update(event.text for event in found if event.kind == events.LISTEN)
+        opened = {event.signature[1] for event in found
+                  if event.kind == events.CONNECT and events.is_external(event, self._listeners)}
+        counters, self._counters = self._counters, read_socket_counters(opened | self._counters.keys())
+        programs = self._programs
+        self._programs = set(filter(is_running_program, programs | {event.pid for event in found}))
+        if reason := events.find_volatile(found, self._listeners):
+            return reason
+        if counters.items() - self._counters.items():
+            return "uses an open connection"
+        return "a program runs in the background" if programs or self._programs else None

@@ -1,0 +1,251 @@
+"""Observes the execution of cells and builds their records."""
+
+from __future__ import annotations
+
+import json
+import linecache
+import os
+import re
+import sys
+import tempfile
+import time
+from types import FrameType
+from typing import Any
+
+from reitos.repeat import background, events
+from reitos.repeat.cache import Json, digest
+from reitos.repeat.code_facts import Facts, analyze_cell, analyze_code, parse
+from reitos.repeat.environment import EnvironmentAudit
+from reitos.repeat.events import Event
+from reitos.repeat.file_audit import FileAudit, find_library_folders, find_open_files
+from reitos.repeat.host import SESSION_VARIABLE, Packages
+from reitos.repeat.images import Snapshot
+from reitos.repeat.imports import ImportAudit, LocalModule
+from reitos.repeat.planner import NEEDS_HISTORY, Planner
+from reitos.repeat.process_state import ProcessAudit
+from reitos.repeat.variables import DISPLAY, Variables
+from reitos.state import ambient, patches, settings  # type: ignore[attr-defined]
+
+# The interpreter and libc read these before the audit starts.
+STARTUP_INPUTS = {f"env:{name}" for name in ("TZ", "PYTHONPATH", "PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONUTF8")}
+TESTS_EXISTENCE = {"exists", "lexists", "isfile", "isdir", "is_file", "is_dir", "access", "stat", "getsize",
+                   "glob", "FileExistsError", "%writefile"}
+# Inputs that leave no event, by the words of code that may use them.
+INPUTS_BY_WORD = {
+    "folder": {"getcwd", "cwd", "abspath", "realpath", "resolve", "absolute", "pardir", "%pwd"},
+    "devices": {"cuda", "accelerator", "list_physical_devices", "devices"},
+    "cores": {"cpu_count"},
+    "env:LANG": {"setlocale"}, "env:LC_ALL": {"setlocale"},
+    "package:*": {"distributions", "entry_points"},
+}
+
+
+class CellAudit:
+    """One per kernel: it installs process-wide hooks. Call begin() and finish() around each executed cell."""
+
+    def __init__(self, shell: Any, planner: Planner) -> None:
+        self._shell, self._planner = shell, planner
+        self._libraries = find_library_folders(planner.host.folder)
+        self._kernel_files = set(find_open_files(self._libraries))
+        self._kernel_modules = set(sys.modules)
+        tempfile.gettempdir()  # its first call writes a file
+        events.create_log(self._libraries)
+        self._imports = ImportAudit(self._libraries)
+        self._environment = EnvironmentAudit(self._is_user_frame)
+        self._external = background.ExternalActivity()
+        self.variables = Variables(shell, planner, self._imports, self._libraries)
+        self.in_background = False  # the user's code is still running after the last cell
+        self._seconds = 0.0
+
+    def _is_user_frame(self, frame: FrameType) -> bool:
+        return frame.f_globals is self._shell.user_ns or frame.f_code.co_filename in self._imports.sources
+
+    def begin(self) -> None:
+        """Raises RestoreError or DamagedObject."""
+        planner, shell, index = self._planner, self._shell, len(self._planner.done)
+        source, hint = planner.cells[index]["source"], planner.hints.get(planner.codes[index])
+        self._imports.take_loaded()
+        self.variables.begin(planner.facts[index], hide=not self.in_background)
+        # Only the shell can tell "ls" the magic from "ls" the variable, once that is visible.
+        python = source if parse(source) and "\n" in source.strip() else self._transform(source)
+        if "get_ipython" in python and not re.search("[%!]|get_ipython", source):
+            self.variables.expand(analyze_cell(python, self._transform))
+        if hint == NEEDS_HISTORY:
+            self.variables.require_history()
+        self.variables.reach.everything |= bool(hint or planner.last_attempt or self.in_background)
+        self.variables.expand(Facts(reads_all=self._analyze_local_code().reads_all))
+        patches.about_to_run(python, shell.user_ns)
+        settings.about_to_run(python, shell)
+        settings.start.unkept.clear()
+        self._environment.take_changes()
+        self._module_count, self._streams = len(sys.modules), (sys.stdout, sys.stderr)
+        self._process = ProcessAudit()
+        self._files = FileAudit(planner.cache, planner.host, self._libraries, self._kernel_files)
+        self._position, self._started = events.mark(), time.monotonic()
+
+    def _transform(self, source: str) -> str:
+        try:
+            return str(self._shell.transform_cell(source))
+        except Exception:  # executing the cell reports it
+            return source
+
+    def _analyze_local_code(self) -> Facts:
+        reach = self.variables.reach
+        if not reach.local_modules:
+            return Facts()
+        # Instances do not name their class, so any class that the notebook names counts.
+        classes = {word for facts in self._planner.facts for word in facts.words if word[:1].isupper()}
+        return self._imports.analyze_sources(reach.facts.words | classes)
+
+    def stop(self) -> None:
+        """Call as soon as the cell has ended, with recording still on."""
+        self._seconds = time.monotonic() - self._started
+        self.variables.release_replaced()
+        events.record_loaded_libraries()
+
+    def finish(self, result: Json, failed: bool) -> None:
+        """Records the cell, whose outputs and widget state are in `result`."""
+        planner, reach = self._planner, self.variables.reach
+        was_in_background, self.in_background = self.in_background, background.runs_user_code(self._is_user_frame)
+        found, loaded = events.read_since(self._position), self._imports.take_loaded()
+        spawned = any(event.kind == events.EXECUTE for event in found)
+        imported = len(sys.modules) != self._module_count
+        variables, groups, snapshots = self.variables.finish(bool(loaded))
+        reach.facts.add(self._analyze_local_code())
+        for module in loaded:
+            reach.facts.add(analyze_code(module.top_level))
+        process = self._process.finish(reach.facts.words, reach.libraries, planner.cache, planner.host.folder)
+        self._files.finish(found, spawned or bool(reach.facts.words & TESTS_EXISTENCE))
+        outputs = json.dumps(result, ensure_ascii=False)
+        inherited = self._find_inherited(found, imported)
+        keys = inherited | process.reads | self._find_inputs(found, spawned, outputs)
+        record = {
+            "code": planner.codes[len(planner.done)], "seconds": self._seconds, "finished": time.time(),
+            "inputs": {key: planner.token(key, planner.state, {}) for key in sorted(keys, reverse=True)}
+            | self._files.inputs,
+            "inherited": sorted(inherited), "variables": variables, "groups": groups, "files": self._files.outputs,
+            "tokens": process.tokens, "process": process.pieces, "setup": process.setup,
+            "outputs": planner.cache.put(outputs.encode()), "sources": self._find_sources(snapshots),
+            "volatile": self._find_volatile(found, groups, was_in_background),
+        }
+        self._complete(record, loaded, imported, failed)
+        self.variables.adopt(snapshots)
+        if spawned or self._files.volatile:
+            planner.host.packages = Packages()
+
+    def _complete(self, record: Json, loaded: list[LocalModule], imported: bool, failed: bool) -> None:
+        planner = self._planner
+        unrepeatable = os.urandom(16).hex() if failed or record["volatile"] else ""
+        record["lineage"] = digest(record["code"], {key: token for key, token in record["inputs"].items() if token},
+                                   [group["token"] for group in record["groups"]], unrepeatable)
+        self._add_imports(record, loaded)
+        self._add_environment(record, imported)
+        self._add_setup(record)
+        lists = [record["outputs"], *record["process"].values(),
+                 *(entry["pieces"] or () for entry in (*record["groups"], *record["files"].values()))]
+        record["objects"] = sorted({name for pieces in lists for name in pieces})
+        planner.output_files.note_written(record["files"], record["inputs"])
+        planner.complete(record, None if failed else planner.cache.add_record(record), reused=False)
+
+    def _find_sources(self, snapshots: list[Snapshot]) -> dict[str, str]:
+        """The text of the cells whose functions were saved, by the file name in their code."""
+        names = {code.co_filename for snapshot in snapshots for code in snapshot.codes}
+        return {name: "".join(linecache.getlines(name)) for name in sorted(names) if not os.path.exists(name)}
+
+    def _find_inherited(self, found: list[Event], imported: bool) -> set[str]:
+        """A library may remember what it has read, so these are also inputs of all later cells."""
+        keys = STARTUP_INPUTS | self._planner.state.inherited
+        keys.update(f"env:{event.text}" for event in found if event.kind == events.GETENV
+                    and event.pid == os.getpid() and not SESSION_VARIABLE.fullmatch(event.text))
+        keys.update(f"module:{name}" for name in self._imports.searched - sys.stdlib_module_names - {"reitos"})
+        keys.update(f"package:{name}" for name in self._imports.distributions)
+        used = {*(sys.modules.keys() - self._kernel_modules), *self.variables.reach.facts.imports}
+        for module in {name.partition(".")[0] for name in used} - sys.stdlib_module_names - {"reitos"}:
+            keys.update(f"package:{name}" for name in self._planner.host.packages.providers.get(module, ()))
+        if imported:  # configuration files
+            keys.update(key for key in self._files.inputs if re.match(r"file:~/\.(?!cache/)", key)
+                        and key[5:] not in self._files.outputs)
+        return keys
+
+    def _find_inputs(self, found: list[Event], spawned: bool, outputs: str) -> set[str]:
+        reach, host, state = self.variables.reach, self._planner.host, self._planner.state
+        words = reach.facts.words
+        keys = {"hooks", "setup", "environment", *(f"var:{name}" for name in reach.names)}
+        keys.update(key for key in state.tokens if key.startswith("import:"))
+        keys.update(key for key, triggers in INPUTS_BY_WORD.items() if words & triggers)
+        keys.update(f"env:{word[1:]}" for word in words if word.startswith("$"))
+        keys.update(f"env:{event.text}" for event in found if event.kind == events.NOTEBOOK_GETENV
+                    or (event.kind == events.GETENV and not SESSION_VARIABLE.fullmatch(event.text)))
+        for key, path in ("folder", host.folder), ("home", host.home):
+            if path in reach.markers or path in outputs or any(path in text for text in reach.facts.paths):
+                keys.add(key)
+        if any(event.via_parent and not event.text.startswith((host.folder + "/", *self._libraries))
+               and event.via_parent.startswith(host.folder + "/") for event in found):
+            keys.add("folder")  # "../data.csv" is another file in another folder
+        if spawned:
+            keys |= {"env:*", "env:PATH", "package:*"}
+        if reach.local_modules:
+            keys |= {"modules", "module-variables"}
+        if reach.everything:
+            keys.add("names")
+        if reach.history:
+            keys.add("history")
+        return keys
+
+    def _find_volatile(self, found: list[Event], groups: list[Json], was_in_background: bool) -> str | None:
+        cell, reach = self._planner.cells[len(self._planner.done)], self.variables.reach
+        external = self._external.find_volatile(found) or reach.facts.volatile()
+        if cell["volatile"]:
+            return "tagged volatile"
+        if was_in_background or self.in_background:
+            return "a thread or task runs in the background"
+        if any(group.opaque == DISPLAY and name in reach.facts.reads
+               for name, group in self._planner.state.variables.items()):
+            return f"may update {DISPLAY} of another cell"
+        if self._files.outputs and any(group["opaque"].endswith(": open file") for group in groups):
+            return "leaves a file open for writing"
+        return self._files.volatile or (None if cell["not_volatile"] else external)
+
+    def _chain(self, record: Json, key: str, change: object) -> None:
+        assert key in record["inputs"], "the new token is valid only after the same earlier changes"
+        record["tokens"][key] = digest(record["tokens"].get(key, record["inputs"][key]), change)
+
+    def _add_imports(self, record: Json, loaded: list[LocalModule]) -> None:
+        facts = self.variables.reach.facts
+        names = dict.fromkeys([*facts.imports, *(module.name for module in loaded)])
+        record["imports"] = [name for name in names if name in sys.modules]
+        record["local_modules"] = sorted({module.name.partition(".")[0] for module in loaded})
+        record["tokens"].update((f"import:{name}", "imported") for name in record["imports"]
+                                if name not in sys.stdlib_module_names)
+        for module in loaded:
+            self._chain(record, "modules", module.token)
+            if module.may_patch:
+                self._chain(record, "setup", module.token)
+        reloads = facts.words & {"reload", "exec_module", "modules"} or any(
+            "autoreload" in name for name in self._shell.extension_manager.loaded)
+        if loaded and (reloads or record["files"]):  # a plain import would not repeat it
+            record["setup"] = "loads a local module"
+
+    def _add_environment(self, record: Json, imported: bool) -> None:
+        changes = self._environment.take_changes()
+        if changes:
+            self._chain(record, "environment", changes)
+        # Secrets and local paths are not stored, and the order of assignments and imports is not known.
+        if changes and imported and record["imports"] or any(
+                ambient.SECRET_NAME.search(name) or ambient.SECRET_VALUE.search(value) or "/" in value
+                for name, value in changes.items() if value):
+            record["setup"], changes = "sets environment variables", {}
+        record["environment"] = changes
+
+    def _add_setup(self, record: Json) -> None:
+        """Effects on the process that only executing the cell can repeat."""
+        facts = self.variables.reach.facts
+        if facts.setup_magics:
+            record["setup"] = "configures IPython"
+            self._chain(record, "setup", facts.setup_magics)
+        if any(number is None and not name.isidentifier() for name, number in record["variables"].items()):
+            record["setup"] = "removes state from a module"
+        redirects = self._streams != (sys.stdout, sys.stderr)
+        if facts.unknown_magic or settings.start.unkept or redirects or "putenv" in facts.words:
+            record["setup"] = "changes state in a library"
+            self._chain(record, "setup", record["lineage"])

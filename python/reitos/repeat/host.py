@@ -1,0 +1,186 @@
+"""Tokens for the inputs outside the kernel: files, the initial environment and installed packages."""
+
+from __future__ import annotations
+
+import fnmatch
+import functools
+import hashlib
+import os
+import re
+import stat
+import sys
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from reitos.repeat.cache import PIECE_BYTES, Cache, Json, digest
+
+DIRECTORY = "dir"
+UNKNOWN = "?"  # equal to no recorded token
+SETTLED_NS = 2_000_000_000  # a younger file can change again without a new timestamp
+UNLISTED = re.compile(r"__pycache__|\.ipynb_checkpoints|\.reitos-\w+\.tmp")
+# These describe the account or terminal. They are inputs only where the notebook's own code reads them.
+SESSION_VARIABLE = re.compile(
+    r"(REITOS|JPY|JUPYTER|XDG|SSH|LC|CONDA|TERM|TMUX|DBUS|VSCODE|PYTEST)(_.*)?|HOME|USER(NAME)?|LOGNAME|LNAME"
+    r"|PATH|(OLD)?PWD|SHELL|SHLVL|_|TMP(DIR)?|TEMP|LANG(UAGE)?|(WAYLAND_)?DISPLAY|COLUMNS|LINES|COLORTERM"
+    r"|HOSTNAME|WINDOWID|VIRTUAL_ENV|IPYTHONDIR|MPLCONFIGDIR|LD_PRELOAD|PYTHONHASHSEED|CUDA_VISIBLE_DEVICES")
+
+
+def signature_of(status: os.stat_result) -> tuple[int, ...]:
+    return status.st_size, status.st_ino, status.st_mtime_ns, status.st_ctime_ns
+
+
+def stat_or_none(path: str) -> os.stat_result | None:
+    try:
+        return os.stat(path)
+    except OSError:
+        return None
+
+
+def stat_token(mode: int, size: int) -> str:
+    return f"file:{size}" if stat.S_ISREG(mode) else DIRECTORY if stat.S_ISDIR(mode) else "other" * bool(mode)
+
+
+def site_folders() -> list[str]:
+    return [path for path in sys.path if path.endswith(("/site-packages", "/dist-packages"))]
+
+
+def list_folder(path: str) -> list[str]:
+    try:
+        return os.listdir(path)
+    except OSError:
+        return []
+
+
+class Packages:
+    """The installed distributions, from the names of their metadata folders."""
+
+    def __init__(self) -> None:
+        self.versions: dict[str, str] = {}
+        self.modules: set[str] = set()
+        self._metadata: dict[str, Path] = {}
+        for folder in reversed(site_folders()):
+            for entry in list_folder(folder):
+                if found := re.fullmatch(r"([^-]+)-?(.*)\.(dist|egg)-info", entry):
+                    name = re.sub(r"[_.]+", "-", found[1]).lower()
+                    self.versions[name], self._metadata[name] = found[2], Path(folder, entry)
+                else:
+                    self.modules.add(entry.partition(".")[0])
+
+    @functools.cached_property
+    def providers(self) -> dict[str, set[str]]:
+        """The distributions behind each top-level module."""
+        found: dict[str, set[str]] = {}
+        for name, folder in self._metadata.items():
+            listing = next(filter(Path.is_file, (folder / "top_level.txt", folder / "RECORD")), None)
+            text = listing.read_text(errors="replace") if listing else ""
+            for module in {name.replace("-", "_"), *re.findall(r"\n(\w+)", "\n" + text)}:
+                found.setdefault(module, set()).add(name)
+        return found
+
+
+def read_initial_environment() -> dict[str, str]:
+    """Unlike os.environ, this excludes what Python and ipykernel set, so planner and kernel agree."""
+    entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+    return {name: value for name, _, value in (entry.partition("=") for entry in entries) if name}
+
+
+class Host:
+    def __init__(self, job: Json, cache: Cache) -> None:
+        self.folder: str = job["folder"]
+        self.output: str = job["output"]
+        self.home = os.path.expanduser("~")
+        self.environment = read_initial_environment()
+        self.packages = Packages()
+        self._cache, self._devices = cache, job["devices"]
+        self._hashes = cache.read_json("local/hashes.json")  # path -> [signature, token, settled]
+        self._hashes_changed = False
+
+    def portable(self, path: str) -> str:
+        if (path + "/").startswith(self.folder + "/"):
+            relative = path[len(self.folder) + 1:] or "."
+            return "./" + relative if relative.startswith("~") else relative
+        return "~" + path[len(self.home):] if path.startswith(self.home + "/") else path
+
+    def absolute(self, name: str) -> str:
+        path = self.home + name[1:] if name.startswith("~") else os.path.join(self.folder, name)
+        return os.path.normpath(path)
+
+    def known_token(self, path: str, signature: Iterable[int]) -> str | None:
+        """The content that `path` had with this signature, if it was hashed then."""
+        entry = self._hashes.get(path)
+        return entry[1] if entry and entry[0] == list(signature) else None
+
+    def file_token(self, path: str, rehash: bool = False) -> str:
+        status = stat_or_none(path)
+        if status is None or not stat.S_ISREG(status.st_mode):
+            return stat_token(status.st_mode, 0) if status else ""
+        token = self.known_token(path, signature_of(status))
+        if token and self._hashes[path][2] and not rehash:
+            return token
+        settled, content = time.time_ns() - status.st_ctime_ns > SETTLED_NS, hashlib.sha256()
+        try:
+            with open(path, "rb", buffering=0) as file:
+                while piece := file.read(min(status.st_size + 1, PIECE_BYTES)):
+                    content.update(piece)
+        except OSError:
+            return "unreadable"
+        token = f"file:{status.st_size}:{content.hexdigest()}"
+        self._hashes[path], self._hashes_changed = [list(signature_of(status)), token, settled], True
+        return token
+
+    def save_hashes(self) -> None:
+        if self._hashes_changed:
+            settled = {path: entry for path, entry in self._hashes.items() if entry[2] and os.path.exists(path)}
+            self._cache.write_json("local/hashes.json", settled)
+
+    def listing_token(self, path: str, overrides: dict[str, str]) -> str:
+        """`overrides` gives tokens for paths that are to count as present or absent, whatever is on disk."""
+        try:
+            with os.scandir(path) as scan:
+                entries = {entry.path: DIRECTORY if entry.is_dir() else "file" for entry in scan}
+            exists = True
+        except OSError:
+            entries, exists = {}, False
+        if not overrides.get(path, exists):
+            return ""
+        entries.update((child, token) for child, token in overrides.items() if child.rpartition("/")[0] == path)
+        return digest({name: token == DIRECTORY for child, token in entries.items()
+                       if token and child != self.output
+                       and not UNLISTED.fullmatch(name := os.path.basename(child))})
+
+    def _path_token(self, kind: str, path: str, overrides: dict[str, str]) -> str:
+        if kind == "list":
+            return self.listing_token(path, overrides)
+        if kind == "link":
+            return os.readlink(path) if os.path.islink(path) else ""
+        pending = overrides.get(path)
+        if overrides and pending is None and os.path.lexists(path):
+            pending = overrides.get(os.path.realpath(path))
+        if kind == "file":
+            return self.file_token(path) if pending is None else pending
+        if pending is not None:
+            return ":".join(pending.split(":")[:2])
+        status = stat_or_none(path)
+        return stat_token(status.st_mode, status.st_size) if status else ""
+
+    def token(self, key: str, overrides: dict[str, str]) -> str | None:
+        """None if `key` does not name something outside the kernel."""
+        kind, _, name = key.partition(":")
+        if kind == "env" and name.endswith("*"):
+            return digest({variable: value for variable, value in self.environment.items()
+                           if variable.startswith(name[:-1]) and not SESSION_VARIABLE.fullmatch(variable)})
+        if kind == "env":
+            value = self._devices if name == "CUDA_VISIBLE_DEVICES" else self.environment.get(name)
+            return "" if value is None else digest(value)
+        if kind == "package":
+            return digest(self.packages.versions) if name == "*" else self.packages.versions.get(name, "")
+        if kind == "module":
+            return "installed" if name in self.packages.modules else ""
+        if kind in ("file", "stat", "list", "link"):
+            return self._path_token(kind, self.absolute(name), overrides)
+        if kind == "devices":
+            return digest(self._devices, len(fnmatch.filter(list_folder("/dev"), "nvidia[0-9]*")))
+        if kind == "cores":
+            return str(os.cpu_count())
+        return digest(self.folder) if kind == "folder" else digest(self.home) if kind == "home" else None

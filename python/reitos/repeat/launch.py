@@ -1,0 +1,68 @@
+"""The entry points that src/cli/runner/repeat.c calls, in an interpreter where REITOS need not be installed.
+
+`python launch.py plan|reuse FILE` runs the planner; a kernel calls start_session() and continue_session().
+Each reads a JSON request from the file and replaces it with the reply.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+PACKAGE = Path(__file__).resolve().parents[1]
+
+session: Any = None
+
+
+def load_package() -> None:
+    """Imports `reitos` from this installation without changing sys.path, which is the user's."""
+    if "reitos" not in sys.modules:
+        spec = importlib.util.spec_from_file_location("reitos", PACKAGE / "__init__.py")
+        assert spec is not None and spec.loader is not None
+        sys.modules["reitos"] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules["reitos"])
+
+
+def start_session(exchange: str) -> None:
+    load_package()
+    if importlib.util.find_spec("reitos._state") is None:  # not the Python that REITOS was built for
+        from reitos.zygote import build_extension
+        sys.modules["reitos"].__path__.append(build_extension(str(PACKAGE)))
+    from reitos.repeat import launch  # this file was run by path, so its globals are temporary
+    from reitos.repeat.session import Session
+    from reitos.state import kernel
+
+    if kernel.keeper is not None:  # its versions would lack the hidden variables
+        kernel.keeper.off = True
+    launch.session = Session(sys.modules["IPython"].get_ipython(), json.loads(Path(exchange).read_bytes()))
+    Path(exchange).write_text(json.dumps(launch.session.start()))
+
+
+def continue_session(exchange: str) -> None:
+    if session is None:
+        raise RuntimeError("the kernel process was replaced; run the command again to continue")
+    Path(exchange).write_text(json.dumps(session.advance(json.loads(Path(exchange).read_bytes()))))
+
+
+def main(action: str, exchange: str) -> None:
+    load_package()
+    from reitos.repeat.planner import Planner
+    from reitos.repeat.report import make_plan
+
+    job = json.loads(Path(exchange).read_bytes())
+    try:
+        os.chdir(job["folder"])
+        reply = make_plan(Planner(job)) if action == "plan" else Planner(job).reuse_all()
+    except OSError as error:
+        sys.exit(f"reitos repeat: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
+    Path(exchange).write_text(json.dumps(reply))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,68 @@
+"""The notebook's state between two cells, as tokens. Applying a record to it loads nothing."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from reitos.repeat.cache import Json, digest
+from reitos.repeat.host import UNKNOWN
+
+
+@dataclass(eq=False)
+class Group:
+    """Variables that share mutable objects, and so are compared, saved and restored together."""
+
+    producer: int  # index of the cell that wrote it
+    token: str
+    pieces: list[str] = field(default_factory=list)
+    opaque: str = ""  # why it cannot be restored
+    has_graph: bool = False  # a tensor in it has an autograd graph, which is not restored
+
+
+@dataclass
+class NotebookState:
+    """Names that are not identifiers stand for state in modules (reitos.state.modules)."""
+
+    variables: dict[str, Group] = field(default_factory=dict)
+    tokens: dict[str, str] = field(default_factory=dict)
+    inherited: set[str] = field(default_factory=set)  # keys that are inputs of every later cell
+    local_modules: set[str] = field(default_factory=set)  # top-level names
+
+    def copy(self) -> NotebookState:
+        return NotebookState(**{name: value.copy() for name, value in vars(self).items()})
+
+    def members(self, group: Group) -> list[str]:
+        return sorted(name for name, other in self.variables.items() if other is group)
+
+    def is_module_variable(self, name: str) -> bool:
+        return "." in name and name.partition(".")[0] in self.local_modules
+
+    def is_hook(self, name: str) -> bool:
+        """Patches, callbacks and the like, which any cell may use without naming them."""
+        return not name.isidentifier() and not self.is_module_variable(name)
+
+    def token(self, key: str) -> str:
+        if key.startswith("var:"):
+            group = self.variables.get(key[4:])
+            if group is None:
+                return ""
+            return UNKNOWN if group.token == UNKNOWN else digest(group.token, self.members(group))
+        if key == "names":
+            return digest(list(self.variables))
+        if key == "hooks":
+            return digest(sorted(filter(self.is_hook, self.variables)))
+        if key == "module-variables":
+            return digest(sorted(filter(self.is_module_variable, self.variables)))
+        return self.tokens.get(key, "")
+
+    def apply(self, index: int, record: Json) -> None:
+        groups = [Group(index, **group) for group in record["groups"]]
+        for name, number in record["variables"].items():
+            if number is None:
+                self.variables.pop(name, None)
+            else:
+                self.variables[name] = groups[number]
+        self.tokens.update(record["tokens"])
+        self.tokens["history"] = digest(self.token("history"), record["lineage"])
+        self.inherited.update(record["inherited"])
+        self.local_modules.update(record["local_modules"])

@@ -1,0 +1,100 @@
+"""Restores the files that a reused cell wrote, without overwriting the user's changes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import dataclass, field
+
+from reitos.repeat.cache import Cache, Json
+from reitos.repeat.host import DIRECTORY, UNKNOWN, Host
+
+LEDGER = "written.json"
+
+
+class MustRun(Exception):
+    """The cell cannot be reused; the text says why."""
+
+
+@dataclass
+class FileChanges:
+    writes: Json = field(default_factory=dict)  # name -> its entry in the record
+    kept: list[str] = field(default_factory=list)  # names that the user has changed
+
+
+class OutputFiles:
+    def __init__(self, cache: Cache, host: Host) -> None:
+        self._cache, self._host = cache, host
+        ledger = cache.read_json(LEDGER)
+        self._written: dict[str, str] = ledger.get("files", {})  # as the notebook last left them
+        self._kept: set[str] = set()
+        self._was_killed = ledger.get("running", False)  # so a change may be the notebook's own
+
+    def plan(self, record: Json, pending: dict[str, str]) -> FileChanges:
+        """`pending` has the tokens of planned writes by path, and is extended. Raises MustRun."""
+        changes, tokens = FileChanges(), {}
+        for name, entry in record["files"].items():
+            path, token = self._host.absolute(name), entry["token"]
+            current = self._host.token(f"file:{name}", pending)
+            ours = path in pending or current in (self._written.get(name), record["inputs"].get(f"file:{name}"))
+            if "appended_to" in entry:
+                token = token if current == entry["appended_to"] else UNKNOWN
+            elif current == token:
+                continue
+            elif current and token and (entry.get("if_absent") or DIRECTORY in (current, token)):
+                raise MustRun(f"file {name} changed")
+            elif current not in ("", DIRECTORY) and not ours:
+                if self._was_killed:
+                    raise MustRun(f"a killed run may have changed {name}")
+                changes.kept.append(name)
+                continue
+            if entry["pieces"] is None:
+                raise MustRun(f"file {name} was too large to cache")
+            self._cache.verify(entry["pieces"])
+            changes.writes[name] = entry
+            tokens[path] = tokens[os.path.realpath(path) if token else path] = token
+        pending.update(tokens)
+        return changes
+
+    def restore(self, changes: FileChanges) -> None:
+        for name, entry in sorted(changes.writes.items(), reverse=True):  # a folder after its content
+            path = self._host.absolute(name)
+            if entry["token"] == DIRECTORY:
+                os.makedirs(path, exist_ok=True)
+            elif entry["token"]:
+                self._restore_file(os.path.realpath(path), entry)
+            elif os.path.islink(path) or os.path.isfile(path):
+                os.unlink(path)
+            elif os.path.isdir(path) and not os.listdir(path):
+                os.rmdir(path)
+        self._kept.update(changes.kept)
+        if changes.writes:
+            self.note_written(changes.writes, {})
+            self.save(self._was_killed)
+
+    def _restore_file(self, path: str, entry: Json) -> None:
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        if "appended_to" in entry:
+            with open(path, "ab") as file:
+                file.writelines(map(self._cache.get, entry["pieces"]))
+            return
+        temporary = f"{os.path.dirname(path)}/.reitos-{os.urandom(8).hex()}.tmp"
+        try:
+            with open(temporary, "xb") as file:
+                os.fchmod(file.fileno(), entry["mode"])
+                file.writelines(map(self._cache.get, entry["pieces"]))
+            os.replace(temporary, path)
+        finally:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(temporary)
+
+    def note_written(self, files: Json, inputs: dict[str, str]) -> None:
+        for name, entry in files.items():
+            appended = "appended_to" in entry
+            if name in self._kept and (appended or f"file:{name}" in inputs):
+                continue  # it still contains the user's changes
+            self._kept.discard(name)
+            self._written[name] = self._host.file_token(self._host.absolute(name)) if appended else entry["token"]
+
+    def save(self, running: bool) -> None:
+        self._cache.write_json(LEDGER, {"files": self._written, "running": running})

@@ -1,0 +1,185 @@
+"""Decides which cells can be reused, and applies their records."""
+
+from __future__ import annotations
+
+import collections
+import functools
+import json
+import sys
+from dataclasses import dataclass
+
+from reitos.repeat.cache import FORMAT, Cache, DamagedObject, Json, digest
+from reitos.repeat.code_facts import Facts, analyze_cell, canonical_source, parse
+from reitos.repeat.host import Host
+from reitos.repeat.notebook_state import NotebookState
+from reitos.repeat.output_files import FileChanges, MustRun, OutputFiles
+
+MAX_RESTARTS = 3  # the last restart reuses and hides nothing, so it needs no further one
+# Hints record what a cell turned out to need, contrary to the analysis of its code.
+READS_ALL, NEEDS_HISTORY = "all", "history"
+
+
+@dataclass
+class Reuse:
+    record: Json
+    files: FileChanges
+    opaque: set[str]  # variables that cannot be restored, before or after this cell
+
+
+def transform_without_shell(source: str) -> str:
+    if parse(source):
+        return source
+    from IPython.core.inputtransformer2 import TransformerManager  # slow, and rarely needed
+    return str(TransformerManager().transform_cell(source))  # type: ignore[no-untyped-call,unused-ignore]
+
+
+def compute_code_keys(cells: list[Json]) -> list[str]:
+    """Equal cells get different keys: two unseeded random draws must not share a result."""
+    keys, seen = [], collections.Counter[str]()
+    for cell in cells:
+        source = canonical_source(cell["source"])
+        seen[source] += 1
+        keys.append(digest(sys.implementation.cache_tag, source, seen[source], cell["need"], cell["volatile"],
+                           cell["not_volatile"]))
+    return keys
+
+
+class Planner:
+    """`job` is the request that src/cli/runner/repeat.c builds."""
+
+    def __init__(self, job: Json) -> None:
+        self.cells: list[Json] = job["cells"]
+        self.cache = Cache(job["cache"])
+        self.host = Host(job, self.cache)
+        self.output_files = OutputFiles(self.cache, self.host)
+        self.codes = compute_code_keys(self.cells)
+        self.hints = self.cache.read_json("hints.json")
+        self.last_run = self.cache.read_json("last-run.json")
+        self.language_info = job.get("language_info") or self.last_run.get("language_info")
+        self.last_attempt = job.get("restarts", 0) >= MAX_RESTARTS
+        self.force = job["force"] or self.last_attempt
+        self.state = NotebookState()
+        self.done: list[Json] = []  # the entries of last-run.json so far
+        self.notes: list[str] = []  # for the user
+
+    @functools.cached_property
+    def facts(self) -> list[Facts]:
+        return [analyze_cell(cell["source"], transform_without_shell) for cell in self.cells]
+
+    def token(self, key: str, state: NotebookState, pending: dict[str, str]) -> str:
+        token = self.host.token(key, pending)
+        return state.token(key) if token is None else token
+
+    def simulate_reuse(self, index: int, record: Json, state: NotebookState, pending: dict[str, str]) -> Reuse:
+        """Advances `state` and `pending`, or raises MustRun. The caller has compared the inputs."""
+        if record["volatile"]:
+            raise MustRun(f"volatile: {record['volatile']}")
+        if not all(map(self.cache.has, record["objects"])):
+            raise MustRun("its cached data is incomplete")
+        try:
+            self.cache.verify(record["outputs"])
+            files = self.output_files.plan(record, pending)
+        except DamagedObject as error:
+            raise MustRun(str(error)) from error
+        before = list(state.variables.items())
+        state.apply(index, record)
+        return Reuse(record, files, {name for name, g in (*before, *state.variables.items()) if g.opaque})
+
+    def match(self, index: int, state: NotebookState, pending: dict[str, str]) -> Reuse | str | None:
+        """Returns None if no record has the current inputs, or the reason if one has but cannot be reused."""
+        if self.force:
+            return "--force"
+        for record in self.cache.records(self.codes[index]):
+            if all(self.token(key, state, pending) == token for key, token in record["inputs"].items()):
+                try:
+                    return self.simulate_reuse(index, record, state, pending)
+                except MustRun as reason:
+                    return str(reason)
+        return None
+
+    def find_reader(self, name: str, after: int, first: int) -> int | None:
+        """A cell from `first` on that may use the value that `name` has around cell `after`."""
+        callers, count = {name}, 0
+        while count != len(callers):
+            count = len(callers)
+            callers.update(*(facts.assigns for facts in self.facts if facts.deferred_reads & callers))
+        for index in range(after + 1, len(self.cells)):
+            facts = self.facts[index]
+            if index >= first and (facts.reads_all or facts.reads & callers or not name.isidentifier()):
+                return index
+            if name in facts.assigns - facts.reads:
+                break
+        return None
+
+    def find_dependent(self, index: int, reuse: Reuse, next_run: int) -> str | None:
+        """Why a cell with unchanged inputs must run after all, given that cell `next_run` will."""
+        if next_run == len(self.cells):
+            return None
+        if reuse.record["setup"]:
+            return f"{reuse.record['setup']}, which cell {next_run + 1} may need"
+        for later in range(next_run, len(self.cells)):
+            if self.hints.get(self.codes[later]) == NEEDS_HISTORY or self.facts[later].needs_history():
+                return f"cell {later + 1} needs state that cannot be restored"
+        for name in sorted(reuse.opaque):
+            if (reader := self.find_reader(name, index, next_run)) is not None:
+                return f"cell {reader + 1} uses {name}, which cannot be restored"
+        return None
+
+    def match_next(self) -> list[Reuse]:
+        """The next cells, up to the first one whose inputs changed."""
+        state, matches = self.state.copy(), []
+        pending: dict[str, str] = {}
+        for index in range(len(self.done), len(self.cells)):
+            match = self.match(index, state, pending)
+            if not isinstance(match, Reuse):
+                break
+            matches.append(match)
+        return matches
+
+    def find_reusable(self) -> list[Reuse]:
+        """The next cells, up to the first one that must run."""
+        matches, first = self.match_next(), len(self.done)
+        for offset in reversed(range(len(matches))):
+            if self.find_dependent(first + offset, matches[offset], first + len(matches)):
+                del matches[offset:]
+        return matches
+
+    def reuse(self, reuse: Reuse) -> Json:
+        """Restores the next cell's files. Returns its outputs and widget state."""
+        self.output_files.restore(reuse.files)
+        self.notes += [f"Warning: {name} changed after cell {len(self.done) + 1} wrote it, and was left as it "
+                       "is. Delete it to restore the cell's version." for name in reuse.files.kept]
+        self.complete(reuse.record, reuse.record["name"], reused=True)
+        return dict(json.loads(self.cache.join(reuse.record["outputs"])))
+
+    def complete(self, record: Json, name: str | None, reused: bool) -> None:
+        index = len(self.done)
+        self.state.apply(index, record)
+        self.done.append({"id": self.cells[index]["id"], "code": self.codes[index], "record": name,
+                          "seconds": record["seconds"], "reused": reused})
+
+    def add_hint(self, index: int, hint: str) -> None:
+        self.hints = {code: kind for code, kind in self.hints.items() if code in self.codes}
+        self.hints[self.codes[index]] = hint
+        self.cache.write_json("hints.json", self.hints)
+
+    def close(self) -> None:
+        self.host.save_hashes()
+        self.cache.write_json("last-run.json", {
+            "format": FORMAT, "folder": self.host.folder, "python": sys.version.split()[0],
+            "packages": self.host.packages.versions, "language_info": self.language_info, "cells": self.done})
+        if len(self.done) == len(self.cells) and not all(cell["reused"] for cell in self.done):
+            self.cache.prune({cell["record"] for cell in self.done})
+        if self.cache.write_error:
+            self.notes.append(f"Warning: some cells were not cached: {self.cache.write_error}")
+
+    def reuse_all(self) -> Json:
+        """The reply to the runner: every cell is reused, or none."""
+        self.cache.lock()
+        matches = self.match_next()
+        if len(matches) < len(self.cells):
+            self.host.save_hashes()
+            return {"reused": []}
+        reused = [self.reuse(match) for match in matches]
+        self.close()
+        return {"reused": reused, "notes": self.notes, "language_info": self.language_info}

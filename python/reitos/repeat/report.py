@@ -1,0 +1,120 @@
+"""`reitos repeat --plan`: predicts which cells will run, and explains why."""
+
+from __future__ import annotations
+
+from reitos.repeat.cache import Json
+from reitos.repeat.host import UNKNOWN
+from reitos.repeat.notebook_state import Group, NotebookState
+from reitos.repeat.planner import Planner, Reuse
+
+SOURCE_COLUMNS = 36
+REASONS_MAX = 3
+INPUT_NAMES = {
+    "var": "variable {}", "file": "file {}", "stat": "file {}", "list": "folder {}", "link": "link {}",
+    "env": "environment variable {}", "package": "package {}", "module": "module {}", "import": "import of {}",
+    "setting": "setting {}", "random": "random stream {}", "names": "the set of variables",
+    "hooks": "a patch or callback", "modules": "a local module", "module-variables": "a local module",
+    "setup": "the kernel's set-up", "environment": "the environment", "history": "an earlier cell",
+    "folder": "the working folder", "home": "the home folder", "devices": "the set of GPUs",
+    "cores": "the number of cores",
+}
+
+
+def describe_input(key: str) -> str:
+    kind, _, name = key.partition(":")
+    return {"env:*": "the environment", "package:*": "a package"}.get(key) or INPUT_NAMES[kind].format(name)
+
+
+def join_reasons(reasons: list[str]) -> str:
+    unique = list(dict.fromkeys(reasons))
+    more = f" and {len(unique) - REASONS_MAX} more" if len(unique) > REASONS_MAX else ""
+    return ", ".join(unique[:REASONS_MAX]) + more
+
+
+def find_previous(planner: Planner, index: int) -> Json:
+    """The cell's entry in the last run: by code, or for an edited cell by ID or position."""
+    entries = planner.last_run.get("cells", [])
+    found = [entry for entry in entries if entry["code"] == planner.codes[index]]
+    found += [entry for entry in entries if entry["id"] and entry["id"] == planner.cells[index]["id"]]
+    found += [entry for entry in entries[index:index + 1] if entry["code"] not in planner.codes]
+    return found[0] if found else {}
+
+
+def explain(planner: Planner, record: Json, state: NotebookState, pending: dict[str, str]) -> tuple[str, str]:
+    """The action and reason for a record whose inputs do not match."""
+    if record["volatile"]:
+        return "run", f"volatile: {record['volatile']}"
+    changed, uncertain = [], []
+    for key, recorded in record["inputs"].items():
+        token = planner.token(key, state, pending)
+        if token == UNKNOWN:
+            uncertain.append(describe_input(key))
+        elif token != recorded:
+            changed.append(describe_input(key) + (" changed" if token else " is missing"))
+    return ("run", join_reasons(changed)) if changed else ("maybe", "depends on " + join_reasons(uncertain))
+
+
+def assume_executed(planner: Planner, index: int, record: Json | None, state: NotebookState,
+                    pending: dict[str, str]) -> None:
+    """Marks what the cell is expected to write as unknown. Imports and settings rarely change."""
+    facts = planner.facts[index]
+    written = set(facts.assigns)
+    if record:
+        state.apply(index, record)
+        written.update(name for name, number in record["variables"].items() if number is not None)
+        state.tokens.update((key, UNKNOWN) for key in record["tokens"] if key.startswith(("random:", "modules")))
+        pending.update((planner.host.absolute(name), UNKNOWN) for name in record["files"])
+    else:
+        written |= facts.reads & state.variables.keys()
+    state.variables.update(dict.fromkeys(written, Group(index, UNKNOWN)))
+    state.tokens["history"] = UNKNOWN
+
+
+def make_row(planner: Planner, index: int, action: str, reason: str, seconds: float | None) -> Json:
+    def printable(text: str) -> str:
+        return "".join(c if c.isprintable() else " " for c in text)
+
+    source = planner.cells[index]["source"].strip().partition("\n")[0][:SOURCE_COLUMNS]
+    return {"cell": index + 1, "action": action, "reason": printable(reason), "seconds": seconds,
+            "time": "unknown" if seconds is None else f"{seconds:.1f} s", "source": printable(source)}
+
+
+def summarize(rows: list[Json]) -> str:
+    parts = []
+    for action, label in ("run", "Will run"), ("maybe", "May run"), ("reuse", "Reused"):
+        times = [row["seconds"] for row in rows if row["action"] == action]
+        untimed = f", {times.count(None)} not yet timed" if None in times else ""
+        parts.append(f"{label}: {len(times)} ({sum(filter(None, times)):.1f} s{untimed}).")
+    return " ".join(parts)
+
+
+def make_plan(planner: Planner) -> Json:
+    state, rows, matches = NotebookState(), [], []
+    pending: dict[str, str] = {}
+    for index, code in enumerate(planner.codes):
+        matches.append(match := planner.match(index, state, pending))
+        if isinstance(match, Reuse):
+            kept = join_reasons([f"keeps your changes to {name}" for name in match.files.kept])
+            rows.append(make_row(planner, index, "reuse", kept, match.record["seconds"]))
+            continue
+        previous = find_previous(planner, index)
+        record = planner.cache.read_record(previous["record"]) if previous.get("record") else None
+        if not record or record["code"] != code:
+            record = next(iter(planner.cache.records(code)), record)
+        if match:
+            action, reason = "run", match
+        elif record and record["code"] == code:
+            action, reason = explain(planner, record, state, pending)
+        elif previous.get("code") == code:
+            action, reason = "run", "not cached" if previous["record"] else "failed in the last run"
+        else:
+            action, reason = "run", "code changed" if previous else "not run before"
+        rows.append(make_row(planner, index, action, reason, (record or previous).get("seconds")))
+        assume_executed(planner, index, record, state, pending)
+    next_run = len(rows)
+    for index, match in reversed(list(enumerate(matches))):
+        if isinstance(match, Reuse) and (dependent := planner.find_dependent(index, match, next_run)):
+            rows[index].update(action=rows[next_run]["action"], reason=dependent)
+        if rows[index]["action"] != "reuse":
+            next_run = index
+    return {"rows": rows, "summary": summarize(rows)}

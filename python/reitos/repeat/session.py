@@ -1,0 +1,111 @@
+"""Drives a kernel for the runner: records the cell that has ended, reuses the next ones where possible, and
+prepares for the first one that must run."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Any
+
+from reitos.repeat import events, process_state
+from reitos.repeat.cache import DamagedObject, Json
+from reitos.repeat.cell_audit import CellAudit
+from reitos.repeat.images import RestoreError
+from reitos.repeat.planner import NEEDS_HISTORY, READS_ALL, Planner
+from reitos.state import ambient, autograd  # type: ignore[attr-defined]
+
+# How Python, pandas, DuckDB, TorchScript and formula libraries report an unknown name.
+UNKNOWN_NAME = re.compile("NameError|not defined|Table with name|undefined value|Unable to evaluate")
+WIDGET_STATE = "application/vnd.jupyter.widget-state+json"
+
+
+class Session:
+    """start() and advance() return the reply that src/cli/runner/repeat.c expects."""
+
+    def __init__(self, shell: Any, job: Json) -> None:
+        os.environ.update(REITOS_REPEAT_CACHE=job["cache"], REITOS_REPEAT_FOLDER=job["folder"])
+        self.shell, self.planner = shell, Planner(job)
+        self.planner.cache.lock()
+        self.audit = CellAudit(shell, self.planner)
+        self._widgets: set[str] = set()  # those that earlier cells created
+        ambient.begin()
+
+    def start(self) -> Json:
+        with events.paused():
+            return self._reply(self._reuse_and_prepare())
+
+    def advance(self, request: Json) -> Json:
+        self.audit.stop()
+        with events.paused():
+            index = len(self.planner.done)
+            retry = self._find_misprediction(request["outputs"]) if request["failed"] else None
+            result = {"outputs": request["outputs"], "widgets": self._take_new_widgets(request["widgets"])}
+            try:
+                self.audit.finish(result, request["failed"])
+            except RestoreError as error:
+                retry = str(error), NEEDS_HISTORY
+            self.planner.output_files.save(running=False)
+            if retry:
+                return self._reply(self._restart(index, *retry))
+            if request["stop"]:
+                self._close()
+                return self._reply({})
+            return self._reply(self._reuse_and_prepare())
+
+    def _reply(self, fields: Json) -> Json:
+        notes, self.planner.notes = self.planner.notes, []
+        return {"reused": [], "notes": notes, **fields}
+
+    def _close(self) -> None:
+        self.audit.variables.reveal_loaded()  # for exit handlers
+        self.planner.close()
+
+    def _take_new_widgets(self, widgets: Json | None) -> Json:
+        state = (widgets or {}).get(WIDGET_STATE, {})
+        models = {name: model for name, model in state.get("state", {}).items() if name not in self._widgets}
+        self._widgets.update(models)
+        return {WIDGET_STATE: {**state, "state": models}} if models else {}
+
+    def _find_misprediction(self, outputs: list[Json]) -> tuple[str, str] | None:
+        """The reason and the hint, if the cell failed for lack of something that a clean run would have."""
+        errors = " ".join(f"{o['ename']}: {o['evalue']}" for o in outputs if o["output_type"] == "error")
+        variables = self.audit.variables
+        if variables.live_since and (autograd.BACKWARD_ERROR in errors or re.match("RestoreError|DamagedObject", errors)):
+            return "it uses state that cannot be restored", NEEDS_HISTORY
+        if UNKNOWN_NAME.search(errors) and (name := variables.find_hidden(errors)):
+            return f"it uses {name} indirectly", NEEDS_HISTORY if variables.reach.everything else READS_ALL
+        return None
+
+    def _restart(self, index: int, reason: str, hint: str | None) -> Json:
+        if self.planner.last_attempt:
+            raise RuntimeError(f"cannot run cell {index + 1}: {reason}")
+        if hint:
+            self.planner.add_hint(index, hint)
+        self.planner.notes.append(f"Restarting the kernel for cell {index + 1}: {reason}.")
+        return {"restart": True}
+
+    def _reuse_and_prepare(self) -> Json:
+        planner, reused = self.planner, []
+        matches = [] if self.audit.in_background else planner.find_reusable()
+        next_run = len(planner.done) + len(matches)
+        try:
+            for match in matches:
+                reused.append(planner.reuse(match))
+                self.audit.variables.discard(match.record)
+                if next_run < len(planner.cells):
+                    process_state.restore(match.record, planner.cache)
+            if next_run == len(planner.cells):
+                self._close()
+            else:
+                self._prepare(next_run)
+        except RestoreError as error:
+            return self._restart(next_run, str(error), NEEDS_HISTORY)
+        except DamagedObject as error:
+            return self._restart(next_run, str(error), None)
+        return {"reused": reused}
+
+    def _prepare(self, index: int) -> None:
+        self.shell.execution_count = index + 1
+        ambient.number_inputs(self.shell, 0, "")
+        self.planner.output_files.save(running=True)
+        self.audit.begin()

@@ -1,0 +1,258 @@
+"""Gives a cell the variables that it can reach, and finds those that it changed.
+
+All other variables are absent from the namespace while the cell runs, and are not even loaded. A read that
+the analysis did not predict therefore raises an error instead of going unrecorded.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+from dataclasses import dataclass, field
+from typing import Any
+
+from reitos.repeat import events, images
+from reitos.repeat.cache import Json, digest
+from reitos.repeat.code_facts import HISTORY_NAME, WORD, Facts, analyze_code, names_in_text
+from reitos.repeat.images import RestoreError, Snapshot, Values
+from reitos.repeat.imports import ImportAudit
+from reitos.repeat.notebook_state import Group
+from reitos.repeat.planner import Planner
+from reitos.state import modules
+from reitos.state.names import user_names
+
+DISPLAY_MARKERS = "DisplayHandle", "comm_id"  # of objects that can change an earlier cell's output
+DISPLAY = "a widget or display"
+# Code with these words can find a local module by a name that is not in the code.
+LOADS_BY_NAME = {"pickle", "joblib", "dill", "read_pickle", "import_module", "__import__", "instantiate"}
+USES_GRAPH = {"backward", "autograd", "grad_fn"}
+
+
+@dataclass
+class Reach:
+    """What the running cell may use."""
+
+    facts: Facts
+    names: set[str] = field(default_factory=set)  # including undefined ones
+    groups: set[Group] = field(default_factory=set)
+    libraries: set[str] = field(default_factory=set)
+    markers: set[str] = field(default_factory=set)
+    local_modules: bool = False
+    everything: bool = False
+    history: bool = False  # it uses state that no token describes, so every earlier cell is an input
+
+
+class Variables:
+    def __init__(self, shell: Any, planner: Planner, imports: ImportAudit, libraries: tuple[str, ...]) -> None:
+        self.live_since = 0  # every cell from this index on was executed in this process
+        self.reach = Reach(Facts())
+        self._shell, self._planner, self._imports, self._libraries = shell, planner, imports, libraries
+        self._state = planner.state
+        self._namespace: Values = shell.user_ns
+        self._hidden: Values = {}
+        self._loaded: dict[Group, Snapshot] = {}
+        self._markers = [planner.host.folder, planner.host.home, *DISPLAY_MARKERS]
+        self._preexisting = dict(user_names(self._namespace, shell))  # from IPython's startup files
+        self._untracked: set[str] = set()
+        self._running = False
+        self._reveal_on_attribute_access()
+
+    def _reveal_on_attribute_access(self) -> None:
+        """pickle finds the notebook's classes as attributes of __main__."""
+        plain = type(self._shell.user_module)
+
+        def get_attribute(_module: object, name: str) -> Any:
+            if self._running and name in self._state.variables and name not in self._namespace:
+                with events.paused():
+                    self.expand(Facts(reads={name}))
+            if name not in self._namespace:
+                raise AttributeError(f"module '__main__' has no attribute {name!r}")
+            return self._namespace[name]
+
+        self._shell.user_module.__class__ = type("module", (plain,), {"__getattr__": get_attribute})
+
+    def _visible(self) -> Values:
+        return {name: value for name, value in user_names(self._namespace, self._shell).items()
+                if not HISTORY_NAME.fullmatch(name) and name not in ("__warningregistry__", "__doc__")}
+
+    def _in_modules(self) -> Values:
+        """Leaves out what libraries install for themselves on import or first use."""
+        def is_the_notebooks(name: str) -> bool:
+            package = name.partition(modules.LOGGER)[2].partition(".")[0]
+            if package in sys.modules and package not in ("__main__", *self._state.local_modules):
+                return False
+            return name not in (modules.COMMS, f"{modules.SIGNAL}{signal.SIGCHLD.value}")
+
+        found = modules.collect(self._namespace, self._shell)
+        found.update((name, getattr(*place)) for name, place in self._imports.find_function_state().items())
+        return {name: value for name, value in found.items() if is_the_notebooks(name)}
+
+    def discard(self, record: Json) -> None:
+        """Drops the values that a reused cell replaces."""
+        for name in record["variables"]:
+            self._hidden.pop(name, None)
+            self._namespace.pop(name, None)
+        self.live_since = len(self._planner.done)
+
+    def reveal_loaded(self) -> None:
+        self._namespace.update(self._hidden)
+        self._hidden.clear()
+
+    def _load(self, group: Group) -> Snapshot:
+        names = self._state.members(group)
+        if group not in self._loaded:
+            values = images.load(self._planner.cache, group.pieces, self._namespace)
+            for name, place in self._imports.find_function_state().items():
+                if name in names:
+                    setattr(*place, values.pop(name))
+            if errors := modules.place_all(names, values, self._shell):
+                raise RestoreError(errors[0])
+            self._hidden.update((name, values[name]) for name in names if name in values)
+        if group not in self._loaded or self._loaded[group].names != names:
+            values = {**self._namespace, **self._hidden}
+            if not all(map(str.isidentifier, names)):
+                values.update(self._in_modules())
+            self._loaded[group] = Snapshot({name: values[name] for name in names if name in values},
+                                           self._namespace, self._markers, None)
+        return self._loaded[group]
+
+    def _is_available(self, group: Group) -> bool:
+        return not group.opaque or group.producer >= self.live_since
+
+    def _uses_local_module(self, snapshot: Snapshot) -> bool:
+        local = {name.partition(".")[0] for name in modules.start.own}
+        if local & snapshot.libraries or local & sys.stdlib_module_names:  # images do not list the latter
+            return True
+        return any(code.co_filename in self._imports.sources for code in snapshot.codes)
+
+    def begin(self, facts: Facts, hide: bool) -> None:
+        """Prepares the namespace for a cell. Raises RestoreError or DamagedObject."""
+        state = self._state
+        self.reach = Reach(Facts())
+        self._loaded = {group: self._loaded[group] for group in state.variables.values() if group in self._loaded}
+        for name, group in state.variables.items():
+            # Rebinding an open file must close it at that statement.
+            rebound = group.opaque and name in facts.assigns and self._is_available(group)
+            if rebound and name in self._hidden:
+                self._namespace[name] = self._hidden.pop(name)
+            elif hide and not rebound and name in self._namespace:
+                self._hidden[name] = self._namespace.pop(name)
+        for name, group in state.variables.items():
+            if state.is_module_variable(name) and not group.opaque:
+                self._load(group)  # a module that the cell imports may use them
+        self.reach.facts.reads.update(filter(state.is_hook, state.variables))
+        self.expand(facts)
+        self._untracked = self._in_modules().keys() - state.variables.keys()
+        self._running = True
+
+    def expand(self, facts: Facts) -> None:
+        """Reveals what code with these facts can reach, directly or through the values that it reads."""
+        reach, variables = self.reach, self._state.variables
+        reach.facts.add(facts)
+        while True:
+            words = reach.facts.words
+            if words & (self._state.local_modules | LOADS_BY_NAME) or {"torch", "load"} <= words:
+                self._reach_local_modules()
+            if reach.facts.needs_history() or (words & USES_GRAPH and any(g.has_graph for g in reach.groups)):
+                self.require_history()
+            reach.everything |= reach.history or reach.facts.reads_all
+            wanted = set(reach.facts.reads)
+            if reach.everything:
+                wanted.update(n for n, g in variables.items() if reach.facts.reads_all or self._is_available(g))
+            if wanted <= reach.names:
+                break
+            reach.names |= wanted
+            for name, group in variables.items():
+                if name in wanted and group not in reach.groups:
+                    self._reach_group(group)
+        for name, group in variables.items():
+            if group in reach.groups and name in self._hidden:
+                self._namespace.setdefault(name, self._hidden.pop(name))
+
+    def require_history(self) -> None:
+        if self.live_since:
+            raise RestoreError("it uses earlier results or autograd graphs, which are not restored")
+        self.reach.history = True
+
+    def _reach_local_modules(self) -> None:
+        if not self.reach.local_modules:
+            self.reach.local_modules = True
+            self.reach.facts.reads.update(filter(self._state.is_module_variable, self._state.variables))
+
+    def _reach_group(self, group: Group) -> None:
+        reach, names = self.reach, self._state.members(group)
+        if not self._is_available(group):
+            raise RestoreError(f"it uses {names[0]}, which cannot be restored")
+        reach.groups.add(group)
+        reach.names.update(names)
+        if group.opaque:
+            reach.history = True
+            self._reach_local_modules()
+            return
+        snapshot = self._load(group)
+        reach.libraries |= snapshot.libraries
+        reach.markers |= snapshot.found
+        for code in snapshot.codes:
+            if not code.co_filename.startswith(self._libraries) and code.co_filename not in self._imports.sources:
+                reach.facts.add(analyze_code(code))
+        for name in names:
+            value = self._hidden.get(name)
+            if type(value) is str:
+                reach.facts.reads |= names_in_text(value)
+            elif type(value).__name__ in ("function", "builtin_function_or_method", "method"):
+                reach.facts.words.add(getattr(value, "__name__", ""))  # it may be imported under another name
+        if self._uses_local_module(snapshot):
+            self._reach_local_modules()
+
+    def find_hidden(self, message: str) -> str | None:
+        """A variable in an error message that exists, but that the cell was not given."""
+        return min((self._state.variables.keys() - self.reach.names) & set(WORD.findall(message)), default=None)
+
+    def release_replaced(self) -> None:
+        """Call when the cell has ended, so that the effects of finalizers count as the cell's."""
+        self._running = False
+        for name in self._hidden.keys() & self._namespace.keys():
+            del self._hidden[name]
+
+    def finish(self, imported_local: bool) -> tuple[Json, list[Json], list[Snapshot]]:
+        """Returns the record's `variables` and `groups`, and the snapshots to pass to adopt()."""
+        state, reach = self._state, self.reach
+        if imported_local:
+            self._reach_local_modules()
+            self.expand(Facts())
+        values = {name: value for name, value in self._visible().items()
+                  if name in reach.names or self._preexisting.get(name, self) is not value}
+        values.update((name, value) for name, value in self._in_modules().items()
+                      if name in reach.names or name not in state.variables and (
+                          name not in self._untracked or state.is_module_variable(name)))
+        numbers, groups, snapshots = {}, list[Json](), []
+        for names in images.partition(values, self._namespace):
+            members, old = {name: values[name] for name in names}, state.variables.get(names[0])
+            old = old if old in reach.groups and state.members(old) == names else None
+            if old and not old.opaque and self._loaded[old].matches(members):
+                continue
+            snapshot = Snapshot(members, self._namespace, self._markers, self._planner.cache)
+            group = self._describe_group(snapshot)
+            if not (old and old.opaque and group["opaque"]):  # "history" covers changes to an opaque value
+                reach.markers |= snapshot.found
+                numbers.update(dict.fromkeys(names, len(groups)))
+                groups.append(group)
+                snapshots.append(snapshot)
+        deleted = dict.fromkeys(sorted((reach.names & state.variables.keys()) - values.keys()))
+        return {**deleted, **{name: numbers[name] for name in values if name in numbers}}, groups, snapshots
+
+    def _describe_group(self, snapshot: Snapshot) -> Json:
+        opaque = snapshot.unsaveable
+        if snapshot.found.intersection(DISPLAY_MARKERS):
+            opaque = DISPLAY
+        elif any(name.startswith(modules.FIGURE) for name in snapshot.names):
+            opaque = "an open figure"
+        if opaque:
+            return {"token": "opaque", "pieces": [], "opaque": opaque}
+        return {"token": digest(snapshot.token, self._uses_local_module(snapshot)), "pieces": snapshot.pieces,
+                "opaque": "", "has_graph": snapshot.has_graph}
+
+    def adopt(self, snapshots: list[Snapshot]) -> None:
+        """Call after applying the executed cell's record: its groups are already in memory."""
+        for snapshot in snapshots:
+            self._loaded[self._state.variables[snapshot.names[0]]] = snapshot

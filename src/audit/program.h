@@ -1,0 +1,17 @@
+/* Decides whether a program's file accesses pass through the preloaded library. A pure function. */
+#ifndef REITOS_AUDIT_PROGRAM_H
+#define REITOS_AUDIT_PROGRAM_H
+
+#include <stddef.h>
+
+#define PROGRAM_HEAD_BYTES 4096
+#define PROGRAM_INTERPRETER_MAX 256
+
+enum program_kind { PROGRAM_UNTRACEABLE, PROGRAM_TRACEABLE, PROGRAM_SCRIPT };
+
+/* `head` holds the first `len` bytes of the file. For a script, `interpreter` receives the
+ * NUL-terminated path of the program that runs it. */
+enum program_kind program_classify(const char *head, size_t len,
+                                   char interpreter[PROGRAM_INTERPRETER_MAX]);
+
+#endif

@@ -1,0 +1,328 @@
+#include "cli/runner/repeat.h"
+
+#include <errno.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/crypto.h"
+#include "base/fs.h"
+#include "base/sys.h"
+#include "cli/runner/nbprep.h"
+#include "cli/runner/nbresume.h"
+#include "cli/runner/progress.h"
+#include "shimc/kspec.h"
+#include "wire/nb.h"
+
+struct repeat {
+    json_t *notebook;
+    json_t *cells; /* the notebook's cells that a run executes */
+    json_t *job;   /* the first request to the planner and to each kernel */
+    char *launcher, *library;
+    int fd;         /* the memory file */
+    char *exchange; /* its path for other processes */
+    struct progress progress;
+    size_t reused;
+    int kernels, restart, log_output;
+};
+
+char *repeat_cache_dir(const char *data, const char *notebook)
+{
+    char digest[SHA256_HEX];
+    sha256_hex(notebook, strlen(notebook), digest);
+    return xasprintf("%s/repeat/%s", data, digest);
+}
+
+static int find_installed(const struct cli *c, const char *name, char **ret, struct err *e)
+{
+    struct paths paths;
+    paths_find(&paths, &c->conf);
+    autofree char *built = xasprintf("%s/%s", paths.dir, name);
+    autofree char *installed = xasprintf("%s/../lib/reitos/%s", paths.dir, name);
+    paths_free(&paths);
+    *ret = realpath(access(built, R_OK) == 0 ? built : installed, NULL);
+    return *ret ? 0 : err_set(e, ERR_UNAVAILABLE, "cannot find %s; reinstall REITOS", name);
+}
+
+static json_t *ensure_object(json_t *parent, const char *key)
+{
+    if (!json_object_get(parent, key))
+        json_object_set_new(parent, key, json_object());
+    return json_object_get(parent, key);
+}
+
+static void mark_reused(json_t *cell, int reused)
+{
+    json_object_set_new(ensure_object(ensure_object(cell, "metadata"), "reitos"), "reused",
+                        json_boolean(reused));
+}
+
+/* Fills r->cells and returns their descriptions. */
+static json_t *collect_cells(struct repeat *r)
+{
+    json_t *descriptions = json_array(), *cell;
+    size_t i;
+    json_array_foreach(json_object_get(r->notebook, "cells"), i, cell)
+    {
+        autofree char *source = NULL;
+        if (!strcmp(json_get_str(cell, "cell_type", ""), "code"))
+            mark_reused(cell, 0);
+        if (!nbresume_cell(cell, &source))
+            continue;
+        const json_t *ours = json_object_get(json_object_get(cell, "metadata"), "reitos");
+        json_array_append(r->cells, cell);
+        json_array_append_new(descriptions,
+                              json_pack("{s:s,s:s,s:s,s:b,s:b}", "source", source, "id",
+                                        json_get_str(cell, "id", ""), "need",
+                                        json_get_str(ours, "need", ""), "volatile",
+                                        nbprep_tagged(cell, "volatile"), "not_volatile",
+                                        nbprep_tagged(cell, "not-volatile")));
+    }
+    return descriptions;
+}
+
+static int open_files(struct repeat *r, const struct cli *c, struct err *e)
+{
+    r->fd = memfd_create("reitos-repeat", MFD_CLOEXEC);
+    if (r->fd < 0)
+        return err_errno(e, errno, "cannot create a memory file");
+    r->exchange = xasprintf("/proc/%d/fd/%d", (int)getpid(), r->fd);
+    int rc = find_installed(c, "python/reitos/repeat/launch.py", &r->launcher, e);
+    if (rc < 0 || (rc = find_installed(c, "libreitos-audit.so", &r->library, e)) < 0)
+        return rc;
+    if (strpbrk(r->library, " :"))
+        return err_set(e, ERR_UNSUPPORTED,
+                       "cannot preload %s; install REITOS in a path without spaces or colons",
+                       r->library);
+    return fs_mkdirs(c->conf.data, 0700, e);
+}
+
+int repeat_open(const struct cli *c, json_t *notebook, const char *in, const char *out,
+                const char *folder, struct repeat **ret, struct err *e)
+{
+    struct repeat *r = xcalloc(1, sizeof *r);
+    int rc = open_files(r, c, e);
+    autofree char *data = realpath(c->conf.data, NULL);
+    autofree char *cache = repeat_cache_dir(data ? data : c->conf.data, in);
+    r->notebook = notebook;
+    r->cells = json_array();
+    r->job = json_pack("{s:o,s:s,s:s,s:s,s:s?,s:b}", "cells", collect_cells(r), "cache", cache,
+                       "folder", folder, "output", out, "devices", sys.env("CUDA_VISIBLE_DEVICES"),
+                       "force", cli_given(c, "force"));
+    if (rc >= 0 && !r->job)
+        rc = err_set(e, ERR_INVALID, "the working, output and data paths must be valid UTF-8");
+    if (rc < 0) {
+        repeat_free(r);
+        return rc;
+    }
+    progress_init(&r->progress, json_array_size(r->cells));
+    r->progress.hidden = cli_given(c, "no-progress-bar");
+    r->log_output = cli_given(c, "log-output");
+    *ret = r;
+    return 0;
+}
+
+void repeat_free(struct repeat *r)
+{
+    if (!r)
+        return;
+    if (r->fd >= 0)
+        close(r->fd);
+    json_decref(r->cells);
+    json_decref(r->job);
+    free(r->launcher);
+    free(r->library);
+    free(r->exchange);
+    free(r);
+}
+
+static int write_request(struct repeat *r, const json_t *request, struct err *e)
+{
+    autobuf struct buf text = BUF_INIT(JSON_TEXT_MAX);
+    if (nb_write_json(request, &text) < 0)
+        return err_set(e, ERR_TOO_LARGE, "the cell's output is too large to cache; use reitos run");
+    if (ftruncate(r->fd, 0) < 0 || lseek(r->fd, 0, SEEK_SET) < 0)
+        return err_errno(e, errno, "cannot reset the memory file");
+    return fs_write_all(r->fd, text.data, text.len, e);
+}
+
+static int read_reply(struct repeat *r, json_t **ret, struct err *e)
+{
+    autobuf struct buf text = BUF_INIT(JSON_TEXT_MAX);
+    if (lseek(r->fd, 0, SEEK_SET) < 0)
+        return err_errno(e, errno, "cannot rewind the memory file");
+    int rc = fs_read_fd(r->fd, JSON_TEXT_MAX, &text, e);
+    return rc < 0 ? rc : json_parse_lenient(text.data, text.len, ret, e);
+}
+
+static void reuse_cell(struct repeat *r, size_t index, const json_t *result)
+{
+    json_t *cell = json_array_get(r->cells, index), *widgets = json_object_get(result, "widgets");
+    json_t *outputs = json_object_get(result, "outputs"), *output;
+    autojson json_t *count = json_integer((json_int_t)index + 1);
+    autofree char *source = nb_source(cell);
+    size_t i;
+    json_array_foreach(outputs, i, output)
+    {
+        if (json_object_get(output, "execution_count"))
+            json_object_set(output, "execution_count", count);
+        if (r->log_output)
+            progress_output(output);
+    }
+    json_object_set(cell, "outputs", outputs);
+    json_object_set(cell, "execution_count", count);
+    if (json_object_size(widgets))
+        json_object_update_recursive(
+            ensure_object(json_object_get(r->notebook, "metadata"), "widgets"), widgets);
+    mark_reused(cell, 1);
+    r->reused++;
+    progress_reused(&r->progress, index + 1, source);
+}
+
+int repeat_end_step(struct repeat *r, size_t first, struct err *e)
+{
+    autojson json_t *reply = NULL;
+    int rc = read_reply(r, &reply, e);
+    if (rc < 0)
+        return rc;
+    json_t *reused = json_object_get(reply, "reused"), *item;
+    size_t i;
+    if (!json_is_array(reused) || first + json_array_size(reused) > json_array_size(r->cells))
+        return err_set(e, ERR_PARSE, "the kernel sent an invalid list of reused cells");
+    json_array_foreach(json_object_get(reply, "notes"), i, item)
+    {
+        if (json_is_string(item))
+            progress_note(&r->progress, json_string_value(item));
+    }
+    json_array_foreach(reused, i, item)
+    {
+        reuse_cell(r, first + i, item);
+    }
+    item = json_object_get(reply, "language_info");
+    if (json_is_object(item))
+        json_object_set(json_object_get(r->notebook, "metadata"), "language_info", item);
+    r->restart = json_get_bool(reply, "restart", 0);
+    return (int)json_array_size(reused);
+}
+
+static int run_program(char *const *argv, json_t *env, struct err *e)
+{
+    autofree char **entries = xcalloc(json_object_size(env) + 1, sizeof *entries);
+    const char *name;
+    json_t *value;
+    size_t count = 0;
+    pid_t pid;
+    int status;
+    json_object_foreach(env, name, value)
+    {
+        if (json_is_string(value))
+            entries[count++] = xasprintf("%s=%s", name, json_string_value(value));
+    }
+    int error = posix_spawnp(&pid, argv[0], NULL, NULL, argv, entries);
+    while (count)
+        free(entries[--count]);
+    if (error)
+        return err_errno(e, error, "cannot start %s", argv[0]);
+    /* No deadline: hashing takes as long as the inputs require, and Ctrl-C stops both processes. */
+    while (waitpid(pid, &status, 0) < 0)
+        if (errno != EINTR)
+            return err_errno(e, errno, "cannot wait for %s", argv[0]);
+    return status ? err_set(e, ERR_KERNEL, "cannot use the cache; see the error above") : 0;
+}
+
+/* Returns 1, or 0 if the kernelspec starts a wrapper whose interpreter is not known. */
+static int run_planner(struct repeat *r, const struct cli *c, const struct kern_conf *kernel,
+                       char *action, struct err *e)
+{
+    autojson json_t *start = NULL;
+    int rc = kern_make_request(c, kernel, &start, e);
+    if (rc < 0)
+        return rc;
+    const char *python = json_string_value(json_array_get(json_object_get(start, "argv"), 0));
+    if (!python || !kspec_is_python(python))
+        return 0;
+    char *argv[] = {(char *)python, r->launcher, action, r->exchange, NULL};
+    if ((rc = write_request(r, r->job, e)) < 0 ||
+        (rc = run_program(argv, json_object_get(start, "env"), e)) < 0)
+        return rc;
+    return 1;
+}
+
+int repeat_print_plan(struct repeat *r, const struct cli *c, const struct kern_conf *kernel,
+                      struct err *e)
+{
+    static const struct cli_column columns[] = {
+        {"cell", "CELL", 1},     {"action", "ACTION", 0}, {"time", "TIME", 1},
+        {"source", "SOURCE", 0}, {"reason", "REASON", 0},
+    };
+    autojson json_t *reply = NULL;
+    int rc = run_planner(r, c, kernel, "plan", e);
+    if (rc == 0)
+        return err_set(e, ERR_UNSUPPORTED, "--plan needs a kernelspec that starts Python directly");
+    if (rc < 0 || (rc = read_reply(r, &reply, e)) < 0)
+        return rc;
+    if (cli_given(c, "json")) {
+        cli_print_json(json_object_get(reply, "rows"));
+    } else {
+        cli_print_rows(c, json_object_get(reply, "rows"), columns, COUNTOF(columns));
+        puts(json_get_str(reply, "summary", ""));
+    }
+    return 0;
+}
+
+int repeat_reuse_all(struct repeat *r, const struct cli *c, const struct kern_conf *kernel,
+                     struct err *e)
+{
+    if (access(json_get_str(r->job, "cache", ""), F_OK) < 0)
+        return 0;
+    int rc = run_planner(r, c, kernel, "reuse", e);
+    if (rc > 0)
+        rc = repeat_end_step(r, 0, e);
+    return rc < 0 ? rc : rc > 0;
+}
+
+void repeat_prepare_kernel(struct repeat *r, json_t *env)
+{
+    const char *others = sys.env("LD_PRELOAD");
+    json_object_set_new(
+        env, "LD_PRELOAD",
+        json_sprintf("%s%s%s", r->library, others ? ":" : "", others ? others : ""));
+    json_object_set_new(env, "REITOS_REPEAT_LAUNCHER", json_string(r->launcher));
+    json_object_set_new(r->job, "restarts", json_integer(r->kernels++));
+    for (size_t i = 0; i < json_array_size(r->cells); i++)
+        mark_reused(json_array_get(r->cells, i), 0);
+    r->reused = 0;
+    r->restart = 0;
+}
+
+int repeat_begin_step(struct repeat *r, const struct repeat_step *step, char **ret_code,
+                      struct err *e)
+{
+    if (!step->outputs) {
+        json_object_set(r->job, "language_info",
+                        json_object_get(json_object_get(r->notebook, "metadata"), "language_info"));
+        *ret_code = xasprintf("__import__('runpy').run_path(__import__('os').environ"
+                              "['REITOS_REPEAT_LAUNCHER'])['start_session']('%s')",
+                              r->exchange);
+        return write_request(r, r->job, e);
+    }
+    autojson json_t *request = json_pack("{s:O,s:O?,s:b,s:b}", "outputs", step->outputs, "widgets",
+                                         step->widgets, "failed", step->failed, "stop", step->stop);
+    *ret_code = xasprintf("__import__('reitos.repeat.launch').repeat.launch.continue_session('%s')",
+                          r->exchange);
+    return write_request(r, request, e);
+}
+
+int repeat_needs_restart(const struct repeat *r)
+{
+    return r->restart;
+}
+
+void repeat_print_summary(const struct repeat *r)
+{
+    fprintf(stderr, "Reused %zu of %zu cells.\n", r->reused, json_array_size(r->cells));
+}

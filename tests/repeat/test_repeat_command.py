@@ -1,0 +1,213 @@
+"""`reitos repeat` with real kernels."""
+
+import hashlib
+import http.server
+import json
+import shutil
+import signal
+import threading
+from contextlib import closing
+
+import nbformat
+import pytest
+import training_notebook
+from cli import REPO, Cli, code, text_of
+from waiting import code_waiting_for, wait_until
+
+ML_PYTHON = str(REPO / "build/venv-ml/bin/python")
+
+
+@pytest.fixture
+def cli():
+    with closing(Cli()) as made:
+        yield made
+
+
+def write(cli, *cells):
+    cli.notebook("in.ipynb", *(code(cell) if isinstance(cell, str) else cell for cell in cells))
+
+
+def repeat(cli, *options, rc=0):
+    """Returns the process, with the indexes of the cells that `ran` and the `texts` of all."""
+    done = cli("repeat", "in.ipynb", "-o", "out.ipynb", *options, rc=rc, timeout=170)
+    notebook = cli.read("out.ipynb")
+    nbformat.validate(notebook)
+    done.cells = [cell for cell in notebook["cells"] if cell["cell_type"] == "code"]
+    done.ran = [i for i, cell in enumerate(done.cells) if not cell["metadata"]["reitos"]["reused"]]
+    done.texts = [text_of(cell).strip() for cell in done.cells]
+    return done
+
+
+def plan(cli, *options):
+    rows = json.loads(cli("repeat", "in.ipynb", "--plan", "--json", *options).out)
+    return [(row["action"], row["reason"]) for row in rows]
+
+
+def test_plan_and_repeat_after_edits(cli):
+    data = cli.work / "data"
+    data.write_text("2")
+    write(cli, code("k = 1", ["parameters"]), "n = int(open('data').read())", "n * k", "!echo shell", "'é'")
+    assert plan(cli) == [("run", "not run before")] * 5
+    assert not (cli.work / "in.out.ipynb").exists()
+    first = repeat(cli)
+    assert (first.ran, first.texts) == ([0, 1, 2, 3, 4], ["", "", "2", "shell", "'é'"])
+    assert plan(cli) == [("reuse", "")] * 5
+    second = repeat(cli)
+    assert (second.ran, second.texts) == ([], first.texts) and "Reused 5 of 5" in second.err
+    assert cli.read("out.ipynb")["metadata"]["language_info"]["name"] == "python"
+    assert plan(cli, "--force") == [("run", "--force")] * 5
+    data.unlink()
+    assert "file data is missing" in cli("repeat", "in.ipynb", "--plan").out
+    data.write_text("3")
+    assert plan(cli)[1:4] == [("run", "file data changed"), ("maybe", "depends on variable n"), ("reuse", "")]
+    third = repeat(cli, "-p", "k=5")
+    assert (third.ran, third.texts[3]) == ([1, 2, 3], "15")
+    assert [cell["execution_count"] for cell in third.cells] == [1, 2, 3, 4, 5, 6]
+    assert third.cells[5]["outputs"][0]["execution_count"] == 6
+
+
+def test_written_files_are_restored_but_user_changes_are_kept(cli):
+    result = cli.work / "result"
+    write(cli, "with open('result', 'w') as f: f.write('cell')", "print(open('result').read())")
+    repeat(cli)
+    result.unlink()
+    assert repeat(cli).ran == [] and result.read_text() == "cell"
+    result.write_text("user")
+    done = repeat(cli)
+    assert (done.ran, done.texts[1], result.read_text()) == ([1], "user", "user")
+    assert "result changed after cell 1" in done.err
+
+
+def test_environment_and_packages_are_inputs(cli):
+    site = cli.home / "site-packages"
+    (site / "demo-1.0.dist-info").mkdir(parents=True)
+    (site / "demo.py").write_text("import os\nMODE = os.getenv('DEMO_MODE')")
+    cli.env.update(PYTHONPATH=str(site), RATE="hunter2")
+    write(cli, "import os", "len(os.environ['RATE'])", "import demo", "demo.MODE",
+          "import ctypes\nctypes.CDLL(None).getenv(b'FROM_C')")
+    repeat(cli)
+    assert not any(b"hunter2" in path.read_bytes() for path in cli.data.glob("repeat/**/*") if path.is_file())
+    for name, cells in ("UNRELATED", []), ("RATE", [1]), ("DEMO_MODE", [2, 3, 4]), ("FROM_C", [4]):
+        original, cli.env = cli.env, {**cli.env, name: "new"}
+        changed = "run", f"environment variable {name} changed"
+        assert plan(cli) == [changed if i in cells else ("reuse", "") for i in range(5)]
+        cli.env = original
+    (site / "demo-1.0.dist-info").rename(site / "demo-1.1.dist-info")
+    assert plan(cli)[1:4] == [("reuse", ""), *[("run", "package demo changed")] * 2]
+
+
+class Greeter(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        self.send_response(204)
+        self.end_headers()
+
+
+def test_unobservable_inputs_make_a_cell_volatile(cli):
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Greeter) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        address = f"127.0.0.1:{server.server_port}"
+        connect = f"import http.client\nc = http.client.HTTPConnection('{address}')\n"
+        get = "c.request('GET', '/')\nc.getresponse().read()\n"
+        write(cli, code(connect + get + "c.close()\ndel c", ["not-volatile"]), connect + get, get, "1",
+              code("2", ["volatile"]), "import datetime\ndatetime.date.today()", "!env -i /bin/true", "!date")
+        repeat(cli)
+        server.shutdown()
+    assert [reason.removeprefix("volatile: ") for _, reason in plan(cli)] == [
+        "", f"connects to {address}", "uses an open connection", "", "tagged volatile", "reads the clock",
+        "uses /bin/true, which cannot be audited", "runs date"]
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.extended)])
+def test_interrupted_cell_is_not_reused(cli, stop):
+    waits = "open('started', 'w').close()\n" + code_waiting_for(cli.work / "go")
+    write(cli, "x = 1", f"try:\n    exec({waits!r})\nexcept KeyboardInterrupt:\n    pass")
+    process = cli.start("repeat", "in.ipynb")
+    wait_until((cli.work / "started").exists, "the second cell")
+    process.send_signal(stop)
+    process.communicate(timeout=60)
+    assert process.returncode == (130 if stop == signal.SIGINT else -stop)
+    assert plan(cli) == [("reuse", ""), ("run", "failed in the last run" if stop == signal.SIGINT else "not run before")]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("failure", ["1 / 0", "import os; os._exit(1)"])
+def test_failed_cell_runs_again(cli, failure):
+    write(cli, "x = 1", failure)
+    repeat(cli, rc=1)
+    assert repeat(cli, rc=1).ran == [1]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("victim", [b"RTSTATE", b"{"])
+def test_damaged_cache_costs_a_rerun(cli, victim):
+    write(cli, "x = [1]", "x")
+    repeat(cli)
+    for path in cli.data.glob("repeat/**/*"):
+        if path.is_file() and path.read_bytes().startswith(victim):
+            path.write_bytes(path.read_bytes()[:-1])
+    write(cli, "x = [1]", "x * 2")
+    done = repeat(cli)
+    assert (done.ran, done.texts[1]) == ([0, 1], "[1, 1]")
+    assert repeat(cli).ran == []
+
+
+@pytest.mark.extended
+def test_magics_displays_and_worker_processes(cli):
+    (cli.work / "data").write_text("a")
+    cells = ["%load_ext autoreload\n%autoreload 2\nimport multiprocessing, pickle", "%%reitos cpu=1\nhistory = [1]",
+             "history", "%%time\nclass A: pass\nsaved = pickle.dumps(A())",
+             "def read(name): return open(name).read()",
+             "with multiprocessing.Pool(1) as pool:\n    text = pool.map(read, ['data'])",
+             "shown = display(0, display_id=True)", "shown.update(text)",
+             "text, type(pickle.loads(saved)).__name__"]
+    write(cli, *cells)
+    assert repeat(cli).texts[2] == "[1]"
+    (cli.work / "data").write_text("b")
+    done = repeat(cli)
+    assert (done.ran, done.texts[6:]) == ([0, 5, 6, 7, 8], ["['b']", "", "(['b'], 'A')"])
+
+
+@pytest.mark.extended
+def test_example_reuses_its_model_in_another_folder(cli):
+    def cache_of(owner):
+        return owner.data / "repeat" / hashlib.sha256(bytes(owner.work.resolve() / "in.ipynb")).hexdigest()
+
+    shutil.copy(REPO / "examples/repeat.ipynb", cli.work / "in.ipynb")
+    repeat(cli)
+    with closing(Cli()) as other:
+        shutil.copy(cli.work / "in.ipynb", other.work)
+        shutil.copytree(cache_of(cli), cache_of(other))
+        assert plan(other) == [("reuse", "")] * 6
+        done = repeat(other, "-p", "color=red")
+    assert done.ran == [2, 5] and "image/png" in done.cells[5]["outputs"][-1]["data"]
+
+
+@pytest.mark.extended
+def test_training_is_reused_when_plots_change(cli):
+    cli.env["REITOS_PYTHON"] = ML_PYTHON
+    training_notebook.write_data(cli.work, 256)
+    cells = {"parameters": "epochs, workers = 2, 1", **training_notebook.CELLS}
+    write(cli, *cells.values())
+    first = repeat(cli)
+    assert plan(cli) == [("reuse", "")] * len(cells)
+    assert repeat(cli).ran == []
+    assert "FloatProgressModel" in json.dumps(cli.read("out.ipynb")["metadata"]["widgets"])
+    edited = ["explore", "plot", "evaluate"]
+    write(cli, *("pass\n" * (name in edited) + source for name, source in cells.items()))
+    second = repeat(cli)
+    assert [list(cells)[i] for i in second.ran] == edited and "Restarting" not in first.err + second.err
+    assert [cell["outputs"] for cell in second.cells[4:]] == [cell["outputs"] for cell in first.cells[4:]]
+
+
+@pytest.mark.extended
+def test_files_read_by_native_libraries(cli):
+    cli.env["REITOS_PYTHON"] = ML_PYTHON
+    (cli.work / "data.csv").write_text("a\n1\n")
+    write(cli, "import duckdb, polars", "polars.scan_csv('data.csv').sum().collect().item()",
+          "duckdb.sql(\"select sum(a) from 'data.csv'\").fetchall()[0][0]")
+    assert repeat(cli).texts == ["", "1", "1"]
+    assert plan(cli) == [("reuse", "")] * 3
+    (cli.work / "data.csv").write_text("a\n2\n")
+    assert plan(cli)[1:] == [("run", "file data.csv changed")] * 2
