@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing many_users large_model run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
+names="gpu_sharing many_users large_model repeat run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python
@@ -12,7 +12,7 @@ for name in $names; do
     echo "== $name"
     case $name in
     servers) name=bench ;;
-    gpu_sharing | large_model) scripts/testenv.sh ml tests/ml-requirements.txt ;;
+    gpu_sharing | large_model | repeat) scripts/testenv.sh ml tests/ml-requirements.txt ;;
     dashboard) scripts/setup.sh check && scripts/npm.sh tests/e2e ;;
     les)
         scripts/les.sh

@@ -1,0 +1,81 @@
+"""The cost of auditing a PyTorch training notebook, and the speed of repeating it.
+
+Times whole commands, each with a new data folder. A round takes about twice --seconds. Writes
+build/bench-repeat.json; exits with 1 if auditing costs over 3% or an unchanged repeat is not 50x faster.
+"""
+
+import argparse
+import json
+import os
+import statistics
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+
+import training_notebook
+from cli import BUILD, REPO, Cli, code, text_of
+
+AUDIT_COST_MAX, SPEEDUP_MIN = 0.03, 50
+ROWS, CALIBRATION_EPOCHS = 20_000, 3
+
+
+def time_command(cli, command, cells):
+    """Returns the seconds and the output's cells by name."""
+    cli.notebook("in.ipynb", *map(code, cells.values()))
+    start = time.monotonic()
+    cli(command, "in.ipynb", "out.ipynb", timeout=3600)
+    return time.monotonic() - start, dict(zip(cells, cli.read("out.ipynb")["cells"], strict=True))
+
+
+def executed(result):
+    return [name for name, cell in result.items() if not cell["metadata"]["reitos"]["reused"]]
+
+
+def measure(command, epochs):
+    """Returns seconds by label, and what the trained model printed."""
+    cells = {"parameters": f"epochs, workers = {epochs}, 0", **training_notebook.CELLS, "timing": "seconds"}
+    with closing(Cli()) as cli:
+        cli.env["REITOS_PYTHON"] = str(REPO / "build/venv-ml/bin/python")
+        training_notebook.write_data(cli.work, ROWS)
+        total, result = time_command(cli, command, cells)
+        times = {command: total, f"{command}, outside training": total - float(text_of(result["timing"]))}
+        if command == "repeat":
+            unchanged = [time_command(cli, command, cells) for _ in range(5)]
+            assert not any(executed(again) for _, again in unchanged)
+            times["unchanged"] = statistics.median(seconds for seconds, _ in unchanged)
+            cells["plot"] = cells["plot"].replace("Loss", "Training loss")
+            times["plot edited"], edited = time_command(cli, command, cells)
+            assert executed(edited) == ["plot"]
+    return times, text_of(result["evaluate"])
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--seconds", type=float, default=60, help="approximate duration of a plain run")
+    args, _ = parser.parse_known_args()
+    load = os.getloadavg()[0]
+    total, fixed = measure("run", CALIBRATION_EPOCHS)[0].values()
+    epochs = max(1, round((args.seconds - fixed) / (total - fixed) * CALIBRATION_EPOCHS))
+    rounds = []
+    for number in range(args.rounds):
+        first, second = (measure(command, epochs) for command in ("run", "repeat")[::(-1) ** number])
+        assert first[1] == second[1], "auditing changed the trained model"
+        rounds.append(first[0] | second[0])
+    times = {label: statistics.median(one[label] for one in rounds) for label in rounds[0]}
+    cost, speedup = times["repeat"] / times["run"] - 1, times["run"] / times["unchanged"]
+    fixed_cost = (times["repeat, outside training"] - times["run, outside training"]) / times["run"]
+    print("| measurement | seconds |\n|---|---|")
+    print(*(f"| {label} | {seconds:.2f} |" for label, seconds in times.items()), sep="\n")
+    print(f"\n{epochs} epochs; medians of {args.rounds} rounds; initial load average {load:.1f}.\n"
+          f"Auditing costs {cost:.1%} (target {AUDIT_COST_MAX:.0%}); {fixed_cost:.1%} is outside the training "
+          f"loop.\nAn unchanged repeat is {speedup:.0f}x faster (target {SPEEDUP_MIN}x).")
+    (BUILD / "bench-repeat.json").write_text(json.dumps({"epochs": epochs, "rounds": rounds}, indent=1) + "\n")
+    return 0 if cost <= AUDIT_COST_MAX and speedup >= SPEEDUP_MIN else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
