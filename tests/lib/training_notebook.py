@@ -1,4 +1,4 @@
-"""A typical PyTorch notebook, for testing and measuring `reitos repeat`. It reads the file from write_data()."""
+"""A typical PyTorch notebook, for testing and measuring `reitos repeat`."""
 
 import random
 

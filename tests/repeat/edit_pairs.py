@@ -58,54 +58,118 @@ PAIRS = {
     "rebound alias": pair("a = b = c = []", "a = 0", ("b.append(1)", "b.append(2)"), "a, c", runs=[2, 3]),
     "nested alias": pair("a = {'k': [0]}", "b = (a['k'],)", ("b[0][0] = 1", "b[0][0] = 2"), "a", runs=[2, 3]),
     "array view": pair(NP, "a = np.arange(6)", "v = a[::2]", ("v += 1", "v += 2"), "a", runs=[3, 4]),
-    "two views": pair(NP, "u, v = (lambda a: (a[:4], a[2:]))(np.zeros(6))", ("u += 1", "u += 2"), "v", runs=[2, 3]),
-    "large array": pair(NP, "a = np.zeros(300_000)", "v = a[1000:]", ("v[5] = 1", "v[6] = 1"), "a.argmax()",
-                        runs=[3, 4]),
-    "buffer": pair(NP, "b = bytearray(4)", "a = np.frombuffer(b, 'u1')", ("a[0] = 1", "a[0] = 2"), "b", runs=[3, 4]),
-    "frame in place": pair(PD, "d = pd.DataFrame({'a': [1, 2]})", "e = d",
-                           ("e.loc[0, 'a'] = 5", "e.loc[0, 'a'] = 6"), "d.a.sum()", runs=[3, 4]),
-    "frame only read": pair(PD, "d = pd.DataFrame({'a': [1, 2], 'b': ['x', 'y']})",
-                            ("d.head()", "print(d.describe(), d.groupby('b').sum())"), "d.a.sum()", runs=[2]),
+    "two views": pair(
+        NP, "u, v = (lambda a: (a[:4], a[2:]))(np.zeros(6))", ("u += 1", "u += 2"), "v", runs=[2, 3]
+    ),
+    "large array": pair(
+        NP, "a = np.zeros(300_000)", "v = a[1000:]", ("v[5] = 1", "v[6] = 1"), "a.argmax()", runs=[3, 4]
+    ),
+    "buffer": pair(
+        NP, "b = bytearray(4)", "a = np.frombuffer(b, 'u1')", ("a[0] = 1", "a[0] = 2"), "b", runs=[3, 4]
+    ),
+    "frame in place": pair(
+        PD,
+        "d = pd.DataFrame({'a': [1, 2]})",
+        "e = d",
+        ("e.loc[0, 'a'] = 5", "e.loc[0, 'a'] = 6"),
+        "d.a.sum()",
+        runs=[3, 4],
+    ),
+    "frame only read": pair(
+        PD,
+        "d = pd.DataFrame({'a': [1, 2], 'b': ['x', 'y']})",
+        ("d.head()", "print(d.describe(), d.groupby('b').sum())"),
+        "d.a.sum()",
+        runs=[2],
+    ),
     "frame query": pair(PD, X, "d = pd.DataFrame({'a': [1, 2, 3]})", "d.query('a > @x')", runs=[1, 3]),
     "computed query": pair(PD, X, "pd.DataFrame({'a': [1, 2, 3]}).query('a > ' + chr(64) + 'x')", runs=[1, 2]),
     # Functions and classes
     "function body": pair(("def f(): return 1", "def f(): return 2"), "f()", runs=[0, 1]),
-    "neighbouring function": pair(("def g(): return 1\ndef f(): return 5", "def g():\n  return 2\ndef f(): return 5"),
-                                  "f()", "g()", runs=[0, 2]),
+    "neighbouring function": pair(
+        ("def g(): return 1\ndef f(): return 5", "def g():\n  return 2\ndef f(): return 5"),
+        "f()",
+        "g()",
+        runs=[0, 2],
+    ),
     "global of a callee": pair("def f(): return g()", "def g(): return x", X, "f()", runs=[2, 3]),
     "function in a container": pair("t = {'f': lambda: x}", X, "t['f']()", runs=[1, 2]),
     "global statement": pair("def f():\n    global y\n    y = x", X, "f()", "y", runs=[1, 2, 3]),
-    "closure": pair("def make():\n    n = []\n    return lambda: n.append(0) or len(n)", "f = make()",
-                    (None, "f();"), "f()", runs=[2, 3]),
-    "mutable default": pair("def f(n=[]):\n    n.append(0)\n    return len(n)", ("f();", None), "f()", runs=[1]),
-    "class attribute": pair("class A: k = 0", "a = A()", ("A.k = 1", "A.k = 2"), "a.k, type(a) is A", runs=[2, 3]),
-    "unpickled class": pair("import pickle", ("class A: k = 1", "class A: k = 2"), "s = pickle.dumps(A())",
-                            "pickle.loads(s).k", runs=[1, 2, 3]),
+    "closure": pair(
+        "def make():\n    n = []\n    return lambda: n.append(0) or len(n)",
+        "f = make()",
+        (None, "f();"),
+        "f()",
+        runs=[2, 3],
+    ),
+    "mutable default": pair(
+        "def f(n=[]):\n    n.append(0)\n    return len(n)", ("f();", None), "f()", runs=[1]
+    ),
+    "class attribute": pair(
+        "class A: k = 0", "a = A()", ("A.k = 1", "A.k = 2"), "a.k, type(a) is A", runs=[2, 3]
+    ),
+    "unpickled class": pair(
+        "import pickle",
+        ("class A: k = 1", "class A: k = 2"),
+        "s = pickle.dumps(A())",
+        "pickle.loads(s).k",
+        runs=[1, 2, 3],
+    ),
     "generator": pair("a = [1]", "g = (i for i in a)", "a.append(2)", ("next(g)", "list(g)"), runs=[1, 2, 3]),
     "finished generator": pair("g = (i for i in [1])", "y = next(g)", ("y", "y + 1"), runs=[2]),
-    "thread": pair("import threading", "go, a = threading.Event(), []",
-                   "t = threading.Thread(target=lambda: go.wait() and a.append(x))\nt.start()", X,
-                   "go.set()\nt.join()", "a", runs=[2, 3, 4, 5]),
+    "thread": pair(
+        "import threading",
+        "go, a = threading.Event(), []",
+        "t = threading.Thread(target=lambda: go.wait() and a.append(x))\nt.start()",
+        X,
+        "go.set()\nt.join()",
+        "a",
+        runs=[2, 3, 4, 5],
+    ),
     # State of the process
     "seed": pair("import random", ("random.seed(1)", "random.seed(2)"), "random.random()", "1", runs=[1, 2]),
-    "stream continues": pair(NP, "np.random.seed(1)", "a = np.random.rand()",
-                             ("np.random.rand()", "np.random.rand(2)"), runs=[3]),
+    "stream continues": pair(
+        NP, "np.random.seed(1)", "a = np.random.rand()", ("np.random.rand()", "np.random.rand(2)"), runs=[3]
+    ),
     "inserted draw": pair("import random", (None, "random.random();"), "random.random()", runs=[1, 2]),
-    "same seed twice": pair("import random", ("random.seed(1); 0", "random.seed(2)"), "random.seed(1)",
-                            "random.random()", runs=[1, 2]),
-    "draw in a child": pair(NP + ", os", ("np.random.seed(1)", "np.random.seed(2)"),
-                            "os.waitpid(os.fork() or os._exit(np.random.randint(99)), 0)[1]", runs=[1, 2]),
-    "generator object": pair(NP, "r = np.random.default_rng(0)", ("r.random(1)", "r.random(2)"), "r.random()",
-                             runs=[2, 3]),
-    "environment": pair("import os", ("os.environ['PAIR_A'] = '1'", "os.environ['PAIR_A'] = '2'"),
-                        "os.getenv('PAIR_A')", runs=[1, 2]),
-    "environment restored": pair("import os", "os.environ['PAIR_A'] = '1'", ("0", "os.getenv('PAIR_A')"), runs=[2]),
+    "same seed twice": pair(
+        "import random",
+        ("random.seed(1); 0", "random.seed(2)"),
+        "random.seed(1)",
+        "random.random()",
+        runs=[1, 2],
+    ),
+    "draw in a child": pair(
+        NP + ", os",
+        ("np.random.seed(1)", "np.random.seed(2)"),
+        "os.waitpid(os.fork() or os._exit(np.random.randint(99)), 0)[1]",
+        runs=[1, 2],
+    ),
+    "generator object": pair(
+        NP, "r = np.random.default_rng(0)", ("r.random(1)", "r.random(2)"), "r.random()", runs=[2, 3]
+    ),
+    "environment": pair(
+        "import os",
+        ("os.environ['PAIR_A'] = '1'", "os.environ['PAIR_A'] = '2'"),
+        "os.getenv('PAIR_A')",
+        runs=[1, 2],
+    ),
+    "environment restored": pair(
+        "import os", "os.environ['PAIR_A'] = '1'", ("0", "os.getenv('PAIR_A')"), runs=[2]
+    ),
     "print options": pair(NP, (None, "np.set_printoptions(precision=2)"), "np.ones(1) / 3", runs=[1, 2]),
-    "options restored": pair(PD, "pd.set_option('display.precision', 2)", ("0", "pd.Series([1 / 3])"), runs=[2]),
+    "options restored": pair(
+        PD, "pd.set_option('display.precision', 2)", ("0", "pd.Series([1 / 3])"), runs=[2]
+    ),
     "patched library": pair("import math", ("math.tau = 1", "math.tau = 2"), "math.tau", runs=[1, 2]),
     "patch restored": pair("import math", "math.sin = lambda v: x", X, "math.sin(0)", runs=[2, 3]),
-    "working folder": pair("import os", ("os.chdir('a')", "os.chdir('b')"), READ,
-                           files={"a/in.txt": "1", "b/in.txt": "2"}, runs=[1, 2]),
+    "working folder": pair(
+        "import os",
+        ("os.chdir('a')", "os.chdir('b')"),
+        READ,
+        files={"a/in.txt": "1", "b/in.txt": "2"},
+        runs=[1, 2],
+    ),
     # Files and modules
     "data file": pair("x = 1", READ, **DATA, runs=[1]),
     "touched file": pair(PD, READ, "pd.read_csv('in.txt')", files=DATA["files"], edits=DATA["files"], runs=[]),
@@ -115,43 +179,106 @@ PAIRS = {
     "unrelated file": pair("import colorsys", READ, files=DATA["files"], edits={"other": ""}, runs=[]),
     "file opened earlier": pair("f = open('in.txt')", "f.read()", **DATA, runs=[0, 1]),
     "memory map": pair(NP, "m = np.memmap('in.txt', mode='r')", "int(m[0])", **DATA, runs=[1, 2]),
-    "file opened from C": pair("import ctypes, os", "os.read(ctypes.CDLL(None).open(b'in.txt', 0), 9)", **DATA,
-                               runs=[1]),
-    "child process": pair("import subprocess as s", "s.getoutput('cat in.txt | sort')", "s.getoutput('echo 1')",
-                          **DATA, runs=[1]),
-    "untraceable child": pair("import subprocess as s", "s.check_output(['/bin/cat', 'in.txt'], env={})",
-                              files=DATA["files"], runs=[1]),
+    "file opened from C": pair(
+        "import ctypes, os", "os.read(ctypes.CDLL(None).open(b'in.txt', 0), 9)", **DATA, runs=[1]
+    ),
+    "child process": pair(
+        "import subprocess as s", "s.getoutput('cat in.txt | sort')", "s.getoutput('echo 1')", **DATA, runs=[1]
+    ),
+    "untraceable child": pair(
+        "import subprocess as s",
+        "s.check_output(['/bin/cat', 'in.txt'], env={})",
+        files=DATA["files"],
+        runs=[1],
+    ),
     "file between cells": pair(X, "with open('in.txt', 'w') as f: f.write(str(x))", READ, runs=[0, 1, 2]),
-    "output restored": pair("import os", "os.makedirs('o', exist_ok=True)\nopen('o/a', 'w').write('1')",
-                            edits={"o/a": None}, runs=[]),
-    "output written twice": pair("open('in.txt', 'w').write('1')", ("0", READ), "open('in.txt', 'w').write('2')",
-                                 runs=[1]),
-    "renamed output": pair("import os", "open('t', 'w').write('1')\nos.replace('t', 'o')", edits={"o": None}, runs=[]),
+    "output restored": pair(
+        "import os",
+        "os.makedirs('o', exist_ok=True)\nopen('o/a', 'w').write('1')",
+        edits={"o/a": None},
+        runs=[],
+    ),
+    "output written twice": pair(
+        "open('in.txt', 'w').write('1')", ("0", READ), "open('in.txt', 'w').write('2')", runs=[1]
+    ),
+    "renamed output": pair(
+        "import os", "open('t', 'w').write('1')\nos.replace('t', 'o')", edits={"o": None}, runs=[]
+    ),
     "appended file": pair("open('in.txt', 'a').write('1')", READ, runs=[1]),
-    "file updated in place": pair("n = int(open('in.txt').read())\nopen('in.txt', 'w').write(str(n + 1))", "n",
-                                  files=DATA["files"], runs=[0, 1]),
-    "own cache file": pair("import os", "if not os.path.exists('c'):\n    print(open('c', 'w').write('1'))", runs=[1]),
-    "database": pair("import sqlite3", "db = sqlite3.connect('db', isolation_level=None)",
-                     "db.execute('create table if not exists t (a)').execute('insert into t values (1)');",
-                     "db.execute('select count(*) from t').fetchall()", runs=[1, 2, 3]),
-    "module": pair("import lib", "lib.f()", "1", files={"lib.py": "def f(): return 1"},
-                   edits={"lib.py": "def f(): return 2"}, runs=[0, 1]),
-    "comment in a module": pair("import lib", "lib.f()", files={"lib.py": "def f(): return 1"},
-                                edits={"lib.py": "def f():\n    return 1  # one"}, runs=[0]),
-    "module of a module": pair("from lib import f", "f()", edits={"inner.py": "def g(): return 2"}, runs=[0, 1],
-                               files={"lib.py": "import inner\ndef f(): return inner.g()",
-                                      "inner.py": "def g(): return 1"}),
-    "instance of a module's class": pair("import lib", "a = lib.A()", "a.f()", runs=[0, 1, 2],
-                                         files={"lib.py": "class A:\n def f(s): return 1"},
-                                         edits={"lib.py": "class A:\n def f(s): return 2"}),
-    "module state": pair("from lib import add", "add(1)", ("add(2)", "add(3)"), "add(4)", runs=[2, 3],
-                         files={"lib.py": "n = 0\ndef add(k):\n global n\n n += k\n return n"}),
-    "closure in a module": pair("from lib import f", "f()", ("f(), 1", "f(), 2"), "f(), 3", runs=[2],
-                                files={"lib.py": "import functools\ndef count(g):\n n = []\n"
-                                       " return functools.wraps(g)(lambda: n.append(0) or len(n))\n"
-                                       "@count\ndef f(): pass"}),
-    "module that patches": pair("import lib, math", "math.e", files={"lib.py": "import math\nmath.e = 1"},
-                                edits={"lib.py": "import math\nmath.e = 2"}, runs=[0, 1]),
-    "shadowed module": pair("import colorsys", "colorsys.ONE_THIRD", edits={"colorsys.py": "ONE_THIRD = 3"},
-                            runs=[0, 1]),
+    "file updated in place": pair(
+        "n = int(open('in.txt').read())\nopen('in.txt', 'w').write(str(n + 1))",
+        "n",
+        files=DATA["files"],
+        runs=[0, 1],
+    ),
+    "own cache file": pair(
+        "import os", "if not os.path.exists('c'):\n    print(open('c', 'w').write('1'))", runs=[1]
+    ),
+    "database": pair(
+        "import sqlite3",
+        "db = sqlite3.connect('db', isolation_level=None)",
+        "db.execute('create table if not exists t (a)').execute('insert into t values (1)');",
+        "db.execute('select count(*) from t').fetchall()",
+        runs=[1, 2, 3],
+    ),
+    "module": pair(
+        "import lib",
+        "lib.f()",
+        "1",
+        files={"lib.py": "def f(): return 1"},
+        edits={"lib.py": "def f(): return 2"},
+        runs=[0, 1],
+    ),
+    "comment in a module": pair(
+        "import lib",
+        "lib.f()",
+        files={"lib.py": "def f(): return 1"},
+        edits={"lib.py": "def f():\n    return 1  # one"},
+        runs=[0],
+    ),
+    "module of a module": pair(
+        "from lib import f",
+        "f()",
+        edits={"inner.py": "def g(): return 2"},
+        runs=[0, 1],
+        files={"lib.py": "import inner\ndef f(): return inner.g()", "inner.py": "def g(): return 1"},
+    ),
+    "instance of a module's class": pair(
+        "import lib",
+        "a = lib.A()",
+        "a.f()",
+        runs=[0, 1, 2],
+        files={"lib.py": "class A:\n def f(s): return 1"},
+        edits={"lib.py": "class A:\n def f(s): return 2"},
+    ),
+    "module state": pair(
+        "from lib import add",
+        "add(1)",
+        ("add(2)", "add(3)"),
+        "add(4)",
+        runs=[2, 3],
+        files={"lib.py": "n = 0\ndef add(k):\n global n\n n += k\n return n"},
+    ),
+    "closure in a module": pair(
+        "from lib import f",
+        "f()",
+        ("f(), 1", "f(), 2"),
+        "f(), 3",
+        runs=[2],
+        files={
+            "lib.py": "import functools\ndef count(g):\n n = []\n"
+            " return functools.wraps(g)(lambda: n.append(0) or len(n))\n"
+            "@count\ndef f(): pass"
+        },
+    ),
+    "module that patches": pair(
+        "import lib, math",
+        "math.e",
+        files={"lib.py": "import math\nmath.e = 1"},
+        edits={"lib.py": "import math\nmath.e = 2"},
+        runs=[0, 1],
+    ),
+    "shadowed module": pair(
+        "import colorsys", "colorsys.ONE_THIRD", edits={"colorsys.py": "ONE_THIRD = 3"}, runs=[0, 1]
+    ),
 }

@@ -40,8 +40,12 @@ def describe(value, seen, arrays):
         return value.to_csv()
     if isinstance(value, types.FunctionType):
         constants = tuple(c for c in value.__code__.co_consts if not isinstance(c, types.CodeType))
-        parts = [value.__code__.co_code, constants, value.__defaults__,
-                 *(cell.cell_contents for cell in value.__closure__ or ())]
+        parts = [
+            value.__code__.co_code,
+            constants,
+            value.__defaults__,
+            *(cell.cell_contents for cell in value.__closure__ or ()),
+        ]
     elif isinstance(value, (list, tuple, set, dict)):
         parts = value.items() if isinstance(value, dict) else value
     elif getattr(value, "__module__", "") == "__main__":
@@ -57,8 +61,12 @@ def describe_state(shell):
     for name, value in sorted(shell.user_ns.items()):
         if name[0] != "_" and name not in shell.user_ns_hidden and describe(value, {}, []) is not None:
             state[name] = describe(value, seen, arrays)
-    return {**state, "streams": [random.random(), np.random.rand()], "folder": os.getcwd(),
-            "environment": {name: value for name, value in os.environ.items() if name.startswith("PAIR_")}}
+    return {
+        **state,
+        "streams": [random.random(), np.random.rand()],
+        "folder": os.getcwd(),
+        "environment": {name: value for name, value in os.environ.items() if name.startswith("PAIR_")},
+    }
 
 
 def execute(shell, source):
@@ -72,8 +80,10 @@ def execute(shell, source):
 
 def run_audited(shell, request):
     # A last cell that always runs and sees every variable makes the final state observable.
-    cells = [{"source": source, "id": "", "need": "", "volatile": False, "not_volatile": False}
-             for source in (*request["cells"], "pass")]
+    cells = [
+        {"source": source, "id": "", "need": "", "volatile": False, "not_volatile": False}
+        for source in (*request["cells"], "pass")
+    ]
     cells[-1]["volatile"] = True
     session = Session(shell, {**request, "cells": cells, "output": "", "devices": None, "force": False})
     session.planner.hints[session.planner.codes[-1]] = READS_ALL
@@ -85,8 +95,9 @@ def run_audited(shell, request):
             return {"outputs": outputs, "ran": ran, "state": describe_state(shell)}
         ran.append(len(outputs))
         outputs.append(execute(shell, request["cells"][len(outputs)]))
-        reply = session.advance({"outputs": outputs[-1], "widgets": None, "failed": len(outputs[-1]) > 1,
-                                 "stop": False})
+        reply = session.advance(
+            {"outputs": outputs[-1], "widgets": None, "failed": len(outputs[-1]) > 1, "stop": False}
+        )
     return reply
 
 

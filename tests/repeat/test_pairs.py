@@ -17,17 +17,33 @@ RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 500))
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
-    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path_factory.mktemp("home")), "PYTHONHASHSEED": "0",
-           "PYTHONPATH": str(BUILD / "python"), "LD_PRELOAD": str(BUILD / "libreitos-audit.so"),
-           "OPENBLAS_NUM_THREADS": "1"}
-    with subprocess.Popen([PYTHON, Path(__file__).with_name("pair_worker.py")], env=env, text=True,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+    env = {
+        "PATH": os.environ["PATH"],
+        "HOME": str(tmp_path_factory.mktemp("home")),
+        "PYTHONHASHSEED": "0",
+        "PYTHONPATH": str(BUILD / "python"),
+        "LD_PRELOAD": str(BUILD / "libreitos-audit.so"),
+        "OPENBLAS_NUM_THREADS": "1",
+    }
+    with subprocess.Popen(
+        [PYTHON, Path(__file__).with_name("pair_worker.py")],
+        env=env,
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as worker:
+
         def request(cells, folder, cache=None):
             """`folder + ".start"` receives the files as they were when the last kernel started."""
             for restarts in range(4):
                 shutil.rmtree(f"{folder}.start", ignore_errors=True)
                 shutil.copytree(folder, f"{folder}.start")
-                job = {"cells": cells, "folder": str(folder), "cache": cache and str(cache), "restarts": restarts}
+                job = {
+                    "cells": cells,
+                    "folder": str(folder),
+                    "cache": cache and str(cache),
+                    "restarts": restarts,
+                }
                 print(json.dumps(job), file=worker.stdin, flush=True)
                 reply = json.loads(worker.stdout.readline())
                 if "crash" in reply:

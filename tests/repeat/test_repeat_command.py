@@ -83,8 +83,14 @@ def test_environment_and_packages_are_inputs(cli):
     (site / "demo-1.0.dist-info").mkdir(parents=True)
     (site / "demo.py").write_text("import os\nMODE = os.getenv('DEMO_MODE')")
     cli.env.update(PYTHONPATH=str(site), RATE="hunter2")
-    write(cli, "import os", "len(os.environ['RATE'])", "import demo", "demo.MODE",
-          "import ctypes\nctypes.CDLL(None).getenv(b'FROM_C')")
+    write(
+        cli,
+        "import os",
+        "len(os.environ['RATE'])",
+        "import demo",
+        "demo.MODE",
+        "import ctypes\nctypes.CDLL(None).getenv(b'FROM_C')",
+    )
     repeat(cli)
     assert not any(b"hunter2" in path.read_bytes() for path in cli.data.glob("repeat/**/*") if path.is_file())
     for name, cells in ("UNRELATED", []), ("RATE", [1]), ("DEMO_MODE", [2, 3, 4]), ("FROM_C", [4]):
@@ -110,13 +116,29 @@ def test_unobservable_inputs_make_a_cell_volatile(cli):
         address = f"127.0.0.1:{server.server_port}"
         connect = f"import http.client\nc = http.client.HTTPConnection('{address}')\n"
         get = "c.request('GET', '/')\nc.getresponse().read()\n"
-        write(cli, code(connect + get + "c.close()\ndel c", ["not-volatile"]), connect + get, get, "1",
-              code("2", ["volatile"]), "import datetime\ndatetime.date.today()", "!env -i /bin/true", "!date")
+        write(
+            cli,
+            code(connect + get + "c.close()\ndel c", ["not-volatile"]),
+            connect + get,
+            get,
+            "1",
+            code("2", ["volatile"]),
+            "import datetime\ndatetime.date.today()",
+            "!env -i /bin/true",
+            "!date",
+        )
         repeat(cli)
         server.shutdown()
     assert [reason.removeprefix("volatile: ") for _, reason in plan(cli)] == [
-        "", f"connects to {address}", "uses an open connection", "", "tagged volatile", "reads the clock",
-        "uses /bin/true, which cannot be audited", "runs date"]
+        "",
+        f"connects to {address}",
+        "uses an open connection",
+        "",
+        "tagged volatile",
+        "reads the clock",
+        "uses /bin/true, which cannot be audited",
+        "runs date",
+    ]
 
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.extended)])
@@ -128,7 +150,10 @@ def test_interrupted_cell_is_not_reused(cli, stop):
     process.send_signal(stop)
     process.communicate(timeout=60)
     assert process.returncode == (130 if stop == signal.SIGINT else -stop)
-    assert plan(cli) == [("reuse", ""), ("run", "failed in the last run" if stop == signal.SIGINT else "not run before")]
+    assert plan(cli) == [
+        ("reuse", ""),
+        ("run", "failed in the last run" if stop == signal.SIGINT else "not run before"),
+    ]
 
 
 @pytest.mark.extended
@@ -156,12 +181,17 @@ def test_damaged_cache_costs_a_rerun(cli, victim):
 @pytest.mark.extended
 def test_magics_displays_and_worker_processes(cli):
     (cli.work / "data").write_text("a")
-    cells = ["%load_ext autoreload\n%autoreload 2\nimport multiprocessing, pickle", "%%reitos cpu=1\nhistory = [1]",
-             "history", "%%time\nclass A: pass\nsaved = pickle.dumps(A())",
-             "def read(name): return open(name).read()",
-             "with multiprocessing.Pool(1) as pool:\n    text = pool.map(read, ['data'])",
-             "shown = display(0, display_id=True)", "shown.update(text)",
-             "text, type(pickle.loads(saved)).__name__"]
+    cells = [
+        "%load_ext autoreload\n%autoreload 2\nimport multiprocessing, pickle",
+        "%%reitos cpu=1\nhistory = [1]",
+        "history",
+        "%%time\nclass A: pass\nsaved = pickle.dumps(A())",
+        "def read(name): return open(name).read()",
+        "with multiprocessing.Pool(1) as pool:\n    text = pool.map(read, ['data'])",
+        "shown = display(0, display_id=True)",
+        "shown.update(text)",
+        "text, type(pickle.loads(saved)).__name__",
+    ]
     write(cli, *cells)
     assert repeat(cli).texts[2] == "[1]"
     (cli.work / "data").write_text("b")
@@ -205,8 +235,12 @@ def test_training_is_reused_when_plots_change(cli):
 def test_files_read_by_native_libraries(cli):
     cli.env["REITOS_PYTHON"] = ML_PYTHON
     (cli.work / "data.csv").write_text("a\n1\n")
-    write(cli, "import duckdb, polars", "polars.scan_csv('data.csv').sum().collect().item()",
-          "duckdb.sql(\"select sum(a) from 'data.csv'\").fetchall()[0][0]")
+    write(
+        cli,
+        "import duckdb, polars",
+        "polars.scan_csv('data.csv').sum().collect().item()",
+        "duckdb.sql(\"select sum(a) from 'data.csv'\").fetchall()[0][0]",
+    )
     assert repeat(cli).texts == ["", "1", "1"]
     assert plan(cli) == [("reuse", "")] * 3
     (cli.work / "data.csv").write_text("a\n2\n")

@@ -23,13 +23,23 @@ POOL_WORKER = re.compile(rb"multiprocessing|loky|torch_shm_manager|compile_worke
 
 def runs_user_code(is_user_frame: Callable[[FrameType], bool]) -> bool:
     """Whether another thread or an asyncio task is running the user's code, or is about to."""
-    frames = [frame for thread, top in sys._current_frames().items() if thread != threading.get_ident()
-              for frame, _ in traceback.walk_stack(top)]
+    frames = [
+        frame
+        for thread, top in sys._current_frames().items()
+        if thread != threading.get_ident()
+        for frame, _ in traceback.walk_stack(top)
+    ]
     with contextlib.suppress(RuntimeError):  # there is no event loop
-        frames += [frame for task in asyncio.all_tasks() - {asyncio.current_task()} for frame in task.get_stack()]
+        frames += [
+            frame for task in asyncio.all_tasks() - {asyncio.current_task()} for frame in task.get_stack()
+        ]
     return any(map(is_user_frame, frames)) or any(
-        type(thread) is threading.Thread and getattr(getattr(thread, "_target", None), "__module__", "") == "__main__"
-        or isinstance(thread, threading.Timer) and not thread.finished.is_set() for thread in threading.enumerate())
+        type(thread) is threading.Thread
+        and getattr(getattr(thread, "_target", None), "__module__", "") == "__main__"
+        or isinstance(thread, threading.Timer)
+        and not thread.finished.is_set()
+        for thread in threading.enumerate()
+    )
 
 
 def read_socket_counters(inodes: set[int]) -> dict[int, bytes]:
@@ -51,7 +61,9 @@ def is_running_program(pid: int) -> bool:
         command = Path(f"/proc/{pid}/cmdline").read_bytes()  # empty for a zombie
     except OSError:
         return False
-    return bool(command) and not POOL_WORKER.search(command) and command != Path("/proc/self/cmdline").read_bytes()
+    return (
+        bool(command) and not POOL_WORKER.search(command) and command != Path("/proc/self/cmdline").read_bytes()
+    )
 
 
 class ExternalActivity:
@@ -65,8 +77,11 @@ class ExternalActivity:
     def find_volatile(self, found: list[Event]) -> str | None:
         """Call once after each executed cell, with its events."""
         self._listeners.update(event.text for event in found if event.kind == events.LISTEN)
-        opened = {event.signature[1] for event in found
-                  if event.kind == events.CONNECT and events.is_external(event, self._listeners)}
+        opened = {
+            event.signature[1]
+            for event in found
+            if event.kind == events.CONNECT and events.is_external(event, self._listeners)
+        }
         counters, self._counters = self._counters, read_socket_counters(opened | self._counters.keys())
         programs = self._programs
         self._programs = set(filter(is_running_program, programs | {event.pid for event in found}))

@@ -73,7 +73,7 @@ class Cache:
         """Stores `data` and returns the names of its pieces."""
         names = []
         for start in range(0, len(data), PIECE_BYTES):
-            piece = data[start:start + PIECE_BYTES]
+            piece = data[start : start + PIECE_BYTES]
             names.append(hashlib.sha256(piece).hexdigest())
             if not self.has(names[-1]) or (self.folder / "objects" / names[-1]).stat().st_size != len(piece):
                 self._write(f"objects/{names[-1]}", piece)
@@ -110,8 +110,10 @@ class Cache:
         return {**record, "name": name} if record.get("format") == FORMAT else None
 
     def _find_records(self, code: str) -> list[Json]:
-        found = (self.read_record(f"{path.parent.name}/{path.stem}")
-                 for path in self.folder.glob(f"records/{code}/*.json"))
+        found = (
+            self.read_record(f"{path.parent.name}/{path.stem}")
+            for path in self.folder.glob(f"records/{code}/*.json")
+        )
         return sorted(filter(None, found), key=lambda record: -record["finished"])
 
     def records(self, code: str) -> list[Json]:
@@ -139,7 +141,7 @@ class Cache:
         unused = {path.name: path.stat().st_size for path in self.folder.glob("objects/*")}
         budget, kept = SPARE_BYTES, set()
         records = sorted(self._find_records("*"), key=lambda record: record["name"] not in used)
-        for record in records[:len(used) + SPARE_RECORDS]:
+        for record in records[: len(used) + SPARE_RECORDS]:
             cost = 0 if record["name"] in used else sum(unused.get(name, 0) for name in record["objects"])
             if cost <= budget:
                 budget -= cost

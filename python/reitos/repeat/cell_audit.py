@@ -27,15 +27,30 @@ from reitos.repeat.variables import DISPLAY, Variables
 from reitos.state import ambient, patches, settings  # type: ignore[attr-defined]
 
 # The interpreter and libc read these before the audit starts.
-STARTUP_INPUTS = {f"env:{name}" for name in ("TZ", "PYTHONPATH", "PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONUTF8")}
-TESTS_EXISTENCE = {"exists", "lexists", "isfile", "isdir", "is_file", "is_dir", "access", "stat", "getsize",
-                   "glob", "FileExistsError", "%writefile"}
+STARTUP_INPUTS = {
+    f"env:{name}" for name in ("TZ", "PYTHONPATH", "PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONUTF8")
+}
+TESTS_EXISTENCE = {
+    "exists",
+    "lexists",
+    "isfile",
+    "isdir",
+    "is_file",
+    "is_dir",
+    "access",
+    "stat",
+    "getsize",
+    "glob",
+    "FileExistsError",
+    "%writefile",
+}
 # Inputs that leave no event, by the words of code that may use them.
 INPUTS_BY_WORD = {
     "folder": {"getcwd", "cwd", "abspath", "realpath", "resolve", "absolute", "pardir", "%pwd"},
     "devices": {"cuda", "accelerator", "list_physical_devices", "devices"},
     "cores": {"cpu_count"},
-    "env:LANG": {"setlocale"}, "env:LC_ALL": {"setlocale"},
+    "env:LANG": {"setlocale"},
+    "env:LC_ALL": {"setlocale"},
     "package:*": {"distributions", "entry_points"},
 }
 
@@ -106,7 +121,10 @@ class CellAudit:
     def finish(self, result: Json, failed: bool) -> None:
         """Records the cell, whose outputs and widget state are in `result`."""
         planner, reach = self._planner, self.variables.reach
-        was_in_background, self.in_background = self.in_background, background.runs_user_code(self._is_user_frame)
+        was_in_background, self.in_background = (
+            self.in_background,
+            background.runs_user_code(self._is_user_frame),
+        )
         found, loaded = events.read_since(self._position), self._imports.take_loaded()
         spawned = any(event.kind == events.EXECUTE for event in found)
         imported = len(sys.modules) != self._module_count
@@ -120,12 +138,20 @@ class CellAudit:
         inherited = self._find_inherited(found, imported)
         keys = inherited | process.reads | self._find_inputs(found, spawned, outputs)
         record = {
-            "code": planner.codes[len(planner.done)], "seconds": self._seconds, "finished": time.time(),
+            "code": planner.codes[len(planner.done)],
+            "seconds": self._seconds,
+            "finished": time.time(),
             "inputs": {key: planner.token(key, planner.state, {}) for key in sorted(keys, reverse=True)}
             | self._files.inputs,
-            "inherited": sorted(inherited), "variables": variables, "groups": groups, "files": self._files.outputs,
-            "tokens": process.tokens, "process": process.pieces, "setup": process.setup,
-            "outputs": planner.cache.put(outputs.encode()), "sources": self._find_sources(snapshots),
+            "inherited": sorted(inherited),
+            "variables": variables,
+            "groups": groups,
+            "files": self._files.outputs,
+            "tokens": process.tokens,
+            "process": process.pieces,
+            "setup": process.setup,
+            "outputs": planner.cache.put(outputs.encode()),
+            "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(found, groups, was_in_background),
         }
         self._complete(record, loaded, imported, failed)
@@ -136,13 +162,20 @@ class CellAudit:
     def _complete(self, record: Json, loaded: list[LocalModule], imported: bool, failed: bool) -> None:
         planner = self._planner
         unrepeatable = os.urandom(16).hex() if failed or record["volatile"] else ""
-        record["lineage"] = digest(record["code"], {key: token for key, token in record["inputs"].items() if token},
-                                   [group["token"] for group in record["groups"]], unrepeatable)
+        record["lineage"] = digest(
+            record["code"],
+            {key: token for key, token in record["inputs"].items() if token},
+            [group["token"] for group in record["groups"]],
+            unrepeatable,
+        )
         self._add_imports(record, loaded)
         self._add_environment(record, imported)
         self._add_setup(record)
-        lists = [record["outputs"], *record["process"].values(),
-                 *(entry["pieces"] or () for entry in (*record["groups"], *record["files"].values()))]
+        lists = [
+            record["outputs"],
+            *record["process"].values(),
+            *(entry["pieces"] or () for entry in (*record["groups"], *record["files"].values())),
+        ]
         record["objects"] = sorted({name for pieces in lists for name in pieces})
         planner.output_files.note_written(record["files"], record["inputs"])
         planner.complete(record, None if failed else planner.cache.add_record(record), reused=False)
@@ -155,16 +188,24 @@ class CellAudit:
     def _find_inherited(self, found: list[Event], imported: bool) -> set[str]:
         """A library may remember what it has read, so these are also inputs of all later cells."""
         keys = STARTUP_INPUTS | self._planner.state.inherited
-        keys.update(f"env:{event.text}" for event in found if event.kind == events.GETENV
-                    and event.pid == os.getpid() and not SESSION_VARIABLE.fullmatch(event.text))
+        keys.update(
+            f"env:{event.text}"
+            for event in found
+            if event.kind == events.GETENV
+            and event.pid == os.getpid()
+            and not SESSION_VARIABLE.fullmatch(event.text)
+        )
         keys.update(f"module:{name}" for name in self._imports.searched - sys.stdlib_module_names - {"reitos"})
         keys.update(f"package:{name}" for name in self._imports.distributions)
         used = {*(sys.modules.keys() - self._kernel_modules), *self.variables.reach.facts.imports}
         for module in {name.partition(".")[0] for name in used} - sys.stdlib_module_names - {"reitos"}:
             keys.update(f"package:{name}" for name in self._planner.host.packages.providers.get(module, ()))
         if imported:  # configuration files
-            keys.update(key for key in self._files.inputs if re.match(r"file:~/\.(?!cache/)", key)
-                        and key[5:] not in self._files.outputs)
+            keys.update(
+                key
+                for key in self._files.inputs
+                if re.match(r"file:~/\.(?!cache/)", key) and key[5:] not in self._files.outputs
+            )
         return keys
 
     def _find_inputs(self, found: list[Event], spawned: bool, outputs: str) -> set[str]:
@@ -174,13 +215,21 @@ class CellAudit:
         keys.update(key for key in state.tokens if key.startswith("import:"))
         keys.update(key for key, triggers in INPUTS_BY_WORD.items() if words & triggers)
         keys.update(f"env:{word[1:]}" for word in words if word.startswith("$"))
-        keys.update(f"env:{event.text}" for event in found if event.kind == events.NOTEBOOK_GETENV
-                    or (event.kind == events.GETENV and not SESSION_VARIABLE.fullmatch(event.text)))
+        keys.update(
+            f"env:{event.text}"
+            for event in found
+            if event.kind == events.NOTEBOOK_GETENV
+            or (event.kind == events.GETENV and not SESSION_VARIABLE.fullmatch(event.text))
+        )
         for key, path in ("folder", host.folder), ("home", host.home):
             if path in reach.markers or path in outputs or any(path in text for text in reach.facts.paths):
                 keys.add(key)
-        if any(event.via_parent and not event.text.startswith((host.folder + "/", *self._libraries))
-               and event.via_parent.startswith(host.folder + "/") for event in found):
+        if any(
+            event.via_parent
+            and not event.text.startswith((host.folder + "/", *self._libraries))
+            and event.via_parent.startswith(host.folder + "/")
+            for event in found
+        ):
             keys.add("folder")  # "../data.csv" is another file in another folder
         if spawned:
             keys |= {"env:*", "env:PATH", "package:*"}
@@ -199,8 +248,10 @@ class CellAudit:
             return "tagged volatile"
         if was_in_background or self.in_background:
             return "a thread or task runs in the background"
-        if any(group.opaque == DISPLAY and name in reach.facts.reads
-               for name, group in self._planner.state.variables.items()):
+        if any(
+            group.opaque == DISPLAY and name in reach.facts.reads
+            for name, group in self._planner.state.variables.items()
+        ):
             return f"may update {DISPLAY} of another cell"
         if self._files.outputs and any(group["opaque"].endswith(": open file") for group in groups):
             return "leaves a file open for writing"
@@ -215,14 +266,16 @@ class CellAudit:
         names = dict.fromkeys([*facts.imports, *(module.name for module in loaded)])
         record["imports"] = [name for name in names if name in sys.modules]
         record["local_modules"] = sorted({module.name.partition(".")[0] for module in loaded})
-        record["tokens"].update((f"import:{name}", "imported") for name in record["imports"]
-                                if name not in sys.stdlib_module_names)
+        record["tokens"].update(
+            (f"import:{name}", "imported") for name in record["imports"] if name not in sys.stdlib_module_names
+        )
         for module in loaded:
             self._chain(record, "modules", module.token)
             if module.may_patch:
                 self._chain(record, "setup", module.token)
         reloads = facts.words & {"reload", "exec_module", "modules"} or any(
-            "autoreload" in name for name in self._shell.extension_manager.loaded)
+            "autoreload" in name for name in self._shell.extension_manager.loaded
+        )
         if loaded and (reloads or record["files"]):  # a plain import would not repeat it
             record["setup"] = "loads a local module"
 
@@ -231,9 +284,16 @@ class CellAudit:
         if changes:
             self._chain(record, "environment", changes)
         # Secrets and local paths are not stored, and the order of assignments and imports is not known.
-        if changes and imported and record["imports"] or any(
+        if (
+            changes
+            and imported
+            and record["imports"]
+            or any(
                 ambient.SECRET_NAME.search(name) or ambient.SECRET_VALUE.search(value) or "/" in value
-                for name, value in changes.items() if value):
+                for name, value in changes.items()
+                if value
+            )
+        ):
             record["setup"], changes = "sets environment variables", {}
         record["environment"] = changes
 

@@ -20,15 +20,67 @@ FORMULA_OR_QUERY = re.compile(r"~(?!/)|^\s*(select|with)\b.*\bfrom\b", re.I | re
 TEXT_MAX = 10_000
 NAMESPACE_FUNCTIONS = {"globals", "eval", "exec", "get_ipython"}
 NAMESPACE_ATTRIBUTES = {"f_globals", "f_locals", "__globals__", "user_ns", "__subclasses__", "get_objects"}
-VOLATILE_WORDS = {"urandom", "uuid1", "uuid4", "token_hex", "token_bytes", "token_urlsafe", "randbelow",
-                  "SystemRandom", "getpid", "getuid", "getuser", "getlogin", "gethostname", "getmtime",
-                  "getctime", "st_mtime", "st_mtime_ns", "st_ctime", "utime", "getsource", "disk_usage",
-                  "virtual_memory", "update_display", "execution_count", "$RANDOM"}
+VOLATILE_WORDS = {
+    "urandom",
+    "uuid1",
+    "uuid4",
+    "token_hex",
+    "token_bytes",
+    "token_urlsafe",
+    "randbelow",
+    "SystemRandom",
+    "getpid",
+    "getuid",
+    "getuser",
+    "getlogin",
+    "gethostname",
+    "getmtime",
+    "getctime",
+    "st_mtime",
+    "st_mtime_ns",
+    "st_ctime",
+    "utime",
+    "getsource",
+    "disk_usage",
+    "virtual_memory",
+    "update_display",
+    "execution_count",
+    "$RANDOM",
+}
 CODE_MAGICS = {"time", "timeit", "capture", "prun"}
 # All effects of these are observed.
-PLAIN_MAGICS = {"system", "getoutput", "sx", "bash", "sh", "script", "python", "python3", "writefile", "html",
-                "markdown", "latex", "javascript", "svg", "ls", "cat", "cp", "mv", "rm", "mkdir", "pwd", "cd",
-                "env", "set_env", "config", "precision", "xmode", "pip", "conda", "reitos"}
+PLAIN_MAGICS = {
+    "system",
+    "getoutput",
+    "sx",
+    "bash",
+    "sh",
+    "script",
+    "python",
+    "python3",
+    "writefile",
+    "html",
+    "markdown",
+    "latex",
+    "javascript",
+    "svg",
+    "ls",
+    "cat",
+    "cp",
+    "mv",
+    "rm",
+    "mkdir",
+    "pwd",
+    "cd",
+    "env",
+    "set_env",
+    "config",
+    "precision",
+    "xmode",
+    "pip",
+    "conda",
+    "reitos",
+}
 # These change the process in a way that only their arguments determine.
 SETUP_MAGICS = {"matplotlib", "load_ext", "reload_ext", "autoreload", "aimport", "alias"}
 DEFINITIONS = ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef
@@ -105,8 +157,11 @@ def names_in_text(text: str) -> set[str]:
 def analyze_code(code: CodeType) -> Facts:
     """Includes nested code. The result is shared; do not modify it."""
     facts = Facts()
-    steps = [step for step in dis.get_instructions(code)
-             if step.opname not in ("PUSH_NULL", "PRECALL", "EXTENDED_ARG")]
+    steps = [
+        step
+        for step in dis.get_instructions(code)
+        if step.opname not in ("PUSH_NULL", "PRECALL", "EXTENDED_ARG")
+    ]
     for before, step, after in zip(steps[:1] + steps, steps, steps[1:]):
         name, attribute = step.argval, step.opname in ("LOAD_ATTR", "LOAD_METHOD")
         if step.opname in ("LOAD_NAME", "LOAD_GLOBAL", "DELETE_GLOBAL", "LOAD_FROM_DICT_OR_GLOBALS"):
@@ -123,7 +178,8 @@ def analyze_code(code: CodeType) -> Facts:
         facts.clock_reads += (
             (no_arguments and name in ("time", "time_ns", "ctime", "asctime", "localtime", "gmtime"))
             or (attribute and name in ("now", "utcnow", "today"))
-            or (name == "strftime" and (not attribute or before.argval == "time")))
+            or (name == "strftime" and (not attribute or before.argval == "time"))
+        )
     facts.reads_all |= bool(facts.words & NAMESPACE_ATTRIBUTES) or "__main__" in facts.words
     constants = list(code.co_consts)
     for constant in constants:
@@ -136,7 +192,8 @@ def analyze_code(code: CodeType) -> Facts:
             facts.reads |= names_in_text(constant)
             facts.reads_all |= constant == "__main__" and "modules" in facts.words
             facts.clock_reads += constant in ("now", "today") and bool(
-                facts.words & {"Timestamp", "to_datetime", "datetime64"})
+                facts.words & {"Timestamp", "to_datetime", "datetime64"}
+            )
             if constant.startswith("/"):
                 facts.paths.add(constant)
     return facts
@@ -148,8 +205,9 @@ class ReadsBeforeAssignment:
     def __init__(self, tree: ast.Module) -> None:
         self.reads: set[str] = set()
         # Assuming that a for loop runs is safe only if a wrong guess surfaces as a NameError.
-        self.catches = any(isinstance(node, ast.ExceptHandler) or "suppress" in vars(node).values()
-                           for node in ast.walk(tree))
+        self.catches = any(
+            isinstance(node, ast.ExceptHandler) or "suppress" in vars(node).values() for node in ast.walk(tree)
+        )
         self.assigns = self.visit_all(tree.body, set())
 
     def visit_all(self, nodes: Iterable[ast.AST | None], bound: set[str]) -> set[str]:

@@ -30,13 +30,28 @@ INCOMPLETE_EVENT_S = 5
 IGNORED_PATH = re.compile(
     r"^/(proc|sys)(/|$)|^/dev(?!/shm/(?!torch_|sem\.|psm_|cuda|nccl|__KMP))(/|$)"
     r"|/(__pycache__|\.?fontconfig|\.ipython|\.cache/matplotlib|\.triton|\.nv|ipykernel_\d+)(/|$)"
-    r"|/(torchinductor_|pymp-|joblib_memmapping_|dask-scratch-space|\.reitos-\w+\.tmp)")
+    r"|/(torchinductor_|pymp-|joblib_memmapping_|dask-scratch-space|\.reitos-\w+\.tmp)"
+)
 SYSTEM_SOCKET = re.compile(r"/nscd/|/run/systemd/|/sss/pipes/|nvidia|^@cuda")
 # Libraries run these to learn about the machine.
 SYSTEM_QUERIES = {"ldconfig", "ldconfig.real", "fc-list", "lscpu", "uname"}
 # Their output comes from the clock, /proc or a device.
-VOLATILE_PROGRAMS = {"date", "df", "free", "hostname", "id", "mktemp", "nvidia-smi", "ps", "shuf", "stat",
-                     "top", "uptime", "uuidgen", "whoami"}
+VOLATILE_PROGRAMS = {
+    "date",
+    "df",
+    "free",
+    "hostname",
+    "id",
+    "mktemp",
+    "nvidia-smi",
+    "ps",
+    "shuf",
+    "stat",
+    "top",
+    "uptime",
+    "uuidgen",
+    "whoami",
+}
 
 
 class Event(NamedTuple):
@@ -167,7 +182,10 @@ def find_volatile(found: Iterable[Event], listeners: set[str]) -> str | None:
             return f"runs {os.path.basename(event.text)}"
         if event.kind == CONNECT and is_external(event, listeners):
             return f"connects to {event.text}"
-        if event.kind == RESOLVE and event.text not in ("localhost", socket.gethostname()) and (
-                not re.fullmatch(r"[\d.]*|.*:.*", event.text)):
+        if (
+            event.kind == RESOLVE
+            and event.text not in ("localhost", socket.gethostname())
+            and (not re.fullmatch(r"[\d.]*|.*:.*", event.text))
+        ):
             return f"looks up {event.text}"
     return None

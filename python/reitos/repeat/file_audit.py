@@ -13,8 +13,17 @@ from pathlib import Path
 from reitos.repeat import events
 from reitos.repeat.cache import PIECE_BYTES, Cache, Json
 from reitos.repeat.events import Event
-from reitos.repeat.host import (DIRECTORY, UNKNOWN, UNLISTED, Host, list_folder, signature_of, site_folders,
-                                stat_or_none, stat_token)
+from reitos.repeat.host import (
+    DIRECTORY,
+    UNKNOWN,
+    UNLISTED,
+    Host,
+    list_folder,
+    signature_of,
+    site_folders,
+    stat_or_none,
+    stat_token,
+)
 
 OUTPUT_BYTES_MAX = 4 << 30  # a larger file is not copied; the cell runs again if the file is lost
 DISCARDS_CONTENT = events.REPLACE, events.REMOVE, events.CREATED
@@ -26,11 +35,26 @@ IMAGE_SUFFIXES = ".png", ".jpg", ".jpeg", ".gif", ".tif", ".tiff", ".webp", ".bm
 def find_library_folders(working_folder: str) -> tuple[str, ...]:
     """Prefixes of the files that package versions stand for."""
     standard = os.path.dirname(os.__file__)
-    folders = {*site_folders(), standard, os.path.dirname(standard), str(Path(__file__).parents[1]),
-               "/usr/lib", "/usr/lib64", "/lib", "/lib64", "/usr/share/fonts", "/usr/share/locale",
-               "/etc/fonts", "/usr/local/cuda", "/proc", "/sys"}
+    folders = {
+        *site_folders(),
+        standard,
+        os.path.dirname(standard),
+        str(Path(__file__).parents[1]),
+        "/usr/lib",
+        "/usr/lib64",
+        "/lib",
+        "/lib64",
+        "/usr/share/fonts",
+        "/usr/share/locale",
+        "/etc/fonts",
+        "/usr/local/cuda",
+        "/proc",
+        "/sys",
+    }
     folders |= set(map(os.path.realpath, folders))
-    return tuple(sorted(f"{folder}/" for folder in folders if not f"{working_folder}/".startswith(f"{folder}/")))
+    return tuple(
+        sorted(f"{folder}/" for folder in folders if not f"{working_folder}/".startswith(f"{folder}/"))
+    )
 
 
 def find_open_files(libraries: tuple[str, ...]) -> dict[str, str]:
@@ -47,8 +71,14 @@ def find_open_files(libraries: tuple[str, ...]) -> dict[str, str]:
             if flags & os.O_APPEND and flags & os.O_WRONLY:
                 kind = events.APPEND
             found[path] = kind if found.get(path, kind) == kind else events.UPDATE
-    return {path: kind for path, kind in found.items() if path.startswith("/")
-            and not path.startswith(libraries) and not events.is_ignored(path) and os.path.isfile(path)}
+    return {
+        path: kind
+        for path, kind in found.items()
+        if path.startswith("/")
+        and not path.startswith(libraries)
+        and not events.is_ignored(path)
+        and os.path.isfile(path)
+    }
 
 
 class FileAudit:
@@ -75,8 +105,11 @@ class FileAudit:
                 self._accesses.setdefault(event.text, []).append(event)
             elif event.kind in events.WRITES - {events.MKDIR}:
                 self.volatile = "changes installed packages"
-        before = {path: stat_token(accesses[0].mode, 0) for path, accesses in self._accesses.items()
-                  if any(event.kind in events.WRITES for event in accesses)}
+        before = {
+            path: stat_token(accesses[0].mode, 0)
+            for path, accesses in self._accesses.items()
+            if any(event.kind in events.WRITES for event in accesses)
+        }
         for path, accesses in self._accesses.items():
             kinds = [event.kind for event in accesses]
             name = self._host.portable(path)
@@ -94,8 +127,10 @@ class FileAudit:
     def _is_ancestor(self, path: str) -> bool:
         """Resolving a path examines these, and they differ on another machine."""
         prefix = path.rstrip("/") + "/"
-        return any(folder.startswith(prefix)
-                   for folder in (self._host.folder + "/", self._host.home + "/", *self._libraries))
+        return any(
+            folder.startswith(prefix)
+            for folder in (self._host.folder + "/", self._host.home + "/", *self._libraries)
+        )
 
     def _add_listing(self, path: str, first: Event, before: dict[str, str]) -> None:
         name, status = self._host.portable(path), stat_or_none(path)
@@ -104,8 +139,10 @@ class FileAudit:
             return
         ours = {child for child in (*before, self._host.output) if os.path.dirname(child) == path}
         others = {f"{path}/{entry}" for entry in list_folder(path) if not UNLISTED.fullmatch(entry)} - ours
-        if not ours or any(other and stat.S_ISREG(other.st_mode) and other.st_ctime_ns > self._started_ns
-                           for other in map(stat_or_none, others)):
+        if not ours or any(
+            other and stat.S_ISREG(other.st_mode) and other.st_ctime_ns > self._started_ns
+            for other in map(stat_or_none, others)
+        ):
             self.volatile = f"folder {name} changed while the cell ran"
 
     def _add_path(self, path: str, first: Event, kinds: list[str], tests_existence: bool) -> None:
@@ -116,8 +153,9 @@ class FileAudit:
         if before == DIRECTORY and self._is_ancestor(path):
             return
         # A child interpreter only stats a source file whose bytecode is cached.
-        reads = bool(early & USES_CONTENT) or (first.pid != os.getpid() and early == {events.STAT}
-                                               and path.endswith(".py") and not written)
+        reads = bool(early & USES_CONTENT) or (
+            first.pid != os.getpid() and early == {events.STAT} and path.endswith(".py") and not written
+        )
         content = before
         if stat.S_ISREG(first.mode) and (reads or events.APPEND in early):
             content = self._host.known_token(path, first.signature) or UNKNOWN
@@ -152,8 +190,15 @@ class FileAudit:
                 status = os.fstat(file.fileno())
                 file.seek(offset)
                 entry["mode"] = status.st_mode & 0o777
-                entry["pieces"] = None if status.st_size - offset > OUTPUT_BYTES_MAX else [
-                    name for piece in iter(lambda: file.read(PIECE_BYTES), b"") for name in self._cache.put(piece)]
+                entry["pieces"] = (
+                    None
+                    if status.st_size - offset > OUTPUT_BYTES_MAX
+                    else [
+                        name
+                        for piece in iter(lambda: file.read(PIECE_BYTES), b"")
+                        for name in self._cache.put(piece)
+                    ]
+                )
         elif token not in ("", DIRECTORY):
             self.volatile = f"writes to {self._host.portable(path)}, which is not a readable file"
         self.outputs[self._host.portable(path)] = entry

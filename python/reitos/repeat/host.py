@@ -23,7 +23,8 @@ UNLISTED = re.compile(r"__pycache__|\.ipynb_checkpoints|\.reitos-\w+\.tmp")
 SESSION_VARIABLE = re.compile(
     r"(REITOS|JPY|JUPYTER|XDG|SSH|LC|CONDA|TERM|TMUX|DBUS|VSCODE|PYTEST)(_.*)?|HOME|USER(NAME)?|LOGNAME|LNAME"
     r"|PATH|(OLD)?PWD|SHELL|SHLVL|_|TMP(DIR)?|TEMP|LANG(UAGE)?|(WAYLAND_)?DISPLAY|COLUMNS|LINES|COLORTERM"
-    r"|HOSTNAME|WINDOWID|VIRTUAL_ENV|IPYTHONDIR|MPLCONFIGDIR|LD_PRELOAD|PYTHONHASHSEED|CUDA_VISIBLE_DEVICES")
+    r"|HOSTNAME|WINDOWID|VIRTUAL_ENV|IPYTHONDIR|MPLCONFIGDIR|LD_PRELOAD|PYTHONHASHSEED|CUDA_VISIBLE_DEVICES"
+)
 
 
 def signature_of(status: os.stat_result) -> tuple[int, ...]:
@@ -98,9 +99,9 @@ class Host:
 
     def portable(self, path: str) -> str:
         if (path + "/").startswith(self.folder + "/"):
-            relative = path[len(self.folder) + 1:] or "."
+            relative = path[len(self.folder) + 1 :] or "."
             return "./" + relative if relative.startswith("~") else relative
-        return "~" + path[len(self.home):] if path.startswith(self.home + "/") else path
+        return "~" + path[len(self.home) :] if path.startswith(self.home + "/") else path
 
     def absolute(self, name: str) -> str:
         path = self.home + name[1:] if name.startswith("~") else os.path.join(self.folder, name)
@@ -145,9 +146,13 @@ class Host:
         if not overrides.get(path, exists):
             return ""
         entries.update((child, token) for child, token in overrides.items() if child.rpartition("/")[0] == path)
-        return digest({name: token == DIRECTORY for child, token in entries.items()
-                       if token and child != self.output
-                       and not UNLISTED.fullmatch(name := os.path.basename(child))})
+        return digest(
+            {
+                name: token == DIRECTORY
+                for child, token in entries.items()
+                if token and child != self.output and not UNLISTED.fullmatch(name := os.path.basename(child))
+            }
+        )
 
     def _path_token(self, kind: str, path: str, overrides: dict[str, str]) -> str:
         if kind == "list":
@@ -168,8 +173,13 @@ class Host:
         """None if `key` does not name something outside the kernel."""
         kind, _, name = key.partition(":")
         if kind == "env" and name.endswith("*"):
-            return digest({variable: value for variable, value in self.environment.items()
-                           if variable.startswith(name[:-1]) and not SESSION_VARIABLE.fullmatch(variable)})
+            return digest(
+                {
+                    variable: value
+                    for variable, value in self.environment.items()
+                    if variable.startswith(name[:-1]) and not SESSION_VARIABLE.fullmatch(variable)
+                }
+            )
         if kind == "env":
             value = self._devices if name == "CUDA_VISIBLE_DEVICES" else self.environment.get(name)
             return "" if value is None else digest(value)

@@ -89,27 +89,34 @@ class Snapshot:
         self._info: Values = {}
         autograd.saved_live.clear()
         with memory_file() as fd:
-            report = _state.encode(values, fd, {"globals": namespace, "buffers": self._buffers, "info": self._info})
+            report = _state.encode(
+                values, fd, {"globals": namespace, "buffers": self._buffers, "info": self._info}
+            )
             image = memoryview(mmap.mmap(fd, 0, prot=mmap.PROT_READ))
         self.has_graph = bool(autograd.saved_live)
         self.unsaveable: str = next((reason for _, reason in report.values() if reason), "")
         self.codes: list[CodeType] = [code for entry in self._info.values() for code in entry[5] or ()]
         offsets, self.libraries = read_contents(image)
-        records = self._without_positions(bytes(image[HEADER_BYTES:offsets[0]]))
+        records = self._without_positions(bytes(image[HEADER_BYTES : offsets[0]]))
         self.found = {marker for marker in markers if os.fsencode(marker) in records}
         if cache is not None and not self.unsaveable:
             # Each buffer starts a piece, so that an array is stored once however its group changes.
             buffers = [name for start, end in zip(offsets, offsets[1:]) for name in cache.put(image[start:end])]
-            self.pieces = [*cache.put(image[:offsets[0]]), *buffers, *cache.put(image[offsets[-1]:])]
-            self.token = digest(hashlib.sha256(records.rstrip(b"\0")).hexdigest(), buffers,
-                                [(name, entry[2]) for name, entry in self._info.items()])
+            self.pieces = [*cache.put(image[: offsets[0]]), *buffers, *cache.put(image[offsets[-1] :])]
+            self.token = digest(
+                hashlib.sha256(records.rstrip(b"\0")).hexdigest(),
+                buffers,
+                [(name, entry[2]) for name, entry in self._info.items()],
+            )
 
     def _without_positions(self, records: bytes) -> bytes:
         """A function is the same wherever in a cell, and in whichever process, it was compiled."""
         for code in self.codes:
             with contextlib.suppress(ValueError):  # it needs a newer marshal format; keep its positions
                 data = marshal.dumps(code, 2)
-                records = records.replace(encode_varint(len(data)) + data, marshal.dumps(without_positions(code), 2))
+                records = records.replace(
+                    encode_varint(len(data)) + data, marshal.dumps(without_positions(code), 2)
+                )
         return records
 
     def matches(self, values: Values) -> bool:

@@ -69,8 +69,12 @@ class ImportAudit:
             code = self.sources[str(loader.path)] = loader.source_to_code(source, loader.path)
             tree = parse(source)
             assert tree is not None, "it has just been compiled"
-            top_level = code.replace(co_consts=tuple(None if isinstance(c, CodeType) else c for c in code.co_consts))
-            self._loaded.append(LocalModule(name, digest(name, ast.dump(tree)), may_patch_others(tree), top_level))
+            top_level = code.replace(
+                co_consts=tuple(None if isinstance(c, CodeType) else c for c in code.co_consts)
+            )
+            self._loaded.append(
+                LocalModule(name, digest(name, ast.dump(tree)), may_patch_others(tree), top_level)
+            )
             return code
 
         def search_metadata(name: str | None, paths: list[str]) -> Any:
@@ -98,19 +102,31 @@ class ImportAudit:
         Maps a name for each to the object and attribute that hold it.
         """
         found: dict[str, tuple[object, str]] = {}
-        todo = [(f"{name}.{attribute}", value) for name, module in sorted(modules.start.own.items())
-                for attribute, value in vars(module).items()
-                if modules.by_reference(value) and not isinstance(value, ModuleType) and value.__module__ == name]
-        todo += [(f"{name}.{attribute}", value) for name, owner in todo if isinstance(owner, type)
-                 for attribute, value in vars(owner).items()]
+        todo = [
+            (f"{name}.{attribute}", value)
+            for name, module in sorted(modules.start.own.items())
+            for attribute, value in vars(module).items()
+            if modules.by_reference(value) and not isinstance(value, ModuleType) and value.__module__ == name
+        ]
+        todo += [
+            (f"{name}.{attribute}", value)
+            for name, owner in todo
+            if isinstance(owner, type)
+            for attribute, value in vars(owner).items()
+        ]
         seen = set()
         for name, function in todo:
-            if type(function) is not FunctionType or function in seen or (
-                    function.__code__.co_filename not in self.sources):
+            if (
+                type(function) is not FunctionType
+                or function in seen
+                or (function.__code__.co_filename not in self.sources)
+            ):
                 continue
             seen.add(function)
-            for attribute, values in (("__defaults__", function.__defaults__ or ()),
-                                      ("__kwdefaults__", (function.__kwdefaults__ or {}).values())):
+            for attribute, values in (
+                ("__defaults__", function.__defaults__ or ()),
+                ("__kwdefaults__", (function.__kwdefaults__ or {}).values()),
+            ):
                 if any(type(value).__hash__ is None for value in values):
                     found[f"{name} {attribute}"] = function, attribute
             for variable, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
@@ -124,8 +140,12 @@ class ImportAudit:
     def analyze_sources(self, words: set[str]) -> Facts:
         """Facts about the local functions and classes that `words` lead to."""
         facts = Facts()
-        waiting = [constant for code in self.sources.values() for constant in code.co_consts
-                   if isinstance(constant, CodeType)]
+        waiting = [
+            constant
+            for code in self.sources.values()
+            for constant in code.co_consts
+            if isinstance(constant, CodeType)
+        ]
         while reached := [code for code in waiting if code.co_name in words or code.co_name in facts.words]:
             for code in reached:
                 waiting.remove(code)

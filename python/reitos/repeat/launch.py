@@ -31,6 +31,7 @@ def start_session(exchange: str) -> None:
     load_package()
     if importlib.util.find_spec("reitos._state") is None:  # not the Python that REITOS was built for
         from reitos.zygote import build_extension
+
         sys.modules["reitos"].__path__.append(build_extension(str(PACKAGE)))
     from reitos.repeat import launch  # this file was run by path, so its globals are temporary
     from reitos.repeat.session import Session

@@ -94,7 +94,9 @@ class OutputFiles:
             if name in self._kept and (appended or f"file:{name}" in inputs):
                 continue  # it still contains the user's changes
             self._kept.discard(name)
-            self._written[name] = self._host.file_token(self._host.absolute(name)) if appended else entry["token"]
+            self._written[name] = (
+                self._host.file_token(self._host.absolute(name)) if appended else entry["token"]
+            )
 
     def save(self, running: bool) -> None:
         self._cache.write_json(LEDGER, {"files": self._written, "running": running})

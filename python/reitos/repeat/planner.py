@@ -30,6 +30,7 @@ def transform_without_shell(source: str) -> str:
     if parse(source):
         return source
     from IPython.core.inputtransformer2 import TransformerManager  # slow, and rarely needed
+
     return str(TransformerManager().transform_cell(source))  # type: ignore[no-untyped-call,unused-ignore]
 
 
@@ -39,8 +40,16 @@ def compute_code_keys(cells: list[Json]) -> list[str]:
     for cell in cells:
         source = canonical_source(cell["source"])
         seen[source] += 1
-        keys.append(digest(sys.implementation.cache_tag, source, seen[source], cell["need"], cell["volatile"],
-                           cell["not_volatile"]))
+        keys.append(
+            digest(
+                sys.implementation.cache_tag,
+                source,
+                seen[source],
+                cell["need"],
+                cell["volatile"],
+                cell["not_volatile"],
+            )
+        )
     return keys
 
 
@@ -147,16 +156,26 @@ class Planner:
     def reuse(self, reuse: Reuse) -> Json:
         """Restores the next cell's files. Returns its outputs and widget state."""
         self.output_files.restore(reuse.files)
-        self.notes += [f"Warning: {name} changed after cell {len(self.done) + 1} wrote it, and was left as it "
-                       "is. Delete it to restore the cell's version." for name in reuse.files.kept]
+        self.notes += [
+            f"Warning: {name} changed after cell {len(self.done) + 1} wrote it, and was left as it "
+            "is. Delete it to restore the cell's version."
+            for name in reuse.files.kept
+        ]
         self.complete(reuse.record, reuse.record["name"], reused=True)
         return dict(json.loads(self.cache.join(reuse.record["outputs"])))
 
     def complete(self, record: Json, name: str | None, reused: bool) -> None:
         index = len(self.done)
         self.state.apply(index, record)
-        self.done.append({"id": self.cells[index]["id"], "code": self.codes[index], "record": name,
-                          "seconds": record["seconds"], "reused": reused})
+        self.done.append(
+            {
+                "id": self.cells[index]["id"],
+                "code": self.codes[index],
+                "record": name,
+                "seconds": record["seconds"],
+                "reused": reused,
+            }
+        )
 
     def add_hint(self, index: int, hint: str) -> None:
         self.hints = {code: kind for code, kind in self.hints.items() if code in self.codes}
@@ -165,9 +184,17 @@ class Planner:
 
     def close(self) -> None:
         self.host.save_hashes()
-        self.cache.write_json("last-run.json", {
-            "format": FORMAT, "folder": self.host.folder, "python": sys.version.split()[0],
-            "packages": self.host.packages.versions, "language_info": self.language_info, "cells": self.done})
+        self.cache.write_json(
+            "last-run.json",
+            {
+                "format": FORMAT,
+                "folder": self.host.folder,
+                "python": sys.version.split()[0],
+                "packages": self.host.packages.versions,
+                "language_info": self.language_info,
+                "cells": self.done,
+            },
+        )
         if len(self.done) == len(self.cells) and not all(cell["reused"] for cell in self.done):
             self.cache.prune({cell["record"] for cell in self.done})
         if self.cache.write_error:

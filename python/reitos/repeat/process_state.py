@@ -20,19 +20,40 @@ from reitos.state.errors import capture_setting
 
 # Input key -> the parts of the ambient state behind it, in the order in which they are restored.
 PARTS = {
-    **{f"setting:{part}": (part,) for part in ("path", "folder", "backend", *ambient.OPTIONS, "warnings",
-                                               "logging", "decimal", "interpreter", "process", "nested_loops")},
-    "random:python": ("random",), "random:numpy": ("numpy_random",), "random:torch": ("torch_random",),
-    "random:cuda": ("cuda_random", "cuda_seeds"), "random:tensorflow": ("tensorflow_random",),
+    **{
+        f"setting:{part}": (part,)
+        for part in (
+            "path",
+            "folder",
+            "backend",
+            *ambient.OPTIONS,
+            "warnings",
+            "logging",
+            "decimal",
+            "interpreter",
+            "process",
+            "nested_loops",
+        )
+    },
+    "random:python": ("random",),
+    "random:numpy": ("numpy_random",),
+    "random:torch": ("torch_random",),
+    "random:cuda": ("cuda_random", "cuda_seeds"),
+    "random:tensorflow": ("tensorflow_random",),
 }
 # Captured as None while they have their default, rather than until a library is imported.
 ALWAYS_READ = {f"setting:{part}" for part in ("path", "backend", "process", "nested_loops", "jax")}
-NOT_RESTORED = {"setting:path": "changes sys.path", "setting:folder": "changes the working folder",
-                "setting:process": "changes process settings"}
+NOT_RESTORED = {
+    "setting:path": "changes sys.path",
+    "setting:folder": "changes the working folder",
+    "setting:process": "changes process settings",
+}
 PLOT_SETTINGS = {"setting:backend", "setting:figures", "setting:matplotlib"}
 # Imports change these all the time, so a change counts only if the cell's code has a matching word.
-CHANGED_BY_IMPORTS = {"setting:warnings": re.compile("warn|simplefilter"),
-                      "setting:logging": re.compile("[lL]ogg|verbos|setLevel|basicConfig")}
+CHANGED_BY_IMPORTS = {
+    "setting:warnings": re.compile("warn|simplefilter"),
+    "setting:logging": re.compile("[lL]ogg|verbos|setLevel|basicConfig"),
+}
 # Code with these words can depend on a stream, or set it, and still leave it unchanged.
 SEEDS = re.compile("seed|[gs]et_?state|rng_state|fork_rng")
 
@@ -62,7 +83,9 @@ def is_unseeded(key: str, words: str) -> bool:
         return getattr(generator, "_seed_seq", None) is not None and not re.search("set_(state|bit)", words)
     if key in ("random:torch", "random:cuda"):  # manual_seed() also queues a seed for CUDA
         cuda = sys.modules["torch"].cuda
-        return not (cuda.is_initialized() or ambient.capture_cuda_seeds() or re.search("manual_seed|rng_state", words))
+        return not (
+            cuda.is_initialized() or ambient.capture_cuda_seeds() or re.search("manual_seed|rng_state", words)
+        )
     return False
 
 
@@ -98,13 +121,22 @@ class ProcessAudit:
             self._rc_class.__getitem__ = self._get_rc
         after, text = capture(), " ".join(words)
         seeds = bool(SEEDS.search(text)) or ProcessAudit.forked
-        changes = ProcessChanges({key for key in PARTS if (
-            seeds if key.startswith("random:") else key in after or key in ALWAYS_READ)})
-        if not self._plots and not re.search("matplotlib|seaborn|pylab|plt|rcParams", " ".join(words | libraries)):
+        changes = ProcessChanges(
+            {
+                key
+                for key in PARTS
+                if (seeds if key.startswith("random:") else key in after or key in ALWAYS_READ)
+            }
+        )
+        if not self._plots and not re.search(
+            "matplotlib|seaborn|pylab|plt|rcParams", " ".join(words | libraries)
+        ):
             changes.reads -= PLOT_SETTINGS
         for key in PARTS:
             data = after.get(key)
-            if data == self._before.get(key) or (key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(text)):
+            if data == self._before.get(key) or (
+                key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(text)
+            ):
                 continue
             changes.reads.add(key)
             if key not in self._before and is_unseeded(key, text):

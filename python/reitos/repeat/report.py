@@ -10,12 +10,27 @@ from reitos.repeat.planner import Planner, Reuse
 SOURCE_COLUMNS = 36
 REASONS_MAX = 3
 INPUT_NAMES = {
-    "var": "variable {}", "file": "file {}", "stat": "file {}", "list": "folder {}", "link": "link {}",
-    "env": "environment variable {}", "package": "package {}", "module": "module {}", "import": "import of {}",
-    "setting": "setting {}", "random": "random stream {}", "names": "the set of variables",
-    "hooks": "a patch or callback", "modules": "a local module", "module-variables": "a local module",
-    "setup": "the kernel's set-up", "environment": "the environment", "history": "an earlier cell",
-    "folder": "the working folder", "home": "the home folder", "devices": "the set of GPUs",
+    "var": "variable {}",
+    "file": "file {}",
+    "stat": "file {}",
+    "list": "folder {}",
+    "link": "link {}",
+    "env": "environment variable {}",
+    "package": "package {}",
+    "module": "module {}",
+    "import": "import of {}",
+    "setting": "setting {}",
+    "random": "random stream {}",
+    "names": "the set of variables",
+    "hooks": "a patch or callback",
+    "modules": "a local module",
+    "module-variables": "a local module",
+    "setup": "the kernel's set-up",
+    "environment": "the environment",
+    "history": "an earlier cell",
+    "folder": "the working folder",
+    "home": "the home folder",
+    "devices": "the set of GPUs",
     "cores": "the number of cores",
 }
 
@@ -36,7 +51,7 @@ def find_previous(planner: Planner, index: int) -> Json:
     entries = planner.last_run.get("cells", [])
     found = [entry for entry in entries if entry["code"] == planner.codes[index]]
     found += [entry for entry in entries if entry["id"] and entry["id"] == planner.cells[index]["id"]]
-    found += [entry for entry in entries[index:index + 1] if entry["code"] not in planner.codes]
+    found += [entry for entry in entries[index : index + 1] if entry["code"] not in planner.codes]
     return found[0] if found else {}
 
 
@@ -54,15 +69,18 @@ def explain(planner: Planner, record: Json, state: NotebookState, pending: dict[
     return ("run", join_reasons(changed)) if changed else ("maybe", "depends on " + join_reasons(uncertain))
 
 
-def assume_executed(planner: Planner, index: int, record: Json | None, state: NotebookState,
-                    pending: dict[str, str]) -> None:
+def assume_executed(
+    planner: Planner, index: int, record: Json | None, state: NotebookState, pending: dict[str, str]
+) -> None:
     """Marks what the cell is expected to write as unknown. Imports and settings rarely change."""
     facts = planner.facts[index]
     written = set(facts.assigns)
     if record:
         state.apply(index, record)
         written.update(name for name, number in record["variables"].items() if number is not None)
-        state.tokens.update((key, UNKNOWN) for key in record["tokens"] if key.startswith(("random:", "modules")))
+        state.tokens.update(
+            (key, UNKNOWN) for key in record["tokens"] if key.startswith(("random:", "modules"))
+        )
         pending.update((planner.host.absolute(name), UNKNOWN) for name in record["files"])
     else:
         written |= facts.reads & state.variables.keys()
@@ -75,8 +93,14 @@ def make_row(planner: Planner, index: int, action: str, reason: str, seconds: fl
         return "".join(c if c.isprintable() else " " for c in text)
 
     source = planner.cells[index]["source"].strip().partition("\n")[0][:SOURCE_COLUMNS]
-    return {"cell": index + 1, "action": action, "reason": printable(reason), "seconds": seconds,
-            "time": "unknown" if seconds is None else f"{seconds:.1f} s", "source": printable(source)}
+    return {
+        "cell": index + 1,
+        "action": action,
+        "reason": printable(reason),
+        "seconds": seconds,
+        "time": "unknown" if seconds is None else f"{seconds:.1f} s",
+        "source": printable(source),
+    }
 
 
 def summarize(rows: list[Json]) -> str:

@@ -70,7 +70,9 @@ class Session:
         """The reason and the hint, if the cell failed for lack of something that a clean run would have."""
         errors = " ".join(f"{o['ename']}: {o['evalue']}" for o in outputs if o["output_type"] == "error")
         variables = self.audit.variables
-        if variables.live_since and (autograd.BACKWARD_ERROR in errors or re.match("RestoreError|DamagedObject", errors)):
+        if variables.live_since and (
+            autograd.BACKWARD_ERROR in errors or re.match("RestoreError|DamagedObject", errors)
+        ):
             return "it uses state that cannot be restored", NEEDS_HISTORY
         if UNKNOWN_NAME.search(errors) and (name := variables.find_hidden(errors)):
             return f"it uses {name} indirectly", NEEDS_HISTORY if variables.reach.everything else READS_ALL

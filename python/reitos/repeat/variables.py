@@ -72,11 +72,15 @@ class Variables:
         self._shell.user_module.__class__ = type("module", (plain,), {"__getattr__": get_attribute})
 
     def _visible(self) -> Values:
-        return {name: value for name, value in user_names(self._namespace, self._shell).items()
-                if not HISTORY_NAME.fullmatch(name) and name not in ("__warningregistry__", "__doc__")}
+        return {
+            name: value
+            for name, value in user_names(self._namespace, self._shell).items()
+            if not HISTORY_NAME.fullmatch(name) and name not in ("__warningregistry__", "__doc__")
+        }
 
     def _in_modules(self) -> Values:
         """Leaves out what libraries install for themselves on import or first use."""
+
         def is_the_notebooks(name: str) -> bool:
             package = name.partition(modules.LOGGER)[2].partition(".")[0]
             if package in sys.modules and package not in ("__main__", *self._state.local_modules):
@@ -112,8 +116,9 @@ class Variables:
             values = {**self._namespace, **self._hidden}
             if not all(map(str.isidentifier, names)):
                 values.update(self._in_modules())
-            self._loaded[group] = Snapshot({name: values[name] for name in names if name in values},
-                                           self._namespace, self._markers, None)
+            self._loaded[group] = Snapshot(
+                {name: values[name] for name in names if name in values}, self._namespace, self._markers, None
+            )
         return self._loaded[group]
 
     def _is_available(self, group: Group) -> bool:
@@ -129,7 +134,9 @@ class Variables:
         """Prepares the namespace for a cell. Raises RestoreError or DamagedObject."""
         state = self._state
         self.reach = Reach(Facts())
-        self._loaded = {group: self._loaded[group] for group in state.variables.values() if group in self._loaded}
+        self._loaded = {
+            group: self._loaded[group] for group in state.variables.values() if group in self._loaded
+        }
         for name, group in state.variables.items():
             # Rebinding an open file must close it at that statement.
             rebound = group.opaque and name in facts.assigns and self._is_available(group)
@@ -193,7 +200,10 @@ class Variables:
         reach.libraries |= snapshot.libraries
         reach.markers |= snapshot.found
         for code in snapshot.codes:
-            if not code.co_filename.startswith(self._libraries) and code.co_filename not in self._imports.sources:
+            if (
+                not code.co_filename.startswith(self._libraries)
+                and code.co_filename not in self._imports.sources
+            ):
                 reach.facts.add(analyze_code(code))
         for name in names:
             value = self._hidden.get(name)
@@ -220,11 +230,18 @@ class Variables:
         if imported_local:
             self._reach_local_modules()
             self.expand(Facts())
-        values = {name: value for name, value in self._visible().items()
-                  if name in reach.names or self._preexisting.get(name, self) is not value}
-        values.update((name, value) for name, value in self._in_modules().items()
-                      if name in reach.names or name not in state.variables and (
-                          name not in self._untracked or state.is_module_variable(name)))
+        values = {
+            name: value
+            for name, value in self._visible().items()
+            if name in reach.names or self._preexisting.get(name, self) is not value
+        }
+        values.update(
+            (name, value)
+            for name, value in self._in_modules().items()
+            if name in reach.names
+            or name not in state.variables
+            and (name not in self._untracked or state.is_module_variable(name))
+        )
         numbers, groups, snapshots = {}, list[Json](), []
         for names in images.partition(values, self._namespace):
             members, old = {name: values[name] for name in names}, state.variables.get(names[0])
@@ -249,8 +266,12 @@ class Variables:
             opaque = "an open figure"
         if opaque:
             return {"token": "opaque", "pieces": [], "opaque": opaque}
-        return {"token": digest(snapshot.token, self._uses_local_module(snapshot)), "pieces": snapshot.pieces,
-                "opaque": "", "has_graph": snapshot.has_graph}
+        return {
+            "token": digest(snapshot.token, self._uses_local_module(snapshot)),
+            "pieces": snapshot.pieces,
+            "opaque": "",
+            "has_graph": snapshot.has_graph,
+        }
 
     def adopt(self, snapshots: list[Snapshot]) -> None:
         """Call after applying the executed cell's record: its groups are already in memory."""
