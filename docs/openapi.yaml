@@ -526,6 +526,16 @@ paths:
       responses:
         "200": {description: "chunks, packs, bytes, stored, plain, damaged, quota"}
         "503": {description: "the store is disabled or unavailable"}
+  /reitos/api/notebook-moves:
+    post:
+      summary: "Report that another server renamed or deleted a notebook or folder, so that its history follows"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, required: [from, to], properties: {from: {type: string}, to: {description: "the new path, or null after a deletion"}}}
+      responses:
+        "204": {description: "accepted"}
+        "400": {description: "a path is not absolute"}
   /reitos/api/store/gc:
     post:
       summary: "Prune old versions and collect garbage"

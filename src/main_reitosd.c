@@ -11,11 +11,13 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/default_python.h"
 #include "base/log.h"
 #include "base/loop.h"
 #include "base/sys.h"
 #include "cluster/agree.h"
 #include "cluster/cluster.h"
+#include "daemon/background.h"
 #include "daemon/dispatch.h"
 #include "daemon/grid.h"
 #include "daemon/metrics.h"
@@ -50,6 +52,7 @@ struct daemon {
     struct agreement *agreement;
     uv_signal_t signals[4];
     int lock_fd;
+    struct background background;
     char *base_url, *program_dir, *shim_program, *python, *prefix;
     int stopping, announced;
     int64_t stopping_us;
@@ -155,15 +158,7 @@ static void find_programs(struct daemon *d)
     d->program_dir = xstrndup(exe, slash ? (size_t)(slash - exe) : 0);
     d->shim_program = xasprintf("%s/reitos-shim", d->program_dir);
     sys_add_to_path(d->program_dir); /* kernels and terminals find `reitos` there */
-    if (*d->conf.python) {
-        d->python = xstrdup(d->conf.python);
-    } else {
-        d->python = xasprintf("%s/venv/bin/python", d->program_dir);
-        if (access(d->python, X_OK) < 0) {
-            free(d->python);
-            d->python = xstrdup("/usr/bin/python3");
-        }
-    }
+    d->python = *d->conf.python ? xstrdup(d->conf.python) : default_python(d->program_dir);
     /* Not resolved: an environment is named by where its bin/python lies, often a link. */
     d->prefix = xstrdup(d->python);
     for (int i = 0; i < 2; i++) {
@@ -202,6 +197,8 @@ static int lock_data(struct daemon *d, struct err *e)
     d->gw.data = realpath(data, NULL);
     if (!d->gw.data)
         return err_errno(e, errno, "data: %s", data);
+    if (background_claim(&d->background, &d->gw, e) < 0)
+        return e->code;
     autofree char *lock = xasprintf("%s/reitosd.lock", run);
     d->lock_fd = open(lock, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (d->lock_fd < 0)
@@ -299,7 +296,7 @@ static int announce(struct daemon *d, struct err *e)
     autofree char *path = xasprintf("%s/run/reitosd.json", d->gw.data);
     autofree char *served = xasprintf("%s/served", d->gw.data); /* stays, for reitos log */
     int rc = fs_write_path(path, text, strlen(text), 0600, e);
-    if (rc >= 0)
+    if (rc >= 0 && !d->conf.background)
         rc = fs_write_path(served, d->gw.root.path, strlen(d->gw.root.path), 0600, e);
     if (rc < 0)
         return rc;
@@ -401,6 +398,7 @@ static void fini(struct daemon *d)
         http_server_stop(gw->http);
     loop_timer_stop(d->deadline);
     loop_timer_stop(d->trim);
+    background_stop(&d->background);
     agreement_free(d->agreement);
     loop_drain(&d->loop);
     cluster_end(gw);
@@ -428,6 +426,8 @@ static void fini(struct daemon *d)
     }
     loop_fini(&d->loop);
     fs_root_close(&gw->root);
+    if (d->lock_fd >= 0) /* before the role locks, which the next daemon waits for */
+        close(d->lock_fd);
     free(gw->data);
     free(d->base_url);
     free(d->program_dir);
@@ -484,7 +484,8 @@ static int serve(struct daemon *d, struct err *e)
         return rc;
     d->trim = loop_timer_start(&d->loop, TRIM_MS, TRIM_MS, on_trim, d);
     wait_for_kernels(d);
-    if (!d->stopping && ((rc = start_http(d, e)) < 0 || (rc = announce(d, e)) < 0))
+    if (!d->stopping && ((rc = start_http(d, e)) < 0 || (rc = announce(d, e)) < 0 ||
+                         (rc = background_ready(&d->background, e)) < 0))
         return rc;
     if (!d->stopping || (d->gw.shim && !d->detach)) /* else it was stopped before it served */
         uv_run(&d->loop, UV_RUN_DEFAULT);

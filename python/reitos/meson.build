@@ -5,6 +5,7 @@ package_dir = 'lib/reitos/python/reitos'
 package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 package_files += files('resource_requests.py')
 package_files += files('resource_reports.py', 'tables.py')
+package_files += files('__main__.py', 'daemon_client.py', 'jupyter_server.py', 'programs.py')
 foreach f : package_files
   fs.copyfile(f)
 endforeach

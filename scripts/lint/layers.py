@@ -44,7 +44,7 @@ ALLOWED = {
     "sim": "base device sched",
     "cli/core": "base wire device journal shimc",
     "cli/runner": "base wire history shimc cli/core",
-    "cli/proxy": "base wire",
+    "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
                     "broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.

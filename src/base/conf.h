@@ -35,7 +35,7 @@
     X(allow_host, "allow-host", STR, "", "NAME,...",                                           \
       "additional accepted values of the Host header")                                         \
     X(python, "python", STR, "", "FILE",                                                       \
-      "interpreter of the default kernel (default: build/venv)")                               \
+      "interpreter of the default kernel (default: that of the installation)")                 \
     X(preload, "preload", STR, "numpy,pandas", "NAMES",                                        \
       "modules to import before kernels are forked")                                           \
     X(spares, "spares", INT, "1", "N", "number of kernels to start in advance")                \
@@ -43,6 +43,8 @@
     X(default_kernel, "default-kernel", STR, "python3", "NAME",                                \
       "kernelspec to use when a request names none")                                           \
     X(grace, "grace", INT, "60", "SECONDS", "how long kernels keep running without a daemon")  \
+    X(background, "background", BOOL, "false", "",                                             \
+      "set by kernel proxies: exit when no kernel needs the daemon or another one starts")     \
     X(sleep_after, "sleep-after", INT, "1800", "SECONDS",                                      \
       "idle time before a kernel sleeps (its process exits, its state is kept); 0: never")     \
     X(cull_idle, "cull-idle-timeout", INT, "0", "SECONDS",                                     \

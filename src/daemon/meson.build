@@ -1,8 +1,10 @@
 daemon_deps = [cluster, device]
 daemon_lib = static_library('daemon',
+  'background.c',
   'dispatch.c',
   'grid.c',
   'metrics.c',
+  'notebook_moves.c',
   'openapi.c',
   'state.c',
   'status.c',

@@ -36,6 +36,19 @@ json_t *kenv_make(const json_t *add, const char *hash_seed, const char *id)
     return env;
 }
 
+void kenv_drop_inherited(json_t *env, const json_t *add)
+{
+    const char *name;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(env, next, name, value)
+    {
+        if (!json_object_get(add, name) && strcmp(name, "PYTHONHASHSEED") != 0 &&
+            strcmp(name, KPROC_MARK) != 0)
+            json_object_del(env, name);
+    }
+}
+
 char **kenv_array(const json_t *env)
 {
     char **v = xcalloc(json_object_size(env) + 1, sizeof *v);

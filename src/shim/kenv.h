@@ -8,6 +8,8 @@
  * installation, then `add` (object of strings, may be NULL), then the mark of kernel `id` (may be
  * NULL). New object. */
 json_t *kenv_make(const json_t *add, const char *hash_seed, const char *id);
+/* Removes from a result of kenv_make() the variables that only the shim's environment has. */
+void kenv_drop_inherited(json_t *env, const json_t *add);
 /* NULL-terminated "NAME=value" array of an object; kenv_free() it. */
 char **kenv_array(const json_t *env);
 /* NULL-terminated copy of `argv` with {connection_file} replaced everywhere. NULL when `argv` is

@@ -253,6 +253,8 @@ int kernel_recover(const struct kernel_host *host, const char *id, struct kernel
         rc = kfiles_load(k->files.dir, &record, e);
     if (rc == 0)
         rc = check_request(json_object_get(record, "spec"), e);
+    if (rc == 0 && json_get_bool(json_object_get(record, "spec"), "own", 0))
+        rc = err_set(e, ERR_GONE, "%s: its owner exited with the previous shim", id);
     if (rc == 0)
         rc = journal_open(k->files.journal, host->journal_limit, &k->journal, e);
     int64_t acked = json_get_int(record, "acked", 0);

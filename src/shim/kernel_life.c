@@ -102,6 +102,8 @@ static void spawn(struct kernel *k, const json_t *env)
 static json_t *kernel_environment(const struct kernel *k)
 {
     json_t *env = kenv_make(json_object_get(k->spec, "env"), k->host->hash_seed, k->id);
+    if (json_get_bool(k->spec, "env_complete", 0))
+        kenv_drop_inherited(env, json_object_get(k->spec, "env"));
     autofree char *path = xasprintf("%s/run/state.sock", k->host->data);
     json_object_set_new(env, "REITOS_STATE", json_string(path));
     autofree char *mark = kfiles_mark_new(&k->files);

@@ -256,6 +256,44 @@ int kspec_find(const struct kspec_conf *c, const char *name, json_t **ret, struc
     return 0;
 }
 
+/* The --kernel of a kernelspec that runs the proxy; NULL for any other. */
+static const char *behind_proxy(const json_t *entry)
+{
+    const json_t *argv = json_object_get(json_object_get(entry, "spec"), "argv");
+    int is_proxy = 0;
+    for (size_t i = 1; i + 1 < json_array_size(argv); i++) {
+        const char *word = json_string_value(json_array_get(argv, i));
+        /* reitos kernel-proxy, or python -m reitos kernel-proxy */
+        is_proxy |=
+            !strcmp(word, "kernel-proxy") &&
+            (i == 1 || (i == 3 && kspec_is_python(json_string_value(json_array_get(argv, 0)))));
+        if (is_proxy && !strcmp(word, "--kernel"))
+            return json_string_value(json_array_get(argv, i + 1));
+    }
+    return is_proxy ? "python3" : NULL;
+}
+
+int kspec_resolve(const struct kspec_conf *c, const char *name, json_t **ret, struct err *e)
+{
+    autojson json_t *proxy = NULL;
+    while (strcmp(name, "@python") != 0) {
+        autojson json_t *entry = NULL;
+        int rc = kspec_find(c, name, &entry, e);
+        if (rc < 0)
+            return rc;
+        name = behind_proxy(entry);
+        if (!name) {
+            *ret = STEAL(entry);
+            return 0;
+        }
+        if (proxy)
+            break;
+        proxy = STEAL(entry);
+    }
+    *ret = default_entry();
+    return 0;
+}
+
 /* ---- start request ---- */
 
 int kspec_is_python(const char *path)

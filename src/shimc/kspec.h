@@ -26,6 +26,10 @@ json_t *kspec_list(const struct kspec_conf *c, struct buf *warnings);
 /* One entry of that object, or ERR_NOT_FOUND. */
 int kspec_find(const struct kspec_conf *c, const char *name, json_t **ret,
                struct err *e) WARN_UNUSED;
+/* As kspec_find(), but replaces a kernelspec that runs `reitos kernel-proxy` with the one behind
+ * it. The name "@python", or a proxy behind a proxy, selects the ipykernel of `default_python`. */
+int kspec_resolve(const struct kspec_conf *c, const char *name, json_t **ret,
+                  struct err *e) WARN_UNUSED;
 /* The fields name, argv, env, interrupt, zygote of the shim's `start` (docs/protocol.md).
  * zygote is an object only when argv runs `-m ipykernel_launcher` or `-m ipykernel` with a Python
  * interpreter; argv[0] is made absolute. ERR_KERNEL when the program does not exist. */

@@ -13,6 +13,7 @@ fuzz_targets = {
   'json': wire,
   'journal': journal,
   'json5': base,
+  'launch': cli,
   'login': gateway,
   'pack': store,
   'relay_head': http,

@@ -14,7 +14,10 @@
 #include "base/sys.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
+#include "cli/proxy/autostart.h"
 #include "cli/proxy/front.h"
+#include "cli/proxy/identity.h"
+#include "cli/proxy/launch.h"
 
 #define FILE_MAX ((size_t)1 << 16)
 #define POLL_MS 500     /* is the parent alive */
@@ -34,6 +37,12 @@ struct proxy {
     int stopping;
     int64_t flush_until_us;
     int code;
+    struct autostart autostart;
+    struct identity identity;
+    bool has_daemon;
+    bool has_state;    /* a cell has completed, or the kernel was restored */
+    bool cell_visible; /* the running request is a user's cell, not a client's own code */
+    char *warning;     /* for the first such cell */
 };
 
 /* --- the end ------------------------------------------------------------------------------- */
@@ -71,6 +80,7 @@ static void stop(struct proxy *p, int code)
         return;
     p->stopping = 1;
     p->code = code;
+    identity_release(&p->identity);
     kern_stop(p->kern, 0, on_stopped, p);
 }
 
@@ -101,6 +111,9 @@ static void on_request(void *arg, struct jmsg *m)
     struct proxy *p = arg;
     if (p->stopping || !p->kern)
         return;
+    struct err e = {0};
+    if (p->has_daemon && !p->has_state && identity_observe(&p->identity, m, &e) < 0)
+        log_warn("cannot find the notebook's history", "reason", e.msg, NULL);
     if (jmsg_is(m, "shutdown_request"))
         on_shutdown(p, m);
     else if (jmsg_is(m, "interrupt_request"))
@@ -141,13 +154,34 @@ static void on_doubt(void *arg)
     p->suspect = jmsg_unref(p->suspect);
 }
 
+/* With nothing to restore, the proxy exits as an ordinary kernel would. */
+static int can_recover(void *arg)
+{
+    const struct proxy *p = arg;
+    return p->has_state && kern_keeps_state(p->kern);
+}
+
+static void show_warning(struct proxy *p, struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    if (jmsg_is(m, "execute_request") && jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0)
+        p->cell_visible = json_get_bool(content, "store_history", 1);
+    if (p->cell_visible && jmsg_is(m, "execute_input") && !kern_keeps_state(p->kern)) {
+        autofree char *warning = STEAL(p->warning);
+        front_warn(p->front, m, warning);
+    }
+}
+
 /* Clients know a dead kernel by its process, and tell it from a failed cell by the reply that does
  * not come; so the one made on the kernel's behalf stays here. Its error output has told why. */
 static void on_message(void *arg, struct jmsg *m)
 {
     struct proxy *p = arg;
-    if (p->suspect || !tells_of_death(m)) {
+    if (p->suspect || can_recover(p) || !tells_of_death(m)) {
+        p->has_state |= !p->suspect && jmsg_is(m, "execute_reply");
         front_deliver(p->front, m);
+        if (p->warning)
+            show_warning(p, m);
         return;
     }
     p->suspect = jmsg_ref(m);
@@ -179,6 +213,8 @@ static void on_ended(void *arg, const struct err *why)
     struct proxy *p = arg;
     fprintf(stderr, "reitos kernel-proxy: %s\n", why->msg);
     p->code = err_exit(why->code);
+    if (!kern_lost_shim(p->kern))
+        identity_release(&p->identity);
     p->stopping = 1;
     p->doubt = loop_timer_stop(p->doubt);
     finish(p);
@@ -191,6 +227,8 @@ static void on_poll(void *arg)
     struct proxy *p = arg;
     if (p->parent && getppid() != p->parent)
         stop(p, 0);
+    if (p->has_daemon && !p->stopping)
+        autostart_poll(&p->autostart);
 }
 
 static void on_signal(uv_signal_t *s, int signum)
@@ -224,45 +262,82 @@ static int read_connection_file(const char *path, json_t **ret, struct err *e)
     return r;
 }
 
-static int start_kernel(struct proxy *p, const struct cli *c, const json_t *file, struct err *e)
+/* A kernel without a daemon is still useful, so a failure is only a warning. */
+static void start_daemon(struct proxy *p, const struct cli *c)
+{
+    struct err e = {0};
+    p->has_daemon = autostart_begin(&p->autostart, &c->conf, &e) >= 0;
+    if (p->has_daemon)
+        return;
+    log_warn("cannot start the daemon", "reason", e.msg, NULL);
+    p->warning = xasprintf(
+        "REITOS is not saving this kernel's state: %s\n"
+        "Options go in ~/.config/reitos/reitos.ini. Restart the kernel after fixing the cause.\n",
+        e.msg);
+}
+
+static int start_kernel(struct proxy *p, const struct cli *c, const char *path, struct err *e)
 {
     static const struct kern_ops ops = {on_up, on_message, on_ended, on_ready};
     char cwd[PATH_MAX];
     if (!getcwd(cwd, sizeof(cwd)))
         return err_errno(e, errno, "the current folder");
+    if (c->conf.state && kern_is_python(c, cli_value(c, "kernel")))
+        start_daemon(p, c);
+    /* A cluster never accepts the ID of a stopped kernel again. */
+    if (p->has_daemon && !autostart_is_cluster_node(&c->conf) &&
+        identity_claim(&p->identity, path, e) < 0)
+        return e->code;
+    p->has_state = p->identity.restore;
     autojson json_t *env = kern_environ();
     /* jupyter_client watches this process, and this process the kernel */
     json_object_del(env, "JPY_PARENT_PID");
-    const char *notebook = sys.env("JPY_SESSION_NAME");
-    autojson json_t *annotation =
-        json_pack("{s:s,s:s,s:s}", "path", notebook ? notebook : "", "owner", "reitos kernel-proxy",
-                  "kernel_name", json_get_str(file, "kernel_name", ""));
     struct kern_conf kc = {.spec = cli_value(c, "kernel"),
                            .cwd = cwd,
-                           .annotation = annotation,
+                           .id = p->identity.id,
+                           .annotation = p->identity.annotation,
+                           .restore = p->identity.restore,
+                           .recovers = p->has_daemon ? can_recover : NULL,
                            .env = env,
                            .args = c->operands,
                            .nargs = c->noperands};
     return kern_open(&p->loop, c, &kc, &ops, p, &p->kern, e);
 }
 
-static int serve(struct proxy *p, const struct cli *c, const json_t *file, struct err *e)
+static int serve(struct proxy *p, const struct cli *c, const char *path, const json_t *file,
+                 struct err *e)
 {
+    p->parent = sys.env("JPY_PARENT_PID") ? getppid() : 0;
+    identity_init(&p->identity, c, json_get_str(file, "kernel_name", ""));
     int r = front_open(&p->loop, file, on_request, p, &p->front, e);
     if (r >= 0)
-        r = start_kernel(p, c, file, e);
+        r = start_kernel(p, c, path, e);
     if (r < 0)
         return r;
-    p->parent = sys.env("JPY_PARENT_PID") ? getppid() : 0;
     watch_signals(p);
     p->poll = loop_timer_start(&p->loop, POLL_MS, POLL_MS, on_poll, p);
     uv_run(&p->loop, UV_RUN_DEFAULT);
     return p->code;
 }
 
+/* Removes VS Code's spelling of -f from the kernel's arguments. Heap, or NULL. */
+static char *take_connection_file(struct cli *c)
+{
+    for (int i = 0; i < c->noperands; i++) {
+        char *path = launch_vscode_file(c->operands[i]);
+        if (path) {
+            c->noperands--;
+            memmove(c->operands + i, c->operands + i + 1,
+                    (size_t)(c->noperands - i) * sizeof(char *));
+            return path;
+        }
+    }
+    return xstrdup(cli_value(c, "file"));
+}
+
 static int run_proxy(struct cli *c, struct err *e)
 {
-    const char *path = cli_value(c, "file");
+    autofree char *path = take_connection_file(c);
     autojson json_t *file = NULL;
     if (!path)
         return err_set(e, ERR_INVALID, "-f CONNECTION_FILE is missing");
@@ -272,7 +347,7 @@ static int run_proxy(struct cli *c, struct err *e)
     struct proxy p = {0};
     log_setup(LOG_WARN, 0, "reitos kernel-proxy");
     uv_loop_init(&p.loop);
-    r = serve(&p, c, file, e);
+    r = serve(&p, c, path, file, e);
     p.poll = loop_timer_stop(p.poll);
     p.drain = loop_timer_stop(p.drain);
     p.last = loop_timer_stop(p.last);
@@ -280,6 +355,8 @@ static int run_proxy(struct cli *c, struct err *e)
     p.suspect = jmsg_unref(p.suspect);
     kern_close(p.kern);
     front_close(p.front);
+    identity_free(&p.identity);
+    free(p.warning);
     loop_fini(&p.loop);
     return r;
 }
@@ -297,8 +374,10 @@ const struct cli_command cli_kernel_proxy = {
     .description =
         "Jupyter starts this command from a kernelspec created by reitos kernelspec install. It "
         "binds the sockets in the connection file and relays messages to a kernel under "
-        "reitos-shim, which inherits the working directory and environment. It exits when the "
-        "kernel or Jupyter exits. SIGINT interrupts the kernel; SIGTERM stops it.",
+        "reitos-shim, which inherits the working directory and environment. It starts a background "
+        "daemon if necessary, so that the kernel is restored after a crash, and exits with "
+        "Jupyter. "
+        "SIGINT interrupts the kernel; SIGTERM stops it.",
     .examples = "reitos kernel-proxy -f /run/user/1000/kernel-1.json --kernel python3",
     .options = options,
     .max = -1,

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/default_python.h"
 #include "base/fs.h"
 #include "base/sys.h"
 #include "cli/core/kern.h"
@@ -57,9 +58,11 @@ static json_t *make_spec(const struct cli *c, const char *self, const char *kern
     json_t *theirs = json_object_get(spec, "metadata");
     json_t *metadata = json_is_object(theirs) ? json_deep_copy(theirs) : json_object();
     json_object_del(metadata, "supported_encryption"); /* the proxy's sockets are signed only */
-    return json_pack("{s:o,s:s,s:s,s:s,s:o}", "argv", argv, "display_name", title, "language",
+    const char *python = sys.env(DEFAULT_PYTHON_VARIABLE);
+    json_t *env = python ? json_pack("{s:s}", DEFAULT_PYTHON_VARIABLE, python) : NULL;
+    return json_pack("{s:o,s:s,s:s,s:s,s:o,s:o*}", "argv", argv, "display_name", title, "language",
                      json_get_str(spec, "language", "python"), "interrupt_mode", "message",
-                     "metadata", metadata);
+                     "metadata", metadata, "env", env);
 }
 
 /* Logos make the kernel recognisable; a missing one is no failure. */

@@ -138,13 +138,15 @@ static void find_lineage(struct reader *r, const struct cli *c, const char *of)
     served_find(c, of, &r->at);
     if (!versions_is_notebook(of) && (!r->at.path || access(of, F_OK) < 0)) {
         lineage_of_kernel(r->lineages, of, on_lineage, r);
-    } else if (r->at.path) {
-        if (ask_kernels(c, &kernels, NULL) >= 0)
-            r->kernel = xstrdup(served_kernel(kernels, r->at.path));
-        lineage_of_notebook(r->lineages, r->at.path, on_served, r);
-    } else {
-        lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
+        return;
     }
+    IGNORE_RESULT(ask_kernels(c, &kernels, NULL)); /* versions can be read without a shim */
+    const char *proxied = served_kernel(kernels, r->at.file);
+    r->kernel = xstrdup(proxied ? proxied : served_kernel(kernels, r->at.path));
+    if (r->at.path && !proxied)
+        lineage_of_notebook(r->lineages, r->at.path, on_served, r);
+    else
+        lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
 }
 
 static void on_output(void *arg, const struct err *e, const char *lineage, uint64_t at)

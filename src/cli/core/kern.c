@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/default_python.h"
 #include "base/loop.h"
 #include "base/sys.h"
 #include "device/usage.h"
@@ -30,6 +31,9 @@ struct kern {
     int stopping; /* kern_stop was called: an end is no news */
     int ended;    /* ops.ended is to be called, or was */
     int told;
+    int keeps_state, shim_lost;
+    int crashed; /* `why` has the cause, and `recovers` has not been asked yet */
+    int (*recovers)(void *arg);
     struct err why;
     void (*stopped)(void *arg);
     void *stopped_arg;
@@ -50,11 +54,7 @@ void paths_find(struct paths *p, const struct conf *conf)
     exe[n > 0 ? n : 0] = 0;
     p->self = xstrdup(exe);
     p->dir = parent_dir(exe);
-    p->python = *conf->python ? xstrdup(conf->python) : xasprintf("%s/venv/bin/python", p->dir);
-    if (!*conf->python && access(p->python, X_OK) < 0) {
-        free(p->python);
-        p->python = xstrdup("/usr/bin/python3");
-    }
+    p->python = *conf->python ? xstrdup(conf->python) : default_python(p->dir);
     /* Links are not followed: an environment is named by where its bin/python lies. */
     autofree char *bin = parent_dir(p->python);
     p->prefix = parent_dir(bin);
@@ -152,6 +152,10 @@ static void pump(struct kern *k)
         k->why = e;
         err_wrap(&k->why, "cannot read kernel output");
     }
+    if (r == 0 && k->crashed && !k->held) {
+        k->crashed = 0;
+        k->ended |= !k->recovers(k->arg);
+    }
     if (r > 0)
         k->again = loop_timer_start(k->loop, 0, 0, pump_again, k);
     else if (k->ended && !k->held)
@@ -186,9 +190,18 @@ static void on_grown(void *arg, const char *kid, uint64_t head)
 static void on_changed(void *arg, const char *kid, json_t *model)
 {
     struct kern *k = arg;
-    if (strcmp(kid, k->id) != 0 || strcmp(json_get_str(model, "state", ""), "dead") != 0)
+    if (strcmp(kid, k->id) != 0)
         return;
+    const char *state = json_get_str(model, "state", "");
     const char *reason = json_get_str(model, "reason", "");
+    k->keeps_state = json_get_bool(model, "keeps_state", 0);
+    if (k->recovers && !k->ended && *reason && !strcmp(state, "restarting")) {
+        k->crashed = 1;
+        err_set(&k->why, ERR_KERNEL, "the kernel died: %s", reason);
+        pump(k);
+    }
+    if (strcmp(state, "dead") != 0)
+        return;
     autofree char *text = xasprintf("the kernel died: %s", reason);
     end_with(k, ERR_KERNEL, *reason ? text : "the kernel was stopped by another client");
 }
@@ -204,7 +217,19 @@ static void on_gone(void *arg, const char *kid, int left)
 static void on_down(void *arg, const struct err *why)
 {
     autofree char *text = xasprintf("the connection to reitos-shim was lost: %s", why->msg);
-    end_with(arg, ERR_KERNEL, text);
+    struct kern *k = arg;
+    k->shim_lost = !k->ended;
+    end_with(k, ERR_KERNEL, text);
+}
+
+int kern_keeps_state(const struct kern *k)
+{
+    return k->keeps_state;
+}
+
+int kern_lost_shim(const struct kern *k)
+{
+    return k->shim_lost;
 }
 
 static const struct shimc_ops shim_ops = {on_grown, on_changed, on_gone, on_down, NULL, NULL};
@@ -251,47 +276,15 @@ static void add_env(json_t *request, json_t *env)
     json_object_set_new(request, "env", all);
 }
 
-/* The kernelspec behind one that runs `reitos kernel-proxy`: its --kernel, NULL for other specs. */
-static const char *behind_proxy(const json_t *entry)
+int kern_is_python(const struct cli *c, const char *spec)
 {
-    const json_t *argv = json_object_get(json_object_get(entry, "spec"), "argv");
-    const char *what = json_string_value(json_array_get(argv, 1));
-    if (!what || strcmp(what, "kernel-proxy") != 0)
-        return NULL;
-    for (size_t i = 2; i + 1 < json_array_size(argv); i++) {
-        const char *word = json_string_value(json_array_get(argv, i));
-        if (word && !strcmp(word, "--kernel"))
-            return json_string_value(json_array_get(argv, i + 1));
-    }
-    return "python3";
-}
-
-/* The default interpreter's own kernel, whatever kernelspecs say. */
-static json_t *plain_python(const char *python)
-{
-    return json_pack("{s:s,s:{s:[s,s,s,s,s],s:s,s:s,s:{s:b}},s:{},s:s}", "name", "python3", "spec",
-                     "argv", python, "-m", "ipykernel_launcher", "-f", "{connection_file}",
-                     "display_name", "Python 3", "language", "python", "metadata", "debugger", 1,
-                     "resources", "dir", "");
-}
-
-/* A proxy is taken for the kernel behind it; a proxy called like that kernel (so that clients get
- * it unasked) stands for the plain Python one. */
-static int find_spec(const struct kspec_conf *kc, const char *name, json_t **ret, struct err *e)
-{
+    struct paths p;
+    paths_find(&p, &c->conf);
+    struct kspec_conf kc = {.prefix = p.prefix, .default_python = p.python};
     autojson json_t *entry = NULL;
-    int r = kspec_find(kc, name, &entry, e);
-    const char *behind = r < 0 ? NULL : behind_proxy(entry);
-    if (!behind) {
-        *ret = r < 0 ? NULL : json_incref(entry);
-        return r;
-    }
-    r = kspec_find(kc, behind, ret, e);
-    if (r < 0 || !behind_proxy(*ret))
-        return r;
-    json_decref(*ret);
-    *ret = plain_python(kc->default_python);
-    return 0;
+    int r = kspec_resolve(&kc, spec ? spec : c->conf.default_kernel, &entry, NULL);
+    paths_free(&p);
+    return r >= 0 && not_python(entry, NULL) == 0;
 }
 
 int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t **ret,
@@ -305,7 +298,7 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
                             .preload = c->conf.preload};
     autojson json_t *entry = NULL;
     json_t *request = NULL;
-    int r = find_spec(&kc, conf->spec ? conf->spec : c->conf.default_kernel, &entry, e);
+    int r = kspec_resolve(&kc, conf->spec ? conf->spec : c->conf.default_kernel, &entry, e);
     if (r >= 0 && conf->needs_python)
         r = not_python(entry, e);
     if (r >= 0)
@@ -320,7 +313,10 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     json_object_set_new(request, "user", json_string(conf->user ? conf->user : usage_user()));
     json_object_set_new(request, "cwd", json_string(conf->cwd));
     json_object_set(request, "annotation", conf->annotation);
-    json_object_set_new(request, "restart", json_false());
+    json_object_set_new(request, "restart", json_boolean(conf->recovers));
+    json_object_set_new(request, "env_complete", json_boolean(conf->env));
+    if (conf->restore)
+        json_object_set_new(request, "after", json_pack("{s:b}", "restore", 1));
     json_object_set_new(request, "own", json_true()); /* also when we are killed */
     *ret = request;
     return 0;
@@ -336,6 +332,7 @@ int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf
     struct kern *k = xcalloc(1, sizeof(*k));
     k->loop = loop;
     k->ops = *ops;
+    k->recovers = conf->recovers;
     k->arg = arg;
     if (conf->id)
         snprintf(k->id, sizeof k->id, "%s", conf->id);

@@ -41,11 +41,15 @@ struct kern_conf {
     const char *cwd;
     const char *user;   /* whose cells these are; NULL: who runs this process */
     json_t *annotation; /* borrowed object */
-    json_t *env;        /* borrowed object, added to the kernelspec's environment */
+    json_t *env;        /* borrowed object that replaces the shim's environment; may be NULL */
     char *const *args;  /* nargs further arguments for the kernel's program */
     int nargs;
     int needs_python; /* refuse kernels of other languages, ERR_UNSUPPORTED */
     int no_zygote;    /* start a new interpreter */
+    int restore;      /* start with the last saved state of an earlier kernel with this id */
+    /* Whether to continue in a new process after a crash; asked once the messages from before the
+     * crash are delivered. NULL: never. */
+    int (*recovers)(void *arg);
 };
 
 /* The request that kern_open() would send, with the kernel's `argv` and `env`. New reference. */
@@ -60,7 +64,10 @@ void kern_interrupt(struct kern *k);
 /* Stops the kernel (at once with `now`), then calls `done`, also when that failed. */
 void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg);
 void kern_resume(struct kern *k);
-void kern_close(struct kern *k); /* NULL-safe; detaches from the shim */
+int kern_keeps_state(const struct kern *k);
+int kern_lost_shim(const struct kern *k);                  /* whether that is why it ended */
+int kern_is_python(const struct cli *c, const char *spec); /* `spec` as in kern_conf */
+void kern_close(struct kern *k);                           /* NULL-safe; detaches from the shim */
 
 /* The environment of this process as an object of strings; new reference. */
 json_t *kern_environ(void);

@@ -72,6 +72,9 @@ const char *served_kernel(const json_t *kernels, const char *path)
     size_t i, j;
     json_array_foreach(kernels, i, k)
     {
+        const char *proxied = json_get_str(json_object_get(k, "annotation"), "notebook", NULL);
+        if (path && proxied && !strcmp(proxied, path))
+            return json_get_str(k, "id", "");
         json_array_foreach(json_object_get(json_object_get(k, "annotation"), "sessions"), j, s)
         {
             if (path && !strcmp(json_get_str(s, "path", ""), path))

@@ -181,6 +181,17 @@ void front_status(struct front *f, struct jmsg *request, const char *state)
     publish(f, m);
 }
 
+void front_warn(struct front *f, struct jmsg *output, const char *text)
+{
+    autojson json_t *content = json_pack("{s:s,s:s}", "name", "stderr", "text", text);
+    autojson json_t *parent = NULL;
+    if (!content || jmsg_json(output, JPART_PARENT, &parent, NULL) < 0)
+        return;
+    autojmsg struct jmsg *request = jmsg_from_json(JCHAN_SHELL, parent, NULL, NULL, NULL);
+    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "stream", f->session, request, content);
+    publish(f, m);
+}
+
 void front_reply(struct front *f, struct jmsg *request, const char *type, json_t *content)
 {
     autojson json_t *body = content;

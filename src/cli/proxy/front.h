@@ -30,6 +30,8 @@ struct front *front_close(struct front *f); /* NULL-safe, returns NULL */
 void front_deliver(struct front *f, struct jmsg *m);
 /* A message of the proxy's own on iopub: status. */
 void front_status(struct front *f, struct jmsg *request, const char *state);
+/* Shows `text` as error output of the cell that `output` belongs to. */
+void front_warn(struct front *f, struct jmsg *output, const char *text);
 /* A reply of the proxy's own to a request, with status ok and `content`'s fields (taken). */
 void front_reply(struct front *f, struct jmsg *request, const char *type, json_t *content);
 /* 1 while subscribers take what is published; else the caller waits. */

@@ -143,8 +143,18 @@ static int has_just_started(const struct kernel *k)
            sys.wall_us() - k->last_activity_us < 1000000;
 }
 
+/* A proxy's kernel has no session here, because another server writes its notebook. */
+static void bind_proxy_notebook(const struct kernel *k, const json_t *model)
+{
+    const char *path = json_get_str(json_object_get(model, "annotation"), "notebook", "");
+    const char *known = json_get_str(json_object_get(k->model, "annotation"), "notebook", "");
+    if (*path && !k->host->name && strcmp(path, known) != 0)
+        head_bind(k->gw->lineages, k->id, path);
+}
+
 static void apply_model(struct kernel *k, json_t *model)
 {
+    bind_proxy_notebook(k, model);
     int work_ended = is_at_work(k->model) && !is_at_work(model) && !has_just_started(k);
     json_decref(k->model);
     k->model = json_incref(model);
@@ -425,7 +435,8 @@ void kernels_prepare(struct gw *gw)
     autojson json_t *entry = NULL;
     autojson json_t *req = NULL;
     struct err e = {0};
-    if (!gw->conf->zygote || kspec_find(&sc, gw->conf->default_kernel, &entry, &e) < 0 ||
+    if (!gw->conf->zygote || gw->conf->background ||
+        kspec_resolve(&sc, gw->conf->default_kernel, &entry, &e) < 0 ||
         kspec_start_request(&sc, entry, &req, &e) < 0) {
         if (e.code)
             log_warn("no default kernel", "name", gw->conf->default_kernel, "reason", e.msg, NULL);
@@ -554,7 +565,7 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
         err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     } else if (!gw->shim) {
         err_set(&e, ERR_UNAVAILABLE, "the shim is starting; try again");
-    } else if (kspec_find(&sc, name, &entry, &e) < 0) {
+    } else if (kspec_resolve(&sc, name, &entry, &e) < 0) {
         err_set(&e, ERR_UNSUPPORTED, "No such kernel: %s", name);
     } else if (may_start(gw, s, &e) == 0) {
         (void)!kspec_start_request(&sc, entry, &req, &e);
@@ -565,6 +576,8 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     }
     char fresh[SYS_UUID_MAX];
     json_object_set_new(req, "op", json_string("start"));
+    if (strcasecmp(name, json_get_str(req, "name", "")) != 0) /* a proxy's kernelspec */
+        json_object_set_new(req, "name", json_string(name));
     const char *id = s->id ? s->id : sys_uuid(fresh);
     const char *path = notebook_path(s->sessions);
     if (path)

@@ -1,0 +1,114 @@
+"""A Jupyter Server extension that forwards /reitos to the daemon and reports renamed notebooks to it.
+
+The JupyterLab extension and the dashboard can therefore use the same URLs under both servers. Kernel IDs
+need no translation, because the kernel proxy adopts the server's.
+"""
+
+import asyncio
+import functools
+import json
+import os
+import re
+import subprocess
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from jupyter_server.auth.decorator import authorized
+from jupyter_server.base.handlers import JupyterHandler
+from jupyter_server.serverapp import ServerApp
+from jupyter_server.utils import url_path_join
+from tornado import web
+
+from reitos.daemon_client import DaemonUnavailable, Response, request
+from reitos.programs import find_program
+
+CONTENTS_EVENTS = "https://events.jupyter.org/jupyter_server/contents_service/v1"
+FORWARDED_HEADERS = "Content-Type", "Content-Security-Policy", "Cache-Control", "Location"
+KERNEL_STATUS = re.compile(r"reitos/api/kernels/[^/]+/status")
+
+
+@functools.cache
+def find_data_folder() -> str:
+    """Ask the command line, which reads the same configuration as the kernel proxy."""
+    try:
+        status = subprocess.run([find_program("reitos"), "status", "-o", "json"], capture_output=True,
+                                text=True, timeout=30)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise DaemonUnavailable(str(error)) from error
+    if not status.stdout:
+        raise DaemonUnavailable(status.stderr.strip())
+    return json.loads(status.stdout)["data"]
+
+
+async def ask_daemon(method: str, path: str, body: bytes | None) -> Response:
+    return await asyncio.to_thread(lambda: request(find_data_folder(), method, path, body))
+
+
+class ForwardHandler(JupyterHandler):
+    """Not an APIHandler, so polling does not count as activity for idle cullers."""
+
+    auth_resource = "kernels"
+
+    @web.authenticated
+    @authorized
+    async def get(self, path: str) -> None:
+        if ".." in path.split("/") or not self.check_origin():
+            raise web.HTTPError(404)
+        query = {name: values for name, values in self.request.query_arguments.items() if name != "token"}
+        target = f"{quote(path)}?{urlencode(query, doseq=True)}".rstrip("?")
+        try:
+            response = await ask_daemon(self.request.method, target, self.request.body or None)
+        except DaemonUnavailable as error:
+            # JupyterLab also polls the status of ordinary kernels, for which no daemon runs.
+            if KERNEL_STATUS.fullmatch(path):
+                self.finish({"managed": False})
+            else:
+                self.set_status(503)
+                self.finish({"message": str(error)})
+            return
+        self.set_status(response.status)
+        for name in FORWARDED_HEADERS:
+            if name in response.headers:
+                self.set_header(name, response.headers[name])
+        if response.headers.get_content_type() == "text/html":
+            _ = self.xsrf_token  # sets the cookie that the dashboard's actions need
+        self.finish(response.body or None)
+
+    post = delete = get
+
+
+def real_path(root: str, path: str) -> str:
+    """Resolve links in the folder but not in the file name, as the kernel proxy does."""
+    folder, name = os.path.split(os.path.join(root, path.strip("/")))
+    return os.path.join(os.path.realpath(folder), name)
+
+
+def follow_renames(app: ServerApp) -> None:
+    in_order = asyncio.Lock()
+
+    async def report(logger: Any, schema_id: str, data: dict[str, str]) -> None:
+        if data["action"] not in ("rename", "delete"):
+            return
+        path = real_path(app.root_dir, data["path"])
+        move = {"from": path, "to": None}
+        if data["action"] == "rename":
+            move = {"from": real_path(app.root_dir, data["source_path"]), "to": path}
+        try:
+            async with in_order:
+                response = await ask_daemon("POST", "reitos/api/notebook-moves", json.dumps(move).encode())
+            if response.status != 204:
+                app.log.warning("REITOS history did not follow %s: %s", path, response.body)
+        except DaemonUnavailable as error:  # normal while only other kernels are in use
+            app.log.debug("REITOS history did not follow %s: %s", path, error)
+
+    app.event_logger.add_listener(schema_id=CONTENTS_EVENTS, listener=report)
+
+
+def _jupyter_server_extension_points() -> list[dict[str, str]]:
+    return [{"module": __name__}]
+
+
+def _load_jupyter_server_extension(app: ServerApp) -> None:
+    route = url_path_join(re.escape(app.base_url), "(reitos|reitos/.*)")
+    app.web_app.add_handlers(".*$", [(route, ForwardHandler)])
+    follow_renames(app)

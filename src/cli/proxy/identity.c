@@ -1,0 +1,94 @@
+#include "cli/proxy/identity.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "cli/core/api.h"
+#include "cli/core/ask.h"
+#include "cli/core/served.h"
+#include "cli/proxy/launch.h"
+
+#define SHIM_MS 15000
+
+/* Consoles and unsaved notebooks have a name but no file, and get a history of their own. */
+static bool set_notebook(struct identity *i, const char *name)
+{
+    struct stat st;
+    if (stat(name, &st) < 0 || !S_ISREG(st.st_mode))
+        return false;
+    struct served at;
+    served_find(i->cli, name, &at);
+    autojson json_t *path = json_string(at.file); /* NULL unless it is UTF-8 */
+    served_free(&at);
+    return json_object_set(i->annotation, "notebook", path) == 0 &&
+           json_object_set(i->annotation, "path", path) == 0;
+}
+
+void identity_init(struct identity *i, const struct cli *c, const char *kernel_name)
+{
+    const char *session = sys.env("JPY_SESSION_NAME");
+    *i = (struct identity){.cli = c};
+    sys_uuid(i->id);
+    i->annotation = json_pack("{s:s,s:s,s:s}", "path", "", "owner", "reitos kernel-proxy",
+                              "kernel_name", kernel_name);
+    if (session && !set_notebook(i, session))
+        json_object_set_new(i->annotation, "path", json_string(session));
+}
+
+int identity_claim(struct identity *i, const char *connection_file, struct err *e)
+{
+    autofree char *id = launch_kernel_id(connection_file);
+    autojson json_t *reply = NULL;
+    if (!id)
+        return 0;
+    assert(strlen(id) + 1 == sizeof i->id && !i->marker);
+    memcpy(i->id, id, sizeof i->id);
+    int rc = ask_shim(i->cli, json_pack("{s:s,s:s}", "op", "stop", "k", id), SHIM_MS, &reply, e);
+    if (rc < 0 && rc != ERR_NOT_FOUND && rc != ERR_UNAVAILABLE)
+        return err_wrap(e, "cannot stop the previous kernel %s", id);
+    i->marker = xasprintf("%s/run/proxy-%s", i->cli->conf.data, id);
+    autofd int fd = open(i->marker, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (fd < 0 && errno != EEXIST)
+        return err_errno(e, errno, "%s", i->marker);
+    i->restore = fd < 0;
+    return 0;
+}
+
+int identity_observe(struct identity *i, struct jmsg *request, struct err *e)
+{
+    autojson json_t *content = NULL, *reply = NULL, *versions = NULL;
+    if (json_object_get(i->annotation, "notebook") || !jmsg_is(request, "execute_request") ||
+        jmsg_json(request, JPART_CONTENT, &content, NULL) < 0)
+        return 0;
+    autofree char *path = launch_vscode_notebook(json_get_str(content, "code", ""));
+    if (!path || !set_notebook(i, path))
+        return 0;
+    json_t *annotate =
+        json_pack("{s:s,s:s,s:O}", "op", "annotate", "k", i->id, "annotation", i->annotation);
+    int rc = ask_shim(i->cli, annotate, SHIM_MS, &reply, e);
+    if (rc < 0)
+        return rc;
+    /* A kernel joins a notebook's history only before its first save. The daemon answers this
+     * query after it has looked that history up. */
+    autofree char *route = xasprintf("reitos/api/kernels/%s/versions?limit=1", i->id);
+    rc = api_call(i->cli, "GET", route, NULL, &versions, e);
+    return rc == ERR_NOT_FOUND ? 0 : rc;
+}
+
+void identity_release(struct identity *i)
+{
+    autofree char *marker = STEAL(i->marker);
+    if (marker && unlink(marker) < 0 && errno != ENOENT)
+        log_warn("cannot remove a file", "path", marker, "reason", strerror(errno), NULL);
+}
+
+void identity_free(struct identity *i)
+{
+    json_decref(i->annotation);
+    free(i->marker);
+}

@@ -1,0 +1,82 @@
+#include "daemon/background.h"
+
+#include <assert.h>
+#include <poll.h>
+#include <signal.h>
+
+#include "base/alloc.h"
+#include "base/daemon_lock.h"
+#include "base/loop.h"
+#include "gateway/kernels/kernels.h"
+
+#define YIELD_US 60000000
+#define YIELD_POLL_MS 10
+#define CHECK_MS 500
+#define LINGER_MAX_S 10 /* keeps the zygote warm across a kernel restart */
+
+int background_claim(struct background *b, struct gw *gw, struct err *e)
+{
+    *b = (struct background){.gw = gw, .lock_fd = daemon_lock_open(gw->data, e)};
+    if (b->lock_fd < 0)
+        return b->lock_fd;
+    /* Each side locks before it checks for the other, so they cannot both miss each other. */
+    if (gw->conf->background) {
+        if (daemon_lock_exclusive(b->lock_fd, ROLE_BACKGROUND) &&
+            !daemon_lock_holder(b->lock_fd, ROLE_FOREGROUND))
+            return 0;
+    } else if (daemon_lock_shared(b->lock_fd, ROLE_FOREGROUND)) {
+        for (int64_t deadline = sys.mono_us() + YIELD_US; sys.mono_us() < deadline;) {
+            if (!daemon_lock_holder(b->lock_fd, ROLE_BACKGROUND))
+                return 0;
+            poll(NULL, 0, YIELD_POLL_MS);
+        }
+    }
+    return err_set(e, ERR_CONFIG, "data: another reitosd uses %s; see reitos status", gw->data);
+}
+
+/* Kernels without a proxy, such as those of `reitos run`, also save through this daemon. */
+static bool has_awake_kernels(const struct gw *gw)
+{
+    list_foreach(it, kernels_list(gw))
+    {
+        if (json_get_int(container_of(it, struct kernel, link)->model, "pid", 0))
+            return true;
+    }
+    return false;
+}
+
+static bool should_exit(struct background *b)
+{
+    int64_t grace_s = b->gw->conf->grace, now = sys.mono_us();
+    if (daemon_lock_holder(b->lock_fd, ROLE_FOREGROUND))
+        return true;
+    if (daemon_lock_holder(b->lock_fd, ROLE_CLIENT) || has_awake_kernels(b->gw))
+        b->needed_us = now;
+    /* The exclusive lock makes a proxy that starts now wait, and then start a new daemon. */
+    return now - b->needed_us > (grace_s < LINGER_MAX_S ? grace_s : LINGER_MAX_S) * 1000000 &&
+           daemon_lock_exclusive(b->lock_fd, ROLE_CLIENT);
+}
+
+static void on_check(void *arg)
+{
+    if (!should_exit(arg))
+        return;
+    background_stop(arg);
+    raise(SIGUSR1);
+}
+
+int background_ready(struct background *b, struct err *e)
+{
+    assert(b->gw && !b->timer);
+    if (!daemon_lock_shared(b->lock_fd, ROLE_READY))
+        return err_set(e, ERR_IO, "cannot lock %s/run/roles.lock", b->gw->data);
+    b->needed_us = sys.mono_us();
+    if (b->gw->conf->background)
+        b->timer = loop_timer_start(b->gw->loop, CHECK_MS, CHECK_MS, on_check, b);
+    return 0;
+}
+
+void background_stop(struct background *b)
+{
+    b->timer = loop_timer_stop(b->timer);
+}
