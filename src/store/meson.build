@@ -17,8 +17,8 @@ elif import('fs').is_dir(blake3_folder / 'c')
     blake3_defines = ['-DBLAKE3_USE_NEON=0']
   endif
   blake3_lib = static_library('blake3', blake3_sources, c_args: ['-w'] + blake3_defines)
-  blake3 = declare_dependency(link_with: blake3_lib, compile_args: ['-isystem', blake3_c])
-  blake3_args = ['-DREITOS_BLAKE3']
+  blake3 = declare_dependency(link_with: blake3_lib)
+  blake3_args = ['-DREITOS_BLAKE3', '-isystem', blake3_c]
 endif
 store_lib = static_library('store', 'gc.c', 'hash.c', 'index.c', 'pack.c', 'pack_scan.c', 'packs.c',
   'store.c', 'stream.c', 'tally.c', 'verify.c', c_args: blake3_args, dependencies: [base, zstd, blake3])
