@@ -1,10 +1,11 @@
 # One place for the commands of a working day; the work is done by Meson, Ninja and scripts/.
-.PHONY: help build run les check check-all bench soak lint format clean distclean
+.PHONY: help build run les dist check check-all bench soak lint format clean distclean
 
 help:
 	@echo "make build      install what is missing, build build/reitosd, build/reitos, build/venv"
 	@echo "make run        build, start the daemon here and print its URL"
 	@echo "make les        also build the large-eddy solver, build/reitos-les"
+	@echo "make dist       build a self-contained wheel and a Debian package in dist/"
 	@echo "make check      install what the tests need and test every feature"
 	@echo "make check-all  also run the long variations (Slurm, JAX, other Pythons, fault schedules)"
 	@echo "make bench      measure side by side with a stock Jupyter server"
@@ -21,6 +22,9 @@ run: build
 
 les: build
 	@scripts/les.sh
+
+dist:
+	@scripts/dist.sh
 
 check:
 	@scripts/check.sh $(CHECK)

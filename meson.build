@@ -16,6 +16,21 @@ if get_option('b_sanitize') == 'none'
   add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
+package = get_option('package')
+if package == 'wheel'
+  # A private prefix with the usual layout, so that the programs find their files in the same way.
+  py = import('python').find_installation(pure: false)
+  bin_dir = py.get_install_dir() / '_reitos/bin'
+  private_dir = py.get_install_dir() / '_reitos/lib/reitos'
+  share_dir = py.get_install_dir() / '_reitos/share/reitos'
+else
+  py = import('python').find_installation('/usr/bin/python3')
+  bin_dir = get_option('bindir')
+  private_dir = 'lib/reitos'
+  share_dir = get_option('datadir') / 'reitos'
+endif
+subdir('packaging/requirements')
+
 src = include_directories('src')
 uv = dependency('libuv')
 jansson = dependency('jansson')
@@ -28,7 +43,6 @@ sqlite = dependency('sqlite3')
 inih = dependency('inih')
 zstd = dependency('libzstd')
 cmocka = dependency('cmocka', required: false)
-py = import('python').find_installation('/usr/bin/python3')
 
 # One static library per layer; a layer links only itself and the rows above it.
 subdir('src/gate')
@@ -56,17 +70,23 @@ subdir('src/sim')
 subdir('src/cli')
 
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.
-reitosd = executable('reitosd', 'src/main_reitosd.c', dependencies: daemon, install: true)
-executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true)
+reitosd = executable('reitosd', 'src/main_reitosd.c', package == 'wheel' ? 'src/http/http_bundled.c' : [],
+  dependencies: daemon, install: true, install_dir: bin_dir)
+executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir)
 executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
-  install: true, install_dir: 'lib/reitos')
+  install: true, install_dir: private_dir)
 shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden',
-  override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: 'lib/reitos')
+  override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: private_dir)
 shared_library('reitos-audit', audit_sources, include_directories: src, c_args: '-fno-sanitize=all',
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
-  override_options: ['b_sanitize=none'], install: true, install_dir: 'lib/reitos')
-reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true)
+  override_options: ['b_sanitize=none'], install: true, install_dir: private_dir)
+reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true, install_dir: bin_dir)
 subdir('python/reitos')
-subdir('docs')
-subdir('tests')
+subdir('packaging')
+if package != 'wheel'
+  subdir('docs')
+endif
+if package == 'none'
+  subdir('tests')
+endif

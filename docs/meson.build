@@ -16,5 +16,3 @@ foreach unit, kind : {'reitosd.service': 'user', 'reitosd@.service': 'system',
   configure_file(input: '../packaging' / unit + '.in', output: unit, configuration: programs,
     install: true, install_dir: 'lib/systemd' / kind)
 endforeach
-# Where an installed daemon looks for it.
-install_subdir('../web/labextension', install_dir: get_option('datadir') / 'reitos')

@@ -3,6 +3,7 @@
 # shellcheck disable=SC2086  # lists of words
 set -eu
 cd "$(dirname "$0")/.."
+export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in another folder
 
 quick_stages="setup lint unit integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
@@ -142,7 +143,8 @@ stage_e2e() {
 
 stage_extended_setup() {
     stage_setup
-    scripts/setup.sh extended
+    scripts/setup.sh extended dist
+    scripts/testenv.sh stock tests/stock-requirements.txt
     scripts/testenv.sh jax tests/jax-requirements.txt
     for version in $other_pythons; do
         python=$(scripts/find-python.sh "$version")

@@ -1,7 +1,7 @@
 # A copy of the package beside the extension, so that both are found with PYTHONPATH=<build>/python,
 # and by reitos-shim: beside itself, and in lib/reitos when it is installed.
 fs = import('fs')
-package_dir = 'lib/reitos/python/reitos'
+package_dir = private_dir / 'python/reitos'
 package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 package_files += files('resource_requests.py')
 package_files += files('resource_reports.py', 'tables.py')

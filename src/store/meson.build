@@ -24,6 +24,9 @@ store_lib = static_library('store', 'gc.c', 'hash.c', 'index.c', 'pack.c', 'pack
   'store.c', 'stream.c', 'tally.c', 'verify.c', c_args: blake3_args, dependencies: [base, zstd, blake3])
 store = declare_dependency(link_with: store_lib, dependencies: [base, zstd, blake3])
 
+if package == 'wheel'
+  subdir_done()
+endif
 # For other programs: one shared library, its headers and a pkg-config file.
 store_map = meson.current_source_dir() / 'store.map'
 libreitos_store = shared_library('reitos-store', link_whole: store_lib, link_with: base_lib,

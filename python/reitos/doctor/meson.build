@@ -1,4 +1,5 @@
-doctor_files = files('__init__.py', 'child.py', 'driver.py', 'probes.py', 'pytorch.py', 'scheduler.py')
+doctor_files = files('__init__.py', 'child.py', 'driver.py', 'installation.py', 'probes.py',
+  'pytorch.py', 'scheduler.py')
 foreach f : doctor_files
   fs.copyfile(f)
 endforeach

@@ -562,9 +562,10 @@ class Keeper:
         if self.interrupted is not None and time.monotonic() - self.interrupted < 0.1:
             threading.Timer(SETTLE_S, os.kill, (self.link.pid, signal.SIGINT)).start()
         self.interrupted = None
-        notices, self.notices = self.notices, []
-        for text, loud in notices:
-            self.show(text, loud)
+        if info.store_history:  # VS Code hides the output of its own requests
+            notices, self.notices = self.notices, []
+            for text, loud in notices:
+                self.show(text, loud)
         with contextlib.suppress(Exception):
             source = getattr(info, "transformed_cell", None) or info.raw_cell
             patches.about_to_run(source, self.shell.user_ns)

@@ -11,6 +11,7 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/fs.h"
 #include "base/sys.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
@@ -19,6 +20,7 @@
 #define OUTPUT_MAX (1 << 20)
 #define TIMEOUT_MAX_S 3600
 #define GPU_CALLS_MAX 200 /* each has its own deadline; together they bound the whole run */
+#define RECOVERY_STEPS 8
 #define MESSAGE_COLUMN 22
 
 struct doctor {
@@ -133,7 +135,7 @@ static char *find_installed(const struct paths *paths, const char *name)
 
 static void check_files(struct doctor *d, const struct paths *paths)
 {
-    static const char *const names[] = {"reitosd", "reitos-shim", GATE_LIBRARY,
+    static const char *const names[] = {"reitosd", "reitos-shim", "reitos-gpu-helper", GATE_LIBRARY,
                                         "python/reitos/zygote.py"};
     autobuf struct buf missing = BUF_INIT(OUTPUT_MAX);
     for (size_t i = 0; i < COUNTOF(names); i++) {
@@ -159,6 +161,11 @@ static void check_data_folder(struct doctor *d)
         add_result(d, "data", false,
                    xasprintf("cannot write to %s: %s; select another folder with --data", folder,
                              strerror(errno)));
+    else if (fs_network_type(folder))
+        add_result(d, "data", false,
+                   xasprintf("%s is on a network file system (%s); set data to a local folder in "
+                             "~/.config/reitos/reitos.ini",
+                             data, fs_network_type(folder)));
     else
         add_result(
             d, "data", true,
@@ -180,6 +187,19 @@ static bool check_python(struct doctor *d)
     if (r < 0)
         add_result(d, "python", false, xasprintf("%s; select an interpreter with --python", e.msg));
     return r >= 0;
+}
+
+static void check_jupyter(struct doctor *d)
+{
+    static const char program[] =
+        "import sys; sys.path[:] = filter(None, [sys.argv.pop(1), *sys.path])\n"
+        "if sys.version_info < (3, 10): sys.exit('saving state needs Python 3.10 or later')\n"
+        "from reitos.doctor.installation import main; main()";
+    autofree char *timeout = xasprintf("%lld", (long long)d->timeout_s);
+    const char *argv[] = {d->python, "-c", program, d->package, timeout, NULL};
+    struct err e = {0};
+    if (run_python(d, argv, d->timeout_s * RECOVERY_STEPS, &e) < 0)
+        add_result(d, "recovery", false, xstrdup(e.msg));
 }
 
 static void check_gpu(struct doctor *d)
@@ -224,6 +244,8 @@ static int run_doctor(struct cli *c, struct err *e)
     check_data_folder(&d);
     if (check_python(&d) && package && (cli_given(c, "gpu") || cli_given(c, "check")))
         check_gpu(&d);
+    else if (!d.failed)
+        check_jupyter(&d);
     if (c->json) {
         autojson json_t *report = json_pack("{s:b,s:O}", "ok", !d.failed, "checks", checks);
         cli_print_json(report);
@@ -232,7 +254,7 @@ static int run_doctor(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"gpu", 0, NULL, "also test GPU sharing on the first visible GPU"},
+    {"gpu", 0, NULL, "test GPU sharing on the first visible GPU instead of crash recovery"},
     {"check", 0, "driver|init|checkpoint|queries|gate|pytorch|remap",
      "run only this GPU check (repeatable; implies --gpu)"},
     {"python", 0, "FILE", "interpreter to test (default: that of the default kernel)"},

@@ -30,7 +30,8 @@ def doctor(cli, *args, rc=0):
 
 def test_installation(cli):
     assert {name: check["status"] for name, check in doctor(cli).items()} == {
-        "installation": "ok", "data": "ok", "python": "ok"}
+        "installation": "ok", "data": "ok", "python": "ok", "kernelspec": "warning", "jupyterlab": "ok",
+        "recovery": "ok"}
     assert not cli.data.exists()
     cli.data.write_text("")
     checks = doctor(cli, "--python", cli.work / "absent", rc=1)

@@ -1,0 +1,30 @@
+# Installs the web pages. In a development tree, `make build` builds them.
+web_dir = meson.project_build_root() / 'web'
+if package != 'none'
+  web_build = run_command('../scripts/web.sh', web_dir, check: false)
+  if web_build.returncode() != 0
+    error('cannot build the JupyterLab extension:\n' + web_build.stdout() + web_build.stderr())
+  endif
+endif
+foreach folder : ['labextension', 'dashboard']
+  run_command('mkdir', '-p', web_dir / folder, check: true)
+  install_subdir(web_dir / folder, install_dir: share_dir / folder, strip_directory: true)
+endforeach
+
+if package != 'none'
+  # Jupyter and VS Code replace "python" with the interpreter of the environment.
+  command = package == 'wheel' ? '"python", "-m", "reitos"' : '"@0@"'.format(get_option('prefix') / bin_dir / 'reitos')
+  # In a wheel, datadir is the root of the environment.
+  jupyter_dir = get_option('datadir') / (package == 'wheel' ? 'share/jupyter' : 'jupyter')
+  install_data(configure_file(input: 'kernel.json.in', output: 'kernel.json', configuration: {'COMMAND': command}),
+    install_dir: jupyter_dir / 'kernels/reitos-python3')
+endif
+
+if package == 'wheel'
+  py.install_sources('wheel/reitos.pth')
+  install_data('wheel/reitos.json', install_dir: get_option('datadir') / 'etc/jupyter/jupyter_server_config.d')
+  # meson-python gives each source one destination, so Jupyter's copy is a second build output.
+  run_command('../scripts/web.sh', web_dir / 'jupyter', check: true)
+  install_subdir(web_dir / 'jupyter/labextension', strip_directory: true,
+    install_dir: jupyter_dir / 'labextensions/@reitos/labextension')
+endif

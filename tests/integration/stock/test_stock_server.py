@@ -1,0 +1,84 @@
+"""The REITOS kernelspec under an unmodified Jupyter Server."""
+
+import os
+import signal
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import requests
+from cli import code
+from stock_jupyter import SAVED_PID, STOCK_PYTHON, StockServer, kill_kernel, new_user, wait_for_new_process
+from waiting import wait_until
+
+
+@pytest.fixture(scope="module")
+def server():
+    with closing(new_user()) as user:
+        server = StockServer(user)
+        server.api("GET", "reitos/api/kernels", expect=503)
+        assert server.api("GET", "reitos/api/kernels/other/status").json() == {"managed": False}
+        yield server
+
+
+def test_recovery_and_history_across_a_rename(server):
+    notebook = server.open("Untitled.ipynb")
+    notebook.run("x = [42]")
+    kill_kernel(server.user, notebook)
+    assert notebook.run("print(x)") == "[42]" and "restored" in notebook.notices
+    server.api("POST", f"reitos/api/kernels/{notebook.kid}/versions",
+               {"what": "tag", "name": "first", "version": "1"}, expect=200)
+    server.api("PATCH", "api/contents/Untitled.ipynb", {"path": "é t.ipynb"}, expect=200)
+    query = {"notebook": str(server.user.work.resolve() / "é t.ipynb")}
+    wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).ok, "the history to move")
+    notebook.close()
+    assert "x = [42]" in server.user("log", "é t.ipynb").out
+    with closing(server.open("é t.ipynb")) as again:
+        assert again.run("print('x' in dir())") == "False"
+        again.run("%reitos checkout first")
+        assert again.run("print(x)") == "[42]"
+        server.api("POST", "reitos/api/notebook-moves", {"from": "relative", "to": None}, expect=400)
+        server.api("GET", "reitos/..%2Fapi/status", expect=404)
+        server.api("DELETE", "api/contents/é t.ipynb", expect=204)
+        wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).status_code == 404,
+                   "the path to be free for a new notebook")
+
+
+def test_forwarding_needs_a_login(server):
+    answer = requests.get(server.url + "reitos/api/kernels", allow_redirects=False, timeout=60)
+    assert answer.headers["Location"].startswith("/base/login")
+    assert requests.post(server.url + "reitos/api/store/gc", timeout=60).status_code == 403
+
+
+@pytest.mark.parametrize("victim", ["proxy", pytest.param("shim", marks=pytest.mark.extended)])
+def test_automatic_restart_restores_but_a_requested_one_does_not(server, victim):
+    with closing(server.open(f"{victim}.ipynb")) as notebook:
+        pid = int(notebook.run("x = 1\n" + SAVED_PID))
+        (proxy,) = Path(f"/proc/{server.process.pid}/task/{server.process.pid}/children").read_text().split()
+        shim = (server.user.data / "run/shim.lock").read_text()
+        os.kill(int(proxy if victim == "proxy" else shim), signal.SIGKILL)
+        wait_until(lambda: not Path("/proc", proxy).exists(), "Jupyter to notice")
+        wait_for_new_process(server.user, notebook.kid, pid)
+        notebook.reconnect()
+        assert notebook.run("print(x)") == "1"
+        server.api("POST", f"api/kernels/{notebook.kid}/restart", expect=200)
+        notebook.reconnect()
+        assert notebook.run("print('x' in dir())") == "False"
+
+
+@pytest.mark.extended
+def test_jupytext_and_git_beside_a_recovering_kernel(user):
+    (user.home / ".gitconfig").write_text("[user]\nname = test\nemail = test@localhost\n")
+    subprocess.run(["git", "init", "-q"], cwd=user.work, env=user.env, check=True)
+    server = StockServer(user, STOCK_PYTHON, "jupyterlab")
+    user.notebook("a.ipynb", code("x = 6 * 7", id="c"), jupytext={"formats": "ipynb,py:percent"})
+    server.api("PUT", "api/contents/a.ipynb", {"type": "notebook", "content": user.read("a.ipynb")}, expect=200)
+    assert "# %%\nx = 6 * 7" in (user.work / "a.py").read_text()
+    notebook = server.open("a.py")
+    notebook.run("x = 6 * 7")
+    kill_kernel(user, notebook)
+    assert notebook.run("print(x)") == "42" and "x = 6 * 7" in user("log", "a.py").out
+    server.api("POST", "git/add", {"add_all": False, "filename": "a.py"}, expect=200)
+    server.api("POST", "git/commit", {"commit_msg": "Pair"}, expect=200)
+    assert "x = 6 * 7" in subprocess.check_output(["git", "show", "HEAD:a.py"], cwd=user.work, text=True)
