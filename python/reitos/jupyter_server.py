@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from jupyter_server.auth.decorator import authorized
 from jupyter_server.base.handlers import JupyterHandler
 from jupyter_server.serverapp import ServerApp
-from jupyter_server.utils import url_path_join
+from jupyter_server.utils import ensure_async, url_path_join
 from tornado import web
 
 from reitos.daemon_client import DaemonUnavailable, Response, request
@@ -74,7 +74,17 @@ class ForwardHandler(JupyterHandler):
             _ = self.xsrf_token  # sets the cookie that the dashboard's actions need
         self.finish(response.body or None)
 
-    post = delete = get
+    post = get
+
+    @web.authenticated
+    @authorized
+    async def delete(self, path: str) -> None:
+        kernel = path.removeprefix("reitos/api/kernels/")
+        if kernel in self.kernel_manager:  # this server would restart a kernel that the daemon stops
+            await ensure_async(self.kernel_manager.shutdown_kernel(kernel))
+            self.set_status(204)
+        else:
+            await self.get(path)
 
 
 def real_path(root: str, path: str) -> str:

@@ -32,7 +32,8 @@ def test_recovery_and_history_across_a_rename(server):
     server.api("PATCH", "api/contents/Untitled.ipynb", {"path": "é t.ipynb"}, expect=200)
     query = {"notebook": str(server.user.work.resolve() / "é t.ipynb")}
     wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).ok, "the history to move")
-    notebook.close()
+    server.api("DELETE", f"reitos/api/kernels/{notebook.kid}", expect=204)  # the dashboard's Stop
+    assert server.api("GET", "api/sessions").json() == []
     assert "x = [42]" in server.user("log", "é t.ipynb").out
     with closing(server.open("é t.ipynb")) as again:
         assert again.run("print('x' in dir())") == "False"
