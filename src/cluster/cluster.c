@@ -365,11 +365,31 @@ struct host *cluster_roomiest(const struct gw *gw, const json_t *but)
     return roomiest(gw->cluster, nodes, but, HUGE_VAL);
 }
 
+/* {name: true} for nodes that have no free device. New reference. */
+static json_t *nodes_without_free_devices(const json_t *nodes)
+{
+    json_t *found = json_object(), *node;
+    size_t i;
+    json_array_foreach(nodes, i, node)
+    {
+        const json_t *capacity = json_object_get(json_object_get(node, "load"), "free");
+        if (json_get_int(capacity, "devices", -1) == 0)
+            json_object_set_new(found, json_get_str(node, "name", ""), json_true());
+    }
+    return found;
+}
+
 /* Where a new kernel goes; NULL: here. */
 static const char *least_crowded(const struct cluster *c)
 {
     autojson json_t *nodes = node_list(c->node);
-    const struct host *h = roomiest(c, nodes, NULL, crowd(json_array_get(nodes, 0)));
+    /* On shared hosts, kernel counts cover only this user, but free devices reflect all users. */
+    autojson json_t *occupied = *c->gw->conf->broker ? nodes_without_free_devices(nodes) : NULL;
+    double local = crowd(json_array_get(nodes, 0));
+    double to_beat = json_object_get(occupied, node_name(c->node)) ? HUGE_VAL : local;
+    const struct host *h = roomiest(c, nodes, occupied, to_beat);
+    if (!h && isinf(to_beat))
+        h = roomiest(c, nodes, NULL, local);
     return h ? h->name : NULL;
 }
 

@@ -1,7 +1,6 @@
 """A site on this machine, set up with the documented commands. Needs root.
 
-Each host is a network namespace with its own /run. Users have real uids, whose accounts exist only in the
-mount namespaces of the site's processes. Devices are simulated.
+Each host is a network namespace with its own /run. Users have real uids. Devices are simulated.
 """
 
 import base64
@@ -16,15 +15,12 @@ from pathlib import Path
 
 import hosts
 import requests
+from accounts import Accounts
 from cluster import Cluster
 from daemon import BUILD, Daemon, flags
 from waiting import wait_until
 
-USERS = {"ada": 61601, "adam": 61602}  # one name is a prefix of the other
-GROUP_ID = 61600  # "students", with both users
-# The build is mounted as well, because other users may be unable to enter its parent folders.
-ENTER = ('mount --bind "$1/passwd" /etc/passwd && mount --bind "$1/group" /etc/group && '
-         'mount --bind "$2" "$1/build" && mount --bind "$3" /run && shift 3 && exec "$@"')
+USERS = ("ada", "adam")  # one name is a prefix of the other
 
 
 def encode(text):
@@ -39,27 +35,53 @@ class UserNode(Daemon):
     """One user's daemon on one host."""
 
     def __init__(self, host, user):
-        home = host.site.folder / user
+        home = host.site.accounts.home(user)
         join_file = home / ".reitos-site" / f"{host.name}.join"
         port = json.loads(join_file.read_text())["http_port"]
-        super().__init__(root=str(home), listen=f"{host.door}:{port}", allow_remote=True, heartbeat_timeout=5000,
-                         spares=0)
+        super().__init__(
+            root=str(home), listen=f"{host.door}:{port}", allow_remote=True, heartbeat_timeout=5000, spares=0
+        )
         self.host, self.user, self.url = host, user, f"http://{self.listen}/"
+        self.uid = host.site.accounts.uids[user]
         for folder in (self.home, self.jupyter_data):
-            os.chown(folder, USERS[user], GROUP_ID)
-        self.under = [*host.enter, "setpriv", f"--reuid={USERS[user]}", f"--regid={GROUP_ID}", "--init-groups"]
+            os.chown(folder, self.uid, self.uid)
+        self.under = [
+            *host.enter,
+            "setpriv",
+            f"--reuid={user}",
+            f"--regid={user}",
+            "--init-groups",
+            "env",
+            f"--chdir={home}",
+        ]
         self.reitos("cluster", "join", join_file)
 
     def command(self):
-        return [*self.under, str(self.host.site.build / "reitosd"), "--config", f"{self.data}/cluster/reitos.ini",
-                "--data", self.data, "--listen", self.listen, *flags(self.options)]
+        return [
+            *self.under,
+            str(BUILD / "reitosd"),
+            "--config",
+            f"{self.data}/cluster/reitos.ini",
+            "--data",
+            self.data,
+            "--listen",
+            self.listen,
+            *flags(self.options),
+        ]
 
     def run(self, *words):
-        return subprocess.run([*self.under, *words], env=self.env, cwd=self.root, capture_output=True, text=True,
-                              timeout=120, check=False)
+        return subprocess.run(
+            [*self.under, *words],
+            env=self.env,
+            cwd=self.root,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
 
     def reitos(self, *words):
-        result = self.run(self.host.site.build / "reitos", "--data", self.data, *words)
+        result = self.run(BUILD / "reitos", "--data", self.data, *words)
         assert result.returncode == 0, result.stderr
         return result.stdout
 
@@ -73,32 +95,51 @@ class UserNode(Daemon):
 class SiteHost(hosts.Host):
     def __init__(self, site, index):
         super().__init__(site.net, index)
-        self.site, self.folder = site, site.folder / self.name
-        self.config = site.in_memory / self.name
-        (self.folder / "run/reitos-broker").mkdir(parents=True)
-        self.enter = ["ip", "netns", "exec", self.space, "sh", "-c", ENTER, "-", str(site.folder), str(BUILD),
-                      str(self.folder / "run")]
+        self.site, self.folder = site, site.in_memory / self.name
+        self.config = self.folder / "config"
+        (self.folder / "run").mkdir(parents=True)
         self.services, self.nodes = {}, {}
 
+    @property
+    def enter(self):
+        """A prefix that runs a command as root on this host."""
+        return [
+            *self.site.accounts.as_root,
+            "ip",
+            "netns",
+            "exec",
+            self.space,
+            "sh",
+            "-c",
+            'mount --bind "$1" /run && shift && exec "$@"',
+            "-",
+            str(self.folder / "run"),
+        ]
+
     def reitos(self, *words):
-        result = subprocess.run([*self.enter, BUILD / "reitos", *words], cwd=self.site.folder, capture_output=True,
-                                text=True, timeout=120, check=False)
+        result = subprocess.run(
+            [*self.enter, BUILD / "reitos", *words], capture_output=True, text=True, timeout=120, check=False
+        )
         assert result.returncode == 0, result.stderr
         return result
 
     def spawn(self, service, *command):
-        with (self.folder / f"{service}.log").open("a") as log:
-            self.services[service] = subprocess.Popen([*self.enter, *command], stdout=log, stderr=log)
-
-    def log(self, service):
-        return (self.folder / f"{service}.log").read_text()
+        self.services[service] = subprocess.Popen([*self.enter, *command])
 
     def start_etcd(self):
         self.spawn("etcd", "etcd", "--config-file", self.config / "etcd.yml")
 
     def start_broker(self):
-        self.spawn("broker", BUILD / "reitos", "broker", "--site", self.config, "--data", self.folder / "broker",
-                   *flags(self.site.broker_options))
+        self.spawn(
+            "broker",
+            BUILD / "reitos",
+            "broker",
+            "--site",
+            self.config,
+            "--data",
+            self.folder / "broker",
+            *flags(self.site.broker_options),
+        )
         wait_until((self.folder / "run/reitos-broker/broker.sock").exists, "the broker's socket")
 
     def start_nodes(self):
@@ -118,7 +159,9 @@ class SiteHost(hosts.Host):
 
     def lose(self):
         def kill_remaining():
-            pids = subprocess.run(["ip", "netns", "pids", self.space], capture_output=True, check=True).stdout.split()
+            pids = subprocess.run(
+                ["ip", "netns", "pids", self.space], capture_output=True, check=True
+            ).stdout.split()
             for pid in pids:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(int(pid), signal.SIGKILL)
@@ -142,24 +185,13 @@ class Site:
 
     def __init__(self, **broker_options):
         self.broker_options = {"simulated_devices": 2, **broker_options}
-        self.folder = Path(tempfile.mkdtemp(prefix="reitos-site-"))
-        self.folder.chmod(0o755)
         self.in_memory = Path(tempfile.mkdtemp(prefix="reitos-site-", dir="/dev/shm"))
-        self.build = self.folder / "build"
-        self.build.mkdir()
-        self.create_accounts()
+        self.in_memory.chmod(0o755)
         self.net = next(hosts.numbers) % 250
         hosts.add_bridges(self.net)
         self.hosts = [SiteHost(self, i) for i in range(3)]
-
-    def create_accounts(self):
-        passwd = "root:x:0:0::/root:/bin/sh\n"
-        for user, uid in USERS.items():
-            (self.folder / user).mkdir(mode=0o700)
-            os.chown(self.folder / user, uid, GROUP_ID)
-            passwd += f"{user}:x:{uid}:{GROUP_ID}::{self.folder / user}:/bin/sh\n"
-        (self.folder / "passwd").write_text(passwd)
-        (self.folder / "group").write_text(f"root:x:0:\nstudents:x:{GROUP_ID}:{','.join(USERS)}\n")
+        # Last, so that its mount namespace includes the network namespaces.
+        self.accounts = Accounts(*USERS, groups={"students": USERS})
 
     def admin(self, *words):
         return self.hosts[0].reitos("site", *words)
@@ -194,9 +226,14 @@ class Site:
         def send(path, body):
             with requests.Session() as session:
                 session.trust_env = False
-                response = session.post(f"https://{self.hosts[0].address}:2379/v3/{path}", json=body, headers=headers,
-                                        verify=f"{keys}/etcd-ca.crt", timeout=60,
-                                        cert=(f"{keys}/client.crt", f"{keys}/client.key"))
+                response = session.post(
+                    f"https://{self.hosts[0].address}:2379/v3/{path}",
+                    json=body,
+                    headers=headers,
+                    verify=f"{keys}/etcd-ca.crt",
+                    timeout=60,
+                    cert=(f"{keys}/client.crt", f"{keys}/client.key"),
+                )
             return response.status_code < 500 and response.json()
 
         def post(path, body):
@@ -209,7 +246,7 @@ class Site:
 
     def close(self):
         with contextlib.ExitStack() as cleanup:
-            cleanup.callback(shutil.rmtree, self.folder)
+            cleanup.callback(self.accounts.close)
             cleanup.callback(shutil.rmtree, self.in_memory)
             cleanup.callback(hosts.remove_bridges, self.net)
             for host in self.hosts:

@@ -19,6 +19,7 @@ from waiting import wait_until
 def single():
     """One node, not started, whose etcd is ready."""
     with contextlib.closing(Cluster(1)) as cluster:
+
         def is_ready():
             with contextlib.suppress(requests.ConnectionError):
                 return post(cluster, "kv/range", key="AA==").ok
@@ -28,7 +29,9 @@ def single():
 
 
 def post(cluster, path, headers=None, **body):
-    return requests.post(f"http://127.0.0.1:{cluster.etcd.client[0]}/v3/{path}", json=body, headers=headers, timeout=60)
+    return requests.post(
+        f"http://127.0.0.1:{cluster.etcd.client[0]}/v3/{path}", json=body, headers=headers, timeout=60
+    )
 
 
 def enable_authentication(cluster):
@@ -79,14 +82,18 @@ def test_password_login_is_renewed_and_ignores_http_proxy(single, tmp_path):
 
     # Setting a password invalidates the user's tokens.
     token = post(single, "auth/authenticate", name="root", password="secret").json()["token"]
-    post(single, "auth/user/changepw", {"Authorization": token}, name="root", password="secret").raise_for_status()
+    post(
+        single, "auth/user/changepw", {"Authorization": token}, name="root", password="secret"
+    ).raise_for_status()
     notebook.run("x = 2")
     notebook.settle(2)
     assert "password-file" not in node.log
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("password", "message"), [(None, "add user= and password-file="), ("x", "invalid user ID")])
+@pytest.mark.parametrize(
+    ("password", "message"), [(None, "add user= and password-file="), ("x", "invalid user ID")]
+)
 def test_rejected_login_is_explained(single, tmp_path, password, message):
     enable_authentication(single)
     node = single.nodes[0]
@@ -99,16 +106,21 @@ def test_rejected_login_is_explained(single, tmp_path, password, message):
     node.lose()
 
 
-@pytest.mark.parametrize(("options", "message"), [
-    ("user=root", "must be set together"),
-    ("user=root&password-file={}/missing", "missing"),
-    ("user=root&password-file={}/two-lines", "on one line"),
-    ("user=root&password=hunter2", "password is neither"),
-])
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("user=root", "must be set together"),
+        ("user=root&password-file={}/missing", "missing"),
+        ("user=root&password-file={}/two-lines", "on one line"),
+        ("user=root&password=hunter2", "password is neither"),
+    ],
+)
 def test_bad_password_options(daemon_factory, tmp_path, options, message):
     (tmp_path / "two-lines").write_text("root\nhunter2\n")
     node = daemon_factory(start=False, meta=f"etcd://127.0.0.1:{free_port()}?{options.format(tmp_path)}")
-    result = subprocess.run(node.command(), env=node.env, capture_output=True, text=True, timeout=60, check=False)
+    result = subprocess.run(
+        node.command(), env=node.env, capture_output=True, text=True, timeout=60, check=False
+    )
     assert result.returncode != 0
     assert message in result.stderr
     assert "hunter2" not in result.stderr

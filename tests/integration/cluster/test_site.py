@@ -10,8 +10,9 @@ import hosts
 import pytest
 import requests
 from cluster import Cluster
+from daemon import BUILD
 from live_notebook import Notebook
-from shared_site import USERS, Site, encode, key_range
+from shared_site import Site, encode, key_range
 from waiting import assert_holds, wait_until
 
 pytestmark = pytest.mark.skipif(not hosts.possible(), reason="needs root and network namespaces")
@@ -20,8 +21,9 @@ GPU = "%%reitos gpu=1\n"
 HOST_ORDERS = list(itertools.permutations(range(3)))
 SERVICE_ORDERS = list(itertools.permutations(["etcd", "broker", "nodes"]))
 # Each order of hosts and each order of services once; with REITOS_ALL_START_ORDERS, all 36 pairs.
-START_ORDERS = list((itertools.product if os.environ.get("REITOS_ALL_START_ORDERS") else zip)(
-    HOST_ORDERS, SERVICE_ORDERS))
+START_ORDERS = list(
+    (itertools.product if os.environ.get("REITOS_ALL_START_ORDERS") else zip)(HOST_ORDERS, SERVICE_ORDERS)
+)
 
 
 @pytest.fixture
@@ -33,9 +35,13 @@ def site(request):
 def open_notebook(node, name="a.ipynb"):
     """On an idle node, a new kernel starts locally."""
     notebook = Notebook(node, name)
-    os.chown(os.path.join(node.root, name), USERS[node.user], -1)
+    os.chown(os.path.join(node.root, name), node.uid, -1)
     assert notebook.file("").exists()
     return notebook
+
+
+def node_of(notebook):
+    return next(k["node"] for k in json.loads(notebook.d.reitos("ps", "-o", "json")) if k["id"] == notebook.kid)
 
 
 def save_state(host):
@@ -49,15 +55,20 @@ def check_failover(site, lost, notebooks):
     survivor = next(host for host in site.hosts if host is not lost)
     for notebook in notebooks:
         assert "No other node" not in notebook.calm()
+        assert node_of(notebook) == lost.name
     clients = [Cluster.connect(survivor.nodes[notebook.d.user], notebook.kid) for notebook in notebooks]
     lost.lose()
     for notebook, client in zip(notebooks, clients, strict=True):
-        node, uid = survivor.nodes[notebook.d.user], USERS[notebook.d.user]
-        wait_until(lambda node=node: all(k["node"] != lost.name for k in json.loads(node.reitos("ps", "-o", "json"))),
-                   "failover")
+        node, uid = survivor.nodes[notebook.d.user], notebook.d.uid
+        wait_until(
+            lambda node=node: all(k["node"] != lost.name for k in json.loads(node.reitos("ps", "-o", "json"))),
+            "failover",
+        )
         result = client.execute(GPU + "uids.append(os.getuid()); print(uids)")
         assert f"[{uid}, {uid}]\n" in result.text
-        wait_until(lambda client=client: "(durable)" in client.execute("%reitos status").text, "the next version")
+        wait_until(
+            lambda client=client: "(durable)" in client.execute("%reitos status").text, "the next version"
+        )
         assert "DAMAGED" not in node.reitos("log", notebook.name)
 
 
@@ -72,7 +83,7 @@ def check_isolation(site):
             assert "permission denied" in etcd("kv/put", {"key": encode(prefix + "x")})["message"]
         anonymous = site.etcd_client(f"{node.data}/cluster")
         assert "kvs" not in anonymous("kv/range", key_range(f"users/{other.user}/"))
-        for path in (f"{host.config}/password", site.folder / "reitos-site/site.json"):
+        for path in (f"{host.config}/password", site.accounts.folder / "reitos-site/site.json"):
             assert "Permission denied" in node.run("cat", path).stderr
         for path in (f"{other.root}/.reitos-site", f"{other.data}/cluster", host.config):
             assert os.stat(path).st_mode & 0o077 == 0
@@ -119,16 +130,20 @@ def test_users_are_isolated_limited_and_survive_a_lost_host(site):
     assert ada.collect(holding).status == elsewhere.collect(waiting).status == "ok"
 
     def cells_by_user():
-        return {r["user"]: r["cells"] for r in json.loads(third.nodes["ada"].reitos("usage", "-o", "json"))["rows"]}
+        return {
+            r["user"]: r["cells"] for r in json.loads(third.nodes["ada"].reitos("usage", "-o", "json"))["rows"]
+        }
 
     wait_until(lambda: cells_by_user() == {"ada": 3, "adam": 2}, "one report for all users and hosts")
     check_failover(site, first, [ada, adam])
-    report = third.nodes["ada"].run(site.build / "reitos", "--data", third.nodes["ada"].data, "usage")
+    report = third.nodes["ada"].run(BUILD / "reitos", "--data", third.nodes["ada"].data, "usage")
     assert f"usage on {first.name} is omitted" in report.stderr
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("host_order", "service_order"), START_ORDERS, ids=lambda order: "-".join(map(str, order)))
+@pytest.mark.parametrize(
+    ("host_order", "service_order"), START_ORDERS, ids=lambda order: "-".join(map(str, order))
+)
 def test_host_loss_after_any_start_order(site, host_order, service_order):
     site.install()
     for host in site.hosts:
@@ -162,17 +177,39 @@ def test_leases_of_an_unplugged_host_stop_counting(site):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("site", [{"simulated_devices": 1}], indirect=True)
+def test_kernels_avoid_a_host_whose_gpus_another_user_holds(site):
+    site.start()
+    host = site.hosts[0]
+    ada, adam = (open_notebook(node) for node in host.nodes.values())
+    adam.run("x = 7")
+    ada.start_blocked(GPU + "pass")
+    assert "7" in adam.text(GPU + "print(x)")
+    assert node_of(adam) != host.name
+
+    def free_devices():
+        return [
+            node["load"]["free"].get("devices") for node in json.loads(adam.d.reitos("nodes", "-o", "json"))
+        ]
+
+    wait_until(lambda: free_devices() == [0, 1, 1], "the nodes to report their capacity")
+    assert node_of(Notebook(adam.d, "new.ipynb")) != host.name
+
+
+@pytest.mark.extended
 def test_enrolment_can_be_repeated_and_revoked(site):
     site.install()
-    settings = site.folder / "ada/.reitos-site/cluster.json"
+    settings = site.accounts.home("ada") / ".reitos-site/cluster.json"
     before = json.loads(settings.read_text())
-    assert settings.stat().st_uid == USERS["ada"]
+    assert settings.stat().st_uid == site.accounts.uids["ada"]
     assert "HTTP port 20000" in site.admin("enrol", "ada").stdout
     assert "HTTP port 20004" in site.admin("enrol", "--no-install", "guest").stdout
     etcd = site.etcd_client(site.hosts[0].config)
 
     def logs_in(credentials):
-        return "token" in etcd("auth/authenticate", {"name": "user.ada", "password": credentials["etcd_password"]})
+        return "token" in etcd(
+            "auth/authenticate", {"name": "user.ada", "password": credentials["etcd_password"]}
+        )
 
     assert logs_in(before)
     site.admin("remove", "ada")
@@ -184,5 +221,7 @@ def test_enrolment_can_be_repeated_and_revoked(site):
     assert after["secret"] == before["secret"]
 
     # The generated configuration accepts as much data as `reitos forget` writes for 10,000 versions.
-    puts = [{"request_put": {"key": encode(f"site/test/{i}"), "value": encode("x" * 30000)}} for i in range(100)]
+    puts = [
+        {"request_put": {"key": encode(f"site/test/{i}"), "value": encode("x" * 30000)}} for i in range(100)
+    ]
     assert site.etcd_client(site.hosts[0].config, "site.broker")("kv/txn", {"success": puts})["succeeded"]
