@@ -304,6 +304,8 @@ void lease_announce(struct lease *lease, bool progress)
     if (!lease->client || broker_link_congested(lease->client->connection))
         return;
     update_decision(lease);
+    if (loan->left && !list_empty(&loan->link))
+        return; /* LOAN_WANTED is pending, and measures used_bytes for the demand */
     if (!progress && !memcmp(d, &lease->sent, sizeof *d))
         return;
     d->place = loan->state ? lend_place(b->lend, loan) : 0;

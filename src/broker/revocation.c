@@ -8,7 +8,7 @@
 #include "lease/residency.h"
 
 #define SHIM_KILL_US                                                             \
-    (3 * SCHED_SECOND) /* the shim kills first, because it can tell the user why \
+    (5 * SCHED_SECOND) /* the shim kills first, because it can tell the user why \
                         */
 #define FREE_RELEASE_US                                                       \
     (60 * SCHED_SECOND) /* a release in progress is not charged for this long \

@@ -39,7 +39,7 @@ def test_daemons_take_turns_and_outlive_the_broker(gpu_lab):
     assert not any(b".ipynb" in log.read_bytes() for log in Path(lab.broker.data, "usage").iterdir())
 
 
-def test_long_cell_is_preempted_for_another_daemon(gpu_lab):
+def test_preempted_cell_resumes_after_a_broker_crash(gpu_lab):
     lab = gpu_lab(brokered=True, lend_policy="las", lend_long=1)
     finish = lab.occupy(lab.notebook(), "%%reitos gpu=1\n")
     short = BrokerClient(lab.broker)
@@ -119,6 +119,13 @@ def test_exec_and_run_need_no_daemon(gpu_lab, tmp_path):
     assert "mine" in run.communicate(timeout=60)[1] and run.returncode == job.returncode == 0
     wait_until(lambda: not lab.daemon.processes(), "the shims to exit")
     assert lab.broker.states() == []
+
+
+@pytest.mark.extended
+def test_checkpoint_respects_the_memory_that_the_broker_measured(gpu_lab):
+    lab = gpu_lab(brokered=True, knobs={"nvml": {"used:0": 1 << 50}})
+    lab.notebook(USE).calm()
+    assert lab.notebook().text(USE) == "mine" and lab.cuda.checkpoints() == 0
 
 
 @pytest.mark.extended

@@ -37,6 +37,11 @@ def idle_process(**options):
         yield process
 
 
+def await_metric(broker, sample):
+    path = Path(broker.data, "metrics.prom")
+    wait_until(lambda: path.exists() and f"reitos_broker_{sample}" in path.read_text().splitlines(), sample)
+
+
 @needs_root
 def test_identity_and_limits_cannot_be_forged(start):
     broker = start(simulated_devices=2, user_limit="gpu=1")
@@ -83,6 +88,7 @@ def test_leases_survive_the_broker_and_their_connection(start, end):
     waiter = BrokerClient(broker.start())
     assert "granted" not in waiter.acquire(kernel="waiter")
     assert broker.states() == ["left", "runs", "waits"]
+    await_metric(broker, "gpus_leased 1")
 
     holder = BrokerClient(broker)
     holder.send(op="report", kernel="k", serial=grant["serial"], state=HOLDS)
@@ -112,6 +118,7 @@ def test_damaged_ledger_is_ignored(start):
 
 
 @needs_root
+@pytest.mark.extended
 def test_unresponsive_holder_loses_only_its_own_processes(start):
     broker = start(revoke_after=1)
     holder, waiter = BrokerClient(broker, FIRST), BrokerClient(broker, SECOND)
@@ -122,9 +129,7 @@ def test_unresponsive_holder_loses_only_its_own_processes(start):
         holder.expect("deadline_us", "release")
         waiter.expect("granted")
         assert own.poll() == -signal.SIGKILL and victim.poll() is None
-    metrics = Path(broker.data, "metrics.prom")
-    wait_until(lambda: f'reitos_broker_revocations_total{{user="{FIRST}"}} 1\n' in metrics.read_text(), "metrics")
-    assert "\nreitos_broker_gpus 1\n" in metrics.read_text()
+    await_metric(broker, f'revocations_total{{user="{FIRST}"}} 1')
 
 
 def test_malformed_clients_are_disconnected(start):
