@@ -48,6 +48,24 @@ def set_save_pending(pending: bool) -> None:
         gate.reitos_gate_set_save_pending(int(pending))
 
 
+def work_is_stranded(since: int | None) -> bool:
+    """Whether the GPU was released with results of PyTorch work submitted after the epoch `since`."""
+    cuda = sys.modules.get("torch.cuda")
+    return released() and epoch() != since and cuda is not None and bool(cuda.is_initialized())
+
+
+def request_restore(requested: bool) -> None:
+    """Queues for the released GPU without blocking, or leaves the queue."""
+    if (gate := _library()) is not None:
+        gate.reitos_gate_request_restore(int(requested))
+
+
+def restore_requested() -> bool:
+    """Becomes false if the request is denied or the restore fails."""
+    gate = _library()
+    return gate is not None and bool(gate.reitos_gate_restore_requested())
+
+
 @contextlib.contextmanager
 def copying_state() -> Iterator[None]:
     """CUDA calls of this thread save or restore state, so they do not advance epoch()."""

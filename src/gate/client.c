@@ -173,6 +173,16 @@ void reitos_gate_set_save_pending(int pending)
         connection_notify_saved();
 }
 
+void reitos_gate_request_restore(int requested)
+{
+    client_page->restore_requested = requested != 0;
+}
+
+int reitos_gate_restore_requested(void)
+{
+    return client_page->restore_requested != 0;
+}
+
 void reitos_gate_set_copying(int on)
 {
     copying = on;

@@ -34,6 +34,8 @@ GATE_EXPORT int reitos_gate_released(void);
 GATE_EXPORT int reitos_gate_wanted(void);
 GATE_EXPORT int reitos_gate_host_memory_mapped(void);
 GATE_EXPORT void reitos_gate_set_save_pending(int pending);
+GATE_EXPORT void reitos_gate_request_restore(int requested);
+GATE_EXPORT int reitos_gate_restore_requested(void);
 GATE_EXPORT void reitos_gate_set_copying(int on);
 
 #endif

@@ -50,6 +50,9 @@ struct gate_page {
     atomic_uint flags;
     atomic_uint wanted;       /* set by the shim: another tenant waits for this GPU */
     atomic_uint save_pending; /* set by the process: do not release the GPU yet */
+    /* Set by the process, to queue for its checkpointed memory without blocking. Cleared by the
+     * process, or by the shim if the request fails. */
+    atomic_uint restore_requested;
     /* Per thread: a serial number while it is inside the driver, otherwise 0. */
     _Alignas(64) atomic_uint calls[GATE_THREAD_SLOTS];
 };

@@ -32,9 +32,10 @@ struct gate_process {
     uint64_t devices; /* the GPUs that it sees, a bit for each */
     bool has_context, checkpointed;
     uint64_t checkpoint_bytes;
-    uint64_t calls; /* the last gate_process_calls() */
-    bool suspended; /* by a signal, so it could not use the GPU that it waits for */
-    bool stalled;   /* a thread is blocked in the checkpointed driver */
+    uint64_t calls;         /* the last gate_process_calls() */
+    bool suspended;         /* by a signal, so it could not use the GPU that it waits for */
+    bool restore_requested; /* as last read from the page */
+    bool stalled;           /* a thread is blocked in the checkpointed driver */
 };
 
 struct gate_server_ops {

@@ -38,9 +38,15 @@ static bool is_resident(const struct gate_process *p)
     return p->has_context && (!p->checkpointed || p->tenant->target == p);
 }
 
+static bool is_blocked(const struct gate_process *p)
+{
+    return p->waiting || p->stalled;
+}
+
 static bool needs_gpu(const struct gate_process *p)
 {
-    return (p->waiting || p->stalled) && !p->suspended && !p->disconnected_us;
+    return (is_blocked(p) || (p->checkpointed && p->restore_requested)) && !p->suspended &&
+           !p->disconnected_us;
 }
 
 static bool has_context(const struct gate_process *p)
@@ -152,6 +158,8 @@ static void on_checkpoint_reply(void *arg, const struct checkpoint_reply *reply)
     gpu_tenant_wake(t);
     if (is_exiting(p) || gate_process_exited(p))
         return;
+    if (reply->result != CHECKPOINT_DONE)
+        p->page->restore_requested = 0;
     if (reply->result == CHECKPOINT_DONE) {
         p->checkpointed = !p->checkpointed;
     } else if (reply->result == CHECKPOINT_BROKEN || (p->checkpointed && p->stalled)) {
@@ -225,6 +233,7 @@ static void deny_requests(struct gpu_tenant *t, const char *reason)
 {
     foreach_process(p, t)
     {
+        p->page->restore_requested = 0;
         if (p->waiting)
             gate_process_send(p, GATE_DENIED, reason);
     }
@@ -313,7 +322,7 @@ static void report_wait(struct gpu_tenant *t, int64_t now)
     } else if (now - t->waiting_us > SHOW_WAIT_US && t->loan->state && !loan_granted(t->loan)) {
         lend_look(t->host->lend);
         autofree char *text = residency_describe_wait(t->host->lend, t->loan);
-        if (text)
+        if (text && find_process(t, is_blocked))
             t->ops->show_wait(t->loan->arg, text);
     }
 }
@@ -419,12 +428,14 @@ static void invalidate_sibling_copies(struct gpu_tenant *t, const struct gate_pr
     }
 }
 
-static void detect_suspension(struct gpu_tenant *t)
+static void poll_requests(struct gpu_tenant *t)
 {
     struct proc_stat st;
     foreach_process(p, t)
     {
-        p->suspended = (p->waiting || p->stalled) && proc_stat(p->pid, 0, &st) && st.state == 'T';
+        p->restore_requested = p->page->restore_requested;
+        p->suspended =
+            (is_blocked(p) || p->restore_requested) && proc_stat(p->pid, 0, &st) && st.state == 'T';
     }
 }
 
@@ -466,7 +477,7 @@ static void reconcile(void *arg)
     for (struct gate_process *p; (p = find_process(t, gate_process_exited));)
         remove_process(t, p);
     sample_activity(t, now);
-    detect_suspension(t);
+    poll_requests(t);
     publish_residency(t);
     if (!t->target && !release_if_wanted(t, now)) {
         if (gpu_tenant_waits(t))

@@ -133,6 +133,7 @@ class Keeper:
         self.idle = None
         self.coalescer = Coalescer()
         self.may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
+        self.gpu_epoch = None  # gate.epoch() before the first cell that is not captured yet
         self.deferred = False  # completed cells have large changes that are not captured yet
         self.stopping = False  # a shutdown was requested
         self.last_looked = None  # `looked` of the last record with state
@@ -542,6 +543,8 @@ class Keeper:
         request = self.app.kernel.get_parent("shell")
         if self.due is not None:
             self.save_due(self.coalesce if can_share_save(request) else None)
+        if not self.deferred:
+            self.gpu_epoch = gate.epoch()
         self.mark.set_request((request.get("header") or {}).get("msg_id", "-"))
 
     def on_post_execute(self):
@@ -612,15 +615,17 @@ class Keeper:
     def save_due(self, postpone=None):
         """`postpone(cell)` is called instead of a large save that may be deferred."""
         cell, self.due = self.due, None
+        gate.request_restore(False)
         if cell is None or self.link.refused or not self.link.mine():
             gate.set_save_pending(False)
             return
         with self.shielded():
             try:
                 self.let_reply_go()
-                if not (postpone and self.may_defer()):
+                awaits_gpu = self.awaits_gpu()
+                if not (postpone and (awaits_gpu or self.may_defer())):
                     self.save(cell)
-                elif self.deferred or not self.save(cell, self.coalescer.large_bytes):
+                elif awaits_gpu or self.deferred or not self.save(cell, self.coalescer.large_bytes):
                     self.set_deferred(True)
                     postpone(cell)
                     return
@@ -728,8 +733,15 @@ class Keeper:
     def may_defer(self):
         if self.deferred:
             self.link.take_in()  # the daemon may have asked for a flush, or reported a failure
-        return (self.coalescer.may_defer() and self.link.welcomed and not self.changes.whole
-                and len(self.waiting) < WAITING_MAX and not self.stopping and not gate.wanted())
+        return self.coalescer.may_defer() and self.can_coalesce() and not gate.wanted()
+
+    def can_coalesce(self) -> bool:
+        return (self.coalescer.enabled and self.link.welcomed and not self.changes.whole
+                and len(self.waiting) < WAITING_MAX and not self.stopping)
+
+    def awaits_gpu(self) -> bool:
+        """Whether the save is deferred because it would block the kernel in the GPU queue."""
+        return gate.work_is_stranded(self.gpu_epoch) and self.can_coalesce()
 
     def set_deferred(self, deferred):
         if deferred == self.deferred:
@@ -743,17 +755,19 @@ class Keeper:
                 self.link.lose(str(e))
 
     def defer(self, cell):
-        """Saves the cell unless another one starts within a moment."""
+        """Saves the cell unless another one starts within a moment, or before its GPU is back."""
         def poll():
             if self.due is not cell:
                 return
-            if time.monotonic() < deadline and self.may_defer():
+            queued = gate.restore_requested() and gate.released()
+            if queued or time.monotonic() < deadline and self.may_defer():
                 self.loop.call_later(DEFER_POLL_S, poll)
             else:
                 self.save_due()
 
         deadline = time.monotonic() + self.coalescer.idle_delay
         self.due, self.context = cell, contextvars.copy_context()
+        gate.request_restore(self.awaits_gpu())
         self.loop.call_soon(poll)
 
     def coalesce(self, cell):

@@ -3,8 +3,10 @@
 import json
 
 import pytest
+from broker import BrokerClient
 from daemon import REPO
 from gpu_lab import GpuLab, await_notice
+from waiting import wait_until
 
 HABITS = json.loads((REPO / "tests/data/ml-habits.json").read_text())
 # With its context and cuBLAS workspace, one model takes more than half of the GPU's 128 MiB.
@@ -160,3 +162,27 @@ def test_example(lab):
     notebooks = lab.notebook(), lab.notebook()
     outputs = [run_together(notebooks, "".join(c["source"])) for c in cells if c["cell_type"] == "code"]
     assert all("cuda:0" in text for text in outputs[-1])
+
+
+@pytest.mark.extended
+def test_save_after_losing_the_gpu_does_not_block_the_next_cell(gpu_lab):
+    lab = gpu_lab(torch=True, brokered=True, lend_policy="las", lend_long=1)
+    a, started = lab.notebook("import torch"), lab.folder / "started"
+    pid = a.pid()
+    a.calm()
+    cell = a.c.execute_async(f"x = torch.full((4,), 7).cuda(); open({str(started)!r}, 'w').close()\n"
+                             "while True: torch.cuda.synchronize(); time.sleep(0.01)")
+    wait_until(started.exists, "the tensor")
+    other = BrokerClient(lab.broker)
+    other.acquire()
+    other.expect("granted")
+    await_notice(a, "Waiting for gpu=1")
+    a.server.api("POST", f"api/kernels/{a.kid}/interrupt")
+    assert a.collect(cell).reply["ename"] == "KeyboardInterrupt"
+    assert a.text("y = 2; print(y)") == "2"
+    wait_until(lambda: lab.states() == ["runs", "waits"], "the save to queue")
+    other.release()
+    wait_until(lambda: not a.file("began.deferred").exists(), "the save")
+    a.calm()
+    a.kill(pid)
+    assert a.text("print(x.tolist(), x.device, y)") == "[7, 7, 7, 7] cuda:0 2"
