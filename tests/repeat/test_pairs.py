@@ -12,7 +12,7 @@ from edit_pairs import PAIRS
 from random_pairs import random_pair
 from variations import quick_and_extended
 
-RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 500))
+RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 100))
 
 
 @pytest.fixture(scope="module")

@@ -132,7 +132,7 @@ class CellAudit:
         reach.facts.add(self._analyze_local_code())
         for module in loaded:
             reach.facts.add(analyze_code(module.top_level))
-        process = self._process.finish(reach.facts.words, reach.libraries, planner.cache, planner.host.folder)
+        process = self._process.finish(reach.facts, reach.libraries, planner)
         self._files.finish(found, spawned or bool(reach.facts.words & TESTS_EXISTENCE))
         outputs = json.dumps(result, ensure_ascii=False)
         inherited = self._find_inherited(found, imported)

@@ -30,6 +30,7 @@ INCOMPLETE_EVENT_S = 5
 IGNORED_PATH = re.compile(
     r"^/(proc|sys)(/|$)|^/dev(?!/shm/(?!torch_|sem\.|psm_|cuda|nccl|__KMP))(/|$)"
     r"|/(__pycache__|\.?fontconfig|\.ipython|\.cache/matplotlib|\.triton|\.nv|ipykernel_\d+)(/|$)"
+    r"|/\.(cache|config|config/matplotlib)$"
     r"|/(torchinductor_|pymp-|joblib_memmapping_|dask-scratch-space|\.reitos-\w+\.tmp)"
 )
 SYSTEM_SOCKET = re.compile(r"/nscd/|/run/systemd/|/sss/pipes/|nvidia|^@cuda")

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-import hashlib
 import importlib
 import io
 import linecache
+import multiprocessing
 import os
 import pickle
+import random
 import re
 import sys
 from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.repeat.cache import Cache, Json, digest
+from reitos.repeat.code_facts import Facts
 from reitos.repeat.images import RestoreError
-from reitos.state import ambient
+from reitos.repeat.planner import Planner
+from reitos.state import ambient, modules, registries
 from reitos.state.errors import capture_setting
 
 # Input key -> the parts of the ambient state behind it, in the order in which they are restored.
@@ -46,9 +49,12 @@ ALWAYS_READ = {f"setting:{part}" for part in ("path", "backend", "process", "nes
 NOT_RESTORED = {
     "setting:path": "changes sys.path",
     "setting:folder": "changes the working folder",
-    "setting:process": "changes process settings",
 }
 PLOT_SETTINGS = {"setting:backend", "setting:figures", "setting:matplotlib"}
+# Saved with the plot settings. As variables, they would tie every figure that shares them to every cell.
+PLOT_OBJECTS = modules.OPTION + "matplotlib ", modules.REGISTRY + "matplotlib.colors"
+UNSAVEABLE = b"unsaveable"
+MAX_TWISTS = 16  # of the Mersenne Twister, each after 624 draws
 # Imports change these all the time, so a change counts only if the cell's code has a matching word.
 CHANGED_BY_IMPORTS = {
     "setting:warnings": re.compile("warn|simplefilter"),
@@ -66,14 +72,32 @@ def serialize(value: object) -> bytes:
 
 
 def capture() -> dict[str, bytes]:
+    parts = {part: capture_setting(part, ambient.CAPTURES[part]) for names in PARTS.values() for part in names}
+    if shell := parts["ipython"]:  # the first displayed value adds an empty entry
+        shell["traits"] = {name: traits for name, traits in shell["traits"].items() if traits}
+    if process := parts["process"]:  # the first worker pool fixes the default start method
+        default = "call processes", multiprocessing.get_all_start_methods()[0]
+        parts["process"] = dict(item for item in process.items() if item != default) or None
     found = {}
-    for key, parts in PARTS.items():
-        values = {part: capture_setting(part, ambient.CAPTURES[part]) for part in parts}
-        if shell := values.get("ipython"):  # the first displayed value adds an empty entry
-            shell["traits"] = {name: traits for name, traits in shell["traits"].items() if traits}
-        if values := {part: value for part, value in values.items() if value is not None}:
-            found[key] = serialize(values)
+    for key, names in PARTS.items():
+        values = {part: parts[part] for part in names if parts[part] is not None}
+        if "matplotlib" in values:
+            objects = *modules.options(), *((modules.REGISTRY + n, v) for n, v in registries.entries())
+            values["objects"] = {name: value for name, value in objects if name.startswith(PLOT_OBJECTS)}
+        if values:
+            found[key] = capture_setting(key, serialize, values) or UNSAVEABLE
     return found
+
+
+def only_advanced(before: bytes) -> bool:
+    """Whether Python's stream was drawn from since it was captured, but not seeded."""
+    replay = random.Random()
+    replay.setstate(pickle.loads(before)["random"])
+    for _ in range(MAX_TWISTS):
+        if replay.getstate()[1][:-1] == random.getstate()[1][:-1]:
+            return True
+        replay.getrandbits(624 * 32)
+    return False
 
 
 def is_unseeded(key: str, words: str) -> bool:
@@ -116,36 +140,43 @@ class ProcessAudit:
 
             self._rc_class.__getitem__ = note_plotting
 
-    def finish(self, words: set[str], libraries: set[str], cache: Cache, folder: str) -> ProcessChanges:
+    def _find_reads(self, after: dict[str, bytes], words: str, libraries: set[str]) -> set[str]:
+        streams = {key for key in PARTS if key.startswith("random:")}
+        reads = (after.keys() | ALWAYS_READ) - streams
+        if SEEDS.search(words):
+            reads |= streams
+        elif ProcessAudit.forked:
+            reads |= streams - {"random:python"}  # Python seeds its own anew in a child
+        plots = self._plots or re.search("matplotlib|seaborn|pylab|plt|rcParams", " ".join([words, *libraries]))
+        return reads if plots else reads - PLOT_SETTINGS
+
+    def finish(self, facts: Facts, libraries: set[str], planner: Planner) -> ProcessChanges:
         if self._rc_class:
             self._rc_class.__getitem__ = self._get_rc
-        after, text = capture(), " ".join(words)
-        seeds = bool(SEEDS.search(text)) or ProcessAudit.forked
-        changes = ProcessChanges(
-            {
-                key
-                for key in PARTS
-                if (seeds if key.startswith("random:") else key in after or key in ALWAYS_READ)
-            }
-        )
-        if not self._plots and not re.search(
-            "matplotlib|seaborn|pylab|plt|rcParams", " ".join(words | libraries)
-        ):
-            changes.reads -= PLOT_SETTINGS
+        after, words = capture(), " ".join(facts.words)
+        changes = ProcessChanges(self._find_reads(after, words, libraries))
         for key in PARTS:
-            data = after.get(key)
-            if data == self._before.get(key) or (
-                key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(text)
-            ):
+            before, data = self._before.get(key), after.get(key)
+            if data == UNSAVEABLE:
+                changes.setup, changes.tokens[key] = "uses a setting that cannot be saved", os.urandom(16).hex()
+                continue
+            if data == before or (key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(words)):
                 continue
             changes.reads.add(key)
-            if key not in self._before and is_unseeded(key, text):
+            # All states of an unseeded stream are equivalent. Imports create streams and draw from Python's.
+            if before is None and is_unseeded(key, words):
                 continue
+            if before and key == "random:python" and facts.imports and not planner.state.token(key):
+                if only_advanced(before):
+                    continue
             if data is None or key in NOT_RESTORED:
                 changes.setup = NOT_RESTORED.get(key, "resets a library setting")
-                changes.tokens[key] = digest(repr(data and pickle.loads(data)).replace(folder, "."))
+                changes.tokens[key] = digest(
+                    repr(data and pickle.loads(data)).replace(planner.host.folder, ".")
+                )
             else:
-                changes.tokens[key], changes.pieces[key] = hashlib.sha256(data).hexdigest(), cache.put(data)
+                changes.pieces[key] = planner.cache.put(data)
+                changes.tokens[key] = digest(changes.pieces[key])
         return changes
 
 
@@ -166,10 +197,21 @@ def restore(record: Json, cache: Cache) -> None:
             importlib.import_module(name)
         except Exception as error:
             raise RestoreError(f"importing {name} failed ({error})") from error
-    object_options = list(ambient.object_options())  # restoring the plain options resets these
+    # Restoring a library's plain options resets the others, which are tracked as variables.
+    object_options = [entry for entry in ambient.object_options() if entry[0][0] != "matplotlib"]
     for pieces in record["process"].values():
-        parts = pickle.loads(cache.join(pieces))
-        if errors := ambient.restore(parts, parts=tuple(parts)):
+        try:
+            parts = pickle.loads(cache.join(pieces))
+        except (AttributeError, ImportError) as error:
+            raise RestoreError(f"a setting cannot be restored ({error})") from error
+        objects = parts.pop("objects", {})
+        if "process" in parts:  # it lists only what differs from the start
+            ambient.restore_process(
+                {name: ambient._start["process"][name] for name in ambient.capture_process() or ()}
+            )
+        if errors := ambient.restore(parts, parts=tuple(parts)) + modules.place_all(
+            list(objects), objects, None
+        ):
             raise RestoreError(errors[0])
     for option, value in object_options:
         ambient.set_option(*option, value)

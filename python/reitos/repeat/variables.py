@@ -18,6 +18,7 @@ from reitos.repeat.images import RestoreError, Snapshot, Values
 from reitos.repeat.imports import ImportAudit
 from reitos.repeat.notebook_state import Group
 from reitos.repeat.planner import Planner
+from reitos.repeat.process_state import PLOT_OBJECTS
 from reitos.state import modules
 from reitos.state.names import user_names
 
@@ -85,7 +86,9 @@ class Variables:
             package = name.partition(modules.LOGGER)[2].partition(".")[0]
             if package in sys.modules and package not in ("__main__", *self._state.local_modules):
                 return False
-            return name not in (modules.COMMS, f"{modules.SIGNAL}{signal.SIGCHLD.value}")
+            return not name.startswith(
+                (modules.COMMS, f"{modules.SIGNAL}{signal.SIGCHLD.value}", *PLOT_OBJECTS)
+            )
 
         found = modules.collect(self._namespace, self._shell)
         found.update((name, getattr(*place)) for name, place in self._imports.find_function_state().items())
