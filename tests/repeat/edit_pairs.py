@@ -126,6 +126,9 @@ PAIRS = {
         "a",
         runs=[2, 3, 4, 5],
     ),
+    "pending future": pair(
+        "import concurrent.futures as c", "t = c.Future()", ("t.done()", "t.cancel()"), runs=[1, 2]
+    ),
     # State of the process
     "seed": pair("import random", ("random.seed(1)", "random.seed(2)"), "random.random()", "1", runs=[1, 2]),
     "stream continues": pair(

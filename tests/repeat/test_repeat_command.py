@@ -12,6 +12,7 @@ import nbformat
 import pytest
 import training_notebook
 from cli import REPO, Cli, code, text_of
+from gpu_lab import GpuLab
 from waiting import code_waiting_for, wait_until
 
 ML_PYTHON = str(REPO / "build/venv-ml/bin/python")
@@ -245,3 +246,26 @@ def test_files_read_by_native_libraries(cli):
     assert plan(cli) == [("reuse", "")] * 3
     (cli.work / "data.csv").write_text("a\n2\n")
     assert plan(cli)[1:] == [("run", "file data.csv changed")] * 2
+
+
+@pytest.mark.extended
+def test_gpu_tensors_and_autograd_graphs_beside_a_daemon(cli, tmp_path):
+    """The GPU is a test double, which copies data but does not compute."""
+    cells = [
+        "import torch",
+        "%%reitos gpu=1\nt = torch.arange(3).cuda()",
+        "w = torch.ones(1, requires_grad=True)",
+        "y = w * 2",
+    ]
+    (folder := tmp_path / ".nv").mkdir()  # the audit ignores the driver's folder, and so the double's files
+    with closing(GpuLab(folder)) as lab:
+        cli.env = {**lab.daemon.env, "REITOS_DATA": str(lab.daemon.data), "REITOS_PYTHON": ML_PYTHON}
+        write(cli, *cells)
+        repeat(cli)
+        write(cli, *cells, "print(t.device, t.cpu())")
+        done = repeat(cli)
+        assert (done.ran, done.texts[4]) == ([4], "cuda:0 tensor([0, 1, 2])")
+        write(cli, *cells, "y.backward()", "w.grad")
+        done = repeat(cli)
+        assert done.texts[5] == "tensor([2.])" and "Restarting the kernel for cell 5" in done.err
+        assert repeat(cli).ran == []

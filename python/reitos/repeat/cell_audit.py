@@ -24,11 +24,12 @@ from reitos.repeat.imports import ImportAudit, LocalModule
 from reitos.repeat.planner import NEEDS_HISTORY, Planner
 from reitos.repeat.process_state import ProcessAudit
 from reitos.repeat.variables import DISPLAY, Variables
-from reitos.state import ambient, patches, settings  # type: ignore[attr-defined]
+from reitos.state import ambient, patches, settings
 
 # The interpreter and libc read these before the audit starts.
 STARTUP_INPUTS = {
-    f"env:{name}" for name in ("TZ", "PYTHONPATH", "PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONUTF8")
+    f"env:{name}"
+    for name in ("TZ", "PYTHONHASHSEED", "PYTHONPATH", "PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONUTF8")
 }
 TESTS_EXISTENCE = {
     "exists",
@@ -71,6 +72,7 @@ class CellAudit:
         self.variables = Variables(shell, planner, self._imports, self._libraries)
         self.in_background = False  # the user's code is still running after the last cell
         self._seconds = 0.0
+        self._position = events.mark()
 
     def _is_user_frame(self, frame: FrameType) -> bool:
         return frame.f_globals is self._shell.user_ns or frame.f_code.co_filename in self._imports.sources
@@ -96,7 +98,7 @@ class CellAudit:
         self._module_count, self._streams = len(sys.modules), (sys.stdout, sys.stderr)
         self._process = ProcessAudit()
         self._files = FileAudit(planner.cache, planner.host, self._libraries, self._kernel_files)
-        self._position, self._started = events.mark(), time.monotonic()
+        self._started = time.monotonic()
 
     def _transform(self, source: str) -> str:
         try:
@@ -125,7 +127,9 @@ class CellAudit:
             self.in_background,
             background.runs_user_code(self._is_user_frame),
         )
-        found, loaded = events.read_since(self._position), self._imports.take_loaded()
+        # What workers do from now on counts for the next cell, so that no event is lost.
+        start, self._position = self._position, events.mark()
+        found, loaded = events.read_since(start), self._imports.take_loaded()
         spawned = any(event.kind == events.EXECUTE for event in found)
         imported = len(sys.modules) != self._module_count
         variables, groups, snapshots = self.variables.finish(bool(loaded))
@@ -154,6 +158,8 @@ class CellAudit:
             "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(found, groups, was_in_background),
         }
+        if any(event.kind == events.LISTEN and ":" in event.text for event in found):
+            record["setup"] = "starts a server"  # such as a Dask cluster, which later cells use implicitly
         self._complete(record, loaded, imported, failed)
         self.variables.adopt(snapshots)
         if spawned or self._files.volatile:

@@ -135,7 +135,8 @@ def is_ignored(path: str) -> bool:
 
 @functools.cache
 def ignored_folders() -> tuple[str, ...]:
-    return tuple(filter(None, map(os.environ.get, ("REITOS_REPEAT_CACHE", "IPYTHONDIR"))))
+    suffixes = {"REITOS_REPEAT_CACHE": "", "IPYTHONDIR": "/profile_"}
+    return tuple(os.environ[name] + suffix for name, suffix in suffixes.items() if os.environ.get(name))
 
 
 def read_since(position: int) -> list[Event]:

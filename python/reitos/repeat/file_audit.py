@@ -61,7 +61,7 @@ def find_library_folders(working_folder: str) -> tuple[str, ...]:
 
 def find_open_files(libraries: tuple[str, ...]) -> dict[str, str]:
     """The files that the kernel can use without opening them again, with the kind of access."""
-    found = {}
+    found: dict[str, str] = {}
     for line in os.fsdecode(Path("/proc/self/maps").read_bytes()).splitlines():
         fields, slash, rest = line.partition(" /")
         if slash and not f"/{rest}".startswith(libraries):

@@ -94,6 +94,8 @@ class Host:
         self.environment = read_initial_environment()
         self.packages = Packages()
         self._cache, self._devices = cache, job["devices"]
+        # The shim sets these for a kernel; what counts is what the user set.
+        self._requested = {"CUDA_VISIBLE_DEVICES": self._devices, "PYTHONHASHSEED": job.get("hash_seed")}
         self._hashes = cache.read_json("local/hashes.json")  # path -> [signature, token, settled]
         self._hashes_changed = False
 
@@ -181,7 +183,7 @@ class Host:
                 }
             )
         if kind == "env":
-            value = self._devices if name == "CUDA_VISIBLE_DEVICES" else self.environment.get(name)
+            value = self._requested.get(name, self.environment.get(name))
             return "" if value is None else digest(value)
         if kind == "package":
             return digest(self.packages.versions) if name == "*" else self.packages.versions.get(name, "")

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from types import CodeType
 from typing import Any
 
-from reitos import _state  # type: ignore[attr-defined]
+from reitos import _state
 from reitos.repeat.cache import Cache, digest
-from reitos.state import autograd  # type: ignore[attr-defined]
+from reitos.state import autograd
 
 HEADER_BYTES = 64
 Values = dict[str, Any]

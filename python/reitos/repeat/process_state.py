@@ -213,7 +213,7 @@ def restore(record: Json, cache: Cache) -> None:
             list(objects), objects, None
         ):
             raise RestoreError(errors[0])
-    for option, value in object_options:
-        ambient.set_option(*option, value)
+    for (library, option), value in object_options:
+        ambient.set_option(library, option, value)
     for name, source in record["sources"].items():  # for tracebacks and TorchScript
         linecache.cache[name] = len(source), None, source.splitlines(True), name

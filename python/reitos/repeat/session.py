@@ -12,7 +12,7 @@ from reitos.repeat.cache import DamagedObject, Json
 from reitos.repeat.cell_audit import CellAudit
 from reitos.repeat.images import RestoreError
 from reitos.repeat.planner import NEEDS_HISTORY, READS_ALL, Planner
-from reitos.state import ambient, autograd  # type: ignore[attr-defined]
+from reitos.state import ambient, autograd
 
 # How Python, pandas, DuckDB, TorchScript and formula libraries report an unknown name.
 UNKNOWN_NAME = re.compile("NameError|not defined|Table with name|undefined value|Unable to evaluate")
@@ -39,9 +39,11 @@ class Session:
         with events.paused():
             index = len(self.planner.done)
             retry = self._find_misprediction(request["outputs"]) if request["failed"] else None
+            if self.audit.variables.live_since and "<LostGraphBackward" in str(request["outputs"]):
+                retry = "it shows the autograd graph of a restored tensor", NEEDS_HISTORY
             result = {"outputs": request["outputs"], "widgets": self._take_new_widgets(request["widgets"])}
             try:
-                self.audit.finish(result, request["failed"])
+                self.audit.finish(result, request["failed"] or bool(retry))
             except RestoreError as error:
                 retry = str(error), NEEDS_HISTORY
             self.planner.output_files.save(running=False)

@@ -23,6 +23,8 @@ from reitos.state import modules
 from reitos.state.names import user_names
 
 DISPLAY_MARKERS = "DisplayHandle", "comm_id"  # of objects that can change an earlier cell's output
+# A copy of a future would never complete. These are the classes as an image names them.
+FUTURE_MARKERS = "concurrent.futures._base\x06Future", "distributed.client\x06Future"
 DISPLAY = "a widget or display"
 # Code with these words can find a local module by a name that is not in the code.
 LOADS_BY_NAME = {"pickle", "joblib", "dill", "read_pickle", "import_module", "__import__", "instantiate"}
@@ -52,7 +54,7 @@ class Variables:
         self._namespace: Values = shell.user_ns
         self._hidden: Values = {}
         self._loaded: dict[Group, Snapshot] = {}
-        self._markers = [planner.host.folder, planner.host.home, *DISPLAY_MARKERS]
+        self._markers = [planner.host.folder, planner.host.home, *DISPLAY_MARKERS, *FUTURE_MARKERS]
         self._preexisting = dict(user_names(self._namespace, shell))  # from IPython's startup files
         self._untracked: set[str] = set()
         self._running = False
@@ -265,6 +267,8 @@ class Variables:
         opaque = snapshot.unsaveable
         if snapshot.found.intersection(DISPLAY_MARKERS):
             opaque = DISPLAY
+        elif snapshot.found.intersection(FUTURE_MARKERS):
+            opaque = "a future"
         elif any(name.startswith(modules.FIGURE) for name in snapshot.names):
             opaque = "an open figure"
         if opaque:

@@ -110,9 +110,9 @@ int repeat_open(const struct cli *c, json_t *notebook, const char *in, const cha
     autofree char *cache = repeat_cache_dir(data ? data : c->conf.data, in);
     r->notebook = notebook;
     r->cells = json_array();
-    r->job = json_pack("{s:o,s:s,s:s,s:s,s:s?,s:b}", "cells", collect_cells(r), "cache", cache,
+    r->job = json_pack("{s:o,s:s,s:s,s:s,s:s?,s:s?,s:b}", "cells", collect_cells(r), "cache", cache,
                        "folder", folder, "output", out, "devices", sys.env("CUDA_VISIBLE_DEVICES"),
-                       "force", cli_given(c, "force"));
+                       "hash_seed", sys.env("PYTHONHASHSEED"), "force", cli_given(c, "force"));
     if (rc >= 0 && !r->job)
         rc = err_set(e, ERR_INVALID, "the working, output and data paths must be valid UTF-8");
     if (rc < 0) {
