@@ -37,6 +37,7 @@ test('TensorBoard plots a scalar in a cell', async () => {
   browser = await startBrowser(daemon);
   const { page } = browser;
   await openNotebook(page, daemon, 'board.ipynb');
+  await page.getByText('| Idle').waitFor({ timeout: 120000 });
   await runAll(page);
 
   const frame = await until('the proxied frame',

@@ -102,6 +102,23 @@ static json_t *federated_entry(const struct lab_ext *x)
     return entry;
 }
 
+/* JupyterLab matches disabledExtensions against plugin IDs, which need not start with the package
+ * name. Without these keys it loads no plugin, but other extensions can still import the package.
+ */
+static void remove_plugins(json_t *entry, const json_t *unsupported)
+{
+    const json_t *item;
+    size_t i;
+    json_array_foreach(unsupported, i, item)
+    {
+        if (!json_equal(json_object_get(item, "name"), json_object_get(entry, "name")))
+            continue;
+        json_object_del(entry, "extension");
+        json_object_del(entry, "mimeExtension");
+        json_object_del(entry, "style");
+    }
+}
+
 /* {"a": true, "b": false} and ["a"] are both in use; the page wants the list of what is true. */
 static void names_to_list(json_t *page, const char *key)
 {
@@ -172,15 +189,19 @@ static json_t *read_page_config(const struct lab_disk *d, const char *prefix, st
     for (size_t i = 0; i < COUNTOF(lists); i++)
         list_to_names(page, lists[i]);
     json_t *names = json_object_get(page, "disabledExtensions");
-    json_object_set_new(page, "reitosDisabledExtensions", disable_unsupported(d, names, problems));
+    json_t *unsupported = disable_unsupported(d, names, problems);
+    json_object_set_new(page, "reitosDisabledExtensions", unsupported);
     disable_by_exts(d, names);
     for (size_t i = 0; i < COUNTOF(disabled); i++)
         json_object_set_new(names, disabled[i], json_true());
     for (size_t i = 0; i < COUNTOF(lists); i++)
         names_to_list(page, lists[i]);
     json_t *federated = json_array();
-    for (size_t i = 0; i < d->n; i++)
-        json_array_append_new(federated, federated_entry(&d->exts[i]));
+    for (size_t i = 0; i < d->n; i++) {
+        json_t *entry = federated_entry(&d->exts[i]);
+        remove_plugins(entry, unsupported);
+        json_array_append_new(federated, entry);
+    }
     json_object_set_new(page, "federated_extensions", federated);
     return page;
 }

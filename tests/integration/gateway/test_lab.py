@@ -154,7 +154,7 @@ def test_extensions_that_need_jupyter_server_are_disabled(daemon_factory):
         folder = Path(d.jupyter_data, "labextensions", name)
         folder.mkdir(parents=True)
         (folder / "package.json").write_text(json.dumps(
-            {"name": name, "jupyterlab": {"_build": {"load": "a.js"}, **keys}}))
+            {"name": name, "jupyterlab": {"_build": {"load": "a.js", "extension": "./a"}, **keys}}))
     folder = Path(d.env["JUPYTER_CONFIG_DIR"], "labconfig")
     folder.mkdir(parents=True)
     (folder / "page_config.json").write_text('{"disabledExtensions": {"forced": false}}')
@@ -162,6 +162,8 @@ def test_extensions_that_need_jupyter_server_are_disabled(daemon_factory):
     assert c["reitosDisabledExtensions"] == [{"name": "needs", "server": "backend"},
                                              {"name": proxy, "server": "jupyter_server_proxy"}]
     assert {"needs", proxy, "forced", "plain", "replaced"} & set(c["disabledExtensions"]) == {"needs", proxy}
+    loaded = {entry["name"] for entry in c["federated_extensions"] if "extension" in entry}
+    assert {"needs", proxy, "forced", "plain"} & loaded == {"forced", "plain"}
 
 
 def test_disabled_by_configuration(daemon_factory):
