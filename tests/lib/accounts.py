@@ -1,7 +1,8 @@
 """Unix accounts for tests. Needs root.
 
-The uids are real, but their names exist only in a private mount namespace, so even a killed test leaves no account
-behind. The namespace also makes the build and its environments reachable without changing any folder's permissions.
+The uids are real, but their names exist only in a private mount namespace, so even a killed test leaves no
+account behind. The namespace also makes the build and its environments reachable without changing any folder's
+permissions.
 """
 
 import contextlib
@@ -22,12 +23,12 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="other uids need root"
 
 
 def unused_uid():
-    """A uid above those of ordinary accounts. Like the port that it is derived from, no concurrent test gets it."""
+    """A uid above those of ordinary accounts. Like the port it derives from, no concurrent test gets it."""
     return 28000 + free_port()
 
 
 def _mounts_exposing(paths, staging):
-    """(source, target) pairs that cover each closed parent of `paths` with a folder that holds only those paths."""
+    """(source, target) pairs that cover each closed parent of `paths` with a folder of only those paths."""
     covers = {}
     for path in paths:
         closed = next((p for p in reversed(path.parents) if not p.stat().st_mode & stat.S_IXOTH), None)
@@ -39,9 +40,9 @@ def _mounts_exposing(paths, staging):
 
 
 class Accounts:
-    """`folder` is a temporary folder that every account can enter; homes are `folder`/home/NAME, with mode 0700.
+    """`folder` is temporary, and every account can enter it; homes are `folder`/home/NAME, with mode 0700.
 
-    Prefix a command with `as_root` or `as_user(name)` to run it where the accounts exist; it starts in `folder`.
+    The prefixes `as_root` and `as_user(name)` run a command where the accounts exist, in `folder`.
     `groups` maps further group names to their members. With `password`, PAM accepts logins.
     """
 
@@ -49,7 +50,11 @@ class Accounts:
         self.folder = Path(tempfile.mkdtemp(prefix="reitos-users-", dir="/tmp"))
         self.folder.chmod(0o755)
         self.uids = {name: unused_uid() for name in names}
-        digest = subprocess.check_output(["openssl", "passwd", "-6", password], text=True).strip() if password else "x"
+        digest = (
+            subprocess.check_output(["openssl", "passwd", "-6", password], text=True).strip()
+            if password
+            else "x"
+        )
         entries = {"passwd": "", "group": ""}
         for name, uid in self.uids.items():
             self.home(name).mkdir(0o700, parents=True)
@@ -66,8 +71,19 @@ class Accounts:
         mounts += _mounts_exposing(sorted({p.resolve() for p in needed if p.exists()}), self.folder / "mounts")
         script = [shlex.join(["mount", "--rbind", str(source), str(target)]) for source, target in mounts]
         self._namespace = subprocess.Popen(
-            ["unshare", "--mount", "--propagation=private", "sh", "-ec", "\n".join([*script, "echo ready; exec cat"])],
-            cwd=self.folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            [
+                "unshare",
+                "--mount",
+                "--propagation=private",
+                "sh",
+                "-ec",
+                "\n".join([*script, "echo ready; exec cat"]),
+            ],
+            cwd=self.folder,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         assert self._namespace.stdout.readline() == "ready\n", "cannot set up a mount namespace"
         self.as_root = ["nsenter", f"--target={self._namespace.pid}", "--mount", "--wd"]
 
@@ -75,8 +91,16 @@ class Accounts:
         return self.folder / "home" / name
 
     def as_user(self, name):
-        return [*self.as_root, "setpriv", f"--reuid={name}", f"--regid={name}", "--init-groups",
-                "env", f"HOME={self.home(name)}", f"USER={name}"]
+        return [
+            *self.as_root,
+            "setpriv",
+            f"--reuid={name}",
+            f"--regid={name}",
+            "--init-groups",
+            "env",
+            f"HOME={self.home(name)}",
+            f"USER={name}",
+        ]
 
     def _kill_processes(self):
         """Kills whatever runs in the namespace, and returns whether there was anything."""

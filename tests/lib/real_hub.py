@@ -46,28 +46,49 @@ class Hub:
         self.folder, self.own = folder, folder / "hub"
         self.own.mkdir(0o700)
         self.token, self.url = secrets.token_hex(16), f"http://127.0.0.1:{free_port()}/"
-        (self.own / "config.py").write_text(config + CONFIG.format(
-            folder=self.own, url=self.url, token=self.token, hub_port=free_port(), proxy_port=free_port(),
-            server_ports=[free_port() for _ in range(12)]))
+        (self.own / "config.py").write_text(
+            config
+            + CONFIG.format(
+                folder=self.own,
+                url=self.url,
+                token=self.token,
+                hub_port=free_port(),
+                proxy_port=free_port(),
+                server_ports=[free_port() for _ in range(12)],
+            )
+        )
         # NODE_PATH lets a Node.js that is not Debian's find the proxy's modules.
-        env = {"PATH": os.environ["PATH"], "NODE_PATH": "/usr/share/nodejs", "LANG": "C.UTF-8", "HOME": str(self.own)}
+        env = {
+            "PATH": os.environ["PATH"],
+            "NODE_PATH": "/usr/share/nodejs",
+            "LANG": "C.UTF-8",
+            "HOME": str(self.own),
+        }
         with open(self.own / "log", "w") as log:
             self.process = subprocess.Popen(
                 [*under, REPO / "build/venv-hub/bin/python", "-m", "jupyterhub", "-f", self.own / "config.py"],
-                cwd=self.own, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                cwd=self.own,
+                env=env,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
 
     @property
     def log(self):
         return (self.own / "log").read_text()
 
     def wait_ready(self):
-        wait_until(lambda: self.process.poll() is not None or "JupyterHub is now running" in self.log, "the Hub", 180)
+        wait_until(
+            lambda: self.process.poll() is not None or "JupyterHub is now running" in self.log, "the Hub", 180
+        )
         assert self.process.poll() is None, self.log[-4000:]
         return self
 
     def api(self, method, path):
-        response = requests.request(method, f"{self.url}hub/api/{path}", timeout=120,
-                                    headers={"Authorization": f"token {self.token}"})
+        response = requests.request(
+            method, f"{self.url}hub/api/{path}", timeout=120, headers={"Authorization": f"token {self.token}"}
+        )
         assert response.ok, response.text + self.log[-4000:]
         return response
 

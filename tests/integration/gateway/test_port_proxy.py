@@ -18,8 +18,12 @@ from daemon import REPO, Daemon, free_port
 from jupyter_ws import Server
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-UPGRADE = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13",
-           "Sec-WebSocket-Key": "A" * 22 + "=="}
+UPGRADE = {
+    "Connection": "Upgrade",
+    "Upgrade": "websocket",
+    "Sec-WebSocket-Version": "13",
+    "Sec-WebSocket-Key": "A" * 22 + "==",
+}
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +43,9 @@ class Application:
     def send(self, method="GET", path="/", body=None, **headers):
         client = http.client.HTTPConnection("127.0.0.1", self.daemon.port, timeout=60)
         self.stack.callback(client.close)
-        client.request(method, self.prefix + path, body, {"Authorization": f"token {self.daemon.token}", **headers})
+        client.request(
+            method, self.prefix + path, body, {"Authorization": f"token {self.daemon.token}", **headers}
+        )
         return client
 
     def accept(self):
@@ -99,11 +105,17 @@ def test_tensorboard_in_chromium():
 
 def test_request_arrives_unchanged_but_without_credentials(app, daemon):
     body = random.Random(0).randbytes(3 << 20)
-    client = app.send("POST", f"/a%2Fb/c+d?x=%20&token={daemon.token}", iter([body]),
-                      Cookie="username-h=secret; own=1; _xsrf=secret; jupyterhub-session-id=secret")
+    client = app.send(
+        "POST",
+        f"/a%2Fb/c+d?x=%20&token={daemon.token}",
+        iter([body]),
+        Cookie="username-h=secret; own=1; _xsrf=secret; jupyterhub-session-id=secret",
+    )
     peer, head = app.accept()
     assert head.startswith("POST /a%2Fb/c+d?x=%20 HTTP/1.1\r\n")
-    assert {"cookie: own=1", f"content-length: {len(body)}", f"x-forwarded-prefix: {app.prefix}"} < {*head.splitlines()}
+    assert {"cookie: own=1", f"content-length: {len(body)}", f"x-forwarded-prefix: {app.prefix}"} < {
+        *head.splitlines()
+    }
     assert not any(word in head for word in (daemon.token, "secret", "chunked"))
     assert read_exactly(peer, len(body)) == body
     peer.sendall(b"HTTP/1.1 100 Continue\r\n\r\n" + OK)
@@ -165,9 +177,16 @@ def test_websocket_of_a_real_server(daemon, daemon_factory):
         assert connection.recv_frame().data == b"hello"
 
 
-@pytest.mark.parametrize(("given", "expected"), [
-    ("/next", "{prefix}/next"), ("http://{host}/next", "{prefix}/next"), ("{prefix}/next", "{prefix}/next"),
-    ("next", "next"), ("//example.org/", "//example.org/")])
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ("/next", "{prefix}/next"),
+        ("http://{host}/next", "{prefix}/next"),
+        ("{prefix}/next", "{prefix}/next"),
+        ("next", "next"),
+        ("//example.org/", "//example.org/"),
+    ],
+)
 def test_redirects_stay_below_the_prefix(app, daemon, given, expected):
     names = {"prefix": app.prefix, "host": daemon.listen}
     response = app.exchange(f"HTTP/1.1 302 Found\r\nLocation: {given.format(**names)}\r\n\r\n".encode())
@@ -178,8 +197,11 @@ def test_final_slash_is_added(app):
     assert app.send(path="?a=1").getresponse().headers["Location"] == app.prefix + "/?a=1"
 
 
-@pytest.mark.parametrize("response", [b"", b"SSH-2.0\r\n\r\n", b"HTTP/1.1 101 Unasked\r\n\r\n", b"x" * 65537],
-                         ids=["empty", "other protocol", "upgrade", "oversized"])
+@pytest.mark.parametrize(
+    "response",
+    [b"", b"SSH-2.0\r\n\r\n", b"HTTP/1.1 101 Unasked\r\n\r\n", b"x" * 65537],
+    ids=["empty", "other protocol", "upgrade", "oversized"],
+)
 def test_invalid_response(app, response):
     assert app.exchange(response).status == 502
 
@@ -217,9 +239,14 @@ def test_other_listening_addresses(app, daemon, host):
 @needs_root
 def test_listener_of_another_user_is_refused(daemon):
     port = free_port()
-    code = f"import socket, sys; s = socket.create_server(('127.0.0.1', {port})); print(flush=True); sys.stdin.read()"
-    with subprocess.Popen(["/usr/bin/python3", "-Ic", code], user=unused_uid(), cwd=os.sep,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+    code = f"import os, socket; s = socket.create_server(('127.0.0.1', {port})); print(); os.read(0, 1)"
+    with subprocess.Popen(
+        ["/usr/bin/python3", "-Iuc", code],
+        user=unused_uid(),
+        cwd=os.sep,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as other:
         assert other.stdout.readline()
         response = get(daemon, f"proxy/{port}/")
     assert response.status_code == 403 and "belongs to another user" in response.text

@@ -1,4 +1,4 @@
-"""docs/multi-user.md: three Unix users, PAM, JupyterHub 5, a broker, and PyTorch on one GPU of the CUDA doubles."""
+"""docs/multi-user.md: three Unix users, PAM, JupyterHub 5, a broker, and PyTorch on the CUDA doubles."""
 
 import contextlib
 import itertools
@@ -40,8 +40,15 @@ class User:
         return result
 
     def shell(self, *command):
-        return subprocess.run([*self.prefix, *command], env={"PATH": f"{BUILD}:/usr/bin:/bin"}, capture_output=True,
-                              text=True, errors="replace", timeout=60, check=False)
+        return subprocess.run(
+            [*self.prefix, *command],
+            env={"PATH": f"{BUILD}:/usr/bin:/bin"},
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=60,
+            check=False,
+        )
 
 
 class Host:
@@ -53,7 +60,9 @@ class Host:
         self.cuda = CudaDouble(accounts.folder, memory_mib=128)
         (self.cuda.folder / "state").chmod(0o666)  # like /dev/nvidia0
         policy = accounts.folder / "reitos.ini"
-        policy.write_text(re.search(r"```ini\n(.*?)```", (REPO / "docs/multi-user.md").read_text(), re.DOTALL)[1])
+        policy.write_text(
+            re.search(r"```ini\n(.*?)```", (REPO / "docs/multi-user.md").read_text(), re.DOTALL)[1]
+        )
         env = {name: value for name, value in self.cuda.env.items() if value} | {"REITOS_DEVICE_SECONDS": "600"}
         self.broker = own(Broker(env=env, under=accounts.as_root, config=policy)).start()
         env |= {"REITOS_BROKER": self.broker.socket, "REITOS_SPARES": "0", "REITOS_PRELOAD": "torch"}
@@ -83,8 +92,11 @@ def test_waiting_users_see_the_holder_but_no_notebook_names(host):
     seen = {}
     for user in host.users:
         reitos = ("--broker", host.broker.socket, "-o", "json")
-        views = [user.shell("reitos", "devices", *reitos), user.shell("reitos", "usage", "--by", "notebook", *reitos),
-                 user.shell("ps", "eww", "-U", ",".join(NAMES))]
+        views = [
+            user.shell("reitos", "devices", *reitos),
+            user.shell("reitos", "usage", "--by", "notebook", *reitos),
+            user.shell("ps", "eww", "-U", ",".join(NAMES)),
+        ]
         assert [view.stderr for view in views if view.returncode] == []
         assert holder.name in views[0].stdout
         seen[user] = "".join(view.stdout for view in views)
@@ -96,7 +108,12 @@ def test_waiting_users_see_the_holder_but_no_notebook_names(host):
         assert result.status == "ok"
         assert set(re.findall(r"secret-of-(\w+)", seen[user] + json.dumps(result.messages))) == {user.name}
     assert host.cuda.peak_processes() == 1
-    assert subprocess.run(["grep", "-rs", "secret-of", host.broker.folder], capture_output=True, check=False).stdout == b""
+    assert (
+        subprocess.run(
+            ["grep", "-rs", "secret-of", host.broker.folder], capture_output=True, check=False
+        ).stdout
+        == b""
+    )
 
 
 def test_files_state_and_servers_are_private(host):
@@ -108,8 +125,11 @@ def test_files_state_and_servers_are_private(host):
         assert user.browser.get(contents).status_code == (200 if allowed else 403)
         assert (user.shell("cat", owner.home / owner.notebook).returncode == 0) == allowed
         owner.home.chmod(0o755)  # saved state must not depend on the home folder's mode
-        for command in (("ls", owner.data / "store"), ("cat", owner.data / "run/reitosd.json"),
-                        ("reitos", "--data", owner.data, "log", owner.home / owner.notebook)):
+        for command in (
+            ("ls", owner.data / "store"),
+            ("cat", owner.data / "run/reitosd.json"),
+            ("reitos", "--data", owner.data, "log", owner.home / owner.notebook),
+        ):
             result = user.shell(*command)
             assert (result.returncode == 0) == allowed, result
         owner.home.chmod(0o700)
@@ -117,8 +137,10 @@ def test_files_state_and_servers_are_private(host):
 
 def test_tensorboard_is_proxied_only_for_its_owner(host):
     owner, other, _ = host.users
-    result = owner.run("import tempfile; tempfile.tempdir = os.environ['TMPDIR'] = os.getcwd()\n"
-                       "%load_ext tensorboard\n%tensorboard --logdir runs --port 0")
+    result = owner.run(
+        "import tempfile; tempfile.tempdir = os.environ['TMPDIR'] = os.getcwd()\n"
+        "%load_ext tensorboard\n%tensorboard --logdir runs --port 0"
+    )
     path = re.search(r"/user/ada/(proxy/\d+/)", json.dumps(result.messages))[1] + "data/environment"
     owner.browser.get(owner.server.url + "tree")
     response = owner.browser.get(owner.server.url + path, headers={"Sec-Fetch-Mode": "cors"})
@@ -128,8 +150,10 @@ def test_tensorboard_is_proxied_only_for_its_owner(host):
     for user in (owner, other):
         user.run(STEP)
         assert host.gpu_owners() == [user.uid]
-    owner.run("from tensorboard import manager\n"
-              "for pid in [info.pid for info in manager.get_all()]: os.kill(pid, 15); os.waitpid(pid, 0)")
+    owner.run(
+        "from tensorboard import manager\n"
+        "for pid in [info.pid for info in manager.get_all()]: os.kill(pid, 15); os.waitpid(pid, 0)"
+    )
 
 
 @pytest.mark.parametrize("checkpoint", [None, "refuse"], ids=["driver checkpoint", "saved state"])

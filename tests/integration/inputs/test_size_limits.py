@@ -125,7 +125,8 @@ def test_request_body_is_refused_before_it_is_sent(daemon, limit):
     kind = "x-www-form-urlencoded" if limit == "HTML form" else "json"
     for size, status in ((TOO_LARGE[limit] - 1, b"100"), (TOO_LARGE[limit], b"413")):
         with socket.create_connection(("127.0.0.1", daemon.port), timeout=60) as client:
-            client.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: token {daemon.token}\r\n"
+            client.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n"
+                           f"Authorization: token {daemon.token}\r\n"
                            f"Content-Type: application/{kind}\r\nContent-Length: {size}\r\n"
                            "Expect: 100-continue\r\n\r\n".encode())
             assert client.recv(4096).split()[1] == status
