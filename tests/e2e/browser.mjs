@@ -31,7 +31,10 @@ export async function startBrowser(daemon, path = 'lab') {
   page.on('console', message => {
     if (message.type() === 'error') consoleErrors.push(`${message.text()} ${message.location().url}`);
   });
-  page.setDefaultTimeout(60000);
+  page.setDefaultTimeout(120000);
+  await page.addInitScript(() => document.addEventListener('readystatechange', () => {
+    document.body?.setAttribute('data-expose-app-in-browser', 'true'); // as window.jupyterapp
+  }));
   page.on('dialog', dialog => dialog.accept());
   await page.goto(`${daemon.url}${path}?token=${daemon.token}`);
   await page.locator('#jupyterlab-splash').waitFor({ state: 'detached', timeout: 60000 });

@@ -6,7 +6,7 @@ import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, startBrowser, takePicture } from './browser.mjs';
 import { Daemon } from './daemon.mjs';
-import { assertAccessible, Lab, press } from './interface.mjs';
+import { assertAccessible, dockPalette, Lab, press } from './interface.mjs';
 import { blockUntil, startKernel } from './kernel.mjs';
 
 const MARKUP = '<img src=x>';
@@ -20,6 +20,7 @@ const touch = name => writeFileSync(join(daemon.root, name), '');
 before(async () => {
   writeFileSync(join(daemon.root, 'work.ipynb'), notebook(`x = 1  # ${MARKUP}`, 'y = x + 1; print("y is", y)', ''));
   await daemon.start('--simulated-devices', '1', '--preload', '');
+  await dockPalette(daemon);
   browser = await startBrowser(daemon, 'lab/tree/work.ipynb');
   page = browser.page;
   lab = new Lab(page);
@@ -112,11 +113,12 @@ test('a recovery is announced, and its button recomputes what is missing', async
 });
 
 test('the status item shows a save in progress, and why nothing is saved', async () => {
-  await lab.run(2, `class Slow:
+  writeFileSync(join(daemon.root, 'slow.py'), `import os, time
+class Slow:
   def __reduce__(self):
     while not os.path.exists('reduced'): time.sleep(0.02)
-    return Slow, ()
-slow = Slow()`);
+    return Slow, ()`);
+  await lab.run(2, 'import slow; s = slow.Slow()');
   await lab.indicator('Saving…').waitFor();
   touch('reduced');
   await lab.run(2, '%reitos off');

@@ -6,6 +6,7 @@ import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, openNotebook, runAll, startBrowser, takePicture } from './browser.mjs';
 import { Daemon, until } from './daemon.mjs';
+import { Lab } from './interface.mjs';
 
 const daemon = new Daemon();
 let browser;
@@ -46,6 +47,14 @@ test('a kernel sleeps under an open page and comes back with the next cell', asy
   await output('run 2');
   await output('Idle for');
   assert.deepEqual(browser.errors, []);
+});
+
+test('the status item and the history panel do not wake the kernel', async () => {
+  const lab = new Lab(page);
+  await lab.indicator('asleep').click();
+  await lab.version(/globals.*v1/).click();
+  await lab.details.getByRole('row', { name: /^n int added/ }).waitFor();
+  assert.equal((await kernel()).state, 'asleep');
 });
 
 test('a page that is reloaded while the kernel sleeps finds it', async () => {

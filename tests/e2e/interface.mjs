@@ -18,6 +18,11 @@ export const press = (scope, name) => scope.getByRole('button', { name, exact: t
 /** A table row of the dashboard. */
 export const findRow = (page, card, hasText) => page.locator(`section[aria-label="${card}"] tbody tr`, { hasText });
 
+/** Moves the palette to the side bar. The modal one closes whenever JupyterLab moves the focus. */
+export const dockPalette = server =>
+  server.api('PUT', 'lab/api/settings/@jupyterlab/apputils-extension:palette', { raw: '{"modal": false}' });
+
+/** Uses no keystrokes, because JupyterLab moves the focus asynchronously. */
 export class Lab {
   constructor(page) {
     this.page = page;
@@ -48,21 +53,29 @@ export class Lab {
   /** Starts a cell, after replacing its source if one is given. */
   async run(index, source) {
     await this.edit(index, source);
-    await this.page.keyboard.press('Control+Enter');
+    await this.execute('notebook:run-cell');
   }
 
-  async edit(index, source) {
-    const editor = this.cell(index).locator('.cm-content');
-    await editor.click({ position: { x: 4, y: 8 } });
-    if (source === undefined) return;
-    await this.page.keyboard.press('Control+a');
-    await this.page.keyboard.insertText(source);
-    await editor.filter({ hasText: source.split('\n').at(-1) }).waitFor();
+  edit(index, source) {
+    return this.page.evaluate(([index, source]) => {
+      const { content } = window.jupyterapp.shell.currentWidget;
+      content.activeCellIndex = index;
+      if (source) content.activeCell.model.sharedModel.setSource(source);
+    }, [index, source]);
   }
 
+  /** Starts one of JupyterLab's own commands. */
+  execute(id, args = {}) {
+    return this.page.evaluate(([id, args]) => void window.jupyterapp.commands.execute(id, args), [id, args]);
+  }
+
+  /** Chooses a command in the palette, which dockPalette() must have docked. */
   async command(label) {
-    await this.page.keyboard.press('Control+Shift+C');
-    await this.page.locator('.lm-CommandPalette-input').fill(label);
+    await this.execute('apputils:activate-command-palette');
+    await this.page.locator('.lm-CommandPalette-input:visible').evaluate((input, text) => {
+      input.value = text;
+      input.dispatchEvent(new Event('input', { bubbles: true }));
+    }, label);
     await this.page.locator('.lm-CommandPalette-item:not(.lm-mod-disabled):has(mark)', { hasText: label }).click();
   }
 

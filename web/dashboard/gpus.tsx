@@ -68,8 +68,10 @@ export function Gpus({ hosts, now, nameHolder }: Props & { now: number }): JSX.E
 }
 
 export function Queue({ hosts, nameHolder }: Props): JSX.Element {
-  const waiting = hosts.flatMap(({ node, loans = [] }) => loans.filter(isWaiting).map(lease => ({ ...lease, node })))
-    .sort((a, b) => a.before - b.before);
+  const waiting = hosts.flatMap(({ node, loans = [] }) => {
+    const holders = loans.filter(holdsGpu).map(nameHolder).join(', ');
+    return loans.filter(isWaiting).map(lease => ({ ...lease, node, holders: lease.need.includes('gpu') && holders }));
+  }).sort((a, b) => a.before - b.before);
   if (!waiting.length) return <Card title="Queue"><p className="note">No cell is waiting.</p></Card>;
   return (
     <Card title="Queue" tools={<small>{waiting.length} waiting</small>}>
@@ -80,7 +82,7 @@ export function Queue({ hosts, nameHolder }: Props): JSX.Element {
             <td className="wrap">{nameHolder(lease)}</td>
             <td><code>{lease.need}</code></td>
             <td>{formatDuration(lease.seconds)}</td>
-            <td className="wrap">{lease.why}</td>
+            <td className="wrap">{lease.why}{lease.holders && <div className="note">GPUs are held by {lease.holders}.</div>}</td>
           </tr>
         ))}
       </Table>

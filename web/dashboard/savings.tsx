@@ -29,7 +29,7 @@ function Figures({ usage }: { usage: Usage }): JSX.Element {
           detail={grams === null ? 'set --carbon, for example to DEU' : `${formatKilo(grams, 'g')} emitted`} />
       </dl>
       <p className="note">
-        {usage.simulated && <b>Includes SIMULATED GPUs. </b>}
+        {usage.simulated && <b>Includes SIMULATED GPUs, which use no energy. </b>}
         A reservation keeps a kernel's GPUs from its first lease to its last. Estimates assume{' '}
         {format(usage.idle_gpu_watts)} W for each idle GPU that sharing makes unnecessary.
       </p>

@@ -29,8 +29,9 @@ static void finish_call(struct status_call *call)
 static void on_devices(void *arg, const struct err *e, json_t *devices)
 {
     struct status_call *call = arg;
-    if (e) {
-        json_object_set_new(call->reply, "devices_error", json_string(e->msg));
+    if (e || json_get_bool(devices, "unavailable", 0)) {
+        json_object_set_new(call->reply, "devices_error",
+                            json_string(e ? e->msg : json_get_str(devices, "fault", "")));
         finish_call(call);
         return;
     }
@@ -58,19 +59,36 @@ static void read_report(void *arg)
         call->report = NULL;
 }
 
+static void query_devices(struct status_call *call)
+{
+    if (call->gw->shim && call->gw->kernels) /* shutdown frees the kernels, then the shim */
+        shimc_call(call->gw->shim, json_pack("{s:s}", "op", "devices"), DASHBOARD_SHIM_TIMEOUT_MS,
+                   on_devices, call);
+    else
+        finish_call(call);
+}
+
+static void on_lineage(void *arg, const struct err *e, const json_t *record)
+{
+    struct status_call *call = arg;
+    (void)record;
+    if (e && e->code == ERR_NOT_FOUND)
+        json_object_set_new(call->reply, "empty_history", json_true());
+    query_devices(call);
+}
+
 /* The channel is examined after the file, in the order in which a save passes through them. */
 static void on_report(void *arg)
 {
     struct status_call *call = arg;
-    struct gw *gw = call->gw;
+    json_t *versions = statechan_status(call->gw->statechan, call->kernel_id);
     json_object_update_new(call->reply,
-                           json_pack("{s:O?,s:o?}", "report", call->report, "versions",
-                                     statechan_status(gw->statechan, call->kernel_id)));
-    if (gw->shim)
-        shimc_call(gw->shim, json_pack("{s:s}", "op", "devices"), DASHBOARD_SHIM_TIMEOUT_MS,
-                   on_devices, call);
+                           json_pack("{s:O?,s:o?}", "report", call->report, "versions", versions));
+    if (versions &&
+        !json_get_int(versions, "version", 0)) /* an earlier kernel may have saved some */
+        lineage_get(call->gw->lineages, json_get_str(versions, "lineage", ""), on_lineage, call);
     else
-        finish_call(call);
+        query_devices(call);
 }
 
 void dashboard_get_kernel_status(struct gw *gw, struct http_req *r, const char *const *p)

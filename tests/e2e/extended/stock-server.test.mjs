@@ -6,7 +6,7 @@ import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, startBrowser, takePicture } from '../browser.mjs';
 import { until } from '../daemon.mjs';
-import { findRow, Lab, press } from '../interface.mjs';
+import { dockPalette, findRow, Lab, press } from '../interface.mjs';
 import { startFixture } from './python-fixture.mjs';
 
 let fixture;
@@ -18,6 +18,7 @@ before(async () => {
   fixture = await startFixture('tests/e2e/extended/stock_lab.py');
   [server] = fixture.servers;
   writeFileSync(join(server.root, 'stock.ipynb'), notebook('x = 1', 'print("x is", x)', '').replace('python3', 'reitos-python3'));
+  await dockPalette(server);
   browser = await startBrowser(server, 'lab/tree/stock.ipynb');
   lab = new Lab(browser.page);
   await lab.indicator('Nothing to save').waitFor();
@@ -37,7 +38,9 @@ test('stock server: status, tag, stale cells and checkout', async () => {
   await lab.indicator('Saved v2').waitFor();
   await lab.command('Tag Current Version');
   await lab.dialog.getByRole('textbox').fill('first');
+  const tagged = lab.page.waitForResponse(/versions/);
   await press(lab.dialog, 'Tag');
+  await tagged;
   await lab.edit(0, 'x = 2');
   await lab.command('Run Stale Cells');
   await lab.output(1, 'x is 2').waitFor();
@@ -55,6 +58,7 @@ test('stock server: recovery and recompute', async () => {
   await lab.toast('Not restored: g').waitFor();
   await lab.command('Recompute Missing Variables');
   await press(lab.dialog, 'Run Cells');
+  await lab.version('%reitos recompute g').waitFor();
   await lab.run(2, 'print("next", next(g))');
   await lab.output(2, 'next 1').waitFor();
   await lab.command('Show Save Status');

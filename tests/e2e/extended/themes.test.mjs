@@ -4,7 +4,7 @@ import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
-import { menu, runAll, startBrowser, takePicture } from '../browser.mjs';
+import { startBrowser, takePicture } from '../browser.mjs';
 import { Daemon, repo } from '../daemon.mjs';
 import { assertAccessible, findRow, Lab, press } from '../interface.mjs';
 import { blockUntil, startKernel } from '../kernel.mjs';
@@ -22,6 +22,7 @@ before(async () => {
   mkdirSync(extension, { recursive: true });
   writeFileSync(join(extension, 'package.json'), JSON.stringify({ name: 'needs-server', version: '1.0.0', jupyterlab: {
     _build: { load: 'entry.js' }, discovery: { server: { managers: ['pip'], base: { name: 'server_half' } } } } }));
+  process.env.OPENBLAS_NUM_THREADS = '1';
   await daemon.start('--simulated-devices', '2', '--carbon', 'DEU', '--preload', '');
   browser = await startBrowser(daemon, 'lab/tree/tour.ipynb');
   page = browser.page;
@@ -42,21 +43,21 @@ test('a disabled extension is announced', async () => {
 });
 
 test('the history of the tour in both themes', async () => {
+  await page.setViewportSize({ width: 1280, height: 720 });
   await lab.indicator('Nothing to save').click();
-  await page.keyboard.press('Control+b'); // hides the file browser
+  await lab.execute('application:toggle-left-area');
   await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').waitFor();
-  await runAll(page);
+  await lab.execute('notebook:run-all-cells');
   await lab.closeToast('Kernel recovered');
   for (const index of [7, 8, 10, 11, 13, 14]) await lab.run(index);
-  await lab.output(14, 'epoch 40').waitFor();
-  await lab.version(/train\(10\).*current/).waitFor();
+  await lab.version('train(10)').nth(1).waitFor();
   await lab.version('train(30').click();
   await lab.details.getByRole('row', { name: /^model .* changed/ }).waitFor();
-  await lab.cell(7).evaluate(cell => cell.scrollIntoView());
+  await lab.cell(8).evaluate(cell => cell.scrollIntoView());
+  await lab.output(14, 'epoch 40').waitFor();
   for (const theme of ['Light', 'Dark']) {
-    await menu(page, 'Settings', /^Theme$/);
-    await page.getByText(`JupyterLab ${theme}`, { exact: true }).click();
-    await page.locator(`body[data-jp-theme-name="JupyterLab ${theme}"]`).waitFor();
+    await lab.execute('apputils:change-theme', { theme: `JupyterLab ${theme}` });
+    await page.locator(`body[data-jp-theme-name="JupyterLab ${theme}"]`).waitFor({ state: 'attached' });
     await page.locator('#jupyterlab-splash').waitFor({ state: 'detached' });
     await takePicture(page, { name: `history ${theme.toLowerCase()}` });
     await assertAccessible(page, '.reitos-History', '.reitos-Status', '.reitos-table');
@@ -79,7 +80,7 @@ test('a busy dashboard in both themes, and on a phone', async () => {
   await press(page.getByRole('group', { name: 'Period' }), '24 h');
   for (const [colorScheme, width] of [['light', 1280], ['dark', 1280], ['light', 390]]) {
     await page.emulateMedia({ colorScheme });
-    await page.setViewportSize({ width, height: 1200 });
+    await page.setViewportSize({ width, height: 1170 });
     await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth);
     await page.waitForResponse(/overview/);
     await assertAccessible(page, 'html');

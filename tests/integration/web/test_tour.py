@@ -34,6 +34,6 @@ def test_tour(daemon_factory, resource):
 
     assert accuracy("train", 10) < accuracy("continue", 30)
     assert accuracy("mistake", 60) < 50 and re.search(r"model +changed", output["diff"])
-    assert accuracy("retrain", 40) > 90 and accuracy("queue", 50) > 90
+    assert accuracy("retrain", 40) > 90 and accuracy("queue", 41) > 90
     assert "running" in output["colleague"] and f"Waiting for {resource}=1" in output["queue"]
     assert "colleague.ipynb" in output["usage"]

@@ -30,6 +30,7 @@ export interface KernelStatus {
   } | null;
   /** From the daemon; null unless a process is connected to it. */
   versions: { version: number; pending: number; failed: string | null } | null;
+  empty_history?: boolean;
   leases?: Lease[];
   gpus?: number;
   cores?: number;

@@ -32,6 +32,8 @@ function Note({ children }: { children: React.ReactNode }): JSX.Element {
   return <p className="reitos-Note">{children}</p>;
 }
 
+const NO_VERSIONS = <Note>No versions yet. Each cell that you run saves one.</Note>;
+
 /** Why a version cannot be compared or checked out, or empty. */
 function explainMissingState(version: Version): string {
   if (version.damaged) return `This version is damaged: ${version.damaged}`;
@@ -131,9 +133,7 @@ function History({ kernel, monitor }: KernelProps): JSX.Element {
   const [chosen, setChosen] = useState<number>();
   const revision = `${monitor.revision} ${monitor.status?.versions?.version} ${monitor.error}`;
   const { value: log, error } = useQuery<Log>(kernel.id, `limit=${limit}`, revision);
-  if (log?.count === 0 || (error instanceof HttpError && error.status === 404)) {
-    return <Note>No versions yet. Each cell that you run saves one.</Note>;
-  }
+  if (log?.count === 0 || (error instanceof HttpError && error.status === 404)) return NO_VERSIONS;
   if (!log) return <Note>{error ? `Cannot read the history: ${errorMessage(error)}` : 'Loading…'}</Note>;
   const rows = layOutGraph(log.versions);
   const lanes = Math.max(...rows.map(row => row.lane)) + 1;
@@ -175,15 +175,19 @@ export class HistoryPanel extends ReactWidget {
   }
 
   render(): JSX.Element {
-    const { kernel, panel, status } = this.monitor;
     if (!this.isVisible) return <></>; // a hidden panel sends no queries
     return (
       <>
-        <h2>History <span>{panel?.title.label}</span></h2>
-        {kernel && status
-          ? <History key={kernel.id} kernel={kernel} monitor={this.monitor} />
-          : <Note>Open a notebook with a REITOS kernel to see its versions.</Note>}
+        <h2>History <span>{this.monitor.panel?.title.label}</span></h2>
+        {this.renderContent()}
       </>
     );
+  }
+
+  private renderContent(): JSX.Element {
+    const { kernel, status } = this.monitor;
+    if (!kernel || !status) return <Note>Open a notebook with a REITOS kernel to see its versions.</Note>;
+    if (status.keeps_state === null && status.state === 'starting') return <Note>The kernel is starting…</Note>;
+    return status.empty_history ? NO_VERSIONS : <History key={kernel.id} kernel={kernel} monitor={this.monitor} />;
   }
 }

@@ -48,7 +48,9 @@ export class StaleCells {
         const next = await this.findNextCell();
         if (!next) {
           const ran = count ? `Ran ${plural(count, 'cell')}. ` : '';
-          Notification.success(`${ran}No cell is stale.`, { autoClose: NOTICE_MS });
+          const marked = this.cells.filter(({ node }) => node.dataset.reitosStale).length;
+          const outcome = marked ? `Running cannot update ${plural(marked, 'marked cell')}.` : 'No cell is stale.';
+          Notification.emit(ran + outcome, marked ? 'warning' : 'success', { autoClose: NOTICE_MS });
           return;
         }
         if (!(await NotebookActions.runCells(this.panel.content, [next], this.panel.sessionContext))) return;
