@@ -32,8 +32,10 @@ export async function startBrowser(daemon, path = 'lab') {
     if (message.type() === 'error') consoleErrors.push(`${message.text()} ${message.location().url}`);
   });
   page.setDefaultTimeout(120000);
+  // Makes JupyterLab available as window.jupyterapp.
   await page.addInitScript(() => document.addEventListener('readystatechange', () => {
-    document.body?.setAttribute('data-expose-app-in-browser', 'true'); // as window.jupyterapp
+    const config = document.getElementById('jupyter-config-data');
+    if (config) config.textContent = JSON.stringify({ ...JSON.parse(config.textContent), exposeAppInBrowser: true });
   }));
   page.on('dialog', dialog => dialog.accept());
   await page.goto(`${daemon.url}${path}?token=${daemon.token}`);

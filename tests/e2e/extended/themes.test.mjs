@@ -22,6 +22,7 @@ before(async () => {
   mkdirSync(extension, { recursive: true });
   writeFileSync(join(extension, 'package.json'), JSON.stringify({ name: 'needs-server', version: '1.0.0', jupyterlab: {
     _build: { load: 'entry.js' }, discovery: { server: { managers: ['pip'], base: { name: 'server_half' } } } } }));
+  writeFileSync(join(extension, 'entry.js'), "(window._JUPYTERLAB ??= {})['needs-server'] = { init() {} };");
   process.env.OPENBLAS_NUM_THREADS = '1';
   await daemon.start('--simulated-devices', '2', '--carbon', 'DEU', '--preload', '');
   browser = await startBrowser(daemon, 'lab/tree/tour.ipynb');
