@@ -7,7 +7,8 @@ import threading
 import time
 from pathlib import Path
 
-from reitos.resource_reports import find_program, query
+from reitos.programs import find_program
+from reitos.resource_reports import query
 from reitos.state import kernel
 
 TIME_LIMIT_S = 120
@@ -23,7 +24,8 @@ flag.touch()
 deadline = time.monotonic() + {TIME_LIMIT_S}
 while flag.exists() and time.monotonic() < deadline:
     time.sleep(0.1)"""
-    cell = {"cell_type": "code", "source": source, "metadata": {}, "outputs": [], "execution_count": None}
+    cell: dict[str, object] = {"cell_type": "code", "source": source, "metadata": {}, "outputs": [],
+                               "execution_count": None}
     path = folder / "colleague.ipynb"
     path.write_text(json.dumps({"cells": [cell], "metadata": {}, "nbformat": 4, "nbformat_minor": 4}))
     return path
@@ -33,7 +35,8 @@ def _work(data: str, request: str, seconds: float, granted: threading.Event) -> 
     with tempfile.TemporaryDirectory() as folder:
         flag, notebook = Path(folder, "working"), _write_notebook(Path(folder), request)
         deadline = time.monotonic() + TIME_LIMIT_S
-        with subprocess.Popen([find_program(), "run", "--data", data, notebook], stderr=subprocess.DEVNULL) as run:
+        command = [find_program("reitos"), "run", "--data", data, str(notebook)]
+        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as run:
             while run.poll() is None and time.monotonic() < deadline:
                 time.sleep(POLL_S)
                 if flag.exists():

@@ -261,6 +261,8 @@ class Commands:
         yes, names = options(words, "--yes", False)
         if not names:
             raise UsageError("%reitos recompute NAME...; %reitos status lists what is missing")
+        while self.keeper.notices:  # in a later cell, they would report the variables as still missing
+            self.keeper.show(*self.keeper.notices.pop(0))
         try:
             plan = recompute.plan(names, self.ask)
             if yes:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from collections.abc import Sequence
 from typing import Any
 
 from IPython.core.error import UsageError
 
+from reitos.programs import find_program
 from reitos.tables import table
 
 TIMEOUT_S = 30
@@ -20,21 +20,12 @@ USAGE_COLUMNS = {"CELLS": ("cells", "d"), "WAITED(S)": ("waited_seconds", ".0f")
                  "CO2E(G)": ("co2e_grams", ".2f"), "COST": ("cost", ".2f")}
 
 
-def find_program() -> str:
-    """Returns the `reitos` program beside the shim, which is the kernel's parent, or on PATH."""
-    shim_folder = os.path.dirname(os.path.realpath(f"/proc/{os.getppid()}/exe"))
-    program = shutil.which("reitos", path=shim_folder) or shutil.which("reitos")
-    if program is None:
-        raise UsageError("cannot find the reitos program; add its folder to PATH")
-    return program
-
-
 def query(data: str, *words: str) -> Any:
     """Runs a command on the data folder `data` and returns its JSON output."""
     if not data:
         raise UsageError(f"this kernel does not know its data folder; run `reitos {words[0]}` in a terminal")
     try:
-        done = subprocess.run([find_program(), *words, "--data", data, "-o", "json"], check=False,
+        done = subprocess.run([find_program("reitos"), *words, "--data", data, "-o", "json"], check=False,
                               stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_S)
         if done.returncode:
             raise UsageError(done.stderr.decode(errors="replace").strip())
@@ -69,7 +60,7 @@ def show_devices(data: str) -> None:
                 _describe_device(device, leases)) for device in report["devices"]],
               ("DEVICE", "NAME", "USED(MiB)", "TOTAL(MiB)", "STATE"), ("USED(MiB)", "TOTAL(MiB)"))
     else:
-        print(f"No GPUs: {report['fault']}" if report.get("fault") else "No GPUs.")
+        print(f"No GPUs are shared: {report.get('fault') or 'none was found, or --lend-gpus is off'}.")
     if not leases:
         print("No cell holds or awaits resources.")
         return

@@ -66,7 +66,7 @@ def main():
     print(f"Dashboard with {args.kernels} kernels and {LEASES} leases, from navigation with an empty cache:")
     print(f"  painted: {format_distribution([t['painted'] for t in times], 'ms', 0)}")
     print(f"  filter applied: {format_distribution([t['filtered'] for t in times], 'ms', 0)}")
-    print(f"  within the target of {TARGET_MS} ms: {sum(t['filtered'] <= TARGET_MS for t in times)} of {len(times)}")
+    print(f"  within {TARGET_MS} ms: {sum(t['filtered'] <= TARGET_MS for t in times)} of {len(times)}")
     print(format_machine(host, " ".join(["scripts/bench.sh dashboard", *sys.argv[1:]])))
 
 

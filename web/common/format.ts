@@ -1,5 +1,8 @@
 /** Text formatting for the extension and the dashboard. */
 
+const TIME = new Intl.DateTimeFormat([], { timeStyle: 'short' });
+const DATE_AND_TIME = new Intl.DateTimeFormat([], { dateStyle: 'medium', timeStyle: 'short' });
+
 export function plural(count: number, noun: string): string {
   return `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
 }
@@ -20,7 +23,7 @@ export function formatDuration(seconds: number): string {
 export function formatTime(iso: string): string {
   const time = new Date(iso);
   const today = time.toDateString() === new Date().toDateString();
-  return time.toLocaleString([], { dateStyle: today ? undefined : 'medium', timeStyle: 'short' });
+  return Number.isNaN(time.getTime()) ? '' : (today ? TIME : DATE_AND_TIME).format(time);
 }
 
 export function errorMessage(error: unknown): string {

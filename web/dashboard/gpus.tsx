@@ -44,7 +44,10 @@ export function Gpus({ hosts, now, nameHolder }: Props & { now: number }): JSX.E
     return (
       <Card title="GPUs">
         {problems}
-        <p className="note">No GPUs found. To try sharing without one, start with <code>REITOS_SIMULATED_DEVICES=1</code>.</p>
+        <p className="note">
+          No GPUs are shared. Start REITOS with <code>REITOS_LEND_GPUS=on</code>, or with{' '}
+          <code>REITOS_SIMULATED_DEVICES=1</code> to try it without a GPU.
+        </p>
       </Card>
     );
   }

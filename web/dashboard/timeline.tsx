@@ -39,13 +39,14 @@ function createOptions(seconds: number): Chart<'bar', Span[]>['options'] {
     maintainAspectRatio: false,
     scales: {
       x: {
+        type: 'linear',
         min: -seconds,
         max: 0,
         border: { display: false },
         grid: { color: style.getPropertyValue('--line') },
         ticks: { color, count: 7, maxRotation: 0, align: 'inner', callback: formatAge }
       },
-      y: { border: { display: false }, grid: { display: false }, ticks: { color, autoSkip: false } }
+      y: { type: 'category', offset: true, border: { display: false }, grid: { display: false }, ticks: { color, autoSkip: false } }
     },
     plugins: { tooltip: { callbacks: { label: item => describe(item.raw as Span) } } }
   };
@@ -56,11 +57,12 @@ export function Timeline({ rows, spans, seconds }: { rows: string[]; spans: Span
   const chart = useRef<Chart<'bar', Span[]>>();
   useEffect(() => () => chart.current?.destroy(), []);
   useEffect(() => {
-    const bars = {
-      data: spans, backgroundColor: spans.map(span => colorOf(span.holder)),
-      barThickness: 22, minBarLength: 2, borderRadius: 3, borderSkipped: false as const
-    };
-    const content = { data: { labels: rows, datasets: [bars] }, options: createOptions(seconds) };
+    // Chart.js resolves options once per dataset, but per bar if the bars differ in colour.
+    const datasets = COLORS.map(backgroundColor => ({
+      data: spans.filter(span => colorOf(span.holder) === backgroundColor), backgroundColor,
+      grouped: false, barThickness: 22, minBarLength: 2, borderRadius: 3, borderSkipped: false as const
+    })).filter(({ data }) => data.length);
+    const content = { data: { labels: rows, datasets }, options: createOptions(seconds) };
     if (chart.current) Object.assign(chart.current, content).update();
     else if (canvas.current) chart.current = new Chart<'bar', Span[]>(canvas.current, { type: 'bar', ...content });
   });

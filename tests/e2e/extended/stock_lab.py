@@ -7,7 +7,8 @@ from daemon import BUILD
 from stock_jupyter import STOCK_PYTHON, StockServer, new_user
 
 # These would contact other hosts, or log errors of their own.
-DISABLED = ["@jupyterlab/apputils-extension:announcements", "@jupyterlab/git", "nbdime-jupyterlab", "jupyterlab-jupytext"]
+DISABLED = ["@jupyterlab/apputils-extension:announcements", "@jupyterlab/git", "nbdime-jupyterlab",
+            "jupyterlab-jupytext"]
 
 user = new_user(REITOS_SIMULATED_DEVICES="1")
 try:
@@ -19,7 +20,8 @@ try:
     config.write_text(json.dumps({"disabledExtensions": dict.fromkeys(DISABLED, True)}))
     user.env["JUPYTER_CONFIG_DIR"] = str(user.home / "config")
     server = StockServer(user, STOCK_PYTHON, "jupyterlab")
-    print(json.dumps([{"url": server.url.rstrip("/") + "/", "token": server.token, "root": str(user.work)}]), flush=True)
+    url = server.url.rstrip("/") + "/"
+    print(json.dumps([{"url": url, "token": server.token, "root": str(user.work)}]), flush=True)
     sys.stdin.read()
 finally:
     user.close()

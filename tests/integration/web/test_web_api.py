@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import requests
+from broker import Broker
 from daemon import Daemon
 from jupyter_ws import Server
 from live_notebook import Notebook
@@ -26,7 +27,7 @@ def get_status(nb):
 
 
 def wait_for_report(nb, predicate):
-    return wait_until(lambda: (report := get_status(nb)["report"]) and predicate(report) and report, "the report")
+    return wait_until(lambda: (report := get_status(nb)["report"]) and predicate(report) and report, "a report")
 
 
 def test_status_follows_a_crash_and_a_recompute(daemon):
@@ -40,6 +41,7 @@ def test_status_follows_a_crash_and_a_recompute(daemon):
     assert report["unrestored"] == ["g"] and report["recovery"]["lost_cells"] == [2, 2]
     nb.run("%reitos recompute g --yes", store_history=False)
     wait_for_report(nb, lambda r: not r["unrestored"])
+    assert "Not restored" not in nb.shown(nb.run("next(g)"))
 
 
 def test_polling_does_not_wake_a_kernel(daemon_factory):
@@ -84,6 +86,25 @@ def test_savings_of_two_one_hour_cells_in_ten_hours(daemon_factory):
     assert server.api("GET", "reitos/api/savings?days=1").json()["device_hours"] == 0
     for days in "0", "", "1x", "9" * 30:
         assert "days must be" in server.api("GET", f"reitos/api/savings?days={days}", expect=400).text
+
+
+def test_another_servers_lease_is_visible_but_its_kernel_is_not(daemon_factory, request):
+    broker = Broker(simulated_devices=1)
+    request.addfinalizer(broker.close)
+    broker.start()
+    mine, theirs = (Notebook(daemon_factory(broker=broker.socket, preload=""), name)
+                    for name in ("mine.ipynb", "private.ipynb"))
+    theirs.run("%%reitos gpu=1\npass")
+    wait_until(lambda: mine.server.api("GET", "reitos/api/savings").json()["device_hours"], "their usage")
+    theirs.run("%reitos hold 10m gpu=1")
+    assert "leased" in mine.text("%reitos devices")
+    reply = mine.server.api("GET", "reitos/api/overview")
+    (host,) = reply.json()["hosts"]
+    assert host["history"][0]["devices"] == host["loans"][0]["devices"] == ["sim:0"]
+    assert "private" not in reply.text and get_status(mine)["leases"] == []
+    mine.server.api("DELETE", f"reitos/api/kernels/{theirs.kid}", expect=404)
+    broker.kill()
+    wait_until(lambda: "broker is unavailable" in get_status(mine).get("devices_error", ""), "the outage")
 
 
 def test_routes_need_a_login(daemon):

@@ -25,7 +25,7 @@ async function runMagic(kernel: Kernel.IKernelConnection, ...words: string[]): P
   let output = '';
   future.onIOPub = message => {
     if (KernelMessage.isStreamMsg(message)) output += message.content.text;
-    // The kernel attaches pending notices to the next request, and sends them only once.
+    // Notices, such as the details of a recovery, are sent only once.
     if (KernelMessage.isDisplayDataMsg(message)) output += `${message.content.data['text/plain'] ?? ''}\n\n`;
   };
   const progress = Notification.emit(`Waiting for ${code}`, 'in-progress', { autoClose: kernel.status === 'busy' ? false : 0 });
