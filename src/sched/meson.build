@@ -3,6 +3,9 @@ sched_lib = static_library('sched', 'choose.c', 'groups.c', 'need.c', 'place.c',
   'policies/reserve.c', dependencies: [base, cc.find_library('m')])
 sched = declare_dependency(link_with: sched_lib, dependencies: base)
 
+if package == 'wheel'
+  subdir_done()
+endif
 # For other programs; see docs/scheduler-library.md.
 sched_map = meson.current_source_dir() / 'sched.map'
 libreitos_sched = shared_library('reitos-sched', link_whole: sched_lib,
