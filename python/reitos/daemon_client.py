@@ -57,7 +57,8 @@ def request(data: str, method: str, path: str, body: bytes | None = None) -> Res
     try:
         daemon = json.loads(Path(data, "run/reitosd.json").read_bytes())
         os.kill(daemon["pid"], 0)  # the port of a killed daemon may now be another user's
-        connection, base = open_connection(daemon["url"], READ_TIMEOUT_S if method == "GET" else WRITE_TIMEOUT_S)
+        timeout = READ_TIMEOUT_S if method == "GET" else WRITE_TIMEOUT_S
+        connection, base = open_connection(daemon["url"], timeout)
         headers = {"Content-Type": "application/json"}
         if daemon["token"]:
             headers["Authorization"] = f"token {daemon['token']}"

@@ -100,7 +100,8 @@ class VSCodeNotebook:
         seen = []
         reply = self.client.execute_interactive(code, output_hook=seen.append, timeout=120, **options)
         assert reply["content"]["status"] == "ok", reply["content"]
-        self.notices = " ".join(m["content"]["data"]["text/plain"] for m in seen if m["msg_type"] == "display_data")
+        self.notices = " ".join(m["content"]["data"]["text/plain"] for m in seen
+                                if m["msg_type"] == "display_data")
         return "".join(m["content"]["text"] for m in seen if m["msg_type"] == "stream").strip()
 
     def close(self):

@@ -44,10 +44,10 @@ def check_jupyterlab() -> Result:
         return Result("warning", "not installed for this Python, so reitosd serves no notebook pages; "
                       "run `pip install jupyterlab`")
     if not version.startswith("4."):
-        return Result("warning", f"JupyterLab {version} cannot load the REITOS extension, which needs version 4")
+        return Result("warning", f"the REITOS extension needs JupyterLab 4, not {version}")
     if any(map(os.path.exists, jupyter_path("labextensions/@reitos/labextension/package.json"))):
         return Result("ok", f"JupyterLab {version} with the REITOS extension")
-    return Result("ok", f"JupyterLab {version}; `jupyter lab` gets the REITOS extension from the pip package only")
+    return Result("ok", f"JupyterLab {version}; `jupyter lab` needs the pip package for the extension")
 
 
 def stop_daemon(data: Path, timeout: int) -> None:

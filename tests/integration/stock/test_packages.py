@@ -14,7 +14,8 @@ from stock_jupyter import KERNEL, StockServer, VSCodeNotebook, kill_kernel
 
 pytestmark = pytest.mark.timeout(1800)  # a cold compiler cache on a busy machine
 # Libraries that the manylinux policy expects of every system.
-BASE_LIBRARY = re.compile(r"(ld-linux.*|lib(c|m|z|resolv|gcc_s|stdc\+\+|nss_\w+|nvidia.*|cuda))\.so")
+BASE_LIBRARY = re.compile(r"(ld-linux.*|lib(c|m|z|dl|rt|pthread|resolv|"
+                          r"gcc_s|stdc\+\+|nss_\w+|nvidia.*|cuda))\.so")
 
 
 def run(*command, **options):
@@ -61,9 +62,14 @@ def venv(tmp_path):
     run("/usr/bin/python3", "-m", "venv", "--without-pip", prefix)
     (stock,) = (REPO / "build/venv-stock").resolve().glob("lib/*/site-packages")
     (next(prefix.glob("lib/*/site-packages")) / "stock.pth").write_text(str(stock))
-    (prefix / "share/jupyter").mkdir(parents=True)
-    (prefix / "share/jupyter/lab").symlink_to(stock.parents[2] / "share/jupyter/lab")
+    (prefix / "share/jupyter/kernels").mkdir(parents=True)
+    for data in "share/jupyter/lab", "share/jupyter/kernels/python3":
+        (prefix / data).symlink_to(stock.parents[2] / data)
     return prefix
+
+
+def kernel_command(prefix):
+    return json.loads((prefix / "share/jupyter/kernels" / KERNEL / "kernel.json").read_text())["argv"]
 
 
 def check_recovery(user, notebook, python):
@@ -93,12 +99,15 @@ def test_wheel(dist, venv):
     with closing(InstalledUser(venv)) as user:
         check_jupyterlab(user)
         status = user("status", "-o", "json", env=user.env | {"LD_DEBUG": "libs"})
-        loaded = re.findall(r"calling init: (.*)", status.err.partition("transferring control")[2])
+        loaded = re.findall(r"calling init: (.*)", status.err.rpartition("transferring control")[2])
         for pid in json.loads(status.out)["daemon"]["pid"], int((user.data / "run/shim.lock").read_text()):
             loaded += re.findall(r"/.*\.so.*", Path(f"/proc/{pid}/maps").read_text())
         names = {Path(path).name for path in loaded if not path.startswith(str(venv))}
         assert [name for name in names if not BASE_LIBRARY.match(name)] == []
         assert {"libcurl.so.4", "libwebsockets-evlib_uv.so"} <= {Path(path).name for path in loaded}
+        command = [venv / "bin/python", *kernel_command(venv)[1:]]  # VS Code substitutes the interpreter
+        with closing(VSCodeNotebook(user, "b.ipynb", command)) as notebook:
+            check_recovery(user, notebook, venv / "bin/python")
 
 
 @pytest.mark.extended
@@ -120,14 +129,15 @@ def test_debian_package(dist, tmp_path):
     (package,) = dist.glob("*.deb")
     assert "Inst reitos" in run("apt-get", "install", "--simulate", "--reinstall", package)
     (tmp_path / "var/lib/dpkg").mkdir(parents=True)
-    dpkg = "dpkg", f"--root={tmp_path}", "--log=/dev/null", "--force-depends,not-root,bad-path,script-chrootless"
+    dpkg = ("dpkg", f"--root={tmp_path}", "--log=/dev/null",
+            "--force-depends,not-root,bad-path,script-chrootless")
     run(*dpkg, "--install", package)
     for template in REPO.glob("packaging/*.service.in"):
         (unit,) = tmp_path.glob(f"usr/lib/systemd/*/{template.stem}")
-        assert "/usr/bin/reitos" in unit.read_text()
+        assert unit.read_text() == template.read_text().replace("@BINDIR@", "/usr/bin")
     assert (tmp_path / "usr/share/reitos/labextension/package.json").exists()
     assert any((tmp_path / "usr/share/reitos/dashboard").iterdir())
-    program, *arguments = json.loads((tmp_path / f"usr/share/jupyter/kernels/{KERNEL}/kernel.json").read_text())["argv"]
+    program, *arguments = kernel_command(tmp_path / "usr")
     with closing(InstalledUser(tmp_path / "usr")) as user:
         with closing(VSCodeNotebook(user, "a.ipynb", [f"{tmp_path}{program}", *arguments])) as notebook:
             check_recovery(user, notebook, "/usr/bin/python3")

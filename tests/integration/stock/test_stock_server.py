@@ -41,6 +41,7 @@ def test_recovery_and_history_across_a_rename(server):
         assert again.run("print(x)") == "[42]"
         server.api("POST", "reitos/api/notebook-moves", {"from": "relative", "to": None}, expect=400)
         server.api("GET", "reitos/..%2Fapi/status", expect=404)
+        again.run("%reitos tag last")  # waits for pending saves, which would undo the deletion
         server.api("DELETE", "api/contents/é t.ipynb", expect=204)
         wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).status_code == 404,
                    "the path to be free for a new notebook")
