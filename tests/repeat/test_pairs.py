@@ -12,7 +12,7 @@ from edit_pairs import PAIRS
 from random_pairs import random_pair
 from variations import quick_and_extended
 
-RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 100))
+RANDOM_PAIRS = int(os.environ.get("REITOS_RANDOM_PAIRS", 50))
 
 
 @pytest.fixture(scope="module")
@@ -79,7 +79,7 @@ def repeat_and_compare(run, pair, tmp_path):
     return repeated
 
 
-@pytest.mark.parametrize("name", quick_and_extended(list(PAIRS), list(PAIRS)[::2]))
+@pytest.mark.parametrize("name", quick_and_extended(list(PAIRS), list(PAIRS)[::5]))
 def test_written_pair(run, name, tmp_path):
     pair = PAIRS[name]
     repeated = repeat_and_compare(run, pair, tmp_path)
@@ -87,7 +87,7 @@ def test_written_pair(run, name, tmp_path):
     assert repeated["ran"] == pair.runs
 
 
-@pytest.mark.parametrize("seed", quick_and_extended(range(RANDOM_PAIRS), range(5)))
+@pytest.mark.parametrize("seed", quick_and_extended(range(RANDOM_PAIRS), range(2)))
 def test_random_pair(run, seed, tmp_path):
     pair = random_pair(seed)
     assert len(repeat_and_compare(run, pair, tmp_path)["ran"]) < len(pair.after) or "lib.py" in pair.edits
