@@ -47,7 +47,7 @@ def check_c(path: Path) -> str:
         for site in Path("build/venv-ml").resolve().glob("lib/python3*/site-packages"):
             flags += [f"-isystem{site}/nvidia/cu13/include", f"-idirafter{site}/triton/backends/nvidia/include"]
     if path.is_relative_to("workloads/les") or path.match("fuzz_les_*"):  # a separate Meson project
-        flags.append(f"-I{Path('workloads/les/src').resolve()}")
+        flags.append(f"-iquote{Path('workloads/les/src').resolve()}")
         flags += subprocess.check_output(["pkg-config", "--cflags", "ompi-c"], text=True).split()
     options = []
     if is_test(path):

@@ -16,8 +16,17 @@ STAGES = 14
 VARIANTS = {"scalar": {"kernels": "scalar"}, "vector": {}, "vector, 2 threads": {"threads": 2}}
 
 # Per node and stage of the default density current, counted from workloads/les/src/kernels.
-FLOPS = {"gradients": 39.6, "diffusive flux": 28, "sources": 10, "inviscid flux": 18, "divergence": 51.2,
-         "face flux": 17.2, "lift": 6.4, "update": 8, "equation of state": 19}
+FLOPS = {
+    "gradients": 39.6,
+    "diffusive flux": 28,
+    "sources": 10,
+    "inviscid flux": 18,
+    "divergence": 51.2,
+    "face flux": 17.2,
+    "lift": 6.4,
+    "update": 8,
+    "equation of state": 19,
+}
 # Each pass is charged once for every value that it reads or writes in the solver's arrays.
 DOUBLES_MOVED = {"volume": 24.2, "faces": 11.8, "update": 24.6}
 DOUBLES_STORED = 23.4
@@ -40,20 +49,36 @@ def measure_rates(case, steps, rounds):
 def report_roofline(rate, folder):
     elements, nodes, variables = Simulation("density-current").state().shape
     working_set = round(8 * DOUBLES_STORED * elements * nodes)
-    subprocess.run(["cc", "-O3", "-march=native", HERE / "roofline.c", "-lm", "-o", folder / "roofline"], check=True)
+    subprocess.run(
+        ["cc", "-O3", "-march=native", HERE / "roofline.c", "-lm", "-o", folder / "roofline"], check=True
+    )
     peak, bandwidth = map(float, subprocess.check_output([folder / "roofline", str(working_set)]).split())
     achieved = rate / variables * sum(FLOPS.values())
     intensity = sum(FLOPS.values()) / (8 * sum(DOUBLES_MOVED.values()))
     print(f"One core: {peak / 1e9:.1f} Gflop/s peak, {bandwidth / 1e9:.1f} GB/s on {working_set / 1e6:.1f} MB")
-    print(f"density-current: {achieved / 1e9:.1f} Gflop/s at {intensity:.2f} flop/byte, "
-          f"{achieved / min(peak, intensity * bandwidth):.0%} of the roofline")
+    print(
+        f"density-current: {achieved / 1e9:.1f} Gflop/s at {intensity:.2f} flop/byte, "
+        f"{achieved / min(peak, intensity * bandwidth):.0%} of the roofline"
+    )
 
 
 def measure_startup(case, folder):
     """Seconds for a whole run of zero steps, which includes everything that precedes the first."""
     start = time.perf_counter()
-    subprocess.run([HERE.parents[1] / "build/reitos-les", "run", case, "-q", "--until", "0",
-                    "--out", tempfile.mkdtemp(dir=folder)], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [
+            HERE.parents[1] / "build/reitos-les",
+            "run",
+            case,
+            "-q",
+            "--until",
+            "0",
+            "--out",
+            tempfile.mkdtemp(dir=folder),
+        ],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     return time.perf_counter() - start
 
 
@@ -61,7 +86,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
     rounds = parser.parse_args().rounds
-    print(f"Load average {os.getloadavg()[0]:.1f}; vector kernels: {Simulation('bomex').kernels}; million DOF/s\n")
+    print(
+        f"Load average {os.getloadavg()[0]:.1f}; vector kernels: {Simulation('bomex').kernels}; million DOF/s\n"
+    )
     print("| Case | Scalar | Vector | Vector, 2 threads | Start-up |\n|---|---|---|---|---|")
     with tempfile.TemporaryDirectory() as folder:
         rates = {}
@@ -69,8 +96,11 @@ def main():
             rates[case] = measure_rates(case, steps, rounds)
             scalar, vector, threaded = (rate / 1e6 for rate in rates[case].values())
             startup = format_distribution([measure_startup(case, folder) for _ in range(rounds)], "s")
-            print(f"| {case} | {scalar:.0f} | {vector:.0f} ({vector / scalar:.2f}x) | "
-                  f"{threaded:.0f} ({threaded / vector:.2f}x) | {startup} |", flush=True)
+            print(
+                f"| {case} | {scalar:.0f} | {vector:.0f} ({vector / scalar:.2f}x) | "
+                f"{threaded:.0f} ({threaded / vector:.2f}x) | {startup} |",
+                flush=True,
+            )
         print()
         report_roofline(rates["density-current"]["vector"], Path(folder))
 

@@ -40,8 +40,14 @@ def compare_diagnostics(run: Simulation, **references: tuple[float, float]) -> I
 def rising_bubble() -> Iterator[Comparison]:
     run = Simulation("rising-bubble")
     run.run()
-    yield from compare_diagnostics(run, theta_anomaly_max=(1.63, 0.1), theta_anomaly_min=(-0.14, 0.1),
-                                   w_max=(12.7, 0.5), w_min=(-10.4, 0.5), u_max=(10.0, 0.5))
+    yield from compare_diagnostics(
+        run,
+        theta_anomaly_max=(1.63, 0.1),
+        theta_anomaly_min=(-0.14, 0.1),
+        w_max=(12.7, 0.5),
+        w_min=(-10.4, 0.5),
+        u_max=(10.0, 0.5),
+    )
 
 
 def density_current(init: str, front: float, coldest: float, fastest: float) -> Iterator[Comparison]:
@@ -49,7 +55,7 @@ def density_current(init: str, front: float, coldest: float, fastest: float) -> 
     run.run()
     x, ground = run.coordinates()[0], run.field("theta_anomaly")[0]
     last = np.flatnonzero(ground <= -1)[-1]
-    yield Comparison("front, m", np.interp(-1, ground[last:last + 2], x[last:last + 2]), front, 150)
+    yield Comparison("front, m", np.interp(-1, ground[last : last + 2], x[last : last + 2]), front, 150)
     yield from compare_diagnostics(run, theta_anomaly_min=(coldest, 0.5), u_max=(fastest, 1))
 
 
@@ -57,9 +63,13 @@ def taylor_green() -> Iterator[Comparison]:
     run = Simulation("taylor-green")
     for time, energy in {2: 0.123917, 4: 0.121508, 6: 0.113581, 8: 0.098290, 10: 0.074479}.items():
         run.run(time / 100)
-        # The closure dissipates the scales that the direct simulation resolves after the transition.
-        yield Comparison(f"kinetic energy at t* = {time}", run.diagnostics()["kinetic_energy"] / 100**2,
-                         energy, energy * (0.05 if time <= 4 else 0.25))
+        # The filter dissipates the scales that the direct simulation resolves after the transition.
+        yield Comparison(
+            f"kinetic energy at t* = {time}",
+            run.diagnostics()["kinetic_energy"] / 100**2,
+            energy,
+            energy * (0.05 if time <= 4 else 0.25),
+        )
     yield from compare_diagnostics(run)
 
 
@@ -69,7 +79,7 @@ def mountain_wave() -> Iterator[Comparison]:
     wind, half_width, temperature = 20, 10e3, 250
     frequency = GRAVITY / np.sqrt(3.5 * R_DRY * temperature)
     scale_height = R_DRY * temperature / GRAVITY
-    wavenumber = np.sqrt((frequency / wind)**2 - 0.25 / scale_height**2)
+    wavenumber = np.sqrt((frequency / wind) ** 2 - 0.25 / scale_height**2)
     x, z = run.coordinates()
     offset, height, w = x - 120e3, run.field("height"), run.field("w")
     # Steady linear theory: a sum of upward-radiating modes over the spectrum a exp(-k a) of the 1 m ridge.
@@ -78,15 +88,20 @@ def mountain_wave() -> Iterator[Comparison]:
     amplitude = 1j * k * wind * half_width * np.exp(-k * half_width) * dk
     linear = np.real((vertical * amplitude) @ np.exp(1j * np.outer(k, offset)))
     inner = (height < 12e3) & (abs(offset) < 40e3)
-    yield Comparison("relative RMS error of w", np.linalg.norm((w - linear)[inner]) / np.linalg.norm(linear[inner]),
-                     0, 0.15)
+    yield Comparison(
+        "relative RMS error of w", np.linalg.norm((w - linear)[inner]) / np.linalg.norm(linear[inner]), 0, 0.15
+    )
     flux = (run.field("density") * (run.field("u") - wind) * w) @ quadrature_weights(x)
     drag = -np.pi / 4 * 1e5 / (R_DRY * temperature) * wind * frequency
     for kilometers in (1, 5, 10):
         # A mode rises at wind * k / wavenumber, so the longest ones have not yet reached this height.
         cutoff = 2 * half_width * wavenumber * 1e3 * kilometers / (wind * run.time)
-        yield Comparison(f"momentum flux at {kilometers} km / drag", np.interp(1e3 * kilometers, z, flux) / drag,
-                         (1 + cutoff) * np.exp(-cutoff), 0.05)
+        yield Comparison(
+            f"momentum flux at {kilometers} km / drag",
+            np.interp(1e3 * kilometers, z, flux) / drag,
+            (1 + cutoff) * np.exp(-cutoff),
+            0.05,
+        )
     yield Comparison("mass_drift", run.diagnostics()["mass_drift"], 0, 1e-12)
 
 
@@ -104,14 +119,24 @@ def bomex(hours: int) -> Iterator[Comparison]:
     for time in range(1800 * hours, 3600 * hours + 1, 60):
         run.run(time)
         cloudy = run.field("condensate") > 1e-5
-        samples.append((cloudy.any(axis=0) @ mean, run.diagnostics()["condensate_path"], cloudy @ mean,
-                        run.field("w")**2 @ mean))
+        samples.append(
+            (
+                cloudy.any(axis=0) @ mean,
+                run.diagnostics()["condensate_path"],
+                cloudy @ mean,
+                run.field("w") ** 2 @ mean,
+            )
+        )
     cover, path, fraction, variance = (np.mean(series, axis=0) for series in zip(*samples, strict=True))
     gain = (run.diagnostics()["water_path"] - initial_path) / run.time
     yield Comparison("water budget / evaporation", (gain + loss) / evaporation, 1, 0.1)
     # The forcing is designed to keep the initial sounding steady.
-    yield Comparison("largest change of total water, g/kg",
-                     1e3 * abs(run.field("total_water") @ mean - initial_water).max(), 0, 1.5)
+    yield Comparison(
+        "largest change of total water, g/kg",
+        1e3 * abs(run.field("total_water") @ mean - initial_water).max(),
+        0,
+        1.5,
+    )
     yield Comparison("height of most cloud, m", z[fraction.argmax()], 700, 200)
     yield Comparison("cloud cover", cover)
     yield Comparison("liquid water path, g/m2", 1e3 * path)

@@ -40,6 +40,8 @@ def test_killed_notebook_equals_an_uninterrupted_run(kills, until, daemon_factor
         assert int(notebook.text("print(round(simulation.time))")) in (saved, saved + 20)
     plots = notebook.run(f"hold_at = 1e9\n{loop}", timeout=120).of("update_display_data")
     assert "image/png" in plots[-1]["content"]["data"]
-    expected = solve(f"run density-current --elements {elements} --viscosity {viscosity} --until {until} --out",
-                     tmp_path / "whole")
+    expected = solve(
+        f"run density-current --elements {elements} --viscosity {viscosity} --until {until} --out",
+        tmp_path / "whole",
+    )
     assert expected["sha256"] in notebook.text(summary)

@@ -15,8 +15,15 @@ VORTEX_ERRORS = {
 
 
 @pytest.mark.parametrize("flux", VORTEX_ERRORS)
-@pytest.mark.parametrize("dim, level", [(2, 1), (2, 2), (3, 1), *(
-    pytest.param(*grid, marks=pytest.mark.extended) for grid in [(2, 3), (2, 4), (3, 2), (3, 3)])])
+@pytest.mark.parametrize(
+    "dim, level",
+    [
+        (2, 1),
+        (2, 2),
+        (3, 1),
+        *(pytest.param(*grid, marks=pytest.mark.extended) for grid in [(2, 3), (2, 4), (3, 2), (3, 3)]),
+    ],
+)
 def test_vortex_error(flux, dim, level):
     result = solve(f"verify isentropic-vortex --flux {flux} --level {level} --dim {dim}")
     thickness = 0.1 if dim == 3 else 1
@@ -49,7 +56,8 @@ def test_random_configurations_conserve_and_do_not_depend_on_the_kernels():
                 other.advance(2)
                 assert (other.sha256(), other.diagnostics()) == (plain.sha256(), plain.diagnostics()), options
             assert case == "bomex" or abs(plain.diagnostics()["mass_drift"]) < 1e-14, options
-            assert case in ("bomex", "mountain-wave") or abs(plain.diagnostics()["energy_drift"]) < 1e-14, options
+            if case not in ("bomex", "mountain-wave"):  # their sponges remove energy
+                assert abs(plain.diagnostics()["energy_drift"]) < 1e-14, options
     """)
 
 
@@ -76,7 +84,7 @@ def test_saturation_adjustment_recovers_temperature_and_condensate():
 def test_closures_dissipate_at_the_analytic_rate():
     run_python("""
         def energy_rate(**options):
-            run = Simulation("taylor-green", elements=(4, 4, 4), dt=1e-6, **options)
+            run = Simulation("taylor-green", elements=(4, 4, 4), dt=1e-6, filter=0, **options)
             run.advance(1)
             return run.diagnostics()["kinetic_energy"] / run.dt
 
@@ -109,6 +117,8 @@ def test_three_dimensions_reproduce_a_two_dimensional_flow():
 
 @pytest.mark.extended
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", ["rising-bubble", "density-current", "taylor-green", "mountain-wave", "bomex-2h"])
+@pytest.mark.parametrize(
+    "name", ["rising-bubble", "density-current", "taylor-green", "mountain-wave", "bomex-2h"]
+)
 def test_case_matches_its_references(name):
     assert "PASS" in run(PYTHON, REPO / "workloads/les/validate.py", name).stdout

@@ -25,7 +25,9 @@ def endless_run(words, folder):
 
 
 def checkpoint_times(process):
-    return (float(match[1]) for line in process.stderr if (match := re.match(r"checkpoint .* t = (\S+) s", line)))
+    return (
+        float(match[1]) for line in process.stderr if (match := re.match(r"checkpoint .* t = (\S+) s", line))
+    )
 
 
 @pytest.mark.timeout(900)
@@ -60,7 +62,8 @@ def test_folder_is_locked_and_sigterm_saves_a_checkpoint(tmp_path):
 
 def test_xarray_reads_what_the_binding_computes(tmp_path):
     result = solve("run bomex --elements 3x2x4 --until 20 --output-every 10 --out", tmp_path)
-    run_python("""
+    run_python(
+        """
         import xarray
         data, run = xarray.open_dataset(sys.argv[1]), Simulation("bomex", elements=(3, 2, 4))
         run.run(20)
@@ -71,24 +74,32 @@ def test_xarray_reads_what_the_binding_computes(tmp_path):
         for name in "w", "total_water":
             assert np.array_equal(data[name][-1], run.field(name))
         assert data.water_path[-1] == run.diagnostics()["water_path"]
-    """, tmp_path / "output.nc", result["sha256"])
+    """,
+        tmp_path / "output.nc",
+        result["sha256"],
+    )
 
 
-@pytest.mark.parametrize("words, message", [
-    *((f"bomex --elements {grid}", "impossible grid") for grid in
-      ["0x4", "-1x4", "8", "4x", "2.5x4", "2x2x2x2", "99999x99999x99999"]),
-    ("taylor-green --elements 4x4", "needs three dimensions"),
-    ("bomex --dt 10", "unstable time step"),
-    ("bomex --cfl 9", "unstable time step"),
-    ("bomex --dt nan", "dt must be a number"),
-    ("bomex --dt 0,1", "dt must be a number"),
-    ("bomex --until=-1", "until must be a number"),
-    ("bomex --air dry", "needs moist air"),
-    ("bomex --height 5", "only to mountain-wave"),
-    ("bomex --flux upwind", "rusanov, central, roe, hllc"),
-    ("bomex --fluxx roe", "unknown option"),
-    ("tornado", "unknown case"),
-])
+@pytest.mark.parametrize(
+    "words, message",
+    [
+        *(
+            (f"bomex --elements {grid}", "impossible grid")
+            for grid in ["0x4", "-1x4", "8", "4x", "2.5x4", "2x2x2x2", "99999x99999x99999"]
+        ),
+        ("taylor-green --elements 4x4", "needs three dimensions"),
+        ("bomex --dt 10", "unstable time step"),
+        ("bomex --cfl 9", "unstable time step"),
+        ("bomex --dt nan", "dt must be a number"),
+        ("bomex --dt 0,1", "dt must be a number"),
+        ("bomex --until=-1", "until must be a number"),
+        ("bomex --air dry", "needs moist air"),
+        ("bomex --height 5", "only to mountain-wave"),
+        ("bomex --flux upwind", "rusanov, central, roe, hllc"),
+        ("bomex --fluxx roe", "unknown option"),
+        ("tornado", "unknown case"),
+    ],
+)
 def test_bad_input_is_explained_and_writes_nothing(words, message, tmp_path):
     assert message in solver_error(f"run {words} --out", tmp_path / "out", status=2)
     assert not (tmp_path / "out").exists()
@@ -102,8 +113,10 @@ def test_checkpoint_of_another_configuration_is_refused_and_kept(tmp_path):
     assert (again["first_step"], again["sha256"]) == (first["steps"], first["sha256"])
 
 
-@pytest.mark.parametrize("pattern, message", [
-    ("checkpoint", "damaged"), ("store/packs/*.pack", "cannot resume"), ("output.nc", "move it away")])
+@pytest.mark.parametrize(
+    "pattern, message",
+    [("checkpoint", "damaged"), ("store/packs/*.pack", "cannot resume"), ("output.nc", "move it away")],
+)
 def test_damaged_files_are_reported(pattern, message, tmp_path):
     solve(SMALL, "--until", 10, "--out", tmp_path)
     for path in tmp_path.glob(pattern):

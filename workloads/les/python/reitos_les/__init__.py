@@ -26,8 +26,10 @@ class Simulation:
 
     def __init__(self, case: str, **options: Any) -> None:
         self._case = case
-        self._options = {name: "x".join(map(str, value)) if isinstance(value, (tuple, list)) else str(value)
-                         for name, value in options.items()}
+        self._options = {
+            name: "x".join(map(str, value)) if isinstance(value, (tuple, list)) else str(value)
+            for name, value in options.items()
+        }
         words = [word.encode() for pair in self._options.items() for word in pair]
         settings = (ctypes.c_char_p * (len(words) + 1))(*words)
         self._handle, error = ctypes.c_void_p(), Error()
@@ -61,7 +63,10 @@ class Simulation:
         end, error = self.step + steps, Error()
         while self.step < end:
             state, step = self.state(), self.step
-            if library.les_advance(self._handle, min(end - step, 4 + _VALUES_PER_CALL // state.size), error) < 0:
+            if (
+                library.les_advance(self._handle, min(end - step, 4 + _VALUES_PER_CALL // state.size), error)
+                < 0
+            ):
                 self.restore(state, step)
                 raise FloatingPointError(f"{error.message.decode()}; returned to step {step}")
 
@@ -83,7 +88,9 @@ class Simulation:
         previous, previous_step, error = self.state(), self.step, Error()
         state = np.ascontiguousarray(state, dtype=np.float64)
         if state.shape != previous.shape:
-            raise ValueError(f"the state has shape {state.shape}, but this configuration needs {previous.shape}")
+            raise ValueError(
+                f"the state has shape {state.shape}, but this configuration needs {previous.shape}"
+            )
         if not 0 <= step < 2**53:
             raise ValueError(f"invalid step number {step}")
         if library.les_set_state(self._handle, state, int(step), error) < 0:
@@ -96,7 +103,7 @@ class Simulation:
 
     def coordinates(self) -> list[NDArray[np.float64]]:
         """The unevenly spaced grid lines in meters: [x, z] or [x, y, z]."""
-        axes = [np.empty(count) for count in self._info.lines[:self._info.dim]]
+        axes = [np.empty(count) for count in self._info.lines[: self._info.dim]]
         for axis, lines in enumerate(axes):
             library.les_get_coordinates(self._handle, axis, lines)
         return axes
@@ -105,7 +112,7 @@ class Simulation:
         """One of FIELDS, indexed as [z, x] or [z, y, x]."""
         if name not in FIELDS:
             raise ValueError(f"unknown field {name!r}; choose from {', '.join(FIELDS)}")
-        grid = np.empty(self._info.lines[:self._info.dim][::-1])
+        grid = np.empty(self._info.lines[: self._info.dim][::-1])
         library.les_get_field(self._handle, FIELDS.index(name), grid)
         return grid
 

@@ -14,8 +14,17 @@ class Error(ctypes.Structure):
 
 
 class Info(ctypes.Structure):
-    _fields_ = [("step", c_int64), ("dt", c_double), ("duration", c_double), ("dim", c_int), ("elements", c_int),
-                ("nodes", c_int), ("variables", c_int), ("lines", c_int * 3), ("kernels", c_char_p)]
+    _fields_ = [
+        ("step", c_int64),
+        ("dt", c_double),
+        ("duration", c_double),
+        ("dim", c_int),
+        ("elements", c_int),
+        ("nodes", c_int),
+        ("variables", c_int),
+        ("lines", c_int * 3),
+        ("kernels", c_char_p),
+    ]
 
 
 class Quantity(ctypes.Structure):

@@ -11,7 +11,7 @@
 
 static const struct scheme {
     int stages;
-    double max_cfl[FLUX_HLLC + 1]; /* by flux; measured with the bubble on square elements */
+    double max_cfl[FLUX_HLLC + 1]; /* by flux, measured on square elements; HLLC uses Roe's */
     double a[STAGES_MAX], b[STAGES_MAX];
 } schemes[] = {
     /* Carpenter and Kennedy (1994) */
