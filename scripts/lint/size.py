@@ -9,7 +9,8 @@ LINES, COMPLEXITY, FILE_LINES, TEST_FILE_LINES = 80, 20, 1000, 1500
 
 
 def main():
-    out = subprocess.run(["git", "ls-files", "-co", "--exclude-standard", "src", "tests", "python", "workloads"],
+    out = subprocess.run(["git", "ls-files", "-co", "--exclude-standard",
+                          "src", "tests", "python", "workloads"],
                          capture_output=True, text=True, check=True).stdout
     files = [p for p in map(Path, out.splitlines()) if p.suffix in (".c", ".h") and p.exists()]
     excused = set()

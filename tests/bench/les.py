@@ -32,15 +32,15 @@ DOUBLES_MOVED = {"volume": 24.2, "faces": 11.8, "update": 24.6}
 DOUBLES_STORED = 23.4
 
 
-def measure_rates(case, steps, rounds):
+def measure_rates(case, steps, rounds, clock):
     """Median degrees of freedom per second. Variants alternate, so that they see the same load."""
     runs = {name: Simulation(case, scheme="lsrk144", **options) for name, options in VARIANTS.items()}
     seconds = {name: [] for name in runs}
     for _ in range(rounds):
         for name, run in runs.items():
-            start = time.perf_counter()
+            start = clock()
             run.advance(steps)
-            seconds[name].append(time.perf_counter() - start)
+            seconds[name].append(clock() - start)
     assert len({run.sha256() for run in runs.values()}) == 1
     work = runs["vector"].state().size * steps * STAGES
     return {name: work / statistics.median(samples) for name, samples in seconds.items()}
@@ -85,7 +85,9 @@ def measure_startup(case, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
-    rounds = parser.parse_args().rounds
+    parser.add_argument("--cpu-time", action="store_true", help="for a busy machine; hides thread scaling")
+    arguments = parser.parse_args()
+    rounds, clock = arguments.rounds, time.process_time if arguments.cpu_time else time.perf_counter
     print(
         f"Load average {os.getloadavg()[0]:.1f}; vector kernels: {Simulation('bomex').kernels}; million DOF/s\n"
     )
@@ -93,7 +95,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         rates = {}
         for case, steps in {"density-current": 25, "taylor-green": 5}.items():
-            rates[case] = measure_rates(case, steps, rounds)
+            rates[case] = measure_rates(case, steps, rounds, clock)
             scalar, vector, threaded = (rate / 1e6 for rate in rates[case].values())
             startup = format_distribution([measure_startup(case, folder) for _ in range(rounds)], "s")
             print(

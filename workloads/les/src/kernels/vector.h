@@ -11,9 +11,8 @@
 
 #define INLINE static inline __attribute__((always_inline))
 /* A loop over a few components, unrolled so that indexes become constants. */
-#define UNROLLED(i, count)                                  \
-    _Pragma("GCC unroll 16") for (int i = 0; (i) < (count); \
-                                  (i)++) /* NOLINT(bugprone-macro-parentheses): declares i */
+/* NOLINTNEXTLINE(bugprone-macro-parentheses): the macro declares i */
+#define UNROLLED(i, count) _Pragma("GCC unroll 16") for (int i = 0; i < (count); i++)
 
 #if LANES == 1
 typedef double vec;
