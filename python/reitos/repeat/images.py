@@ -8,11 +8,12 @@ import marshal
 import mmap
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import CodeType
 from typing import Any
 
 from reitos import _state
+from reitos.repeat import frames
 from reitos.repeat.cache import Cache, digest
 from reitos.state import autograd
 
@@ -40,14 +41,22 @@ def describe(values: Values, namespace: Values, buffers: object) -> Values:
     return info
 
 
+def find_components(names: Iterable[str], links: Iterable[tuple[str, str]]) -> list[list[str]]:
+    groups = {name: {name} for name in sorted(names)}
+    for first, second in links:
+        merged = groups[first] | groups[second]
+        groups.update(dict.fromkeys(merged, merged))
+    return [sorted(group) for name, group in groups.items() if name == min(group)]
+
+
 def partition(values: Values, namespace: Values) -> list[list[str]]:
     """Splits variables into sorted groups that share no mutable object."""
-    groups = {name: {name} for name in sorted(values)}
-    if len(values) > 1:
-        for name, (_, _, others, *_) in describe(values, namespace, _state.buffers(False)).items():
-            merged = groups[name].union(*(groups[other] for other in others))
-            groups.update(dict.fromkeys(merged, merged))
-    return [sorted(group) for name, group in groups.items() if name == min(group)]
+    info = describe(values, namespace, _state.buffers(False)) if len(values) > 1 else {}
+    groups = []
+    for names in find_components(values, ((name, other) for name in info for other in info[name][2])):
+        links = frames.find_links({name: values[name] for name in names})
+        groups += [names] if links is None else find_components(names, links)
+    return groups
 
 
 def read_contents(image: memoryview) -> tuple[list[int], set[str]]:

@@ -7,6 +7,7 @@ repeat_files = files(
   'environment.py',
   'events.py',
   'file_audit.py',
+  'frames.py',
   'host.py',
   'images.py',
   'imports.py',
