@@ -1,6 +1,7 @@
-"""Plays a colleague for tour.ipynb: a second notebook that leases every core and simulated GPU."""
+"""Plays a colleague for tour.ipynb: a second notebook that leases the cores and a simulated GPU."""
 
 import json
+import re
 import subprocess
 import tempfile
 import threading
@@ -36,7 +37,7 @@ def _work(data: str, request: str, seconds: float, granted: threading.Event) -> 
         flag, notebook = Path(folder, "working"), _write_notebook(Path(folder), request)
         deadline = time.monotonic() + TIME_LIMIT_S
         command = [find_program("reitos"), "run", "--data", data, str(notebook)]
-        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as run:
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as run:
             while run.poll() is None and time.monotonic() < deadline:
                 time.sleep(POLL_S)
                 if flag.exists():
@@ -45,6 +46,8 @@ def _work(data: str, request: str, seconds: float, granted: threading.Event) -> 
                     if any(lease["state"] == "waits" and lease["seconds"] >= seconds for lease in leases):
                         flag.unlink()
             run.terminate()
+            if not granted.is_set():
+                print(run.communicate()[1])
 
 
 def start(seconds: float) -> None:
@@ -53,8 +56,10 @@ def start(seconds: float) -> None:
         raise RuntimeError("Open the tour in JupyterLab, with a REITOS kernel.")
     data = str(Path(kernel.keeper.link.path).parents[1])
     machine = query(data, "devices")
-    gpus = sum(device["id"].startswith("sim:") for device in machine["devices"])
-    request = f"cpu={len(machine['cores'])} gpu={gpus}"
+    gpus = int(any(device["id"].startswith("sim:") for device in machine["devices"]))
+    quota = re.findall(r"cpu=(\d+)", machine["user_limit"])
+    cores = min([len(machine["cores"]), *map(int, quota)])
+    request = f"cpu={cores} gpu={gpus}"
     granted = threading.Event()
     worker = threading.Thread(target=_work, args=(data, request, seconds, granted), daemon=True)
     worker.start()

@@ -74,6 +74,15 @@ export async function openNotebook(page, daemon, name) {
   await page.locator('.jp-Notebook .jp-Cell').first().waitFor({ timeout: 60000 });
   await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').first()
     .waitFor({ timeout: 60000 });
+  await waitForKernel(page);
+}
+
+/** The execution indicator shows idle even before the current notebook has a kernel. */
+export function waitForKernel(page) {
+  return page.waitForFunction(() => {
+    const context = window.jupyterapp?.shell.currentWidget?.sessionContext;
+    return context?.isReady && context.kernelDisplayStatus === 'idle';
+  });
 }
 
 /** Chooses an entry of the menu bar. */

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
-import { notebook, startBrowser, takePicture } from './browser.mjs';
+import { notebook, startBrowser, takePicture, waitForKernel } from './browser.mjs';
 import { Daemon } from './daemon.mjs';
 import { assertAccessible, dockPalette, Lab, press } from './interface.mjs';
 import { blockUntil, startKernel } from './kernel.mjs';
@@ -25,7 +25,7 @@ before(async () => {
   page = browser.page;
   lab = new Lab(page);
   await lab.indicator('Nothing to save').waitFor();
-  await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').waitFor();
+  await waitForKernel(page);
 });
 
 afterEach(context => takePicture(page, context));

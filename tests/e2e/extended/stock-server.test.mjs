@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
-import { notebook, startBrowser, takePicture } from '../browser.mjs';
+import { notebook, startBrowser, takePicture, waitForKernel } from '../browser.mjs';
 import { until } from '../daemon.mjs';
 import { dockPalette, findRow, Lab, press } from '../interface.mjs';
 import { startFixture } from './python-fixture.mjs';
@@ -22,7 +22,7 @@ before(async () => {
   browser = await startBrowser(server, 'lab/tree/stock.ipynb');
   lab = new Lab(browser.page);
   await lab.indicator('Nothing to save').waitFor();
-  await lab.page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').waitFor();
+  await waitForKernel(lab.page);
 });
 
 afterEach(context => takePicture(lab?.page, context));

@@ -4,7 +4,7 @@ import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
-import { startBrowser, takePicture } from '../browser.mjs';
+import { startBrowser, takePicture, waitForKernel } from '../browser.mjs';
 import { Daemon, repo } from '../daemon.mjs';
 import { assertAccessible, findRow, Lab, press } from '../interface.mjs';
 import { blockUntil, startKernel } from '../kernel.mjs';
@@ -47,7 +47,7 @@ test('the history of the tour in both themes', async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
   await lab.indicator('Nothing to save').click();
   await lab.execute('application:toggle-left-area');
-  await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"]').waitFor();
+  await waitForKernel(page);
   await lab.execute('notebook:run-all-cells');
   await lab.closeToast('Kernel recovered');
   for (const index of [7, 8, 10, 11, 13, 14]) await lab.run(index);

@@ -12,7 +12,8 @@ from waiting import wait_until
 
 @pytest.mark.parametrize("resource", ["cpu", pytest.param("gpu", marks=pytest.mark.extended)])
 def test_tour(daemon_factory, resource):
-    daemon = daemon_factory(simulated_devices=int(resource == "gpu"), env={"OPENBLAS_NUM_THREADS": "1"})
+    options = {"simulated_devices": 2, "user_limit": "gpu=1 cpu=1"} if resource == "gpu" else {}
+    daemon = daemon_factory(env={"OPENBLAS_NUM_THREADS": "1"}, **options)
     shutil.copy(REPO / "examples/tour_colleague.py", daemon.root)
     nb, output = Notebook(daemon, "tour.ipynb"), {}
 
