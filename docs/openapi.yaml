@@ -337,6 +337,25 @@ paths:
       summary: "Get metrics in the Prometheus text format"
       responses:
         "200": {description: "text"}
+  /reitos:
+    get:
+      summary: "Get the dashboard"
+      responses:
+        "200": {description: "HTML"}
+  /reitos/:
+    get:
+      summary: "Alias of /reitos"
+      responses:
+        "302": {description: "redirect to /reitos"}
+  /reitos/static/{file}:
+    parameters:
+      - {name: file, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a script or style sheet of the dashboard (no authentication)"
+      security: []
+      responses:
+        "200": {description: "bytes"}
+        "404": {description: "no such file"}
   /reitos/api/kernels:
     get:
       summary: "List the shim's kernel models; state can be asleep, and awake gives the reason why an idle kernel cannot sleep"
