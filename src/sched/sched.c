@@ -5,12 +5,8 @@
 #include "base/alloc.h"
 #include "sched/need.h"
 #include "sched/policy.h"
+#include "sched/slots.h"
 #include "sched/users.h"
-
-struct slots { /* things by number; numbers of those that are gone are used again */
-    void **items;
-    uint32_t n, cap, *gone, ngone;
-};
 
 struct sched {
     struct sched_conf conf;
@@ -29,30 +25,6 @@ struct sched {
     uint32_t most, nmost;                /* devices of the largest nodes, and how many these are */
     uint32_t whole, nspare;              /* how many of them are free, and have to be */
 };
-
-static uint32_t slots_take(struct slots *l, size_t size)
-{
-    if (l->ngone > 0) {
-        uint32_t i = l->gone[--l->ngone];
-        memset(l->items[i], 0, size);
-        return i;
-    }
-    if (l->n == l->cap) {
-        l->cap = 2 * l->cap + 64;
-        l->items = xrealloc(l->items, l->cap * sizeof *l->items);
-        l->gone = xrealloc(l->gone, l->cap * sizeof *l->gone);
-    }
-    l->items[l->n] = xcalloc(1, size);
-    return l->n++;
-}
-
-static void slots_free(struct slots *l)
-{
-    for (uint32_t i = 0; i < l->n; i++)
-        free(l->items[i]);
-    free(l->items);
-    free(l->gone);
-}
 
 static struct node *node_at(const struct sched *s, uint32_t i)
 {
