@@ -1,11 +1,12 @@
 #include "cli/commands/usage_trace.h"
 
-#include <ctype.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "base/alloc.h"
 #include "base/fs.h"
+#include "base/table.h"
 
 #define NAME_LENGTH_MAX 256
 #define ROW_MAX 4096
@@ -16,17 +17,6 @@ struct trace_output {
     bool too_large;
 };
 
-/* Percent-encoding keeps names distinct, needs no quotes and starts no spreadsheet formula. */
-static void add_name(struct buf *csv, const char *name)
-{
-    if (!*name)
-        buf_add(csv, "_");
-    for (size_t i = 0; name[i] && i < NAME_LENGTH_MAX; i++) {
-        unsigned char c = (unsigned char)name[i];
-        buf_add(csv, isalnum(c) || c == '_' || (i && strchr("-.:@", c)) ? "%c" : "%%%02X", c);
-    }
-}
-
 static void add_row(void *arg, struct usage_entry *entry)
 {
     struct trace_output *output = arg;
@@ -34,13 +24,16 @@ static void add_row(void *arg, struct usage_entry *entry)
     if (entry->run <= 0 || output->too_large) /* blocking others while idle is not demand */
         return;
     output->rows++;
-    add_name(&output->csv, entry->kernel);
-    if (entry->unleased) /* these may overlap, so each is a session of its own */
-        buf_add(&output->csv, "-%zu", output->rows);
+    /* Periods of unleased use may overlap, so each is a session of its own. */
+    autofree char *session = entry->unleased || !*entry->kernel
+                                 ? xasprintf("unleased-%zu", output->rows)
+                                 : xstrndup(entry->kernel, NAME_LENGTH_MAX);
+    autofree char *user = xstrndup(*entry->user ? entry->user : "unknown", NAME_LENGTH_MAX);
+    table_write_field(&output->csv, session);
     buf_add(&output->csv, ",%.6f,%.6f,%u,%u,%u,%u,",
             (double)entry->end_us / 1e6 - entry->held - entry->waited, entry->held, entry->devices,
             entry->share ? entry->share : 1000, entry->cores * 1000, entry->memory);
-    add_name(&output->csv, entry->user);
+    table_write_field(&output->csv, user);
     buf_add(&output->csv, "\n");
 }
 

@@ -107,14 +107,16 @@ def test_process_that_stays_without_a_lease_is_reported_charged_and_terminated(g
 def test_exec_and_run_need_no_daemon(gpu_lab, tmp_path):
     lab = gpu_lab(brokered=True, knobs={"checkpoint_api": False})
     lab.daemon.stop()
-    cell = {"cell_type": "code", "source": f"import cu; {USE}", "metadata": {}, "outputs": [], "execution_count": None}
+    cell = {"cell_type": "code", "source": f"import cu; {USE}", "metadata": {}, "outputs": [],
+            "execution_count": None}
     (tmp_path / "in.ipynb").write_text(json.dumps({"cells": [cell], "metadata": {}, "nbformat": 4,
                                                    "nbformat_minor": 4}))
     del lab.daemon.env["REITOS_BROKER"]
     flag = ("--broker", lab.broker.socket)
     with lab.start("exec", *flag, "--", sys.executable, "-c", IDLE_PROGRAM, stdin=subprocess.PIPE) as job:
         assert job.stdout.readline() == "mine\n"
-        run = lab.start("run", *flag, "--data", f"{lab.daemon.home}/other", "--log-output", tmp_path / "in.ipynb")
+        run = lab.start("run", *flag, "--data", f"{lab.daemon.home}/other", "--log-output",
+                        tmp_path / "in.ipynb")
         assert any("will be terminated" in line for line in job.stderr)
     assert "mine" in run.communicate(timeout=60)[1] and run.returncode == job.returncode == 0
     wait_until(lambda: not lab.daemon.processes(), "the shims to exit")
@@ -145,4 +147,5 @@ def test_exec_starts_its_own_shim(gpu_lab):
     lab = gpu_lab(brokered=True)
     lab.daemon.stop()
     assert lab.text("exec", "--", sys.executable, "-c", f"import cu; {USE}") == "mine\n"
-    assert wait_until(lambda: lab.json("usage", "--by", "kernel")["rows"], "usage")[0]["kernel"].startswith("exec:")
+    rows = wait_until(lambda: lab.json("usage", "--by", "kernel")["rows"], "usage")
+    assert rows[0]["kernel"].startswith("exec:")

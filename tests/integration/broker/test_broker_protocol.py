@@ -52,7 +52,8 @@ def test_identity_and_limits_cannot_be_forged(start):
     assert second.acquire(kernel="private")["devices"] == 2
     second.release(kernel="private")
     assert [(loan["user"], loan["kernel"]) for loan in second.status()["loans"]] == [(str(FIRST), "")]
-    assert [(row["user"], row["kernel"]) for row in first.status(history=True)["history"]] == [(str(SECOND), "")]
+    history = first.status(history=True)["history"]
+    assert [(row["user"], row["kernel"]) for row in history] == [(str(SECOND), "")]
 
 
 def test_group_limit_from_the_configuration_file(start, tmp_path):
@@ -137,7 +138,8 @@ def test_malformed_clients_are_disconnected(start):
     good, report = BrokerClient(broker), {"op": "report", "kernel": "k", "state": WAITS}
     for data, reason in [(b"GET / HTTP/1.1\r\n\r\n", "exceeds"), (bytes(4), "malformed"), (frame([]), "JSON"),
                          (frame({"op": "elsewhere"}), "unknown"), (frame({**report, "gpus": -1}), "gpus"),
-                         (frame({**report, "kernel": "\x1b[2J"}), "kernel"), (frame({**report, "pids": [-1]}), "pids")]:
+                         (frame({**report, "kernel": "\x1b[2J"}), "kernel"),
+                         (frame({**report, "pids": [-1]}), "pids")]:
         client = BrokerClient(broker)
         client.socket.sendall(data)
         assert reason in client.expect(op="error")["text"]
@@ -177,7 +179,7 @@ def test_usage_exports_a_trace_for_the_simulator(start, tmp_path):
     assert broker.run("usage", "--trace", trace).returncode == 0
     rows = csv.DictReader(trace.read_text().splitlines())
     assert [(r["session"], r["gpus"], r["gpu_milli"], r["memory_mib"]) for r in rows] == [
-        ("%3Da%2Cb", "2", "1000", "0"), ("c", "1", "500", "8")]
+        ("'=a,b", "2", "1000", "0"), ("c", "1", "500", "8")]
     simulation = subprocess.run([BUILD / "reitos", "sim", "--trace", trace, "--hosts", "1", "--gpus", "2",
                                  "-o", "json"],
                                 env=broker.env, capture_output=True, text=True, check=True)
@@ -186,10 +188,12 @@ def test_usage_exports_a_trace_for_the_simulator(start, tmp_path):
 
 def test_invalid_setups_are_refused(start):
     broker = start()
-    for arguments, reason in [(["--data", broker.data], "another broker"), (["--user-limit", "gpu=x"], "user-limit"),
+    for arguments, reason in [(["--data", broker.data], "another broker"),
+                              (["--user-limit", "gpu=x"], "user-limit"),
                               ([], "another server"), (["--revoke-after", "soon"], "revoke-after")]:
-        result = subprocess.run([BUILD / "reitos", "broker", "--socket", broker.socket, "--data", broker.folder / "2",
-                                 *arguments], env=broker.env, capture_output=True, text=True, timeout=60, check=False)
+        command = [BUILD / "reitos", "broker", "--socket", broker.socket, "--data", broker.folder / "2"]
+        result = subprocess.run([*command, *arguments],
+                                env=broker.env, capture_output=True, text=True, timeout=60, check=False)
         assert result.returncode and reason in result.stderr
     assert broker.states() == []
 
