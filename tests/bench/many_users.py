@@ -14,6 +14,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 from accounts import Accounts
 from figures import percentile
 from gpu_lab import GpuLab
+from jupyter_ws import Result
 
 GRANTS = 1000
 SETUP = "p = cu.put(b'data')"
@@ -24,10 +25,18 @@ while time.monotonic() < start + {seconds}: cu.get(p); time.sleep(0.01)
 print(start, time.monotonic())"""
 
 
+def reconnect(notebook):
+    """The daemon drops a client that has not answered its pings for 90 s."""
+    notebook.c.close()
+    notebook.c = notebook.server.connect(notebook.kid)
+    return notebook.c
+
+
 def grant_milliseconds(notebooks):
     """The first CUDA call of a cell, in a kernel whose memory is already on the GPU."""
     samples = []
     for notebook in notebooks:
+        reconnect(notebook)
         notebook.run(SETUP)
         samples += [float(notebook.text(TIMED_CALL)) for _ in range(-(-GRANTS // len(notebooks)))]
     return samples
@@ -35,9 +44,10 @@ def grant_milliseconds(notebooks):
 
 def held_over_used(notebooks, seconds):
     """All users submit a cell at once, so some cell waits until the last one starts."""
-    cells = [notebook.c.execute_async(TIMED_WORK.format(seconds=seconds)) for notebook in notebooks]
+    clients = [reconnect(notebook) for notebook in notebooks]
+    cells = [client.execute_async(TIMED_WORK.format(seconds=seconds)) for client in clients]
     with ThreadPoolExecutor(len(notebooks)) as pool:
-        results = list(pool.map(lambda notebook, cell: notebook.collect(cell), notebooks, cells))
+        results = list(pool.map(lambda client, cell: Result(client.collect(cell, 600)), clients, cells))
     periods = sorted(tuple(map(float, result.text.split())) for result in results)
     return (periods[-1][0] - periods[0][0]) / sum(end - start for start, end in periods[:-1])
 
@@ -53,9 +63,10 @@ def measure(lab, prefixes, seconds):
     print(f"{len(notebooks)} daemons of {len(users)} uids; load average {os.getloadavg()[0]:.1f}")
     print("| Figure | Measured | Target |\n|---|---|---|")
     print(f"| Uncontended grant, median | {statistics.median(grants):.2f} ms | |")
-    for name, value, unit, target in ((f"Uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms", 2),
-                                      ("Peak resident memory of the broker", peak_kib / 1024, " MiB", 20),
-                                      (f"GPU time held / used, cells of {seconds:g} s", ratio, "", 1.05)):
+    figures = ((f"Uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms", 2),
+               ("Peak resident memory of the broker", peak_kib / 1024, " MiB", 20),
+               (f"GPU time held / used, cells of {seconds:g} s", ratio, "", 1.05))
+    for name, value, unit, target in figures:
         print(f"| {name} | {value:.2f}{unit} | <= {target}{unit}: {'met' if value <= target else 'missed'} |")
     lab.stop_kernels()
 

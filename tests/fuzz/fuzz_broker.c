@@ -16,7 +16,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static char folder[] = "/tmp/reitos-fuzz-broker-XXXXXX";
+static char folder[] = "/dev/shm/reitos-fuzz-broker-XXXXXX"; /* restarts call fsync() */
 static struct conf options;
 /* Revocation stays disabled: the input names arbitrary process IDs. */
 static struct broker_conf conf = {.options = &options, .data = folder};
@@ -35,8 +35,8 @@ static void remove_folder(void)
 {
     struct fs_root tmp;
     broker_close(broker);
-    REQUIRE(fs_root_open("/tmp", &tmp, NULL) == 0);
-    REQUIRE(fs_remove_tree(&tmp, folder + strlen("/tmp/"), NULL) == 0);
+    REQUIRE(fs_root_open("/dev/shm", &tmp, NULL) == 0);
+    REQUIRE(fs_remove_tree(&tmp, folder + strlen("/dev/shm/"), NULL) == 0);
     fs_root_close(&tmp);
 }
 

@@ -23,7 +23,8 @@ class Broker:
         self.folder.chmod(0o755)
         self.socket, self.data = str(self.folder / "broker.sock"), str(self.folder / "data")
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("REITOS_")}
-        merged = {**inherited, "XDG_CONFIG_HOME": str(self.folder), "XDG_DATA_HOME": str(self.folder), **(env or {})}
+        merged = {**inherited, "XDG_CONFIG_HOME": str(self.folder), "XDG_DATA_HOME": str(self.folder),
+                  **(env or {})}
         self.env = {name: value for name, value in merged.items() if value is not None}
         self.under, self.options, self.process = under, options, None
         (self.folder / "log").touch()
@@ -36,8 +37,10 @@ class Broker:
         starts = self.log.count("broker started")
         command = [*self.under, BUILD / "reitos", "broker", "--socket", self.socket, "--data", self.data]
         with open(self.folder / "log", "a") as log:
-            self.process = subprocess.Popen([*command, *flags(self.options)], env=self.env, stdout=log, stderr=log)
-        wait_until(lambda: self.log.count("broker started") > starts or self.process.poll() is not None, "the broker")
+            self.process = subprocess.Popen([*command, *flags(self.options)], env=self.env,
+                                            stdout=log, stderr=log)
+        wait_until(lambda: self.log.count("broker started") > starts or self.process.poll() is not None,
+                   "the broker")
         assert self.process.poll() is None, self.log
         return self
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from waiting import wait_until
 
-WORK = "p = cu.put(b'work'); time.sleep(0.02); assert cu.get(p) == 'work'; cu.call('cuMemFree_v2', cu.c.c_uint64(p))"
+WORK = """p = cu.put(b'work'); time.sleep(0.02); assert cu.get(p) == 'work'
+cu.call('cuMemFree_v2', cu.c.c_uint64(p))"""
 VICTIMS = ("broker", "broker", "broker", "daemon", "kernel", "kernel", "shim")
 
 

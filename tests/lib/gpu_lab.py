@@ -60,7 +60,8 @@ class GpuLab:
             policy = {name: options.pop(name) for name in BROKER_OPTIONS & options.keys()}
             self.broker = Broker(env=self.cuda.env, **policy).start()
             env["REITOS_BROKER"] = self.broker.socket
-        self.options = dict(python=ML_PYTHON if torch else VENV / "bin/python", spares=0, lend_gpus=not brokered,
+        self.options = dict(python=ML_PYTHON if torch else VENV / "bin/python", spares=0,
+                            lend_gpus=not brokered,
                             preload="torch,torch._dynamo" if torch else "ctypes",
                             env={**self.cuda.env, "PYTHONPATH": str(folder), **env}, **options)
         self.daemon = self.add_daemon()

@@ -16,7 +16,8 @@ def main():
     parser.add_argument("--kills", type=int, default=200)
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, contextlib.closing(GpuLab(Path(folder), brokered=True)) as lab:
+    with (tempfile.TemporaryDirectory() as folder,
+          contextlib.closing(GpuLab(Path(folder), brokered=True)) as lab):
         try:
             counts = run_random_kills(lab, arguments.kills, arguments.seed)
         except Exception:
