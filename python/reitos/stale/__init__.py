@@ -13,6 +13,7 @@ def register(keeper: Any) -> None:
 
     async def handle(stream: Any, ident: Any, request: dict[str, Any]) -> None:
         from reitos.stale.service import for_kernel
+
         reply = for_kernel(keeper).answer(request["content"])
         kernel.session.send(stream, "reitos_stale_reply", reply, request, ident=ident)
 

@@ -23,6 +23,7 @@ from reitos.state import ambient, recompute
 from reitos.state.channel import Closed
 from reitos.state.effects import ours
 from reitos.state.link import Refusal
+from reitos.tables import table
 
 FIRST_PAGE = 4  # versions; usually only the last cell is new
 PARSED_CELLS_MAX = 10_000
@@ -69,10 +70,19 @@ class StaleCells:
             started = datetime.fromisoformat(self.versions[run.version]["started"].replace("Z", "+00:00"))
             # Cells that share a save are each credited with all of its changes.
             changed = self.reachable_changes(run) if run.shares_save else run.changed
-            history.append(Execution(
-                self.parse(run.source), run.count, run.status == "ok", variables(run.writes),
-                variables(changed), variables(run.removed), run.missing | ambient.excluded,
-                started.timestamp(), started.timestamp() + run.seconds))
+            history.append(
+                Execution(
+                    self.parse(run.source),
+                    run.count,
+                    run.status == "ok",
+                    variables(run.writes),
+                    variables(changed),
+                    variables(run.removed),
+                    run.missing | ambient.excluded,
+                    started.timestamp(),
+                    started.timestamp() + run.seconds,
+                )
+            )
         return history
 
     def reachable_changes(self, run: recompute.Cell) -> set[str]:
@@ -100,10 +110,12 @@ class StaleCells:
             except (OSError, ValueError):
                 continue  # most strings are not paths
             if stat.S_ISREG(status.st_mode) and cell.execution.ended < status.st_mtime <= time.time():
-                below = cells[[other is cell for other in cells].index(True):]
+                below = cells[[other is cell for other in cells].index(True) :]
                 # Ignore what later cells wrote. The file system's clock lags by up to one timer tick.
-                if not any(c.execution and c.execution.started - 0.01 <= status.st_mtime <= c.execution.ended
-                           for c in below):
+                if not any(
+                    c.execution and c.execution.started - 0.01 <= status.st_mtime <= c.execution.ended
+                    for c in below
+                ):
                     return path
         return None
 
@@ -111,18 +123,26 @@ class StaleCells:
         """Analyzes code cells given in notebook format. Empty cells are left out."""
         try:
             sources = ["".join(entry["source"]) for entry in entries]
-            cells = [Cell(str(entry["id"]), source, self.parse(source),
-                          int(entry.get("execution_count") or 0) or None)
-                     for entry, source in zip(entries, sources)]
+            cells = [
+                Cell(
+                    str(entry["id"]), source, self.parse(source), int(entry.get("execution_count") or 0) or None
+                )
+                for entry, source in zip(entries, sources)
+            ]
         except (KeyError, TypeError, ValueError):
             raise Refusal("each cell needs an id, a source and an execution count or null") from None
         cells = [cell for cell in cells if cell.syntax.key]
         history = self.fetch_history()
         plain = {name for name, known in self.keeper.changes.names.items() if known.digest and not known.codes}
-        analyze(cells, history, Namespace(
-            {name for name, v in list(self.shell.user_ns.items()) if issubclass(type(v), types.ModuleType)},
-            {name for name in plain if self.referenced_by({name}) <= plain},
-            functools.partial(self.find_changed_file, cells)))
+        analyze(
+            cells,
+            history,
+            Namespace(
+                {name for name, v in list(self.shell.user_ns.items()) if issubclass(type(v), types.ModuleType)},
+                {name for name in plain if self.referenced_by({name}) <= plain},
+                functools.partial(self.find_changed_file, cells),
+            ),
+        )
         return cells
 
     def answer(self, content: dict[str, Any]) -> dict[str, Any]:
@@ -136,8 +156,12 @@ class StaleCells:
         except (Refusal, Closed) as error:
             return {"status": "error", "ename": type(error).__name__, "evalue": str(error), "traceback": []}
         self.client_cells, self.client_time = content["cells"], time.time()
-        return {"status": "ok", "pending": False, "run": [cell.id for cell in cells if cell.must_run],
-                "stale": [{"id": c.id, "cause": c.cause, "reason": c.reason} for c in cells if c.cause]}
+        return {
+            "status": "ok",
+            "pending": False,
+            "run": [cell.id for cell in cells if cell.must_run],
+            "stale": [{"id": c.id, "cause": c.cause, "reason": c.reason} for c in cells if c.cause],
+        }
 
     def read_notebook(self, name: str | None) -> tuple[list[dict[str, Any]], str]:
         """Returns the newest known code cells and a description of where they come from."""
@@ -158,10 +182,17 @@ class StaleCells:
         entries, origin = self.read_notebook(notebook)
         cells = self.check(entries)
         print(f"Stale cells in {origin}: {sum(bool(cell.cause) for cell in cells)} of {len(cells)}.")
-        rows = [(f"[{cell.count or ' '}]", cell.source.strip().splitlines()[0][:40],
-                 cell.reason or "follows a cell that must run") for cell in cells if cell.cause or cell.must_run]
+        rows = [
+            (
+                f"[{cell.count or ' '}]",
+                cell.source.strip().splitlines()[0][:40],
+                cell.reason or "follows a cell that must run",
+            )
+            for cell in cells
+            if cell.cause or cell.must_run
+        ]
         if rows:
-            magics.table(rows, ("CELL", "SOURCE", "REASON"))
+            table(rows, ("CELL", "SOURCE", "REASON"))
 
 
 @functools.cache

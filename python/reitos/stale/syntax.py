@@ -113,8 +113,9 @@ class _Scanner:
         if isinstance(node, ast.Delete):
             step.reads |= step.assigns
         for string in strings:  # magics and shell lines expand variables, and pandas expands @name
-            step.reads.update(IDENTIFIER.findall(string) if "get_ipython" in step.reads
-                              else re.findall(r"@(\w+)", string))
+            step.reads.update(
+                IDENTIFIER.findall(string) if "get_ipython" in step.reads else re.findall(r"@(\w+)", string)
+            )
         if not is_definition:
             self.add_settings(node, text, step.reads)
         self.cell.strings.update(strings)
