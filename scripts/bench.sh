@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing many_users large_model repeat run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
+names="gpu_sharing many_users large_model repeat repeat_peers run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python
@@ -17,6 +17,11 @@ for name in $names; do
     les)
         scripts/les.sh
         build/venv/bin/python tests/bench/les.py "$@" || status=1
+        continue
+        ;;
+    repeat_peers)
+        scripts/testenv.sh repeat-peers tests/bench/requirements-repeat-peers.txt
+        build/venv-repeat-peers/bin/python tests/bench/repeat_peers.py "$@" || status=1
         continue
         ;;
     state)
