@@ -90,6 +90,7 @@ stage_setup() {
     scripts/testenv.sh test tests/requirements.txt
     scripts/testenv.sh ml tests/ml-requirements.txt
     scripts/testenv.sh hub tests/hub-requirements.txt
+    scripts/testenv.sh dask tests/dask-requirements.txt
     tests/doubles/build.sh
     scripts/les.sh
     scripts/testenv.sh les tests/les-requirements.txt

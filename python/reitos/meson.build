@@ -36,5 +36,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
   build_by_default: true, install: true, install_dir: package_dir)
 subdir('stale')
 subdir('state')
+subdir('package')
 subdir('repeat')
+subdir('tasks')
 subdir('doctor')

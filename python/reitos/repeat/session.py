@@ -13,6 +13,7 @@ from reitos.repeat.cell_audit import CellAudit
 from reitos.repeat.images import RestoreError
 from reitos.repeat.planner import NEEDS_HISTORY, READS_ALL, Planner
 from reitos.state import ambient, autograd
+from reitos.tasks.session import TaskSession
 
 # How Python, pandas, DuckDB, TorchScript and formula libraries report an unknown name.
 UNKNOWN_NAME = re.compile("NameError|not defined|Table with name|undefined value|Unable to evaluate")
@@ -26,6 +27,7 @@ class Session:
         os.environ.update(REITOS_REPEAT_CACHE=job["cache"], REITOS_REPEAT_FOLDER=job["folder"])
         self.shell, self.planner = shell, Planner(job)
         self.planner.cache.lock()
+        self.tasks = TaskSession(self.planner)
         self.audit = CellAudit(shell, self.planner)
         self._widgets: set[str] = set()  # those that earlier cells created
         ambient.begin()
@@ -38,6 +40,7 @@ class Session:
         self.audit.stop()
         with events.paused():
             index = len(self.planner.done)
+            self.tasks.end_cell(index)
             retry = self._find_misprediction(request["outputs"]) if request["failed"] else None
             if self.audit.variables.live_since and "<LostGraphBackward" in str(request["outputs"]):
                 retry = "it shows the autograd graph of a restored tensor", NEEDS_HISTORY
@@ -60,6 +63,7 @@ class Session:
 
     def _close(self) -> None:
         self.audit.variables.reveal_loaded()  # for exit handlers
+        self.tasks.close()
         self.planner.close()
 
     def _take_new_widgets(self, widgets: Json | None) -> Json:
@@ -112,4 +116,5 @@ class Session:
         self.shell.execution_count = index + 1
         ambient.number_inputs(self.shell, 0, "")
         self.planner.output_files.save(running=True)
+        self.tasks.begin_cell(index)
         self.audit.begin()

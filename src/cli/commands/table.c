@@ -7,6 +7,8 @@ const struct cli_command *const cli_commands[] = {
     &cli_up,
     &cli_run,
     &cli_repeat,
+    &cli_pack,
+    &cli_unpack,
     &cli_ps,
     &cli_log,
     &cli_show,

@@ -1,0 +1,118 @@
+"""Runs the request that src/cli/commands/pack.c built from the command line, and prints the result."""
+
+from __future__ import annotations
+
+import hashlib
+import importlib.metadata
+import json
+import os
+import platform
+import re
+import shlex
+import signal
+import sys
+from pathlib import Path
+
+from reitos.package.archive import SUFFIX, Json, PackageError
+from reitos.package.pack import Packer
+from reitos.package.secret_scan import SecretScanner
+from reitos.package.unpack import INFO_FOLDER, install, open_package
+
+LISTED_MAX = 20
+
+
+def cache_folder(data: str, notebook: Path) -> Path:
+    """Matches repeat_cache_dir() in src/cli/runner/repeat.c."""
+    return Path(data).resolve() / "repeat" / hashlib.sha256(os.fsencode(notebook.resolve())).hexdigest()
+
+
+def printable(text: str) -> str:
+    """Keeps text from a package from controlling the terminal."""
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def summarize(manifest: Json) -> Json:
+    members = manifest["members"]
+    return {
+        **{key: manifest[key] for key in ("notebook", "python", "cells", "checkpoints", "omitted")},
+        "bytes": sum(member["size"] for member in members.values()),
+        "tasks": sum(name.startswith("cache/tasks/") for name in members),
+        "inputs": sorted(name.removeprefix("files/") for name in members if name.startswith("files/")),
+    }
+
+
+def describe(summary: Json) -> list[str]:
+    lines = [
+        f"{summary['notebook']}: checkpoints for {summary['checkpoints']} of {summary['cells']} cells, "
+        f"{summary['tasks']} task results, {summary['bytes'] / 2**20:.1f} MiB, Python {summary['python']}"
+    ]
+    sections = {
+        "Input files": summary["inputs"],
+        "Not included": [f"{name}: {reason}" for name, reason in summary["omitted"].items()],
+        f"The default kernel differs from {INFO_FOLDER}/requirements.txt": summary.get("differences"),
+    }
+    for title, items in sections.items():
+        if items:
+            lines += [f"{title}:", *(f"  {item}" for item in items[:LISTED_MAX])]
+            if len(items) > LISTED_MAX:
+                lines.append(f"  and {len(items) - LISTED_MAX} more; --json lists all")
+    return lines
+
+
+def environment_differences(manifest: Json) -> list[str]:
+    def normalize(name: str) -> str:
+        return re.sub(r"[-_.]+", "-", name).lower()
+
+    here = {normalize(d.name or ""): d.version for d in reversed(list(importlib.metadata.distributions()))}
+    here["python"] = platform.python_version()
+    return [
+        f"{name}: {version} in the package, {here.get(normalize(name), 'not installed')} here"
+        for name, version in {"Python": manifest["python"], **manifest["packages"]}.items()
+        if here.get(normalize(name)) != version
+    ]
+
+
+def run_pack(request: Json) -> tuple[Json, list[str]]:
+    notebook = Path(request["path"])
+    output = Path(request["target"] or notebook.stem + "-package.ipynb")
+    if output.suffix != ".ipynb":
+        raise PackageError(f"the output {output} must end in .ipynb")
+    packer = Packer(notebook, cache_folder(request["data"], notebook), SecretScanner(request["allow"]))
+    summary = summarize(packer.write(output, request["max_mib"] << 20))
+    return summary, [*describe(summary), f"Wrote {output} and {output.with_suffix(SUFFIX)}. Share both files."]
+
+
+def run_unpack(request: Json) -> tuple[Json, list[str]]:
+    path = Path(request["path"])
+    with open_package(path, request["max_mib"] << 20) as (notebook, reader):
+        summary = {**summarize(reader.manifest), "differences": environment_differences(reader.manifest)}
+        lines = describe(summary)
+        if request["list"]:
+            return summary, [*lines, "The package is intact."]
+        folder = Path(request["target"] or path.stem)
+        target = folder / summary["notebook"]
+        cache = cache_folder(request["data"], target) if request["trust"] else None
+        install(notebook, reader, folder.resolve(), cache)
+    if not cache:
+        lines.append("Checkpoints were skipped because loading them can execute code, so every cell will run.")
+        lines.append("If you trust the author, unpack with --trust instead.")
+    command = [
+        "reitos",
+        "repeat",
+        str(target),
+        "-o",
+        "out.ipynb",
+        *["--cwd", str(folder)] * (target.parent != folder),
+    ]
+    return summary, [*lines, f"Unpacked into {folder}. Next: {shlex.join(command)}"]
+
+
+def main() -> None:
+    request = json.loads(os.fsencode(sys.argv[1]))
+    for number in (signal.SIGINT, signal.SIGTERM):  # unwinding removes temporary files
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    try:
+        summary, lines = {"pack": run_pack, "unpack": run_unpack}[request["command"]](request)
+    except (PackageError, OSError) as error:
+        sys.exit(printable(f"reitos {request['command']}: {error}"))
+    print(json.dumps(summary, indent=2) if request["json"] else "\n".join(map(printable, lines)))

@@ -1,0 +1,217 @@
+"""Runs one task, or reuses its stored result."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import os
+import shutil
+import sys
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path, PurePath
+from typing import Any
+
+from reitos.repeat import events
+from reitos.repeat.cache import digest
+from reitos.tasks import accesses, console, random_streams, store
+from reitos.tasks.fingerprint import Fingerprint, Uncacheable
+
+FORMAT = 1
+REUSED, STORED = "reused", "stored"
+UNCLAIMED = "unclaimed"  # the scope whose entries any other scope may take over
+ABANDONED_RUN_S = 30 * 86400
+# Caching a function stops once its CPU cost exceeds this allowance plus a share of the tasks' own time.
+OVERHEAD_ALLOWANCE_S, OVERHEAD_SHARE = 2.0, 0.25
+LIBRARY_SETTINGS = "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options", "jax", "decimal"
+
+Paths = Iterable[str | os.PathLike[str]]
+_overspent: dict[tuple[str, str], float] = collections.defaultdict(float)  # seconds, by scope and function
+
+
+class TaskCache:
+    """One run's view of a cache folder. It can be pickled, and used from any thread or process.
+
+    The n-th of several identical calls in a run gets the n-th stored result, so that independent random
+    samples stay independent. Results are pickles: use only a folder that you trust.
+    """
+
+    def __init__(self, folder: str | os.PathLike[str], max_bytes: int = 10 << 30) -> None:
+        self.folder, self.max_bytes = Path(folder).absolute(), max_bytes
+        self.root = os.getcwd()  # input paths are stored relative to it
+        self.scope = "default"  # the subfolder for entries
+        self.context = ""  # anything else that results depend on
+        self.refresh = False  # run every task, and replace the stored results
+        self.run_folder = self.folder / "local/task-runs" / os.urandom(8).hex()
+        self._owner = os.getpid()
+        for path in self.folder, self.folder / "tasks", self.run_folder:
+            path.mkdir(0o700, parents=True, exist_ok=True)
+
+    def __enter__(self) -> TaskCache:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends the run and prunes the folder to `max_bytes`. Later calls run uncached."""
+        for path in self.run_folder.parent.glob("*"):
+            with contextlib.suppress(FileNotFoundError):  # another run removed it
+                if path == self.run_folder or path.stat().st_mtime < time.time() - ABANDONED_RUN_S:
+                    shutil.rmtree(path, ignore_errors=True)  # workers may still be writing
+        store.prune(self.folder / "tasks", self.max_bytes)
+
+    def wrap(self, function: Callable[..., Any], inputs: Paths | Callable[..., Paths]) -> Callable[..., Any]:
+        """Returns a cached `function` to submit to any executor.
+
+        `inputs` lists the files and folders that it reads, or computes that list from a call's arguments.
+        """
+        if isinstance(inputs, (str, os.PathLike)):
+            raise TypeError("inputs must be a list of paths, or a function that returns one")
+        return functools.partial(self.call, function, inputs if callable(inputs) else tuple(inputs))
+
+    def call(self, function: Callable[..., Any], inputs: Any, /, *args: Any, **kwargs: Any) -> Any:
+        declared = inputs(*args, **kwargs) if callable(inputs) else inputs
+        name = getattr(getattr(function, "func", function), "__qualname__", type(function).__name__)
+        return self.run(
+            name, lambda: function(*args, **kwargs), (function, args, tuple(kwargs.items())), declared
+        )
+
+    def run(self, name: str, compute: Callable[[], Any], identity: object, inputs: Paths | None) -> Any:
+        """Returns compute(), which must depend only on `identity` and `inputs`. Its exceptions propagate.
+
+        If `inputs` is None, the task is cached only if this process is audited and it has user code.
+        """
+        if console.is_recording():  # part of another task
+            return compute()
+        budget, started = (self.scope, name), time.thread_time()
+        task: _Task | None = None
+        try:
+            if _overspent[budget] > OVERHEAD_ALLOWANCE_S:
+                raise Uncacheable("is faster to run than to cache")
+            with events.paused():
+                task = _Task(self, identity, inputs)
+            if task.reuse():
+                self.note(REUSED)
+                _overspent[budget] -= task.seconds
+                return task.result
+        except Exception as error:  # a failing cache must not fail the task
+            task = None
+            self.note_failure(error)
+        finally:
+            _overspent[budget] += time.thread_time() - started
+        if task is None:
+            with accesses.observe():  # keeps its accesses apart from those of concurrent tasks
+                return compute()
+        task.execute(compute)
+        started = time.thread_time()
+        try:
+            with events.paused():
+                task.save(shares_memory=os.getpid() == self._owner)
+            self.note(STORED)
+        except Exception as error:
+            self.note_failure(error)
+        _overspent[budget] += time.thread_time() - started - OVERHEAD_SHARE * task.seconds
+        return task.result
+
+    def note_failure(self, error: Exception) -> None:
+        self.note(str(error) if isinstance(error, Uncacheable) else f"cannot be stored ({error!r})")
+
+    def note(self, outcome: str) -> None:
+        with events.paused(), contextlib.suppress(OSError):  # the run has ended, or the disk is full
+            store.append(
+                self.run_folder / "outcomes", " ".join(outcome.split())[:200].encode(errors="replace") + b"\n"
+            )
+
+    def outcomes(self) -> collections.Counter[str]:
+        """Counts this run's tasks by "reused", "stored", or the reason why they were not cached."""
+        path = self.run_folder / "outcomes"
+        return collections.Counter(path.read_text("utf-8").splitlines() if path.exists() else ())
+
+
+def _library_settings() -> str:
+    """Those of a kernel, which its threads and forks inherit."""
+    ambient = sys.modules.get("reitos.state.ambient")
+    return repr([ambient.CAPTURES[part]() or None for part in LIBRARY_SETTINGS]) if ambient else ""
+
+
+def _named_files(value: object) -> list[str]:
+    """Files that the arguments name. A library that keeps one open reads it without an event."""
+    if type(value) is tuple:
+        return [path for item in value for path in _named_files(item)]
+    return [str(value)] if isinstance(value, (str, PurePath)) and os.path.isfile(value) else []
+
+
+class _Task:
+    """One call. The constructor and save() raise Uncacheable."""
+
+    def __init__(self, cache: TaskCache, identity: object, inputs: Paths | None) -> None:
+        if inputs is None and not accesses.start_auditing():
+            raise Uncacheable("runs in a worker that is not audited")
+        self.cache, self.identity, self.call = cache, identity, Fingerprint(identity)
+        if inputs is None and not self.call.has_user_code:
+            raise Uncacheable("has only library code")
+        self.host = accesses.host_for(cache.root, str(cache.folder))
+        self.declared = accesses.declare_reads(inputs or ())
+        self.named = accesses.declare_reads(_named_files(identity))
+        self.random = random_streams.RandomWatch()
+        self.process = self._process_state()
+        key = digest(
+            FORMAT,
+            sys.implementation.cache_tag,
+            self.host.packages.versions,
+            cache.context,
+            self.host.portable(os.getcwd()),
+            _library_settings(),
+            self.call.digest,
+            inputs is None,
+            sorted(self.host.portable(event.text) for event in self.declared),
+        )
+        occurrence = store.append(cache.run_folder / f"{cache.scope}-{key}", b".")
+        self.path = cache.folder / "tasks" / cache.scope / f"{key}-{occurrence}"
+        self.result: Any = None
+        self.seconds = 0.0
+
+    def _process_state(self) -> object:
+        return os.getcwd(), accesses.environment(), _library_settings()
+
+    def reuse(self) -> bool:
+        with events.paused():
+            unclaimed = self.path.parent.with_name(UNCLAIMED) / self.path.name
+            if unclaimed.exists() and not self.path.exists():
+                self.path.parent.mkdir(0o700, exist_ok=True)
+                unclaimed.rename(self.path)
+            entry = None if self.cache.refresh else store.read_entry(self.path)
+            if not entry or any(accesses.current_token(self.host, key) != entry[0][key] for key in entry[0]):
+                return False
+            os.utime(self.path)
+        self.result, self.seconds, printed, streams = store.load_result(entry[1], self.call)
+        accesses.report_inputs(self.host, entry[0])
+        random_streams.restore(streams)
+        console.replay(printed)
+        return True
+
+    def execute(self, compute: Callable[[], Any]) -> None:
+        with accesses.observe() as self.observed, console.record() as self.printed:
+            started = time.monotonic()
+            self.result = compute()
+            self.seconds = time.monotonic() - started
+
+    def save(self, shares_memory: bool) -> None:
+        streams = self.random.finish()
+        if Fingerprint(self.identity).digest != self.call.digest:
+            raise Uncacheable("modifies its arguments or global variables")
+        if self._process_state() != self.process:
+            raise Uncacheable("changes the settings of its process")
+        if (
+            shares_memory
+            and (pyplot := sys.modules.get("matplotlib.pyplot"))
+            and (id(pyplot) in self.call.objects or pyplot.get_fignums())
+        ):
+            raise Uncacheable("may draw in the caller's figures")
+        if self.result is None and not any(event.kind in events.WRITES for event in self.observed):
+            raise Uncacheable("has no result")
+        inputs = accesses.collect_inputs(self.host, self.declared + self.observed + self.named)
+        stored = self.result, self.seconds, self.printed, streams
+        store.write_entry(self.path, inputs, store.dump_result(stored, self.call, shares_memory))

@@ -1,0 +1,298 @@
+"""Identifies a call by content: its arguments, its code, and every value that the code can reach.
+
+Unlike a pickle, the digest covers the bodies of the user's functions and classes, and does not depend on
+file names, line numbers or memory addresses.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import dis
+import functools
+import hashlib
+import importlib.util
+import logging
+import marshal
+import os
+import pickle
+import sys
+import types
+from pathlib import Path
+from typing import Any
+
+from reitos.repeat.code_facts import analyze_code
+from reitos.repeat.file_audit import find_library_folders
+
+SCALARS = {type(None), type(...), bool, int, float, complex, str, bytes}
+MARSHAL_VERSION = 2  # later versions depend on reference counts
+# Their objects are handles to state in other threads or processes.
+SHARED_STATE = {
+    "_thread",
+    "asyncio",
+    "concurrent",
+    "distributed",
+    "IPython",
+    "ipywidgets",
+    "multiprocessing",
+    "partd",
+    "queue",
+    "ray",
+    "socket",
+    "threading",
+    "tqdm",
+}
+DYNAMIC_GLOBALS = {"eval", "exec", "globals", "__import__", "get_ipython", "display", "input"}
+DYNAMIC_ATTRIBUTES = {"import_module", "__globals__", "f_globals", "__main__", "__subclasses__"}
+ANY_ATTRIBUTE = {"getattr", "hasattr", "vars", "dir", "__dict__"}
+WORKING_FOLDER = {"getcwd", "cwd", "abspath", "realpath", "resolve", "absolute"}
+CLASS_BOOKKEEPING = {"__dict__", "__weakref__", "__slotnames__", "__firstlineno__", "_abc_impl"}
+
+
+class Uncacheable(Exception):
+    """The task must run every time. The text completes "the task ..."."""
+
+
+@functools.cache
+def library_folders() -> tuple[str, ...]:
+    return find_library_folders(os.getcwd())
+
+
+def is_user_module(name: object) -> bool:
+    """Whether a module is the notebook or a local file, whose content no package version stands for."""
+    module = sys.modules.get(str(name))
+    if module is None or name in ("__main__", "__mp_main__"):
+        return name is not None
+    location = vars(module).get("__file__") or next(iter(vars(module).get("__path__", ())), "")
+    return os.path.isabs(location) and not f"{location}/".startswith(library_folders())
+
+
+def is_library_definition(value: Any) -> bool:
+    return not is_user_module(value.__module__) and "<" not in value.__qualname__
+
+
+@functools.lru_cache(4096)
+def scan_code(code: types.CodeType, may_assign_globals: bool) -> tuple[frozenset[str], ...]:
+    """Returns the globals, the imported modules and all names in `code` and the code nested in it."""
+    variables, imports, words = set(), set(), set(code.co_names)
+    instructions = [i for i in dis.get_instructions(code) if i.opname != "EXTENDED_ARG"]
+    for position, instruction in enumerate(instructions):
+        if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
+            variables.add(instruction.argval)
+        elif instruction.opname in ("STORE_GLOBAL", "DELETE_GLOBAL") and not may_assign_globals:
+            raise Uncacheable(f"assigns the global variable {instruction.argval}")
+        elif instruction.opname == "IMPORT_NAME":
+            imports.add("." * instructions[position - 2].argval + instruction.argval)
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            for found, nested in zip((variables, imports, words), scan_code(constant, may_assign_globals)):
+                found.update(nested)
+    if dynamic := variables & DYNAMIC_GLOBALS or words & DYNAMIC_ATTRIBUTES:
+        raise Uncacheable(f"uses {min(dynamic)}")
+    if reason := analyze_code(code).volatile():
+        raise Uncacheable(reason)
+    return frozenset(variables), frozenset(imports), frozenset(words)
+
+
+def reject_shared_state(module: object) -> None:
+    if (package := str(module).partition(".")[0]) in SHARED_STATE:
+        raise Uncacheable(f"uses {package}")
+
+
+class Fingerprint:
+    """Raises Uncacheable if some part of `value` cannot be compared."""
+
+    def __init__(self, value: object, may_assign_globals: bool = False) -> None:
+        self._may_assign_globals = may_assign_globals
+        self.definitions: list[Any] = []  # functions and classes that were hashed by content
+        self.has_user_code = False
+        self.objects: dict[int, tuple[int, object]] = {}  # by id; the reference keeps the id from being reused
+        self._modules: dict[types.ModuleType, set[str]] = {}  # with the attributes already hashed
+        self._words: set[str] = set()
+        self._hash = hashlib.sha256()
+        try:
+            self._add(value)
+            while self._add_module_attributes():
+                pass
+            self._add(os.getcwd() if self._words & WORKING_FOLDER else None)
+        except Uncacheable:
+            raise
+        except Exception as error:  # reducers can raise anything
+            raise Uncacheable(f"uses a value that cannot be compared ({error})") from error
+        self.digest = self._hash.hexdigest()
+
+    def _add(self, value: Any) -> None:
+        kind = type(value)
+        if kind in SCALARS:
+            self._hash.update(marshal.dumps(value, MARSHAL_VERSION))
+        elif kind is tuple:
+            if SCALARS.issuperset(map(type, value)):
+                self._hash.update(marshal.dumps(value, MARSHAL_VERSION))
+            else:
+                self._hash.update(b"(" + len(value).to_bytes(4, "little"))
+                for item in value:
+                    self._add(item)
+        elif kind is pickle.PickleBuffer:
+            self._add_node("buffer", value.raw().nbytes)
+            self._hash.update(value.raw())
+        elif kind.__module__ == "numpy.dtypes":  # equal ones are not shared after unpickling
+            self._add_node("dtype", repr(value))
+        elif id(value) in self.objects:
+            self._add_node("reference", self.objects[id(value)][0])
+        else:
+            self.objects[id(value)] = len(self.objects), value
+            self._add_node(*self._describe(value))
+
+    def _add_node(self, *parts: object) -> None:
+        self._hash.update(b"@")  # no marshalled value starts with it
+        self._add(parts)
+
+    def _describe(self, value: Any) -> tuple[object, ...]:
+        kind = type(value)
+        if kind is list:
+            return "list", tuple(value)
+        if kind in (dict, types.MappingProxyType):
+            return kind.__name__, tuple(value), tuple(value.values())
+        if kind in (set, frozenset):  # the order of strings differs between processes
+            return kind.__name__, tuple(sorted(value) if set(map(type, value)) == {str} else value)
+        if kind is types.CodeType:
+            return (
+                "code",
+                value.co_code,
+                value.co_consts,
+                value.co_names,
+                value.co_varnames,
+                value.co_freevars,
+                value.co_argcount,
+                value.co_posonlyargcount,
+                value.co_kwonlyargcount,
+                value.co_flags,
+                getattr(value, "co_exceptiontable", None),
+            )
+        if kind is types.FunctionType:
+            return self._describe_function(value)
+        if kind is types.MethodType:
+            return "method", value.__func__, value.__self__
+        if kind in (staticmethod, classmethod):
+            return kind.__name__, value.__func__
+        if kind is property:
+            return "property", value.fget, value.fset, value.fdel
+        if kind is functools.cached_property:
+            return "cached property", value.func
+        if isinstance(value, types.ModuleType):
+            reject_shared_state(value.__name__)
+            self._modules.setdefault(value, set())
+            return "module", value.__name__, self._source_of(value.__name__)
+        if isinstance(value, type):
+            reject_shared_state(value.__module__)
+            if is_library_definition(value):
+                return "library", value.__module__, value.__qualname__
+            self.definitions.append(value)
+            members = [item for item in sorted(vars(value).items()) if item[0] not in CLASS_BOOKKEEPING]
+            return "class", value.__name__, kind, value.__bases__, *members
+        return self._describe_instance(value)
+
+    def _describe_instance(self, value: Any) -> tuple[object, ...]:
+        kind = type(value)
+        reject_shared_state(kind.__module__)
+        if value is os.environ:
+            return ("environment",)  # reads of it are observed
+        if (torch := sys.modules.get("torch")) and isinstance(value, torch.Tensor):  # its pickle has addresses
+            if value.grad_fn is not None:
+                raise Uncacheable("uses a tensor in an autograd graph")
+            data = value.detach().cpu().contiguous().reshape(-1).view(torch.uint8).numpy()
+            return (
+                "tensor",
+                kind,
+                str(value.dtype),
+                str(value.device),
+                tuple(value.shape),
+                value.stride(),
+                value.requires_grad,
+                value.grad,
+                vars(value),
+                pickle.PickleBuffer(data),
+            )
+        if isinstance(value, logging.Logger):
+            if any(
+                type(handler) not in (logging.StreamHandler, logging.NullHandler) for handler in value.handlers
+            ):
+                raise Uncacheable("writes to a log")
+            return "logger", value.name, value.level, value.parent
+        reducer = copyreg.dispatch_table.get(kind)
+        reduced: Any = reducer(value) if reducer else value.__reduce_ex__(5)
+        if isinstance(reduced, str):
+            module = getattr(value, "__module__", None)
+            if is_user_module(module):  # such as functools.cache, which also hides file reads
+                raise Uncacheable(f"uses {reduced}, whose state cannot be compared")
+            return "library", module, reduced
+        hidden = getattr(value, "__dict__", None) if is_user_module(kind.__module__) else None
+        return "object", kind, *reduced[:3], *(tuple(items or ()) for items in reduced[3:5]), hidden
+
+    def _describe_function(self, function: types.FunctionType) -> tuple[object, ...]:
+        scope = function.__globals__
+        is_users = is_user_module(scope.get("__name__", "__main__"))
+        reject_shared_state(function.__module__)
+        exported = getattr(sys.modules.get(function.__module__), function.__qualname__, None) is function
+        if not is_users and is_library_definition(function) and (exported or not function.__closure__):
+            return "library", function.__module__, function.__qualname__
+        self.definitions.append(function)
+        parts = (
+            "function",
+            function.__name__,
+            function.__code__,
+            function.__defaults__,
+            function.__kwdefaults__,
+            vars(function),
+            tuple(cell.cell_contents for cell in function.__closure__ or ()),
+        )
+        if not is_users:
+            return *parts, scope["__name__"]
+        self.has_user_code = True
+        variables, imports, words = scan_code(function.__code__, self._may_assign_globals)
+        self._words |= words
+        return (
+            *parts,
+            self._source_of(scope.get("__name__", "__main__")),
+            *((name, scope[name]) for name in sorted(variables) if name in scope),
+            *(self._find_local_import(name, scope.get("__package__")) for name in sorted(imports)),
+        )
+
+    def _source_of(self, module: str) -> bytes | None:
+        """Covers what a local module does when it is imported."""
+        if module in ("__main__", "__mp_main__") or not is_user_module(module):
+            return None
+        path = getattr(sys.modules.get(module), "__file__", None)
+        return Path(path).read_bytes() if path else None
+
+    def _find_local_import(self, name: str, package: str | None) -> object:
+        name = importlib.util.resolve_name(name, package)
+        top = name.partition(".")[0]
+        reject_shared_state(top)
+        if top in sys.modules:
+            return (sys.modules[top], sys.modules.get(name)) if is_user_module(top) else None
+        return None  # if the task imports a local module, the fingerprint changes and the result is not stored
+
+    def _add_module_attributes(self) -> bool:
+        """Hashes the attributes that the code names. Returns whether there were new ones."""
+        found = False
+        for module, done in list(self._modules.items()):
+            attributes, is_users = vars(module), is_user_module(module.__name__)
+            names = self._words & attributes.keys()
+            if is_users and self._words & ANY_ATTRIBUTE:
+                names |= {name for name in attributes if not name.startswith("__")}
+            if module is sys and "modules" in names:
+                raise Uncacheable("uses sys.modules")
+            for name in sorted(names - done):
+                value, found = attributes[name], True
+                done.add(name)
+                is_patch = isinstance(value, types.FunctionType) and is_user_module(
+                    value.__globals__.get("__name__")
+                )
+                if is_users or is_patch or type(value) in SCALARS:
+                    self._add_node("attribute", module.__name__, name, value)
+                elif isinstance(value, types.ModuleType):
+                    self._modules.setdefault(value, set())
+            if module is logging and "root" not in done:
+                done.add("root")
+                self._add(logging.root)
+        return found

@@ -1,0 +1,76 @@
+"""Applies the task cache to the cells that `reitos repeat` executes.
+
+Each result belongs to one cell, so two cells never share a random sample. The results of a cell that was
+edited or deleted go to the first cell that submits the same tasks.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import copy
+import sys
+
+from reitos.repeat.cache import digest
+from reitos.repeat.planner import Planner
+from reitos.tasks import executor_hooks
+from reitos.tasks.cache import REUSED, STORED, UNCLAIMED, TaskCache
+from reitos.tasks.dask_hooks import DaskHooks
+
+REASONS_SHOWN = 3
+
+
+class TaskSession:
+    """One per kernel. Create it before the audit, so that its hooks do not count as the notebook's."""
+
+    def __init__(self, planner: Planner) -> None:
+        self._planner = planner
+        self._cache = TaskCache(planner.cache.folder)
+        self._cache.refresh = planner.force
+        self._current: TaskCache | None = None
+        self._reported = collections.Counter[str]()
+        self._release_old_scopes()
+        executor_hooks.install(lambda: self._current)
+        sys.meta_path.insert(0, DaskHooks(lambda: self._current, self._cache.run_folder / "dask"))
+
+    def _release_old_scopes(self) -> None:
+        unclaimed = self._cache.folder / "tasks" / UNCLAIMED
+        unclaimed.mkdir(exist_ok=True)
+        for scope in unclaimed.parent.iterdir():
+            if scope != unclaimed and scope.name not in self._planner.codes:
+                with contextlib.suppress(OSError):  # another run is using it
+                    for entry in scope.iterdir():
+                        entry.replace(unclaimed / entry.name)
+                    scope.rmdir()
+
+    def begin_cell(self, index: int) -> None:
+        planner, cache = self._planner, copy.copy(self._cache)
+        cache.scope = planner.codes[index]
+        patches = {
+            name: group.token
+            for name, group in planner.state.variables.items()
+            if planner.state.is_hook(name) and not group.opaque
+        }
+        cache.context = digest(
+            patches,
+            planner.host.packages.versions,
+            planner.cells[index]["need"],
+            *(planner.token(key, planner.state, {}) for key in ("hooks", "setup", "devices")),
+        )
+        self._current = None if planner.cells[index]["volatile"] else cache
+
+    def end_cell(self, index: int) -> None:
+        """Reports the tasks that have finished since the last cell."""
+        outcomes = self._cache.outcomes() - self._reported
+        self._reported += outcomes
+        if total := outcomes.total():
+            self._planner.notes.append(f"Cell {index + 1}: reused {outcomes[REUSED]} of {total} tasks.")
+            del outcomes[REUSED], outcomes[STORED]
+            self._planner.notes += [
+                f"  {count} not cached: the task {reason}."
+                for reason, count in outcomes.most_common(REASONS_SHOWN)
+            ]
+
+    def close(self) -> None:
+        self._current = None
+        self._cache.close()
