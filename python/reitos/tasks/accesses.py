@@ -8,6 +8,8 @@ import os
 import sys
 import threading
 from collections.abc import Iterable, Iterator
+from importlib.machinery import FileFinder
+from typing import Any
 
 from reitos.repeat import events
 from reitos.repeat.cache import Cache, digest
@@ -34,7 +36,21 @@ def start_auditing() -> bool:
         return False
     if "reitos.repeat.session" not in sys.modules:  # the kernel and its forks already have the hooks
         EnvironmentAudit(lambda frame: is_user_module(frame.f_globals.get("__name__")))
+        _narrow_import_searches()
     return True
+
+
+def _narrow_import_searches() -> None:
+    """An import lists the working folder, which would make any new file there invalidate the task."""
+    plain = FileFinder.find_spec
+
+    def find_spec(finder: FileFinder, name: str, target: Any = None) -> Any:
+        for suffix in "", ".py", "/__init__.py":
+            os.access(f"{finder.path}/{name.rpartition('.')[2]}{suffix}", os.F_OK)
+        with events.paused():
+            return plain(finder, name, target)
+
+    FileFinder.find_spec = find_spec  # type: ignore[method-assign,assignment]
 
 
 @contextlib.contextmanager
