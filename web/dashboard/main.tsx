@@ -16,7 +16,8 @@ const POLL_MS = 2000;
 
 function Sections({ overview, ...props }: { overview: Overview; nodes: Node[]; onAction(action: Action): void }): JSX.Element {
   const local = props.nodes[0]?.name ?? null;
-  const hosts = overview.hosts.map(host => ({ ...host, node: host.node ?? local }));
+  const hosts = overview.hosts.map(host => ({ ...host, node: host.node ?? local }))
+    .sort((a, b) => (a.node ?? '').localeCompare(b.node ?? '', undefined, { numeric: true }));
   const queued = new Set(hosts.flatMap(host => host.loans ?? []).filter(isWaiting).map(lease => lease.kernel));
   const kernels = overview.kernels.map(kernel => ({
     ...kernel, node: kernel.node ?? local, state: queued.has(kernel.id) ? 'queued' : kernel.state
