@@ -24,7 +24,7 @@ endforeach
 if not find_program('pkg-config', required: false).found()
   missing_packages += 'pkg-config'
 endif
-if not import('fs').exists(py.get_path('include') / 'Python.h')
+if not import('fs').exists(py.get_variable('INCLUDEPY') / 'Python.h')
   missing_packages += 'python' + py.language_version() + '-dev'
 endif
 if missing_packages.length() > 0
