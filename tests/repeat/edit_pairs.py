@@ -202,6 +202,7 @@ PAIRS = {
     # Files and modules
     "data file": pair("x = 1", READ, **DATA, runs=[1]),
     "touched file": pair(PD, READ, "pd.read_csv('in.txt')", files=DATA["files"], edits=DATA["files"], runs=[]),
+    "linecache": pair("import linecache", *["linecache.getline('in.txt', 1)"] * 2, **DATA, runs=[1, 2]),
     "file removed": pair(READ, files=DATA["files"], edits={"in.txt": None}, runs=[0], errors=1),
     "file appears": pair("import os", "os.path.exists('in.txt')", edits=DATA["edits"], runs=[1]),
     "listing": pair("import glob", "sorted(glob.glob('d/*'))", files={"d/a": ""}, edits={"d/b": ""}, runs=[1]),

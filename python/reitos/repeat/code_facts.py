@@ -41,6 +41,8 @@ VOLATILE_WORDS = {
     "st_ctime",
     "utime",
     "getsource",
+    "getline",  # linecache answers from memory
+    "getlines",
     "disk_usage",
     "virtual_memory",
     "update_display",

@@ -33,7 +33,7 @@ IGNORED_PATH = re.compile(
     r"|/\.(cache|config|config/matplotlib)$"
     r"|/(torchinductor_|pymp-|joblib_memmapping_|dask-scratch-space|\.reitos-\w+\.tmp)"
 )
-SYSTEM_SOCKET = re.compile(r"/nscd/|/run/systemd/|/sss/pipes/|nvidia|^@cuda")
+SYSTEM_SOCKET = re.compile(r"/nscd/|/run/(systemd|uuidd)/|/sss/pipes/|nvidia|^@cuda")
 # Libraries run these to learn about the machine.
 SYSTEM_QUERIES = {"ldconfig", "ldconfig.real", "fc-list", "lscpu", "uname"}
 # Their output comes from the clock, /proc or a device.
