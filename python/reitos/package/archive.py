@@ -75,6 +75,8 @@ def read_notebook(path: Path) -> Json:
 
 
 def check_format(version: Any) -> None:
+    if type(version) is not int:
+        raise PackageError(f"the package is damaged: its format is {version!r}, not an integer")
     if version > FORMAT:
         raise PackageError(
             f"the package has the newer format {version}, and this version of REITOS reads "
