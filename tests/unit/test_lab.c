@@ -141,7 +141,8 @@ static void extension_scan(void **state)
     assert_null(lab_ext_find(d, "source"));
     assert_null(lab_ext_find(d, "../../evil"));
     assert_null(d->tmpl); /* no JupyterLab there */
-    assert_non_null(strstr(d->problems, "good: its server component (good-server, absent)"));
+    assert_non_null(
+        strstr(d->problems, "good: disabled, because its server component (good-server)"));
     assert_non_null(strstr(d->problems, "source: "));
     assert_non_null(strstr(d->problems, "broken/package.json"));
     autofree char *page = json_dumps(d->page, JSON_SORT_KEYS);
