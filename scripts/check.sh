@@ -177,7 +177,7 @@ stage_extended_serial() {
 
 stage_extended_e2e() {
     cd tests/e2e
-    node --test --test-concurrency=2 extended/*.test.mjs
+    node --test --test-concurrency=1 extended/*.test.mjs
 }
 
 stage_extended_pythons() {

@@ -6,6 +6,8 @@ Run from the repository root, after `make build` and `scripts/check.sh setup`.
 """
 
 import argparse
+import functools
+import hashlib
 import os
 import shutil
 import subprocess
@@ -18,6 +20,7 @@ PYTHON_TOOLS = LINT.parents[1] / "build/venv-test/bin"
 NODE_TOOLS = LINT / "typescript/node_modules/.bin"
 EXEMPT_LIST = Path("scripts/lint/exempt.txt")
 MYPY_TREE = Path("build/lint/python")
+PASSED = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "reitos/clang-tidy")
 
 
 def run_tool(*command: str | Path) -> str:
@@ -38,7 +41,26 @@ def is_test(path: Path) -> bool:
     return "tests" in path.parts or ".test" in path.suffixes
 
 
+@functools.cache
+def hash_common_c_inputs() -> bytes:
+    """Everything in the repository, apart from the file itself, that can change clang-tidy's verdict."""
+    patterns = ("*.h", "*.inc", "*meson.build", "*.clang-tidy", "tests/ml-requirements.txt")
+    files = [Path(__file__), *list_files(*patterns)]
+    return hashlib.sha256(b"\0".join(path.read_bytes() for path in files)).digest()
+
+
 def check_c(path: Path) -> str:
+    """Skip a file that has passed with the same inputs."""
+    marker = PASSED / hashlib.sha256(hash_common_c_inputs() + bytes(path) + path.read_bytes()).hexdigest()
+    if marker.exists():
+        return ""
+    if not (output := run_clang_tidy(path)):
+        PASSED.mkdir(parents=True, exist_ok=True)
+        marker.touch()
+    return output
+
+
+def run_clang_tidy(path: Path) -> str:
     # Compiler warnings are the build's job. For a file that build/ does not compile (a header or a
     # fuzz target), clang-tidy borrows the flags of a neighbour.
     flags = ["-w", f"-I{Path('src').resolve()}"]
