@@ -23,7 +23,7 @@
     %reitos off, %reitos on        disable or enable saving
     %reitos keep [on|off]          keep the kernel's process running while it is idle
     %reitos devices                list GPUs, their holders and the queue
-    %reitos usage [OPTION...]      report GPU-hours and energy; takes the options of `reitos usage`
+    %reitos usage [OPTION...]      report GPU-hours and energy, as `reitos usage` does
 
 Put one resource request at the top of a cell. Only comments and cell magics such as %%time may
 precede it.

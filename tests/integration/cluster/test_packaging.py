@@ -135,7 +135,7 @@ def test_units(unit, tmp_path):
 
 def test_build_in_an_active_conda_environment(tmp_path):
     """Its compiler, which finds no library of Debian's, is left alone."""
-    for script in "setup.sh", "blake3.sh", "pyenv.sh", "../conda/bin/cc":
+    for script in "setup.sh", "blake3.sh", "pyenv.sh", "web.sh", "../conda/bin/cc":
         path = tmp_path / "scripts" / script
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text("#!/bin/sh\n")

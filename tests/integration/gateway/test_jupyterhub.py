@@ -3,7 +3,9 @@
 import contextlib
 import json
 import subprocess
+import tempfile
 import uuid
+from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
 import pytest
@@ -30,8 +32,14 @@ c.Spawner.environment = {{"LD_PRELOAD": lambda spawner: "{library}" if spawner.u
 
 
 @pytest.fixture(scope="module")
-def hub(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("hub")
+def folder():
+    """pytest's own folders are too long for the sockets of a named server."""
+    with tempfile.TemporaryDirectory(prefix="hub-", dir="/tmp", ignore_cleanup_errors=True) as path:
+        yield Path(path)
+
+
+@pytest.fixture(scope="module")
+def hub(folder):
     config = CONFIG.format(folder=folder, library=Clock(folder).env["LD_PRELOAD"])
     with contextlib.closing(Hub(folder, documented_config("remote-access.md") + config)) as started:
         yield started.wait_ready()
