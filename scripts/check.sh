@@ -7,7 +7,7 @@ export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in anothe
 
 quick_stages="setup lint unit integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-e2e extended-pythons"
+    extended-thirdparty extended-e2e extended-pythons"
 other_pythons="3.10 3.12 3.14"
 results=build/check
 # Most tests spend about half of their time waiting.
@@ -118,7 +118,7 @@ stage_integration() {
 
 stage_thirdparty() {
     prebuild_sanitizer_tree
-    /usr/bin/python3 tests/thirdparty/suites.py
+    /usr/bin/python3 tests/thirdparty/suites.py notebook kernel-test
 }
 
 stage_sanitize() {
@@ -173,6 +173,10 @@ stage_extended_integration() {
 
 stage_extended_serial() {
     run_pytest "$stage" -m "extended and serial"
+}
+
+stage_extended_thirdparty() {
+    /usr/bin/python3 tests/thirdparty/suites.py nbclient message-spec
 }
 
 stage_extended_e2e() {

@@ -86,7 +86,12 @@ PLANTED = [
 ]
 
 
-@pytest.mark.parametrize("script,path,text,message", PLANTED,
+ONE_PER_GATE = list({case[0]: case for case in PLANTED}.values())
+
+
+@pytest.mark.parametrize("script,path,text,message",
+                         [case if case in ONE_PER_GATE else pytest.param(*case, marks=pytest.mark.extended)
+                          for case in PLANTED],
                          ids=[f"{p[0]}-{p[3][:24]}" for p in PLANTED])
 def test_planted(tree, script, path, text, message):
     assert gate(tree, script) == (0, "")

@@ -4,7 +4,7 @@ import pytest
 from lib_state import HERE, python
 
 
-@pytest.mark.parametrize("how", ["watch", "hash"])
+@pytest.mark.parametrize("how", ["watch", pytest.param("hash", marks=pytest.mark.extended)])
 @pytest.mark.parametrize("seeds, partial_saves", [(8, 50), pytest.param(40, 500, marks=pytest.mark.extended)])
 def test_random_notebooks(how, seeds, partial_saves):
     done = python("-W", "ignore", HERE / "edits.py", 0, seeds, how)

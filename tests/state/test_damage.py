@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from lib_state import python
 
 SAVE = """
@@ -76,9 +77,10 @@ print(json.dumps(seen))
 """
 
 
-def test_damaged_images(tmp_path):
+@pytest.mark.parametrize("seed, rounds", [(2, 200), *(pytest.param(n, 800, marks=pytest.mark.extended)
+                                                      for n in range(2))])
+def test_damaged_images(tmp_path, seed, rounds):
     python("-c", SAVE, cwd=tmp_path)
-    for seed in range(2):
-        done = python("-X", "faulthandler", "-c", DAMAGE, seed, 800, cwd=tmp_path)
-        seen = json.loads(done.stdout.splitlines()[-1])
-        assert min(seen.values()) > 30, seen
+    done = python("-X", "faulthandler", "-c", DAMAGE, seed, rounds, cwd=tmp_path)
+    seen = json.loads(done.stdout.splitlines()[-1])
+    assert min(seen.values()) > rounds * 30 // 800, seen

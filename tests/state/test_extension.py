@@ -24,6 +24,7 @@ def package(tmp_path):
     return shutil.copytree(BUILD / "python/reitos", tmp_path / "reitos", ignore=without)
 
 
+@pytest.mark.extended
 def test_extension_is_built_once(package, tmp_path):
     home = tmp_path / "home of mine"
     folder = Path(python("-c", CALL + "print(extension.cache())", package, HOME=str(home)).stdout.strip())

@@ -1,5 +1,6 @@
 """NumPy's scalars: numbers are written without asking their reducers, in the very bytes that these lead to."""
 
+import pytest
 from lib_state import python
 
 BOTH = """
@@ -104,6 +105,7 @@ assert a is b and type(a) is back["Own"] and a == 2.5 and a.unit == "m"
 """)
 
 
+@pytest.mark.extended
 def test_many_in_little_time():
     python("-c", BOTH + """
 import time

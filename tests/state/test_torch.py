@@ -56,6 +56,7 @@ def test_restores(case, outcome):
     assert loaded["result"] == plain
 
 
+@pytest.mark.extended
 def test_only_changed_pieces_are_written(tmp_path):
     """Of a tensor of 64 MB: after it was read, after three numbers were written, and both once more when it was
     restored. Without the doubles, because pages are not watched once the CUDA driver is loaded."""
@@ -247,6 +248,7 @@ def test_device_that_others_wait_for(run):
     assert fits is None and all_saved == {}
 
 
+@pytest.mark.extended
 def test_device_memory_is_compared(run):
     """What is copied each time is not written each time, but once more after it was restored."""
     read, edited, restored, edited_again = run("result = pieces('cuda')")

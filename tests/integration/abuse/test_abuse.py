@@ -174,6 +174,7 @@ def test_request_without_a_reply(daemon):
 
 @pytest.mark.parametrize("code", ["for i in range(200): print('y' * 100_000, flush=True)",
                                   "print('y' * 20_000_000)"], ids=["many", "one"])
+@pytest.mark.extended
 def test_clients_that_never_read(daemon, code):
     """50 connections that do not read while much is printed: the kernel ends, memory is bounded."""
     server = Server(daemon.url, daemon.token)
@@ -193,6 +194,7 @@ def test_clients_that_never_read(daemon, code):
     server.stop_kernel(kid)
 
 
+@pytest.mark.extended
 def test_connections_leave_nothing(daemon):
     server = Server(daemon.url, daemon.token)
     kid = server.start_kernel(name="python3")
@@ -288,6 +290,7 @@ def test_daemon_killed_again_and_again(daemon_factory):
     wait_for(lambda: text_of(b.disk()["cells"][0]).split() == [str(i) for i in range(lines)], 30)
 
 
+@pytest.mark.extended
 def test_shim_and_kernel_killed(daemon_factory):
     """The daemon outlives its shim; kernels of a killed shim end, new ones start."""
     d = daemon_factory(grace=30)

@@ -44,7 +44,8 @@ def session_of(b):
     return next(s["id"] for s in sessions if s["kernel"]["id"] == b.kid)
 
 
-@pytest.mark.parametrize("field", quick_and_extended(["msg_id", "session", "username"], quick=["msg_id"]))
+@pytest.mark.parametrize("field", ["msg_id", "session", "username"])
+@pytest.mark.extended
 def test_header_of_a_request(daemon, other, field):
     b = Book(daemon, "1")
     client = b.connect()
@@ -59,6 +60,7 @@ def test_header_of_a_request(daemon, other, field):
     b.close()
 
 
+@pytest.mark.extended
 def test_environment(daemon, other):
     """More than the system gives to a program: the kernel says so and nothing else ends."""
     env = {f"V{i}": "x" * 60_000 for i in range(600)}

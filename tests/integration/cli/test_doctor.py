@@ -71,6 +71,7 @@ def test_two_gpus_without_pytorch(cli):
     assert (cuda.peak_processes(0), cuda.peak_processes(1), cli.processes()) == (0, 2, [])
 
 
+@pytest.mark.extended
 def test_pytorch_on_one_gpu(cli):
     cuda = attach_gpus(cli)
     text = " ".join(cli("doctor", "--check", "pytorch", "--check", "remap", "--python", ML_PYTHON).out.split())

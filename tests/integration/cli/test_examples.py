@@ -1,26 +1,30 @@
 """Every example runs to its end, headless, and what it writes is a valid notebook."""
 
 import json
+import os
 import subprocess
 
 import nbformat
 import pytest
 
 from daemon import BUILD, REPO
+from variations import quick_and_extended
 
 FASTER = {"close-the-page": ["-p", "pause=0.01"]}
 # not what `reitos run` wrote beside them
 EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match("*.out.ipynb"))
 # gpu-sharing needs PyTorch and runs in tests/integration/gpu. tour kills its kernel; see test_tour.py.
 CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in ("gpu-sharing", "tour")]
+QUICK = [p for p in CPU_EXAMPLES if p.stem not in ("digits", "repeat")]
 
 
-@pytest.mark.parametrize("path", CPU_EXAMPLES, ids=lambda p: p.stem)
+@pytest.mark.parametrize("path", quick_and_extended(CPU_EXAMPLES, QUICK), ids=lambda p: p.stem)
 def test_example(path, tmp_path):
     out = tmp_path / "out.ipynb"
     command = [BUILD / "reitos", "run", path, "-o", out, *FASTER.get(path.stem, []),
                "--data", tmp_path / "data"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=180)
+    env = dict(os.environ, OMP_NUM_THREADS="1")  # spinning threads starve each other on a busy machine
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=180)
     assert done.returncode == 0, done.stderr
     nb = nbformat.read(out, as_version=4)
     nbformat.validate(nb)

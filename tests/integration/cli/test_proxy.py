@@ -287,6 +287,7 @@ def test_bad_signature_is_dropped(shared):
     assert shared.text("print('alive')") == "alive\n"
 
 
+@pytest.mark.extended
 def test_much_output_arrives_whole(shared):
     seen, _ = shared.run("for i in range(3000):\n"
                          "    display({'text/plain': str(i) + 'x' * 4000}, raw=True)")

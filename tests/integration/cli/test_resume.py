@@ -98,6 +98,7 @@ def test_killed_run_goes_on(cli, whole):
     assert {v["version"]: v["parent"] for v in log["versions"]} == {1: None, 2: 1, 3: 2, 4: 3, 5: 4, 6: 4}
 
 
+@pytest.mark.extended
 def test_cells_finished_between_saves_are_not_repeated(cli):
     cli.notebook("long.ipynb", markdown("x" * 30_000_000),  # delays the next save by 30 s
                  code("1 / 0", tags=["skip-execution"]), *CELLS)

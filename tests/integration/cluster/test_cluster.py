@@ -197,7 +197,8 @@ def test_moves_between_two_cells(three):
     assert homes[-1] == three.nodes[2].home
 
 
-@pytest.mark.parametrize("last", ["reitosd", pytest.param("reitos-shim", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("last", ["reitosd", "reitos-shim"])
+@pytest.mark.extended
 def test_all_processes_of_a_node_are_told_to_end(cluster, last):
     """As Slurm does where it has cgroups, and systemd with KillMode=control-group. Idle kernels lose
     nothing."""
@@ -376,7 +377,8 @@ def test_power_cut(cluster):
         assert r.text == "[1, 2]\n" and ("not saved. Run" in nb.shown(r)) == (nb is busy)
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(3, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("rounds", [1, 3])
+@pytest.mark.extended
 def test_cell_at_a_node_that_stood_still(cluster, rounds):
     """The page and the kernel are at a node that stalls until another one has taken the kernel over,
     and a cell sent at once is not run by the old process, whose state is lost."""
@@ -446,6 +448,7 @@ def test_node_that_is_gone_for_good_is_removed(cluster):
     c.until(lambda: all(c.up(d) == 3 for d in c.nodes))
 
 
+@pytest.mark.extended
 def test_copies_go_to_another_zone(cluster):
     """Four nodes in two racks: what a version needs is in the other one, whichever nodes an id would choose."""
     c = cluster(4, each=[{"node_zone": zone} for zone in ("left", "left", "left", "right")])
@@ -462,6 +465,7 @@ def test_copies_go_to_another_zone(cluster):
     c.until(lambda: chunks() > 3 << 20)
 
 
+@pytest.mark.extended
 def test_copies_leave_room_on_the_network(cluster):
     """24 MB at 12 MB a second. The check is a lower bound, which load cannot break."""
     c = cluster(2, copy_rate=12)
@@ -491,7 +495,8 @@ def test_drain(cluster):
     api(a, "POST", "reitos/api/nodes/n1/drain", {"on": False})
 
 
-@pytest.mark.parametrize("downtime", [0, pytest.param(2.5, marks=pytest.mark.extended)])  # > heartbeat timeout
+@pytest.mark.parametrize("downtime", [0, 2.5])  # > heartbeat timeout
+@pytest.mark.extended
 def test_daemon_that_is_restarted_keeps_its_kernels(cluster, downtime):
     """Killed, or ended for an upgrade: its kernels and the cell that runs there go on, and no other node takes
     them. The page is at another node."""
@@ -742,6 +747,7 @@ def test_what_was_aborted_does_not_run_after_a_move(three):
     assert nb.text("print(n)") == "0" and node_of(three, nb) is c
 
 
+@pytest.mark.extended
 def test_a_version_that_no_other_node_has_is_told(cluster):
     c = cluster(2)
     node, other = c.nodes

@@ -70,9 +70,9 @@ def test_commands_reach_a_kernel_on_another_node(pair):
     assert "answer = 42" in reitos(other, "log", NOTEBOOK).stdout
 
 
-def test_usage_adds_up_all_nodes(pair):
-    count = 2400
-    # With these long kernel IDs, a month takes two pages.
+@pytest.mark.parametrize("count", [120, pytest.param(2400, marks=pytest.mark.extended)])
+def test_usage_adds_up_all_nodes(pair, count):
+    # With these long kernel IDs, 2,400 entries take two pages.
     for minute, node in enumerate(pair.nodes):
         folder = Path(node.data, "usage")
         folder.mkdir(exist_ok=True)
@@ -95,7 +95,7 @@ def test_usage_adds_up_all_nodes(pair):
     node = pair.nodes[0]
     report = query(node, "usage", "--by", "notebook", "--since", "2020-02-01")
     assert [(r["notebook"], r["cells"], r["device_hours"]) for r in report["rows"]] == [
-        (NOTEBOOK, 2 * count, 20)
+        (NOTEBOOK, 2 * count, pytest.approx(count / 120))
     ]
     assert report["unreadable_lines"] == 2
     assert query(node, "usage")["total"]["cells"] == 4 * count

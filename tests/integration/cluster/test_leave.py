@@ -153,6 +153,7 @@ def test_parent_of_kernels_that_does_not_answer(alone):
     assert "killing their processes" in alone.log
 
 
+@pytest.mark.extended
 def test_kernels_spread_when_a_node_comes(tmp_path):
     """Those that have been idle for a while."""
     clock = Clock(tmp_path)

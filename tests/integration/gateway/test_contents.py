@@ -432,6 +432,7 @@ def test_chunked_upload(api):
     assert (api.root / "up.bin").read_bytes() == b"xy"
 
 
+@pytest.mark.extended
 def test_big_bodies_are_spooled(api):
     text = "0123456789abcdef" * (24 << 16)  # 24 MiB
     m = api.text("big.txt", text)

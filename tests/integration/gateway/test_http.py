@@ -867,7 +867,8 @@ def test_ws_subprotocols(echo, offered, chosen):
     assert (b"Sec-WebSocket-Protocol: " + V1.encode() in head) == bool(chosen)
 
 
-@pytest.mark.parametrize("size", [0, 1, 125, 126, 65535, 65536, 200_000, 5_000_000, 50_000_000])
+@pytest.mark.parametrize("size", [0, 1, 125, 126, 65535, 65536, 200_000, 5_000_000,
+                                  pytest.param(50_000_000, marks=pytest.mark.extended)])
 def test_ws_sizes(echo, size):
     w = echo.ws(skip_utf8_validation=True)
     data = random.Random(size).randbytes(size)

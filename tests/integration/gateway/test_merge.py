@@ -252,6 +252,7 @@ def test_cleared_outputs_stay_cleared(book, reload):
     assert_holds(lambda: b.text(0) == "" and b.text(1) == "kept\n", "the output is cleared", MERGE_WINDOW)
 
 
+@pytest.mark.extended
 def test_read_while_outputs_are_being_written(book):
     """Whoever has heard that a cell is idle finds its output, also while we write the file."""
     b = book("print('first')", "print('second')", "")
@@ -478,6 +479,7 @@ def test_output_after_much_comes_once(book):
     assert b.text() == ("y" * 999 + "\n") * 8800 + tail
 
 
+@pytest.mark.extended
 def test_save_of_a_big_notebook(book):
     b = book("x")
     page = nb(*["print(1)"] * 50)

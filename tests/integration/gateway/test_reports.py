@@ -43,6 +43,7 @@ def test_handshake_does_not_wait_for_a_slow_kernel(daemon, server, tmp_path):
 
 
 @pytest.mark.parametrize("v1", [True, False], ids=["v1", "legacy"])
+@pytest.mark.extended
 def test_large_request_keeps_the_socket(server, v1):
     """notebook#3468: more than 10 MiB from the page closed the connection."""
     kid = server.start_kernel()
@@ -80,6 +81,7 @@ def test_culling_counts_from_the_end_of_a_cell(daemon_factory):
     assert time.monotonic() - ended > 2.5  # a lower bound, which load cannot break
 
 
+@pytest.mark.extended
 def test_open_page_keeps_its_kernel(daemon_factory):
     d = daemon_factory(cull_idle_timeout=1, cull_interval=1)
     server = Server(d.url, d.token)

@@ -168,6 +168,7 @@ def test_slow_reader_stalls_nobody(terms):
     terms("GET")
 
 
+@pytest.mark.extended
 def test_flood_is_held_back(terms, daemon):
     """A shell that prints for ever fills no memory while its reader sleeps."""
     def memory():

@@ -507,6 +507,7 @@ def test_client_that_is_killed_in_mid_frame(shim, kernel):
     assert kernel.run("print(1)")[1] == "1\n"
 
 
+@pytest.mark.extended
 def test_client_that_does_not_read_is_dropped_alone(shim, kernel):
     lazy = Client(shim.data)
     with pytest.raises(OSError):

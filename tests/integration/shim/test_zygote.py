@@ -371,6 +371,7 @@ def test_changed_packages_are_noticed(own, tmp_path):
     assert reply["ename"] == "ModuleNotFoundError"
 
 
+@pytest.mark.extended
 def test_module_that_starts_threads_is_left_out(own, tmp_path):
     (tmp_path / "threaded.py").write_text(
         "import threading, time\n"
@@ -382,6 +383,7 @@ def test_module_that_starts_threads_is_left_out(own, tmp_path):
     s.fork(env=env).ready()
 
 
+@pytest.mark.extended
 def test_refuses_with_threads(own, tmp_path):
     """Threads that come later: a module whose timer fires once the zygote is ready."""
     (tmp_path / "later.py").write_text(
@@ -408,6 +410,7 @@ def test_other_start_environment_is_refused(shim, setting):
     shim.fork().ready()
 
 
+@pytest.mark.extended
 def test_no_locale(own, tmp_path):
     """Where none is configured, Python sets LC_CTYPE itself; that is not the user's."""
     env = {k: v for k, v in kernel_env(tmp_path).items() if k not in ("LANG", "LC_ALL")}
@@ -437,6 +440,7 @@ def test_failed_import_of_ipykernel(own, tmp_path):
     assert s.process.wait(10) == 1
 
 
+@pytest.mark.extended
 def test_preload_absent_or_broken(own, tmp_path):
     (tmp_path / "broken.py").write_text("1 / 0\n")
     env = kernel_env(tmp_path, PYTHONPATH=str(tmp_path))
@@ -457,6 +461,7 @@ def test_interpreter_options(own):
     assert forked == s.plain(options=["-Xfrozen_modules=off"]).ready().json(code)
 
 
+@pytest.mark.extended
 def test_environment_is_left_untouched(own, tmp_path):
     """No file of the Python environment is written, also where it could be."""
     env, site = copied_env(tmp_path)
@@ -478,6 +483,7 @@ def test_environment_is_left_untouched(own, tmp_path):
 # ---- ends ----
 
 
+@pytest.mark.extended
 def test_zygote_ends_with_its_channel(own):
     s = own(BUNDLED)
     k = s.fork().ready()
@@ -593,6 +599,7 @@ def test_spares_are_not_twins(shim, tmp_path):
 # ---- history ----
 
 
+@pytest.mark.extended
 def test_history_is_in_memory_unless_configured(own, tmp_path):
     env = kernel_env(tmp_path, IPYTHONDIR=str(tmp_path / "ipython"))
     s = own(BUNDLED, env=env)

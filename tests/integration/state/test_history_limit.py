@@ -4,6 +4,7 @@ import json
 import time
 from pathlib import Path
 
+import pytest
 from live_notebook import Notebook
 from waiting import wait_until
 
@@ -51,6 +52,7 @@ def test_bytes_shared_with_the_head_do_not_count(daemon_factory):
     assert versions(nb) == [1, 2, 3, 4]
 
 
+@pytest.mark.extended
 def test_default_applies_only_to_new_folders_and_later_versions(daemon_factory):
     d = daemon_factory()
     default = Path(d.data, "history-limit.json")

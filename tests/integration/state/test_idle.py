@@ -220,6 +220,7 @@ def outlast_the_idle_timeout(daemon):
     witness.server.stop_kernel(witness.kid)
 
 
+@pytest.mark.extended
 def test_input_and_long_cells_prevent_it(nb):
     msg_id = nb.c.execute_async("a = input('?')", allow_stdin=True)
     while nb.c.recv(60)["header"]["msg_type"] != "input_request":
@@ -312,6 +313,7 @@ def test_page_reload_while_asleep(nb):
     assert nb.text("print(a)") == "1"
 
 
+@pytest.mark.extended
 def test_interrupt_restart_and_shutdown(nb):
     nb.run("a = 1")
     nb.sleeps()
@@ -338,6 +340,7 @@ def test_delete_while_asleep(shared):
     assert n.server.api("GET", f"api/kernels/{n.kid}").status_code == 404
 
 
+@pytest.mark.extended
 def test_daemon_killed_while_asleep(daemon_factory):
     d = daemon_factory(python=PYTHON, sleep_after=SLEEP)
     n = Sleeper(d)

@@ -263,7 +263,8 @@ def test_printing_changes_what_was_restored(daemon_factory):
 NOT_KEPT = ("for i in ()", "memo", "each", "iter(", "next(")
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.extended) for n in (1, 2))])
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.extended
 def test_random_notebook_that_dies(daemon_factory, seed):
     """Beside the same one that does not."""
     d = daemon_factory(python=str(VENV / "bin/python"), env={"REITOS_STATE_LATE": "0"})

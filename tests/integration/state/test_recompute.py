@@ -195,6 +195,7 @@ class Slow:
 """
 
 
+@pytest.mark.extended
 def test_what_takes_long_to_save_is_left_to_its_cells(nb):
     """A reducer is measured when it runs first, and no later cell waits for it again."""
     cells(nb, f"open('slowly.py', 'w').write({SLOWLY!r})", "import slowly", "slow = slowly.Slow(7)",

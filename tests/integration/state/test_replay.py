@@ -136,6 +136,7 @@ def test_loss_is_told_and_replay_is_on_request(nb):
     assert Path(nb.d.root, "effects-" + nb.name).read_text() == "once\nonce\n"
 
 
+@pytest.mark.extended
 def test_replay_before_anything_else_needs_no_notice(nb):
     nb.run("x=5")
     nb.settle(1)
@@ -163,6 +164,7 @@ def test_replay_stops_at_the_first_new_error(nb):
     assert progress["state"] == "failed" and progress["done"] == 2
 
 
+@pytest.mark.extended
 def test_restart_begins_anew(nb):
     nb.run("x=5")
     nb.run("y=6")
@@ -178,6 +180,7 @@ def test_restart_begins_anew(nb):
     assert nb.cells()[-1][:2] == (4, 2)
 
 
+@pytest.mark.extended
 def test_new_kernel_of_an_old_notebook(nb):
     nb.run("x=5")
     nb.settle(1)
@@ -189,6 +192,7 @@ def test_new_kernel_of_an_old_notebook(nb):
     assert nb.cells()[-1][:2] == (2, 1)
 
 
+@pytest.mark.extended
 def test_killed_daemon_misses_no_cell(daemon_factory):
     d = daemon_factory(start=False)
     add_bash(d)

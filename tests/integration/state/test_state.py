@@ -843,6 +843,7 @@ import libs_module, mine_module""")
     assert "mine_module.lines is not saved" in said and "libs_module" not in said
 
 
+@pytest.mark.extended
 def test_python_without_extension(daemon_factory, tmp_path, monkeypatch):
     """It has no compiler and says so. Once there is one, a restart is enough."""
     without = shutil.ignore_patterns("_state.*")
