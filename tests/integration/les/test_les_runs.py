@@ -124,6 +124,15 @@ def test_damaged_files_are_reported(pattern, message, tmp_path):
     assert message in solver_error(SMALL, "--out", tmp_path)
 
 
+def test_truncated_output_is_refused_and_kept(tmp_path):
+    solve(SMALL, "--until", 10, "--out", tmp_path)
+    output = tmp_path / "output.nc"
+    remainder = output.read_bytes()[: output.stat().st_size // 2]
+    output.write_bytes(remainder)
+    assert "is truncated" in solver_error(SMALL, "--until", 20, "--out", tmp_path)
+    assert output.read_bytes().startswith(remainder)
+
+
 def test_divergence_is_located_and_keeps_the_last_checkpoint(tmp_path):
     words = "run density-current --elements 12x4 --viscosity 0 --flux central"
     error = solver_error(words, "--out", tmp_path)

@@ -95,8 +95,9 @@ static int create_file(struct output *o, struct err *e)
                                  : path_publish(o->folder, TEMPORARY, OUTPUT_FILE, e);
 }
 
-/* Time is written last, so a record without it is incomplete and will be overwritten. */
-static void find_last_record(struct output *o)
+/* Time is written last, so a record without it is incomplete and will be overwritten.
+ * Returns false for a truncated file, beyond whose end NetCDF reads zeros. */
+static bool find_last_record(struct output *o)
 {
     int dimension = 0;
     keep_error(o, nc_inq_unlimdim(o->file, &dimension));
@@ -105,11 +106,14 @@ static void find_last_record(struct output *o)
         double time = 0;
         size_t last = o->records - 1;
         keep_error(o, nc_get_var1_double(o->file, find_variable(o, "time"), &last, &time));
-        if (time != NC_FILL_DOUBLE && (time > 0 || last == 0)) {
+        if (o->status == NC_NOERR && time == 0 && last > 0)
+            return false;
+        if (time != NC_FILL_DOUBLE) {
             o->last_step = les_step_at(o->les, time);
-            return;
+            break;
         }
     }
+    return true;
 }
 
 static int open_file(struct output *o, struct err *e)
@@ -129,7 +133,8 @@ static int open_file(struct output *o, struct err *e)
                        nc_strerror(status));
     if (les_config_compare(saved, o->configuration, e) < 0)
         return err_wrap(e, "cannot append to %s", path);
-    find_last_record(o);
+    if (!find_last_record(o))
+        return err_set(e, ERR_IO, "%s is truncated; move it away to start a new file", path);
     return report_error(o, e);
 }
 
