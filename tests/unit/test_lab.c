@@ -122,7 +122,7 @@ static void extension_scan(void **state)
                  "\"extension\":\"./e\"},\"disabledExtensions\":[\"other:x\"],"
                  "\"discovery\":{\"server\":{\"base\":{\"name\":\"good-server\"}}}}}"},
         {"@s/scoped", "{\"name\":\"@s/scoped\",\"jupyterlab\":{\"_build\":{\"load\":\"r.js\","
-                      "\"style\":\"./st\"}}}"},
+                      "\"style\":\"./st\"},\"disabledExtensions\":[\"other:y\"]}}"},
         {"source", "{\"name\":\"source\",\"jupyterlab\":{\"extension\":true}}"},
         {"broken", "{"},
         {"evil", "{\"name\":\"../../evil\",\"jupyterlab\":{\"_build\":{\"load\":\"r.js\"}}}"},
@@ -146,7 +146,8 @@ static void extension_scan(void **state)
     assert_non_null(strstr(d->problems, "source: "));
     assert_non_null(strstr(d->problems, "broken/package.json"));
     autofree char *page = json_dumps(d->page, JSON_SORT_KEYS);
-    assert_non_null(strstr(page, "\"other:x\""));
+    assert_null(strstr(page, "\"other:x\"")); /* a disabled extension replaces nothing */
+    assert_non_null(strstr(page, "\"other:y\""));
     assert_non_null(strstr(page, "announcements"));
     assert_non_null(strstr(page, "\"style\": \"./st\""));
     lab_disk_free(d);
