@@ -54,6 +54,7 @@ def test_large_request_keeps_the_socket(server, v1):
 
 
 @pytest.mark.extended
+@pytest.mark.serial
 def test_notebook_over_100_megabytes(server):
     """notebook#650, #1478."""
     outputs = [{"output_type": "stream", "name": "stdout", "text": f"{i} " + "z" * (20 << 20)}
