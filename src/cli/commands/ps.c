@@ -32,7 +32,10 @@ static json_t *row_of(const json_t *model, const char *local_node, int json)
     json_object_set_new(row, "state", json_string(json_get_str(model, "state", "")));
     json_object_set_new(row, "reason", json_string(json_get_str(model, "reason", "")));
     json_object_set_new(row, "via", json_string(json_get_str(model, "via", "")));
-    json_object_set_new(row, "pid", json_integer(pid));
+    /* Scripts signal "pid", so it must never name a process of another host. */
+    json_object_set_new(row, "pid", json_integer(json && is_remote ? 0 : pid));
+    if (is_remote)
+        json_object_set_new(row, "remote_pid", json_integer(pid));
     json_object_set_new(row, "memory_mib",
                         pss < 0 ? json_null() : json_real((double)(pss * 10 / 1024) / 10));
     json_object_set_new(row, "waiting", json_integer(json_get_int(model, "waiting", 0)));

@@ -47,6 +47,8 @@ def test_commands_reach_a_kernel_on_another_node(pair):
     )
     assert [(k["id"], k["node"], k["memory_mib"]) for k in query(other, "ps")] == [(notebook.kid, "n0", None)]
     assert query(owner, "ps")[0]["memory_mib"] > 0
+    pid = query(owner, "ps")[0]["pid"]
+    wait_until(lambda: [(k["pid"], k["remote_pid"]) for k in query(other, "ps")] == [(0, pid)], "a remote pid")
     for node in pair.nodes:
         for target in (NOTEBOOK, notebook.kid[:8]):
             assert "answer = 42" in reitos(node, "log", target).stdout
