@@ -26,7 +26,7 @@ def run(tmp_path_factory):
         "OPENBLAS_NUM_THREADS": "1",
     }
     with subprocess.Popen(
-        [PYTHON, Path(__file__).with_name("pair_worker.py")],
+        [os.environ.get("REITOS_STATE_PYTHON", PYTHON), Path(__file__).with_name("pair_worker.py")],
         env=env,
         text=True,
         stdin=subprocess.PIPE,
