@@ -178,7 +178,7 @@ static void consider(struct takeover *t, struct kernel *k, int64_t now)
     enum rules_turn turn = rules_turn(&lost, node_longest_timeouts(t->n));
     if (turn == RULES_FORGET) {
         kernels_forget(k, "its node is down and no other node has a replica of its state");
-    } else if (turn == RULES_TAKE) {
+    } else if (turn == RULES_TAKE && !node_is_fencing(t->n, k->host->name)) {
         takeover_begin(t, k, 0, NULL, NULL);
     }
 }

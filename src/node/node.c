@@ -202,6 +202,12 @@ int node_miss(const struct node *n, const char *name, int *ret_all)
     return node_is_member(n, name) ? miss : *ret_all; /* nobody waits for one that has left */
 }
 
+int node_is_fencing(const struct node *n, const char *name)
+{
+    const struct peer *p = node_peer(n, name);
+    return p && !p->up && sys.mono_us() < p->fenced_us;
+}
+
 /* ---- signs of life ---- */
 
 static void tell_others(const struct node *n);
@@ -340,6 +346,8 @@ static void beat(struct peer *p, int64_t now)
     if (now - p->heard_us > peer_timeouts(p).suspect_us) {
         link_close(p->line);
         p->line = NULL;
+        if (p->up)
+            p->fenced_us = now + (int64_t)FENCING_MARGIN_MS * 1000;
         set_down(p, "heartbeat timed out");
         return;
     }

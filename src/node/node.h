@@ -98,6 +98,8 @@ int node_holds(const struct node *n, const char *kid, const char *runs_at);
 /* How many of the nodes that are up, this one among them, say that another is down; out of
  * `ret_all`. */
 int node_miss(const struct node *n, const char *name, int *ret_all);
+/* Whether a peer's heartbeat timed out so recently that its kernels may still be running. */
+int node_is_fencing(const struct node *n, const char *name);
 
 typedef void (*node_cb)(void *arg, const struct err *e); /* `e` NULL: done */
 /* Copies a chunk, with all that it refers to, to the others that are to have it; done when a

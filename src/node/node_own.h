@@ -45,6 +45,7 @@ struct peer {
     int64_t heard_us, dialled_us; /* monotonic */
     int64_t asked_us;             /* the same: it asked us for a sign of life */
     int64_t down_us;              /* the same: since when it is not up */
+    int64_t fenced_us;            /* the same: after a timeout, it has frozen its kernels by then */
     int transient;                /* its record goes with it */
     json_t *load;
     struct door *shim, *http;

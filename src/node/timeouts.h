@@ -1,6 +1,6 @@
 /* Failure-detection timeouts, derived from --heartbeat-timeout. Pure functions; any thread.
  *
- * A node must fence its kernels by the time its peers suspect it. To keep that order when nodes
+ * A node must fence its kernels before its peers take them over. To keep that order when nodes
  * have different settings, each heartbeat carries the sender's timeout. A node fences on its own
  * timeout, and suspects a peer on the longer of the two.
  *
@@ -15,6 +15,10 @@
 #include "base/err.h"
 
 #define NODE_BEAT_MS 200
+/* Failover waits this long after a heartbeat timeout. The two ends of a link time out up to two
+ * intervals apart: one for the age of the last heartbeat and one for the next check. The remainder
+ * is for freezing the processes. */
+#define FENCING_MARGIN_MS (2 * NODE_BEAT_MS + 100)
 /* Also the default, and the fixed timeout of peers that do not advertise one. */
 #define HEARTBEAT_TIMEOUT_MIN_MS 800
 #define HEARTBEAT_TIMEOUT_MAX_MS 60000

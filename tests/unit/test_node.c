@@ -339,6 +339,25 @@ static void test_timeouts_keep_their_order(void **state)
     assert_memory_equal(&defaults, &expected, sizeof expected);
 }
 
+static void test_failover_waits_for_a_silent_peer_to_fence(void **state)
+{
+    struct fixture *f = *state;
+    struct peer *b = node_peer(f->a.n, "b");
+    assert_false(node_is_fencing(f->a.n, "b"));
+
+    int64_t before_us = sys.mono_us();
+    b->heard_us -= 70000000;
+    f->a.n->beat_us -= 1000000;
+    node_wake(f->a.n);
+    assert_false(node_is_up(f->a.n, "b"));
+    assert_true(b->fenced_us > before_us + (int64_t)2 * NODE_BEAT_MS * 1000);
+
+    b->fenced_us = INT64_MAX;
+    assert_true(node_is_fencing(f->a.n, "b"));
+    b->fenced_us = before_us;
+    assert_false(node_is_fencing(f->a.n, "b"));
+}
+
 static void test_longer_peer_timeout_delays_suspicion_but_not_fencing(void **state)
 {
     struct fixture *f = *state;
@@ -383,6 +402,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_sockets_to_a_silent_node_end, setup, teardown),
         cmocka_unit_test_setup_teardown(test_journals_are_followed, setup, teardown),
         cmocka_unit_test(test_timeouts_keep_their_order),
+        cmocka_unit_test_setup_teardown(test_failover_waits_for_a_silent_peer_to_fence, setup,
+                                        teardown),
         cmocka_unit_test_setup_teardown(test_longer_peer_timeout_delays_suspicion_but_not_fencing,
                                         setup, teardown),
         cmocka_unit_test_setup_teardown(test_peer_with_fixed_timeout_shortens_fencing, setup,
