@@ -14,7 +14,7 @@ common = declare_dependency(include_directories: 'src',
 
 instruction_sets = {'scalar': ['-DLANES=1', '-fno-tree-vectorize'], 'simd128': ['-DLANES=2']}
 if host_machine.cpu_family() == 'x86_64'
-  instruction_sets += {'avx2': ['-DLANES=4', '-mavx2']}
+  instruction_sets += {'avx2': ['-DLANES=4', '-mavx2'], 'avx512': ['-DLANES=8', '-mavx512dq']}
 endif
 variants = []
 foreach isa, flags : instruction_sets

@@ -41,6 +41,9 @@ def test_random_configurations_conserve_and_do_not_depend_on_the_kernels():
     run_python("""
         import copy, random
         rng = random.Random(1)
+        variants = [{"kernels": "simd128"}, {"threads": 2}]
+        if Simulation("bomex").kernels == "avx512":
+            variants.append({"kernels": "avx2"})
         for case in ["rising-bubble", "density-current", "mountain-wave", "bomex"] * 8:
             options = dict(elements=[rng.randint(1, 4) for _ in range(rng.choice([2, 3]))], scheme="lsrk54",
                            flux=rng.choice(["rusanov", "central", "roe", "hllc"]), filter=rng.choice([0, 32]),
@@ -49,7 +52,7 @@ def test_random_configurations_conserve_and_do_not_depend_on_the_kernels():
                            **({"height": 1000} if case == "mountain-wave" else {}))
             plain = Simulation(case, kernels="scalar", **options)
             plain.advance(4)
-            for variant in {"kernels": "simd128"}, {"threads": 2}:
+            for variant in variants:
                 other = Simulation(case, **options, **variant)
                 other.advance(2)
                 other = copy.deepcopy(other)

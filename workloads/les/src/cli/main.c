@@ -17,7 +17,7 @@ static const char usage[] =
     "  --output-every TIME      default: a tenth of the duration of the case\n"
     "  --checkpoint-every TIME  default: at each output\n"
     "  --threads N              OpenMP threads per rank (default: 1)\n"
-    "  --kernels NAME           auto, scalar, simd128 or avx2\n"
+    "  --kernels NAME           auto, scalar, simd128, avx2 or avx512\n"
     "  -o text|json             format of the result\n"
     "  -q, --quiet              print no progress\n"
     "\n"

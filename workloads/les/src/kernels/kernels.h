@@ -12,7 +12,7 @@
 #include "model/case.h"
 
 #define CACHE_LINE 64
-#define LANES_MAX 4
+#define LANES_MAX 8
 #define VARIABLES_MAX 6
 #define SLOT_WALL (-1)
 

@@ -10,16 +10,20 @@ DECLARE_VARIANTS(scalar);
 DECLARE_VARIANTS(simd128);
 #ifdef __x86_64__
 DECLARE_VARIANTS(avx2);
+DECLARE_VARIANTS(avx512);
 #endif
 
 const struct les_kernels *les_select_kernels(const struct les_config *config)
 {
     int variant = 2 * (config->dim - 2) + config->moist;
+    bool automatic = config->isa == ISA_AUTO;
     if (config->isa == ISA_SCALAR)
         return scalar_variants[variant];
 #ifdef __x86_64__
-    if (config->isa != ISA_SIMD128 && __builtin_cpu_supports("avx2"))
+    if ((automatic || config->isa == ISA_AVX512) && __builtin_cpu_supports("avx512dq"))
+        return avx512_variants[variant];
+    if ((automatic || config->isa == ISA_AVX2) && __builtin_cpu_supports("avx2"))
         return avx2_variants[variant];
 #endif
-    return config->isa == ISA_AVX2 ? NULL : simd128_variants[variant];
+    return automatic || config->isa == ISA_SIMD128 ? simd128_variants[variant] : NULL;
 }

@@ -7,7 +7,8 @@
 const struct les_kernels VARIANT = {
     .name = LANES == 1   ? "scalar"
             : LANES == 2 ? "simd128"
-                         : "avx2",
+            : LANES == 4 ? "avx2"
+                         : "avx512",
     .lanes = LANES,
     .flow_fields = FLOW_FIELDS,
     .volume = integrate_volume,

@@ -8,6 +8,9 @@
 #ifndef LANES
 #define LANES 2
 #endif
+#if LANES == 8
+#include <immintrin.h>
+#endif
 
 #define INLINE static inline __attribute__((always_inline))
 /* A loop over a few components, unrolled so that indexes become constants. */
@@ -65,7 +68,9 @@ INLINE vec vec_abs(vec x)
 
 INLINE vec vec_sqrt(vec x)
 {
-#if LANES == 4
+#if LANES == 8
+    return _mm512_sqrt_pd(x);
+#elif LANES == 4
     return __builtin_ia32_sqrtpd256(x);
 #elif LANES == 2 && defined(__x86_64__)
     return __builtin_ia32_sqrtpd(x);

@@ -17,7 +17,7 @@
 static const char *const fluxes[] = {"rusanov", "central", "roe", "hllc", NULL};
 static const char *const closures[] = {"none", "smagorinsky", "vreman", NULL};
 static const char *const schemes[] = {"lsrk54", "lsrk144", NULL};
-static const char *const isas[] = {"auto", "scalar", "simd128", "avx2", NULL};
+static const char *const isas[] = {"auto", "scalar", "simd128", "avx2", "avx512", NULL};
 static const char *const perturbations[] = {"theta", "exner", "temperature", NULL};
 static const char *const airs[] = {"dry", "moist", NULL};
 
