@@ -152,8 +152,24 @@ static void bind_proxy_notebook(const struct kernel *k, const json_t *model)
         head_bind(k->gw->lineages, k->id, path);
 }
 
+/* A report that the shim sent before it received our annotation must not undo a session change. */
+static void keep_pending_annotation(struct kernel *k, json_t *model)
+{
+    json_t *pending = k->pending_annotation.value;
+    if (!pending || model == k->model)
+        return;
+    if (json_equal(json_object_get(model, "annotation"), pending) ||
+        sys.mono_us() > k->pending_annotation.deadline_us) {
+        json_decref(pending);
+        k->pending_annotation.value = NULL;
+    } else {
+        json_object_set(model, "annotation", pending);
+    }
+}
+
 static void apply_model(struct kernel *k, json_t *model)
 {
+    keep_pending_annotation(k, model);
     bind_proxy_notebook(k, model);
     int work_ended = is_at_work(k->model) && !is_at_work(model) && !has_just_started(k);
     json_decref(k->model);
@@ -234,6 +250,7 @@ static void remove_kernel(struct kernel *k)
         ws_unshare(&k->large[i].frame);
     resume_close(k->resume);
     json_decref(k->model);
+    json_decref(k->pending_annotation.value);
     free(k->id);
     free(k);
 }
@@ -610,6 +627,9 @@ void kernel_set_sessions(struct kernel *k, json_t *sessions)
 {
     json_t *annotation = json_pack("{s:o}", "sessions", sessions);
     json_object_set(k->model, "annotation", annotation);
+    json_decref(k->pending_annotation.value);
+    k->pending_annotation.value = json_incref(annotation);
+    k->pending_annotation.deadline_us = sys.mono_us() + (int64_t)OP_TIMEOUT_MS * 1000;
     const char *path = notebook_path(sessions);
     if (!k->host->name) {
         merge_outputs_into(k, path);

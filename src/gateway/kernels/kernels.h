@@ -28,6 +28,10 @@ struct kernel {
     struct host *host;
     char *id;
     json_t *model; /* as reported by the shim (shimc/shimc.h) */
+    struct {       /* an annotation that was sent to the shim and is not yet in its reports */
+        json_t *value;
+        int64_t deadline_us; /* monotonic */
+    } pending_annotation;
     uint64_t head; /* journal position known to be written */
     char last_activity[SYS_TIME_MAX];
     int64_t last_activity_us;

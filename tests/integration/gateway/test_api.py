@@ -79,6 +79,19 @@ def test_spec_and_reports(client):
     client("POST", "api/security/csp-report", 204, data=b'{"csp-report": {}}')
 
 
+def test_session_path_is_not_undone_by_an_older_kernel_report(client, daemon):
+    server = Server(daemon.url, daemon.token)
+    session = server.start_session("renamed-0.ipynb")
+    channels = server.connect(session["kernel"]["id"])
+    route = f"api/sessions/{session['id']}"
+    for number in range(1, 100):
+        channels.execute_async("pass")  # keeps the shim reporting
+        client("PATCH", route, json={"path": f"renamed-{number}.ipynb"})
+        assert client("GET", route).json()["path"] == f"renamed-{number}.ipynb"
+    channels.close()
+    client("DELETE", route, 204)
+
+
 def test_restart_in_a_folder_that_was_moved_or_removed(client, daemon):
     """The kernel follows its notebook; where the folder is gone, it starts above it."""
     server = Server(daemon.url, daemon.token)
