@@ -281,8 +281,16 @@ class Idle:
                 continue
             if self.is_service(thread, frame) or waits_for_work(frame) or thread and thread in ignored:
                 continue
+            if self.is_idle_script_loop(thread):
+                continue
             found.append(thread.name if thread else str(ident))
         return found
+
+    def is_idle_script_loop(self, thread: threading.Thread | None) -> bool:
+        """%%bash and the other script magics leave an event loop running, and start a new one if needed."""
+        loop = getattr(self.shell.magics_manager.registry.get("ScriptMagics"), "event_loop", None)
+        return (loop is not None and getattr(thread, "_target", None) == loop.run_forever
+                and not asyncio.all_tasks(loop))
 
     def is_service(self, thread, frame):
         outer = None  # module of the function that the thread was made for

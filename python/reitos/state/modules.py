@@ -128,7 +128,7 @@ def beside(name):
     works on it, unless it is a large package: to look at all of it after each cell would take long."""
     top = sys.modules.get(name.partition(".")[0])
     file = getattr(top, "__file__", None)
-    if not isinstance(file, str) or name.partition(".")[0] in ("reitos", "__main__"):
+    if not isinstance(file, str) or name.partition(".")[0] in ("reitos", "__main__", "__mp_main__"):
         return False
     folder = os.path.dirname(os.path.abspath(file))
     if hasattr(top, "__path__"):

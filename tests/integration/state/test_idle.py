@@ -165,6 +165,21 @@ driver, gate = driver.detach(), gate.detach()""")
     assert nb.text("print('REITOS_GATE_SOCKET' in os.environ)") == "False"
 
 
+def test_finished_bash_cell_allows_sleep(nb):
+    assert nb.text("%%bash\necho before") == "before"
+    nb.sleeps()
+    assert nb.text("%%bash\necho after") == "after"
+    nb.run("%%bash --bg\nexec sleep 100")
+    assert "process" in nb.stays()
+
+
+def test_preloaded_multiprocessing_adds_no_variables(daemon_factory):
+    nb = Notebook(daemon_factory(preload="multiprocessing"))
+    nb.run("import multiprocessing; x = 1")
+    nb.calm()
+    assert "__mp_main__" not in nb.text("%reitos show")
+
+
 def test_what_was_left_in_modules_sleeps_too(nb):
     nb.run("import string; string.mine = [1]; also = string.mine")
     nb.sleeps()
