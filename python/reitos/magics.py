@@ -88,10 +88,12 @@ class Commands:
         from reitos.state import recompute
         if recompute.running:
             return  # in a cell that is run once more
-        words = shlex.split(line) or ["help"]
+        words = shlex.split(re.sub(r"""(^|\s)#[^'"]*$""", "", line)) or ["help"]
         if {"-h", "--help"} & set(words):
             words = ["help"]
         command = getattr(self, "do_" + words[0].replace("-", "_"), None)
+        if command is None and "=" in words[0]:
+            raise UsageError(f"to request resources, start the cell with %%reitos {' '.join(words)}")
         if command is None:
             raise UsageError(f"%reitos {words[0]}: no such command; see %reitos help")
         if self.keeper is None and words[0] not in ("help", "status", "need", "hold", "devices", "usage"):
@@ -328,6 +330,8 @@ class Commands:
         for key, text in said.items():
             if a[key]:
                 print(f"  {text}: " + ", ".join(map(str, a[key])))
+        if isinstance(shell.user_ns.get(what), (str, bytes, int, float)):
+            print("  copies of this value in other variables are not detected; forget those too")
         if a["elsewhere"]:
             n = plural(a["elsewhere"], "chunk")
             print(f"  identical bytes remain as part of other data: {n}")

@@ -172,6 +172,11 @@ def test_value_that_another_name_holds(nb):
     assert found(nb.d.data, SMALL)
 
 
+def test_report_warns_that_copies_of_a_string_are_not_found(nb):
+    run(nb, "password = str(2**70)", "settings = {'password': password}")
+    assert "copies of this value" in nb.text("%reitos forget password  # it is secret")
+
+
 def test_version_is_erased(nb):
     run(nb, "a = 1", f"a = {hidden(SMALL)}", "a = 3", "b = 4")
     nb.run("%reitos tag two 2")
