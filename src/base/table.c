@@ -10,7 +10,9 @@
 
 #define SEPARATORS ",;\t| "
 #define HEADER_SEARCH_ROWS 50
-#define TOTAL_LABELS "total|totals|grand total|subtotal|sum|summe|gesamt|average|mean"
+#define TOTAL_LABELS \
+    "total|totals|grand total|subtotal|sum|summe|gesamt|gesamtergebnis|average|mean"
+#define AMBIGUOUS_TOTAL "could be a name or a total; delete the row or put another column first"
 
 static const char *skip_punctuation(const char *p, const char *end)
 {
@@ -199,7 +201,7 @@ static bool is_unit_row(const struct table *t)
 }
 
 /* Returns 1 for a total row, 0 for a data row, and an error if it could be either. */
-static int is_total_row(const struct table *t, struct err *e)
+static int is_total_row(struct table *t, struct err *e)
 {
     int first = 0;
     while (first < t->header.count && !*table_text(t, first))
@@ -207,13 +209,16 @@ static int is_total_row(const struct table *t, struct err *e)
     const char *label = table_text(t, first);
     if (!isalpha((unsigned char)*label) || !table_name_matches(label, TOTAL_LABELS))
         return 0;
-    if (!t->columns[first].is_text)
+    if (t->columns[first].units)
         return 1;
     for (int i = 0; i < t->header.count; i++)
         if (*table_column_name(t, i) && !*table_text(t, i))
             return 1;
-    return table_field_error(
-        t, first, "could be a name or a total; delete the row or put another column first", e);
+    if (t->columns[first].is_text)
+        return table_field_error(t, first, AMBIGUOUS_TOTAL, e);
+    /* An identifier is taken for a total only at the end of the data. */
+    t->final_total_line = t->final_total_line ? t->final_total_line : t->row.line;
+    return 1;
 }
 
 int table_next(struct table *t, struct err *e)
@@ -224,8 +229,14 @@ int table_next(struct table *t, struct err *e)
         int total = is_total_row(t, e);
         if (total < 0)
             return total;
-        if (total || repeats_header(t) || (!t->has_data && is_unit_row(t)))
+        bool is_header = !total && repeats_header(t);
+        if (is_header)
+            t->final_total_line = 0;
+        if (total || is_header || (!t->has_data && is_unit_row(t)))
             continue;
+        if (t->final_total_line)
+            return err_set(e, ERR_PARSE, "%s:%u: the first field " AMBIGUOUS_TOTAL, t->name,
+                           t->final_total_line);
         for (int i = t->header.count; i < t->row.count; i++)
             if (*table_text(t, i))
                 return table_error(t, e,

@@ -32,6 +32,7 @@ struct table {
     struct table_cursor header_start, data_start, cursor;
     struct table_row header, row;
     struct table_column *columns;
+    unsigned final_total_line; /* of a skipped total that no data may follow, or 0 */
     bool has_header, has_data, numbers_scanned;
 };
 

@@ -67,6 +67,7 @@ def test_carbon_file(cli, text):
     ("Jobs\nsession,start_s,gpus\n1,0,1\n", "bad.csv:2: the header lacks required columns: duration_s"),
     ("session,start_s,duration_s,gpus,GPUs\n1,0,1,1,2\n", "column gpus appears more than once"),
     ("user,session,start_s,duration_s,gpus\nSum,1,0,1,1\n", "could be a name or a total"),
+    ("session,start_s,duration_s,gpus\nmean,0,10,1\nb,5,20,2\n", "bad.csv:2: the first field could be a name"),
     ("PK\x03\x04", "save it as plain CSV"),
 ])
 def test_ambiguous_trace_is_explained(cli, text, message):
