@@ -555,7 +555,7 @@ static char *describe_load_fault(const json_t *load)
 /* What is wrong with a node; NULL: nothing. Heap. */
 static char *fault_of(const struct peer *p)
 {
-    if (!p->up && reaches_us(p))
+    if (!p->up && reaches_us(p) && p->asked_us > p->down_us)
         return xasprintf("%s, but it can reach this node; check that no firewall blocks %s", p->why,
                          p->address);
     if (!p->up)

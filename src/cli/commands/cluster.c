@@ -45,6 +45,11 @@ static int records_of(const struct cli *c, const json_t *hosts, json_t **ret, st
         *ret = json_pack("{s:s,s:b,s:s}", "meta", url, "tls", !strchr(url, '?'), "secret", secret);
         return 0;
     }
+    if (is_known && !given && strcmp(json_get_str(known, "meta", ""), url) != 0)
+        fprintf(stderr,
+                "Warning: these files describe a new cluster, which replaces the one in %s. To add "
+                "a host instead, repeat the original command, then add the host with --meta %s\n",
+                path, json_get_str(known, "meta", ""));
     *ret = json_pack("{s:s,s:b,s:s}", "meta", url, "tls", !given, "secret", secret);
     autofree char *text = json_text(*ret);
     return fs_write_path(path, text, strlen(text), 0600, e);
@@ -178,8 +183,7 @@ static int run_join(struct cli *c, struct err *e)
     if (rc < 0)
         return rc;
     printf("This host is %s. Start%s\n", json_get_str(v, "node", ""),
-           json_get_str(v, "etcd", NULL) ? " both, on every host, with the same --token and --root:"
-                                         : ":");
+           json_get_str(v, "etcd", NULL) ? " both, on every host, with the same --root:" : ":");
     if (json_get_str(v, "etcd", NULL))
         printf("  etcd --config-file %s/etcd.yml\n", full);
     printf("  reitosd --config %s/reitos.ini --data %s\n", full, c->conf.data);

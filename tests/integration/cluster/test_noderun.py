@@ -136,6 +136,15 @@ def test_data_of_a_node_that_was_killed(host, node):
     assert said["names"] and not said["missing"], said
 
 
+def test_init_warns_when_it_replaces_a_cluster(tmp_path):
+    def init(host):
+        command = [BUILD / "reitos", "cluster", "init", "-d", tmp_path, host]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stderr
+
+    assert "Warning" not in init("h1=127.0.0.1") + init("h1=127.0.0.1")
+    assert "--meta etcd://127.0.0.1:2379" in init("h2=127.0.0.2")
+
+
 def test_invitations(tmp_path):
     """The sixth host has no etcd of its own, nor has one that is added later: both reach it."""
     reitos("cluster", "init", "-d", tmp_path, *(f"h{i}=10.0.0.{i}" for i in range(6)))
