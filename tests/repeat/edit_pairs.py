@@ -50,6 +50,21 @@ PAIRS = {
     "exec": pair(X, "exec('y = x + 1')", "y", runs=[0, 1, 2]),
     "last result": pair("20 + 1", ("_ * 2", "_ * 3"), runs=[0, 1]),
     "cell magic": pair(X, "z = 0", "%%capture\ny = x", "%%capture\nw = z", "y, w", runs=[0, 2, 4]),
+    "emptied folder": pair(
+        "import os, shutil",
+        "shutil.rmtree('a', ignore_errors=True)\nos.makedirs('a')",
+        ("open('a/0', 'w').close(); open('a/1', 'w').close()", "open('a/0', 'w').close()"),
+        "sorted(os.listdir('a'))",
+        runs=[1, 2, 3],
+    ),
+    "date range": pair(
+        "from datetime import datetime, timedelta",
+        "(datetime.now() - timedelta(days=7)).year <= datetime.now().year",
+        runs=[1],
+    ),
+    "clock offset": pair("import time", "time.time() - 3600 < time.time()", runs=[1]),
+    "duration": pair("import time", "time.time() - time.time() < 1e9", runs=[]),
+    "newest file": pair("x = !ls -t *.txt", "list(x)", files=DATA["files"], runs=[0]),
     # Aliases and views
     "alias": pair("a = [1]", "b = a", ("b.append(2)", "b.append(3)"), "a", runs=[2, 3]),
     "alias becomes a copy": pair("a = [1]", ("b = a", "b = a[:]"), "b.append(2)", "a", runs=[1, 2, 3]),

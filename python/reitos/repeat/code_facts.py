@@ -49,6 +49,11 @@ VOLATILE_WORDS = {
     "execution_count",
     "$RANDOM",
 }
+# With these, two clock reads and a subtraction are more likely a date range than a duration.
+CALENDAR_WORDS = {"today", "timedelta", "Timedelta", "timedelta64", "relativedelta", "DateOffset"}
+LISTS_BY_TIMESTAMP = re.compile(
+    r"\bls( +[^\s|;&]+){0,8}? +-[a-zA-Z1]*[lt]|\bfind .* -(newer|[acm]time|[acm]min)"
+)
 CODE_MAGICS = {"time", "timeit", "capture", "prun"}
 # All effects of these are observed.
 PLAIN_MAGICS = {
@@ -102,6 +107,8 @@ class Facts:
     reads_all: bool = False
     clock_reads: int = 0
     subtracts: bool = False
+    offsets_clock: bool = False  # as in time.time() - 3600
+    lists_by_timestamp: bool = False
 
     def add(self, other: Facts) -> None:
         for name, value in vars(other).items():
@@ -117,7 +124,10 @@ class Facts:
             return f"uses {min(found)}"
         if devices := [path for path in self.paths if re.match("/proc/|/sys/|/dev/u?random", path)]:
             return f"reads {min(devices)}"
-        measures_duration = self.clock_reads >= 2 and self.subtracts
+        if self.lists_by_timestamp:
+            return "lists files with their timestamps"
+        computes_date = self.offsets_clock or bool(self.words & CALENDAR_WORDS)
+        measures_duration = self.clock_reads >= 2 and self.subtracts and not computes_date
         return "reads the clock" if self.clock_reads and not measures_duration else None
 
 
@@ -182,6 +192,13 @@ def analyze_code(code: CodeType) -> Facts:
             or (attribute and name in ("now", "utcnow", "today"))
             or (name == "strftime" and (not attribute or before.argval == "time"))
         )
+    facts.offsets_clock = any(
+        function.argval in ("time", "time_ns")
+        and call.opname.startswith("CALL")
+        and operand.opname in ("LOAD_CONST", "LOAD_SMALL_INT")
+        and (operator.argrepr == "-" or operator.opname == "BINARY_SUBTRACT")
+        for function, call, operand, operator in zip(steps, steps[1:], steps[2:], steps[3:])
+    )
     facts.reads_all |= bool(facts.words & NAMESPACE_ATTRIBUTES) or "__main__" in facts.words
     constants = list(code.co_consts)
     for constant in constants:
@@ -196,6 +213,7 @@ def analyze_code(code: CodeType) -> Facts:
             facts.clock_reads += constant in ("now", "today") and bool(
                 facts.words & {"Timestamp", "to_datetime", "datetime64"}
             )
+            facts.lists_by_timestamp |= bool(LISTS_BY_TIMESTAMP.search(constant[:TEXT_MAX]))
             if constant.startswith("/"):
                 facts.paths.add(constant)
     return facts
@@ -315,4 +333,5 @@ def analyze_cell(source: str, transform: Callable[[str], str]) -> Facts:
             if node.module == "__future__":
                 facts.setup_magics.append(ast.unparse(node))
     facts.add(magics.facts)
+    facts.lists_by_timestamp |= bool(LISTS_BY_TIMESTAMP.search(source[:TEXT_MAX]))
     return facts

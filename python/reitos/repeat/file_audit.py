@@ -166,6 +166,8 @@ class FileAudit:
                 content = self._host.file_token(path)
         if reads and (content in (UNKNOWN, "other") or (before == DIRECTORY and events.UPDATE in early)):
             self.volatile = f"{name} changed while the cell ran"
+        # Code that looks for a folder before creating it, as rmtree() does, may empty an existing one.
+        tests_existence |= events.STAT in early and status is not None and stat.S_ISDIR(status.st_mode)
         if reads:
             self.inputs[f"file:{name}"] = content
         elif not written or status is None or (tests_existence and early - {events.APPEND}):
