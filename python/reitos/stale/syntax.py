@@ -112,7 +112,9 @@ class _Scanner:
                     step.reads.update(used(nested)[0])
         if isinstance(node, ast.Delete):
             step.reads |= step.assigns
-        for string in strings:  # magics and shell lines expand variables, and pandas expands @name
+        magic_names = 1 if text.startswith("get_ipython().run_") else 0
+        # Magics and shell lines expand variables, and pandas expands @name.
+        for string in strings[magic_names:]:
             step.reads.update(
                 IDENTIFIER.findall(string) if "get_ipython" in step.reads else re.findall(r"@(\w+)", string)
             )

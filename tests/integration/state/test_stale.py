@@ -120,6 +120,12 @@ def test_deleted_failed_and_repeated_cells(editor):
     assert tab.causes() == {2: "failed"}
 
 
+def test_name_of_a_magic_is_not_a_variable(editor):
+    tab = editor("pwd = 1", "%pwd")
+    tab.cell(0)["source"] = "pwd = 2"
+    assert tab.run_stale() == [0]
+
+
 def test_modified_file(editor, tmp_path):
     data = tmp_path / "data.txt"
     data.write_text("old")
