@@ -92,6 +92,8 @@ static void on_tick(void *arg)
             broker_client_reject(client, "no hello was received in time");
     }
     list_foreach(it, &b->leases) revocation_check(container_of(it, struct lease, link), elapsed_us);
+    if (b->pool.pool)
+        pool_host_tick(b);
     lend_look(b->lend);
     record_leases(b, b->ticks % RECORD_TICKS == 0);
     announce_leases(b, true);
@@ -104,15 +106,24 @@ static void on_tick(void *arg)
 static int start_scheduler(struct broker *b, struct err *e)
 {
     const struct conf *options = b->conf.options;
+    autofree char *hotplug = NULL;
+    int rc = b->conf.pool.urls ? pool_host_open(b, &hotplug, e) : 0;
+    if (rc < 0)
+        return rc;
+    bool simulated = options->simulated || (hotplug && !strcmp(b->conf.pool.urls, POOL_SIMULATED));
+    if (hotplug && simulated && options->lend_gpus)
+        return err_set(e, ERR_CONFIG,
+                       "a pool cannot mix simulated and real GPUs; omit --lend-gpus");
     struct lend_conf conf = {.data = b->data,
                              .policy = sched_policy(options->lend_policy),
                              .half_life_us = options->lend_half_life * SCHED_SECOND,
                              .long_us = options->lend_long * SCHED_SECOND,
                              .hold_us = options->lend_hold * SCHED_SECOND,
-                             .gpus = options->lend_gpus || !options->simulated,
+                             .gpus = options->lend_gpus || !simulated,
                              .simulated = (uint32_t)options->simulated,
                              .groups = options->group_limit,
                              .ignore = options->gpu_ignore_processes,
+                             .hotplug = hotplug,
                              .audit = &unleased_audit,
                              .arg = b};
     if (sched_limit_parse(options->user_limit, &conf.limit, e) < 0)
@@ -165,6 +176,8 @@ int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker *
     int rc = open_data(b, e);
     if (rc == 0)
         rc = start_scheduler(b, e);
+    if (rc == 0 && b->pool.pool)
+        pool_host_start(b);
     if (rc == 0 && conf->site)
         rc = site_open(loop, conf->site, conf->options, b->lend, &b->site, e);
     if (rc == 0)
@@ -198,6 +211,7 @@ void broker_close(struct broker *b)
     if (b->acceptor)
         uv_close((uv_handle_t *)b->acceptor, free_handle);
     listener_close(&b->listener);
+    pool_close(STEAL(b->pool.pool));
     loop_drain(b->loop);
     record_leases(b, true);
     list_foreach(it, &b->leases)

@@ -6,6 +6,7 @@
 #include <uv.h>
 
 #include "base/conf.h"
+#include "pool/pool.h"
 
 /* All pointers are borrowed until broker_close(). */
 struct broker_conf {
@@ -15,6 +16,8 @@ struct broker_conf {
     const char *site;            /* folder written by `reitos site join`; NULL: a single host */
     int64_t revoke_after_us;     /* 0: never */
     int64_t unleased_timeout_us; /* 0: never */
+    struct pool_conf pool;       /* pool.urls NULL: there is no fabric */
+    int64_t pool_idle_us; /* until an automatically attached GPU is returned; 0: attach none */
 };
 
 struct broker;

@@ -59,12 +59,29 @@ struct lease {
     bool kill_failed;
 };
 
+/* The GPUs of a pool as devices of the host. */
+struct pool_host {
+    struct pool *pool; /* NULL: there is no fabric, and all else is unused */
+    char boot_id[40];
+    size_t slots;
+    struct pool_slot {
+        const struct pool_device *device;
+        size_t index;    /* among the host's devices */
+        int64_t used_us; /* when it last had a lease, or was not automatic */
+    } slot[SCHED_DEVICES];
+    uint64_t detached;
+    int64_t rescan_us, scale_us; /* neither is repeated before these */
+    bool is_scaling;             /* a request of the broker's own is in the pool's queue */
+    bool scaling_failed;
+};
+
 struct broker {
     uv_loop_t *loop;
     struct broker_conf conf;
     char *data; /* absolute */
     struct lend *lend;
     struct site *site; /* NULL on a single host */
+    struct pool_host pool;
     struct ledger *ledger;
     bool slot_used[LEDGER_SLOTS];
     struct listener listener;
@@ -107,7 +124,8 @@ uint64_t lease_occupied(const struct lease *lease); /* granted, or occupied whil
 void lease_detach(struct lease *lease);             /* its connection is lost */
 void lease_vacate(struct lease *lease);             /* frees all its resources */
 void lease_close(struct lease *lease);              /* vacates it, erases its record and frees it */
-void lease_free(struct lease *lease);               /* keeps its record */
+void lease_deny(struct lease *lease, int code, const char *why); /* its waiting request */
+void lease_free(struct lease *lease);                            /* keeps its record */
 /* Sends a changed decision. A change only of the queue position needs `progress`. */
 void lease_announce(struct lease *lease, bool progress);
 
@@ -130,6 +148,16 @@ json_t *unleased_model(struct broker *b); /* [{user, device, pid, seconds}] */
 int status_update_inventory(struct broker *b, struct err *e) WARN_UNUSED;
 void status_send_capacity(struct broker *b, struct broker_client *only); /* NULL: to all */
 json_t *status_model(struct broker_client *client, bool history);
+
+/* pool_host.c */
+/* Sets *ret_hotplug to a heap string for lend_conf.hotplug. */
+int pool_host_open(struct broker *b, char **ret_hotplug, struct err *e) WARN_UNUSED;
+void pool_host_start(struct broker *b); /* after the scheduler, before leases are restored */
+void pool_host_tick(struct broker *b);
+void pool_host_receive(struct broker_client *client, json_t *message); /* replies, now or later */
+
+/* pool_scaling.c: attaches GPUs for queued cells, and returns them when they are idle */
+void pool_scaling_tick(struct broker *b);
 
 /* metrics.c */
 void broker_write_metrics(struct broker *b); /* in the background */

@@ -23,6 +23,8 @@ void broker_client_close(struct broker_client *client)
         if (lease->client == client)
             lease_detach(lease);
     }
+    if (client->broker->pool.pool)
+        pool_cancel(client->broker->pool.pool, client);
     client->account->clients--;
     list_remove(&client->link);
     broker_link_close(client->connection);
@@ -71,7 +73,8 @@ int broker_client_receive(void *client, json_t *message, struct err *e)
     struct broker_client *c = client;
     const char *op = json_get_str(message, "op", "");
     bool status = !strcmp(op, "status"), history = json_get_bool(message, "history", 0);
-    if (!account_spend(c->account, history ? HISTORY_COST : status ? STATUS_COST : 1))
+    bool pool = !strcmp(op, "pool");
+    if (!account_spend(c->account, history ? HISTORY_COST : status || pool ? STATUS_COST : 1))
         return err_set(e, ERR_LIMIT, "too many requests from this user");
     if (c->hello_deadline_us)
         return receive_hello(c, message, e);
@@ -81,10 +84,14 @@ int broker_client_receive(void *client, json_t *message, struct err *e)
         close_unreported_leases(c);
         return 0;
     }
-    if (!status)
+    if (!status && !pool)
         return err_set(e, ERR_PROTOCOL, "unknown operation");
     if (broker_link_congested(c->connection))
         return err_set(e, ERR_LIMIT, "the client does not read its replies");
+    if (pool) {
+        pool_host_receive(c, message);
+        return 0;
+    }
     broker_link_send(c->connection, json_pack("{s:s,s:I,s:o}", "op", "status", "id",
                                               (json_int_t)json_get_int(message, "id", 0), "model",
                                               status_model(c, history)));
@@ -103,6 +110,8 @@ struct broker_client *broker_client_open(struct broker *b, int fd)
 {
     static const struct broker_link_ops ops = {BROKER_REQUEST_MAX, broker_client_receive,
                                                on_failed};
+    static const struct broker_link_ops pool_ops = {POOL_REQUEST_MAX, broker_client_receive,
+                                                    on_failed};
     struct ucred peer;
     socklen_t size = sizeof peer;
     if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) < 0) {
@@ -113,7 +122,7 @@ struct broker_client *broker_client_open(struct broker *b, int fd)
     client->broker = b;
     client->account = account_get(b, peer.uid);
     client->hello_deadline_us = sys.mono_us() + HELLO_TIMEOUT_US;
-    client->connection = broker_link_open(b->loop, fd, &ops, client);
+    client->connection = broker_link_open(b->loop, fd, b->pool.pool ? &pool_ops : &ops, client);
     list_append(&b->clients, &client->link);
     if (++client->account->clients > CLIENTS_PER_USER ||
         !account_spend(client->account, CONNECTION_COST)) {

@@ -120,6 +120,14 @@ void lease_detach(struct lease *lease)
         lease_close(lease);
 }
 
+void lease_deny(struct lease *lease, int code, const char *why)
+{
+    assert(lease->loan.state && lease->loan.state != LOAN_HAS && !lease->denial);
+    end_request(lease, 0);
+    lease->decision.denied = -code;
+    lease->denial = xstrdup(why);
+}
+
 void lease_free(struct lease *lease)
 {
     revocation_settle(lease);

@@ -1,4 +1,4 @@
-broker_deps = [lease, meta]
+broker_deps = [lease, meta, pool]
 broker_lib = static_library('broker',
   'account.c',
   'broker.c',
@@ -6,6 +6,8 @@ broker_lib = static_library('broker',
   'lease.c',
   'ledger.c',
   'metrics.c',
+  'pool_host.c',
+  'pool_scaling.c',
   'process.c',
   'query.c',
   'recovery.c',

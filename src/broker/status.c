@@ -4,6 +4,7 @@
 
 #include "broker/broker_own.h"
 #include "device/inventory.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 #include "lease/timeline.h"
 
@@ -22,6 +23,8 @@ int status_update_inventory(struct broker *b, struct err *e)
                                                    "data", b->data, "gpus", lend_gpus(b->lend),
                                                    "simulated", lend_simulates(b->lend), "hold_us",
                                                    (json_int_t)lend_hold_most(b->lend)));
+    if (b->pool.pool)
+        json_object_set_new(b->inventory, "has_pool", json_true());
     list_foreach(it, &b->clients)
     {
         struct broker_client *client = container_of(it, struct broker_client, link);
@@ -63,6 +66,9 @@ void status_send_capacity(struct broker *b, struct broker_client *only)
                                      (json_int_t)residency_withheld_devices(b->lend), "lost",
                                      (json_int_t)residency_lost_devices(b->lend), "loads",
                                      loads_of_others(client), "room", room);
+        if (hotplug_leaving_devices(b->lend))
+            json_object_set_new(client->capacity, "leaving",
+                                json_integer((json_int_t)hotplug_leaving_devices(b->lend)));
         if (!json_equal(previous, client->capacity))
             broker_link_send(client->connection, json_incref(client->capacity));
     }
@@ -81,6 +87,18 @@ static void hide_kernels_of_others(json_t *rows, const struct account *viewer)
     }
 }
 
+/* Leaves out the slots without a GPU. The others keep their number as `index`. */
+static void describe_pool(const struct broker *b, json_t *model)
+{
+    json_t *devices = json_object_get(model, "devices");
+    for (size_t i = json_array_size(devices); i-- > 0;)
+        if (json_get_bool(json_array_get(devices, i), "detached", 0))
+            json_array_remove(devices, i);
+        else
+            json_object_set_new(json_array_get(devices, i), "index", json_integer((json_int_t)i));
+    json_object_set_new(model, "pool", pool_report(b->pool.pool));
+}
+
 json_t *status_model(struct broker_client *client, bool history)
 {
     struct broker *b = client->broker;
@@ -88,6 +106,8 @@ json_t *status_model(struct broker_client *client, bool history)
     json_object_set_new(model, "unleased", unleased_model(b));
     if (b->site)
         json_object_set_new(model, "site", site_model(b->site));
+    if (b->pool.pool)
+        describe_pool(b, model);
     if (history)
         json_object_set_new(model, "history", timeline_model(b->lend));
     if (b->ledger_fault.code)

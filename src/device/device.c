@@ -1,5 +1,6 @@
 #include "device/device.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -20,10 +21,13 @@ struct devices {
     void *arg;
     struct nvml *nvml;
     char *visible, *ignore, *fault;
+    char *library, *hotplug;
     bool gpus_known; /* they are in the list */
+    bool rescan;     /* NVML must be reloaded */
+    bool renumber;   /* `gpu` is out of date */
     size_t n;
     struct device list[DEVICE_MAX];
-    int gpu[DEVICE_MAX]; /* its number among nvml's; -1: simulated */
+    int gpu[DEVICE_MAX]; /* its number among nvml's; -1: simulated, or not listed by it */
 };
 
 /* ---- what CUDA_VISIBLE_DEVICES leaves ---- */
@@ -49,9 +53,18 @@ static int meant(const struct nvml *nvml, size_t n, const char *word, size_t len
     return found;
 }
 
+static size_t find_listed(const struct devices *d, const char *id)
+{
+    size_t i = 0;
+    while (i < d->n && strcmp(d->list[i].id, id) != 0)
+        i++;
+    return i;
+}
+
 static void add_gpu(struct devices *d, int gpu)
 {
-    if (d->n == DEVICE_MAX)
+    const char *id = nvml_at(d->nvml, (size_t)gpu)->device.id;
+    if (d->n == DEVICE_MAX || (d->hotplug && (strstr(d->hotplug, id) || find_listed(d, id) < d->n)))
         return;
     d->gpu[d->n] = gpu;
     d->list[d->n++] = nvml_at(d->nvml, (size_t)gpu)->device;
@@ -121,6 +134,8 @@ int devices_open(const struct devices_conf *conf, struct devices **ret, struct e
     d->arg = conf->arg;
     d->ignore = xstrdup(conf->ignore);
     d->visible = xstrdup(conf->visible);
+    d->library = xstrdup(conf->nvml);
+    d->hotplug = xstrdup(conf->hotplug);
     if (!conf->nvml || *conf->nvml)
         r = nvml_open(conf->nvml, &d->nvml, &why);
     if (r < 0 && conf->nvml) {
@@ -144,6 +159,8 @@ void devices_close(struct devices *d)
     free(d->visible);
     free(d->ignore);
     free(d->fault);
+    free(d->library);
+    free(d->hotplug);
     free(d);
 }
 
@@ -172,9 +189,38 @@ static void count_processes(const struct devices *d, const struct nvml_gpu *g, s
             foreign_add_process(at, g->pids[i], d->ignore);
 }
 
+static void reload_driver(struct devices *d)
+{
+    struct err why = {0};
+    nvml_close(STEAL(d->nvml));
+    free(STEAL(d->fault));
+    if (nvml_open(d->library, &d->nvml, &why) < 0)
+        d->fault = xstrdup(why.msg);
+    d->rescan = false;
+    d->renumber = true;
+}
+
+/* Until a reloaded driver has answered, the GPUs keep their last figures. */
+static void renumber_gpus(struct devices *d, size_t found)
+{
+    for (size_t i = 0; i < d->n; i++) {
+        struct device *at = &d->list[i];
+        d->gpu[i] = -1;
+        for (size_t k = 0; k < found && !at->detached; k++)
+            if (!strcmp(nvml_at(d->nvml, k)->device.id, at->id))
+                d->gpu[i] = (int)k;
+        at->lost |= found && at->kind == DEVICE_GPU && d->gpu[i] < 0;
+    }
+    d->renumber = !found;
+}
+
 static void refresh(struct devices *d, bool all)
 {
+    if (d->rescan && all)
+        reload_driver(d);
     size_t found = d->nvml ? nvml_refresh(d->nvml, all) : 0;
+    if (d->renumber)
+        renumber_gpus(d, found);
     if (found && !d->gpus_known)
         add_gpus(d, found);
     for (size_t i = 0; i < d->n; i++) {
@@ -200,6 +246,43 @@ void devices_refresh(struct devices *d)
 void devices_refresh_energy(struct devices *d)
 {
     refresh(d, false);
+}
+
+int devices_add_slot(struct devices *d, const char *id, enum device_kind kind)
+{
+    size_t i = find_listed(d, id);
+    if (i == DEVICE_MAX)
+        return ERR_LIMIT;
+    d->n += i == d->n;
+    d->gpu[i] = -1;
+    d->list[i] = (struct device){.kind = kind, .detached = true, .lost = true};
+    snprintf(d->list[i].id, sizeof d->list[i].id, "%s", id);
+    return (int)i;
+}
+
+bool devices_set_slot(struct devices *d, size_t i, const char *id, const char *name, bool attached)
+{
+    assert(i < d->n);
+    struct device *at = &d->list[i];
+    if (at->detached != attached && !strcmp(at->id, id))
+        return false;
+    bool simulated = at->kind == DEVICE_SIM;
+    *at = (struct device){.kind = at->kind,
+                          .memory = simulated ? SIMULATED_MEMORY : 0,
+                          .detached = !attached,
+                          .lost = !attached || !simulated,
+                          .busy_permille = simulated ? 0 : UINT32_MAX,
+                          .millijoules = UINT64_MAX};
+    snprintf(at->id, sizeof at->id, "%s", id);
+    snprintf(at->name, sizeof at->name, "%s", simulated ? "SIMULATED" : name);
+    d->gpu[i] = -1;
+    d->renumber = true;
+    return true;
+}
+
+void devices_request_rescan(struct devices *d)
+{
+    d->rescan = !d->library || *d->library;
 }
 
 size_t devices_count(const struct devices *d)

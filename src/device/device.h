@@ -34,6 +34,7 @@ struct device {
     uint64_t memory; /* bytes; 0: it has none of its own */
     uint8_t island;  /* those of one are linked by NVLink or, without that, at the same processor */
     bool mig;        /* a MIG instance: one process can use only one of them */
+    bool detached;   /* a hot-plug slot without its GPU; it is also `lost` */
     /* as of the last devices_refresh() */
     uint64_t memory_used;
     uint32_t busy_permille; /* UINT32_MAX: not known (MIG instances do not say) */
@@ -72,6 +73,9 @@ struct devices_conf {
      * patterns, separated by commas. Only the first 15 bytes of a name are compared. May be NULL.
      */
     const char *ignore;
+    /* IDs of GPUs that will get slots, in any one string; they are not listed before. May be NULL.
+     */
+    const char *hotplug;
     const struct device_audit *audit; /* replaces `ours` and `is_own`; static; may be NULL */
 };
 
@@ -87,6 +91,15 @@ size_t devices_count(const struct devices *d);
 const struct device *devices_at(const struct devices *d, size_t i);
 /* Why GPUs are missing although a driver is installed ("Driver Not Loaded"); "": all is well. */
 const char *devices_fault(const struct devices *d);
+
+/* Hot-plug. A slot is a device number for a GPU that comes and goes; it starts detached.
+ * Returns its number, or ERR_LIMIT. A GPU that is listed already becomes the slot. */
+int devices_add_slot(struct devices *d, const char *id, enum device_kind kind) WARN_UNUSED;
+/* Takes effect at the next devices_refresh(); an attached GPU is lost until the driver lists it.
+ * Returns whether anything changed. */
+bool devices_set_slot(struct devices *d, size_t i, const char *id, const char *name, bool attached);
+/* Makes the next devices_refresh() reload NVML, which enumerates GPUs only when it starts. */
+void devices_request_rescan(struct devices *d);
 
 /* Numbers of the cores that this process may use, least first: those of its affinity, and of them
  * no more than its control group's quota is worth, but one at least. Returns how many; at most

@@ -143,7 +143,7 @@ static struct energy device_drew(struct meter *m, size_t i, double seconds)
     double busy = d->busy_permille > 1000 ? 1 : d->busy_permille / 1000.0;
     double most = d->max_watts ? d->max_watts : METER_DEVICE_BUSY_W;
     m->millijoules[i] = d->millijoules;
-    if (d->kind == DEVICE_SIM)
+    if (d->kind == DEVICE_SIM || d->detached)
         return (struct energy){0, false};
     if (before != UINT64_MAX && d->millijoules != UINT64_MAX && d->millijoules >= before)
         return (struct energy){(double)(d->millijoules - before) / 1000, true};

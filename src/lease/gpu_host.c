@@ -7,6 +7,7 @@
 #include "base/buf.h"
 #include "gate/visible.h"
 #include "lease/gpu_job.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 
 #define LOAD_FOREIGN (1U << 24)
@@ -25,6 +26,7 @@ static unsigned device_load(struct gpu_host *host, uint64_t device)
 uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count)
 {
     uint64_t chosen = 0, candidates = residency_responding_devices(host->lend);
+    candidates &= ~hotplug_leaving_devices(host->lend);
     for (; count; count--) {
         uint64_t best = 0;
         unsigned least = UINT_MAX;
@@ -155,6 +157,8 @@ void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const ch
                               uint32_t gpus)
 {
     char visible[GATE_TEXT_MAX] = "";
+    if (hotplug_pool_broker(host->lend)) /* for reitos.compose() */
+        json_object_set_new(env, "REITOS_BROKER", json_string(hotplug_pool_broker(host->lend)));
     if (!lend_gpus(host->lend))
         return;
     if (is_enabled(host)) {

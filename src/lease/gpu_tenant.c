@@ -11,6 +11,7 @@
 #include "device/usage.h"
 #include "lease/broker_protocol.h"
 #include "lease/gpu_host.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 
 #define POLL_MS 250
@@ -115,6 +116,8 @@ static const char *checkpoint_obstacle(const struct gpu_tenant *t)
 {
     if (list_empty(&t->processes))
         return "it uses the GPU without CUDA";
+    if (gpu_tenant_devices(t, 0) & hotplug_leaving_devices(t->host->lend))
+        return "its GPU is being returned to the pool"; /* a checkpoint needs the same GPU */
     return sys.mono_us() < t->retry_us ? t->failure
                                        : checkpointer_unavailable(t->host->checkpointer);
 }

@@ -74,11 +74,13 @@ static void measure_now(void *arg)
 /* GPUs that are broken, or that others work on, are not lent. */
 void lend_poll_devices(struct lend *l)
 {
-    uint64_t bad = 0;
+    uint64_t bad = l->held_back;
     uint8_t island[SCHED_DEVICES];
     devices_refresh(l->devices);
     uint32_t n = (uint32_t)devices_count(l->devices);
     l->changes += n != l->ndevices;
+    if (n > l->ndevices && l->held_back) /* or sched_more() would grant new slots at once */
+        sched_withhold(l->sched, sys.mono_us(), l->node, l->bad | l->held_back);
     if (n > l->ndevices) /* a driver has taken long to start */
         sched_more(l->sched, sys.mono_us(), l->node, n - l->ndevices);
     l->ndevices = n;
@@ -258,7 +260,7 @@ static void make_room(struct lend *l)
             loan->wanted_us = 0;
             continue;
         }
-        if (n <= 0 && !residency_blocks_bound_request(l, loan))
+        if (n <= 0 && !(loan->left & l->leaving) && !residency_blocks_bound_request(l, loan))
             continue;
         int64_t ago = loan->wanted_us ? now - loan->wanted_us : WANTED_AGAIN_US;
         if ((loan->state == LOAN_HAS && loan->devices) || (loan->refuses && ago < WANTED_AGAIN_US))
@@ -331,6 +333,7 @@ static void clear(struct lend *l)
     l->groups = groups_free(l->groups);
     free((char *)STEAL(l->conf.ignore));
     l->nloans = 0;
+    l->held_back = l->leaving = 0;
     l->sched = NULL;
     l->meter = NULL;
     l->devices = NULL;
@@ -428,6 +431,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
                               .nvml = conf->gpus ? NULL : "",
                               .visible = sys.env("CUDA_VISIBLE_DEVICES"),
                               .ignore = conf->ignore,
+                              .hotplug = conf->hotplug,
                               .is_own = conf->is_own,
                               .audit = conf->audit,
                               .arg = conf->arg};
@@ -787,6 +791,8 @@ static json_t *device_model(const struct device *d)
         json_object_set_new(model, "busy", json_real(d->busy_permille / 10.0));
     if (d->foreign)
         json_object_set_new(model, "foreign_names", json_string(d->foreign_names));
+    if (d->detached)
+        json_object_set_new(model, "detached", json_true());
     if (d->celsius)
         json_object_set_new(model, "celsius", json_integer(d->celsius));
     return model;

@@ -90,6 +90,7 @@ struct lend_conf {
     bool gpus;
     /* as in struct devices_conf */
     const char *ignore;
+    const char *hotplug; /* borrowed for the call */
     bool (*is_own)(void *arg, int64_t pid);
     const struct device_audit *audit;
     void *arg;

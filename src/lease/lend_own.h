@@ -31,6 +31,7 @@ struct lend {
     struct list
         idle;     /* loans whose kernels' processes are on devices without a cell, longest first */
     uint64_t bad; /* devices that are not lent */
+    uint64_t held_back, leaving; /* see hotplug.h */
     struct loop_timer *soon;
     struct loop_timer *begun; /* somebody has begun to use what he has */
 };

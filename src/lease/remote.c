@@ -161,6 +161,7 @@ static int on_message(void *arg, json_t *message, struct err *e)
         json_decref(r->capacity);
         r->capacity = json_incref(message);
         r->lend->bad = (uint64_t)json_get_int(message, "withheld", 0);
+        r->lend->leaving = (uint64_t)json_get_int(message, "leaving", 0);
         r->lend->changes++;
     } else if (!strcmp(op, "inventory")) {
         rc = accept_inventory(r, message, e);

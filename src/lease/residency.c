@@ -72,6 +72,8 @@ bool residency_contended(const struct lend *l, const struct loan *loan)
     if (l->remote)
         return loan->remote && loan->remote->decision.contended;
     uint64_t occupied = loan->left | (loan->state == LOAN_HAS ? loan->devices : 0);
+    if (loan->left & l->leaving)
+        return true;
     for (uint32_t i = 0; i < l->nloans; i++)
         if (l->loans[i] && l->loans[i] != loan && useful_devices(l, l->loans[i]) & occupied)
             return true;
@@ -118,7 +120,7 @@ static void describe_obstacles(struct lend *l, uint64_t useful, struct buf *text
             buf_add(text, "\nGPU %d is held by an idle process that cannot release it: %s.",
                     __builtin_ctzll(idle->left & useful), idle->blocked);
     }
-    for (uint64_t rest = l->bad & useful; rest; rest &= rest - 1) {
+    for (uint64_t rest = l->bad & ~l->held_back & useful; rest; rest &= rest - 1) {
         int index = __builtin_ctzll(rest);
         buf_add(text, "\nGPU %d %s; see reitos devices.", index,
                 devices_at(l->devices, (size_t)index)->lost

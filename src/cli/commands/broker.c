@@ -13,6 +13,8 @@
 
 #define DEFAULT_DATA "/var/lib/reitos-broker"
 #define DEFAULT_REVOKE_AFTER_S 600
+#define DEFAULT_POOL_TIMEOUT_S 60
+#define DEFAULT_POOL_IDLE_S 300
 
 static bool is_daemon_option(const char *option)
 {
@@ -69,6 +71,31 @@ static int serve(const struct broker_conf *conf, struct err *e)
     return rc;
 }
 
+static int read_pool_options(const struct cli *c, struct broker_conf *conf, struct err *e)
+{
+    int64_t timeout_s = 0, idle_s = 0;
+    for (int i = 0; i < c->nvalues && !cli_given(c, "pool"); i++)
+        if (!strncmp(c->values[i].option->name, "pool-", strlen("pool-")))
+            return err_set(e, ERR_INVALID, "--%s needs --pool", c->values[i].option->name);
+    if (cli_nth(c, "pool", 1))
+        return err_set(e, ERR_INVALID, "give --pool once, with the URLs separated by commas");
+    int rc = cli_number(c, "pool-timeout", DEFAULT_POOL_TIMEOUT_S, &timeout_s, e);
+    if (rc < 0 || (rc = cli_number(c, "pool-idle", DEFAULT_POOL_IDLE_S, &idle_s, e)) < 0)
+        return rc;
+    if (timeout_s < 1 || timeout_s > POOL_QUEUE_TIMEOUT_S)
+        return err_set(e, ERR_INVALID, "--pool-timeout must be from 1 to %d seconds",
+                       POOL_QUEUE_TIMEOUT_S);
+    conf->pool_idle_us = idle_s * 1000000;
+    conf->pool = (struct pool_conf){.urls = cli_value(c, "pool"),
+                                    .credentials = cli_value(c, "pool-credentials"),
+                                    .ca = cli_value(c, "pool-ca"),
+                                    .system = cli_value(c, "pool-system"),
+                                    .quota = cli_value(c, "pool-limit"),
+                                    .owners = cli_value(c, "pool-owners"),
+                                    .timeout_us = timeout_s * 1000000};
+    return 0;
+}
+
 static int run_broker(struct cli *c, struct err *e)
 {
     int64_t revoke_s = 0, unleased_s = 0;
@@ -89,7 +116,8 @@ static int run_broker(struct cli *c, struct err *e)
                                .metrics_file = cli_value(c, "metrics-file"),
                                .revoke_after_us = revoke_s * 1000000,
                                .unleased_timeout_us = unleased_s * 1000000};
-    return serve(&conf, e);
+    rc = read_pool_options(c, &conf, e);
+    return rc < 0 ? rc : serve(&conf, e);
 }
 
 static const struct cli_option options[] = {
@@ -100,6 +128,15 @@ static const struct cli_option options[] = {
      "terminate processes that use a GPU without a lease for this long (default: never)"},
     {"metrics-file", 0, "FILE", "where to write Prometheus metrics (default: DATA/metrics.prom)"},
     {"site", 0, "DIR", "apply limits across hosts, with the folder written by reitos site join"},
+    {"pool", 0, "URL,...", "Redfish services of a composable fabric, or the word simulated"},
+    {"pool-credentials", 0, "FILE", "file of mode 600 with USER:PASSWORD for the fabric"},
+    {"pool-ca", 0, "FILE", "certificate authority of the fabric (default: the system's)"},
+    {"pool-system", 0, "NAME", "this host's Id, HostName or UUID there (default: the host name)"},
+    {"pool-limit", 0, "LIMIT", "per-user quota of composed devices, such as 'gpu=4 nvme=2'"},
+    {"pool-owners", 0, "USER: DEVICE...;...", "users who have priority on contributed devices"},
+    {"pool-timeout", 0, "SECONDS", "deadline for each step of a change (default: 60)"},
+    {"pool-idle", 0, "SECONDS",
+     "return a GPU attached for queued cells after this idle time (default: 300); 0: attach none"},
     {"config", 0, "FILE", "configuration file for the options below, in the daemon's format"},
     {"lend-policy", 0, "on-demand|fair-share|las", "queue order"},
     {"lend-half-life", 0, "SECONDS", "fair-share: half-life of past usage"},

@@ -1,0 +1,69 @@
+"""One request to the broker's pool, over its Unix socket (docs/broker.md, "Protocol")."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import struct
+from typing import Any, BinaryIO
+
+DEFAULT_SOCKET = "/run/reitos-broker/broker.sock"
+PROTOCOL = 1
+HELLO_TIMEOUT_S = 10
+REPLY_TIMEOUT_S = 3600  # a backstop; the broker has deadlines of its own
+REQUEST_MAX = 65536
+_HEADER = struct.Struct("<III")  # the length of the rest, the number of parts, and the length of the only part
+
+
+class PoolError(RuntimeError):
+    """A request failed. `code` is a word such as "LIMIT" or "DENIED".
+
+    After a refusal, `nearest` has the arguments of the nearest request that fits, or is None.
+    """
+
+    def __init__(self, text: str, code: str = "UNAVAILABLE", nearest: dict[str, Any] | None = None) -> None:
+        super().__init__(text)
+        self.code, self.nearest = code, nearest
+
+
+def _encode(message: dict[str, Any]) -> bytes:
+    text = json.dumps(message, allow_nan=False, separators=(",", ":")).encode()
+    if len(text) + 8 > REQUEST_MAX:
+        raise PoolError(f"the request exceeds {REQUEST_MAX >> 10} KiB", "TOO_LARGE")
+    return _HEADER.pack(len(text) + 8, 1, len(text)) + text
+
+
+def _read_exactly(stream: BinaryIO, size: int) -> bytes:
+    data = stream.read(size)
+    if len(data) < size:
+        raise ConnectionError("the connection was closed")
+    return data
+
+
+def _receive(stream: BinaryIO, op: str) -> dict[str, Any]:
+    while True:
+        _, _, size = _HEADER.unpack(_read_exactly(stream, _HEADER.size))
+        message: dict[str, Any] = json.loads(_read_exactly(stream, size))
+        if message["op"] == "error" or "error" in message:
+            raise PoolError(message["text"], message.get("error", "UNAVAILABLE"), message.get("nearest"))
+        if message["op"] == op:
+            return message
+
+
+def call(broker: str | os.PathLike[str] | None, verb: str, **fields: object) -> dict[str, Any]:
+    """Returns the result. An interrupt closes the connection, which rolls an unfinished request back."""
+    path = os.fspath(broker or os.environ.get("REITOS_BROKER") or DEFAULT_SOCKET)
+    request = _encode({"op": "pool", "verb": verb, **fields})
+    try:
+        with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as stream:
+            connection.settimeout(HELLO_TIMEOUT_S)
+            connection.connect(path)
+            connection.sendall(_encode({"op": "hello", "version": PROTOCOL}))
+            _receive(stream, "inventory")
+            connection.settimeout(REPLY_TIMEOUT_S)
+            connection.sendall(request)
+            return dict(_receive(stream, "pool")["result"])
+    except OSError as error:
+        raise PoolError(f"no answer from a broker at {path} ({error.strerror or error}); "
+                        "start `reitos broker --pool URL`, and set REITOS_BROKER to its socket") from None

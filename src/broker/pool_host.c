@@ -1,0 +1,233 @@
+/* Connects the pool to the host: its clients, its devices and the scheduler. */
+#include <assert.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "base/log.h"
+#include "base/sys.h"
+#include "broker/broker_own.h"
+#include "device/nvme.h"
+#include "lease/hotplug.h"
+
+#define RESCAN_INTERVAL_US SCHED_SECOND /* while the driver does not list an attached GPU */
+
+/* ---- slots ---- */
+
+static char *format_host_id(const struct broker *b, const struct pool_device *d)
+{
+    return lend_gpus(b->lend) ? xstrdup(d->block.identity) : xasprintf("sim:%s", d->id);
+}
+
+static const struct pool_slot *find_slot(const struct broker *b, const struct pool_device *d)
+{
+    for (size_t i = 0; i < b->pool.slots; i++)
+        if (b->pool.slot[i].device == d)
+            return &b->pool.slot[i];
+    return NULL;
+}
+
+static bool has_free_slot(void *arg)
+{
+    struct broker *b = arg;
+    return devices_count(hotplug_devices(b->lend)) < DEVICE_MAX && b->pool.slots < SCHED_DEVICES;
+}
+
+/* In the journal's order, so that the devices have the same numbers after a restart. */
+static bool add_next_slot(struct broker *b)
+{
+    const struct pool_table *table = pool_devices(b->pool.pool);
+    const struct pool_device *next = NULL;
+    for (const struct pool_device *d = table->devices; d < table->devices + table->count; d++)
+        if (d->slot && (!next || d->slot < next->slot) && !find_slot(b, d))
+            next = d;
+    if (!next || !has_free_slot(b))
+        return false;
+    autofree char *id = format_host_id(b, next);
+    int index = devices_add_slot(hotplug_devices(b->lend), id,
+                                 lend_gpus(b->lend) ? DEVICE_GPU : DEVICE_SIM);
+    assert(index >= 0);
+    b->pool.slot[b->pool.slots++] = (struct pool_slot){next, (size_t)index, sys.mono_us()};
+    return true;
+}
+
+/* The devices without which a queued or paused request can never run. */
+static uint64_t awaited_devices(const struct loan *loan)
+{
+    return loan->state == LOAN_WAITS     ? loan->required
+           : loan->state == LOAN_STOPPED ? loan->devices
+                                         : 0;
+}
+
+static bool is_plugged(const struct pool_device *d)
+{
+    return d->claim.phase && !d->unplugged &&
+           (d->claim.phase != CLAIM_ATTACHING || d->block.state == BLOCK_ATTACHED);
+}
+
+static void update_slots(struct broker *b)
+{
+    uint64_t detached = 0, leaving = 0, awaited = 0;
+    bool changed = false;
+    while (add_next_slot(b))
+        changed = true;
+    for (size_t i = 0; i < b->pool.slots; i++) {
+        const struct pool_slot *slot = &b->pool.slot[i];
+        const struct pool_device *d = slot->device;
+        autofree char *id = format_host_id(b, d);
+        uint64_t bit = 1ULL << slot->index;
+        changed |= devices_set_slot(hotplug_devices(b->lend), slot->index, id, d->block.model,
+                                    is_plugged(d));
+        detached |= is_plugged(d) ? 0 : bit;
+        leaving |= is_plugged(d) && d->claim.phase != CLAIM_ATTACHED ? bit : 0;
+    }
+    list_foreach(it, &b->leases) awaited |=
+        awaited_devices(&container_of(it, struct lease, link)->loan);
+    for (size_t i = 0; i < b->pool.slots; i++)
+        if (b->pool.slot[i].device->claim.phase == CLAIM_ATTACHING)
+            awaited &= ~(1ULL << b->pool.slot[i].index);
+    b->pool.detached = detached;
+    /* Requests that are bound to a GPU finish before it leaves, and so do recorded leases. */
+    hotplug_apply(b->lend, detached | (b->serving ? leaving & ~awaited : 0), leaving, changed);
+}
+
+static void on_pool_changed(void *arg)
+{
+    struct broker *b = arg;
+    update_slots(b);
+    if (b->serving) /* before any reply, so that a kernel's shim knows the devices first */
+        status_send_capacity(b, NULL);
+}
+
+/* ---- what the pool asks ---- */
+
+static bool is_visible(void *arg, const struct pool_device *d)
+{
+    struct broker *b = arg;
+    struct devices *devices = hotplug_devices(b->lend);
+    const struct pool_slot *slot = find_slot(b, d);
+    if (d->block.kind == BLOCK_NVME) {
+        autofree char *path = lend_gpus(b->lend) ? nvme_find("", d->block.identity) : NULL;
+        return path || !lend_gpus(b->lend);
+    }
+    if (slot && devices_at(devices, slot->index)->lost && sys.mono_us() >= b->pool.rescan_us) {
+        devices_request_rescan(devices);
+        lend_poll_devices(b->lend);
+        if (devices_at(devices, slot->index)->lost)
+            b->pool.rescan_us = sys.mono_us() + RESCAN_INTERVAL_US;
+    }
+    return slot && !devices_at(devices, slot->index)->lost;
+}
+
+static bool is_in_use(void *arg, const struct pool_device *d)
+{
+    struct broker *b = arg;
+    const struct pool_slot *slot = find_slot(b, d);
+    if (d->block.kind == BLOCK_NVME)
+        return lend_gpus(b->lend) && nvme_in_use("", d->block.identity);
+    if (!slot || d->unplugged)
+        return false;
+    list_foreach(it, &b->leases)
+    {
+        const struct lease *lease = container_of(it, struct lease, link);
+        if ((lease_occupied(lease) | awaited_devices(&lease->loan)) >> slot->index & 1)
+            return true;
+    }
+    const struct device *gpu = devices_at(hotplug_devices(b->lend), slot->index);
+    if (!gpu->foreign && lend_gpus(b->lend))
+        lend_poll_devices(b->lend);
+    return gpu->foreign && !gpu->lost;
+}
+
+/* Unlike a process ID, this never names another process, even after a reboot. */
+static void format_process(const struct broker *b, const struct process *p, char *out, size_t size)
+{
+    snprintf(out, size, "%d:%llu:%s", (int)p->pid, (unsigned long long)p->start, b->pool.boot_id);
+}
+
+static bool is_running(void *arg, const char *process)
+{
+    char text[sizeof((struct claim *)0)->holder], *rest;
+    struct process p = {.pid = (pid_t)strtol(process, &rest, 10)};
+    p.start = strtoull(rest + (*rest == ':'), NULL, 10);
+    format_process(arg, &p, text, sizeof text);
+    return !strcmp(text, process) && process_alive(&p);
+}
+
+static char *find_path(void *arg, const struct pool_device *d)
+{
+    const struct broker *b = arg;
+    if (d->block.kind == BLOCK_GPU)
+        return format_host_id(b, d);
+    return lend_gpus(b->lend) ? nvme_find("", d->block.identity) : NULL;
+}
+
+/* ---- clients ---- */
+
+static void send_reply(void *arg, json_t *reply)
+{
+    struct broker_client *client = arg;
+    struct err e = {0};
+    if (status_update_inventory(client->broker, &e) < 0) /* the request may have added slots */
+        log_warn("cannot write the inventory", "reason", e.msg, NULL);
+    json_object_set_new(reply, "op", json_string("pool"));
+    broker_link_send(client->connection, reply);
+}
+
+void pool_host_receive(struct broker_client *client, json_t *message)
+{
+    struct broker *b = client->broker;
+    const struct account *account = client->account;
+    struct pool_caller caller = {.is_admin = account->uid == 0 || account->uid == geteuid()};
+    if (!b->pool.pool) {
+        broker_link_send(client->connection,
+                         json_pack("{s:s,s:s,s:s}", "op", "pool", "error", "UNAVAILABLE", "text",
+                                   "the broker has no pool; start it with --pool URL, or with "
+                                   "--pool simulated to try it"));
+        return;
+    }
+    if (strlen(account->name) < sizeof caller.user)
+        memcpy(caller.user, account->name, strlen(account->name));
+    else /* a shortened name could be another user's */
+        snprintf(caller.user, sizeof caller.user, "%u", (unsigned)account->uid);
+    format_process(b, &client->process, caller.process, sizeof caller.process);
+    pool_submit(b->pool.pool, message, &caller, send_reply, client);
+}
+
+/* ---- life cycle ---- */
+
+int pool_host_open(struct broker *b, char **ret_hotplug, struct err *e)
+{
+    autobuf struct buf boot = BUF_INIT(4096), ids = BUF_INIT(BUF_DEFAULT_MAX);
+    int rc = fs_read_path("/proc/sys/kernel/random/boot_id", boot.max, &boot, e);
+    if (rc < 0 || (rc = pool_open(b->loop, &b->conf.pool, b->data, &b->pool.pool, e)) < 0)
+        return rc;
+    snprintf(b->pool.boot_id, sizeof b->pool.boot_id, "%.36s", buf_str(&boot));
+    const struct pool_table *table = pool_devices(b->pool.pool);
+    for (size_t i = 0; i < table->count; i++)
+        if (table->devices[i].slot)
+            buf_add(&ids, "%s,", table->devices[i].block.identity);
+    *ret_hotplug = xstrdup(buf_str(&ids));
+    return 0;
+}
+
+void pool_host_start(struct broker *b)
+{
+    static const struct pool_host_ops ops = {on_pool_changed, has_free_slot, is_visible,
+                                             is_in_use,       is_running,    find_path};
+    pool_start(b->pool.pool, &ops, b);
+}
+
+void pool_host_tick(struct broker *b)
+{
+    update_slots(b);
+    list_foreach(it, &b->leases)
+    {
+        struct lease *lease = container_of(it, struct lease, link);
+        if (awaited_devices(&lease->loan) & b->pool.detached)
+            lease_deny(lease, ERR_GONE,
+                       "the GPU of this process was returned to the pool; run the cell again");
+    }
+    if (b->conf.pool_idle_us)
+        pool_scaling_tick(b);
+}
