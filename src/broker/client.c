@@ -74,7 +74,7 @@ int broker_client_receive(void *client, json_t *message, struct err *e)
     const char *op = json_get_str(message, "op", "");
     bool status = !strcmp(op, "status"), history = json_get_bool(message, "history", 0);
     bool pool = !strcmp(op, "pool");
-    if (!account_spend(c->account, history ? HISTORY_COST : status || pool ? STATUS_COST : 1))
+    if (!account_spend(c->account, history ? HISTORY_COST : status ? STATUS_COST : 1))
         return err_set(e, ERR_LIMIT, "too many requests from this user");
     if (c->hello_deadline_us)
         return receive_hello(c, message, e);

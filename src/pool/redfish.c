@@ -152,20 +152,31 @@ static void free_observation(struct observation *o)
     json_decref(o->block);
 }
 
-static int observe_block(struct redfish *r, const char *uri, struct observation *o, struct err *e)
+static bool shows_attached(const struct redfish *r, const json_t *block)
+{
+    autojson json_t *system = json_pack("{s:s}", "@odata.id", r->system_uri);
+    return redfish_block_state(block, system) == BLOCK_ATTACHED;
+}
+
+/* Leaves o->system NULL if the block alone shows that an attach is complete. */
+static int observe_block(struct redfish *r, const char *uri, bool attach, struct observation *o,
+                         struct err *e)
 {
     int rc = r->blocks_uri ? 0 : explore_service(r, e);
-    if (rc < 0 || (rc = redfish_get(r->session, r->system_uri, &o->system, e)) < 0)
+    if (rc < 0)
         return rc;
     rc = redfish_get(r->session, uri, &o->block, e);
+    o->state = BLOCK_ATTACHED;
+    if ((rc < 0 && rc != ERR_NOT_FOUND) || (attach && shows_attached(r, o->block)))
+        return rc;
+    if ((rc = redfish_get(r->session, r->system_uri, &o->system, e)) < 0)
+        return rc;
     o->state = redfish_block_state(o->block, o->system);
-    if (rc == ERR_NOT_FOUND && !redfish_has_link(redfish_links(o->system, "ResourceBlocks"), uri)) {
+    if (!o->block && !redfish_has_link(redfish_links(o->system, "ResourceBlocks"), uri))
         o->state = BLOCK_UNAVAILABLE; /* the card has been removed */
-        return 0;
-    }
-    if (rc == 0 && o->state == BLOCK_UNKNOWN)
-        return err_set(e, ERR_PROTOCOL, "%s%s has no CompositionState", r->url, uri);
-    return rc;
+    if (o->state == BLOCK_UNKNOWN)
+        return err_set(e, ERR_PROTOCOL, "%s%s is missing or has no CompositionState", r->url, uri);
+    return 0;
 }
 
 /* The ETags make the action fail if another client has changed the block or the system. */
@@ -192,7 +203,7 @@ static int set_attached(struct fabric *f, const char *uri, bool attach, struct e
     redfish_session_begin(r->session);
     for (int attempts = 0;;) {
         __attribute__((cleanup(free_observation))) struct observation o = {0};
-        int rc = observe_block(r, uri, &o, e);
+        int rc = observe_block(r, uri, attach, &o, e);
         if (rc < 0)
             return rc;
         bool is_linked = o.state == BLOCK_ATTACHED || o.state == BLOCK_PARTIAL;

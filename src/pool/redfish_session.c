@@ -38,6 +38,7 @@ struct reply {
     struct err error; /* of the transfer */
     int status;
     json_t *body; /* NULL unless it is a JSON object */
+    bool is_malformed;
     char *etag, *location, *token, *retry_after;
 };
 
@@ -80,6 +81,7 @@ static void on_reply(void *arg, const struct err *e, struct httpc_response *resp
     if (json_parse(buf_str(&response->body), response->body.len, &r->body, NULL) == 0 &&
         !json_is_object(r->body))
         json_decref(STEAL(r->body));
+    r->is_malformed = response->body.len && !r->body;
     r->etag = httpc_header(response, "ETag");
     r->location = httpc_header(response, "Location");
     r->token = httpc_header(response, "X-Auth-Token");
@@ -295,6 +297,8 @@ int redfish_post(struct redfish_session *s, const char *uri, const json_t *body,
         if (rc == ERR_NOT_FOUND) /* finished tasks are deleted; the caller checks the result */
             return 0;
     }
+    if (rc == 0 && r.is_malformed)
+        return err_set(e, ERR_PROTOCOL, "%s%s: the reply is not JSON", s->origin, uri);
     if (rc < 0 || !redfish_task_failed(r.body))
         return rc;
     pool_copy_text(text, sizeof text, redfish_error_text(r.body));

@@ -25,6 +25,21 @@ export interface Device {
   lost: boolean;
   foreign: number;
   foreign_names?: string;
+  /** Its number on the host, where a pool leaves gaps. */
+  index?: number;
+}
+
+export interface PoolDevice {
+  id: string;
+  kind: string;
+  model: string;
+  switch: string;
+  state: string;
+  note: string;
+  owner: string;
+  composition: string;
+  user: string;
+  expires: string | null;
 }
 
 export interface Host {
@@ -33,6 +48,7 @@ export interface Host {
   fault?: string;
   devices?: Device[];
   loans?: Lease[];
+  pool?: { simulated: boolean; devices: PoolDevice[]; faults: string[] };
   /** Ended leases; times are Unix seconds. */
   history?: { user?: string; kernel?: string; devices: string[]; start: number; end: number }[];
 }

@@ -29,7 +29,7 @@ export function Gpus({ hosts, now, nameHolder }: Props & { now: number }): JSX.E
   const [seconds, setSeconds] = useState(RANGES['30 min']);
   const gpus = hosts.flatMap(({ node, devices = [], loans = [], history = [] }) => devices.map((device, index) => ({
     device,
-    label: `${node ? `${node} ` : ''}GPU ${index}`,
+    label: `${node ? `${node} ` : ''}GPU ${device.index ?? index}`,
     leases: loans.filter(lease => holdsGpu(lease) && lease.devices.includes(device.id)),
     ended: history.filter(lease => lease.end > now - seconds && lease.devices.includes(device.id))
   })));
@@ -44,10 +44,12 @@ export function Gpus({ hosts, now, nameHolder }: Props & { now: number }): JSX.E
     return (
       <Card title="GPUs">
         {problems}
-        <p className="note">
-          No GPUs are shared. Start REITOS with <code>REITOS_LEND_GPUS=on</code>, or with{' '}
-          <code>REITOS_SIMULATED_DEVICES=1</code> to try it without a GPU.
-        </p>
+        {hosts.some(host => host.pool) ? <p className="note">No GPU of the pool is attached.</p> : (
+          <p className="note">
+            No GPUs are shared. Start REITOS with <code>REITOS_LEND_GPUS=on</code>, or with{' '}
+            <code>REITOS_SIMULATED_DEVICES=1</code> to try it without a GPU.
+          </p>
+        )}
       </Card>
     );
   }

@@ -10,6 +10,7 @@ import { Gpus, Queue } from './gpus';
 import { createHolderNamer } from './holders';
 import { Kernels } from './kernels';
 import { Nodes } from './nodes';
+import { Pools } from './pools';
 import { Savings } from './savings';
 
 const POLL_MS = 2000;
@@ -27,6 +28,7 @@ function Sections({ overview, ...props }: { overview: Overview; nodes: Node[]; o
     <>
       <Gpus hosts={hosts} now={overview.now} nameHolder={nameHolder} />
       <Queue hosts={hosts} nameHolder={nameHolder} />
+      <Pools hosts={hosts} now={overview.now} />
       <Nodes {...props} />
       <Kernels kernels={kernels} {...props} />
     </>

@@ -35,7 +35,8 @@ static int check_usage(const struct cli *c, struct err *e)
     if (verb == verbs + COUNTOF(verbs))
         return err_set(e, ERR_INVALID, "unknown action %.40s; see reitos help pool",
                        c->operands[0]);
-    if (c->noperands != (verb->operand ? 2 : 1))
+    bool takes_devices = conf_word(verb->options, "device");
+    if (c->noperands != (verb->operand ? 2 : 1) && !(takes_devices && c->noperands > 2))
         return err_set(e, ERR_INVALID, "%s takes %s; see reitos help pool", verb->name,
                        verb->operand ? verb->operand : "no operand");
     for (int i = 0; i < c->nvalues; i++) {
@@ -60,20 +61,35 @@ static int read_snapshot(const char *path, json_t **ret, struct err *e)
     return 0;
 }
 
+static void add_devices(json_t *devices, const char *list)
+{
+    while (*(list += strspn(list, ", "))) {
+        json_array_append_new(devices, json_stringn_nocheck(list, strcspn(list, ", ")));
+        list += strcspn(list, ", ");
+    }
+}
+
+/* Returns NULL if none is named. */
+static json_t *collect_devices(const struct cli *c)
+{
+    json_t *devices = cli_given(c, "device") || c->noperands > 2 ? json_array() : NULL;
+    for (int i = 2; i < c->noperands; i++)
+        add_devices(devices, c->operands[i]);
+    for (int i = 0; cli_nth(c, "device", i); i++)
+        add_devices(devices, cli_nth(c, "device", i));
+    return devices;
+}
+
 static int build_request(const struct cli *c, json_t **ret, struct err *e)
 {
     bool is_apply = !strcmp(c->operands[0], "apply");
     int64_t gpus = 0, drives = 0;
-    json_t *snapshot = NULL, *devices = cli_given(c, "device") ? json_array() : NULL;
+    json_t *snapshot = NULL, *devices = collect_devices(c);
     int rc = cli_number(c, "gpu", 0, &gpus, e);
     if (rc == 0)
         rc = cli_number(c, "nvme", 0, &drives, e);
     if (rc == 0 && is_apply)
         rc = read_snapshot(c->operands[1], &snapshot, e);
-    for (int i = 0; cli_nth(c, "device", i); i++)
-        for (const char *id = cli_nth(c, "device", i); *(id += strspn(id, ", "));
-             id += strcspn(id, ", "))
-            json_array_append_new(devices, json_stringn_nocheck(id, strcspn(id, ", ")));
     autojson json_t *request = json_pack(
         "{s:s,s:s?,s:I,s:I,s:s?,s:s?,s:s?,s:b,s:b,s:o*,s:o*}", "verb", c->operands[0], "name",
         c->noperands > 1 && !is_apply ? c->operands[1] : NULL, "gpu", (json_int_t)gpus, "nvme",
@@ -157,7 +173,7 @@ static const struct cli_option options[] = {
     {"nvme", 0, "N", "number of NVMe drives"},
     {"model", 0, "TEXT", "only GPUs whose model contains TEXT"},
     {"same", 0, "switch|zone", "what all devices of the composition must share"},
-    {"device", 0, "ID,...", "these devices, instead of a number (repeatable)"},
+    {"device", 0, "ID,...", "these devices, instead of a number; also as operands after NAME"},
     {"ttl", 0, "DURATION", "free the composition after this time, such as 2h (default: never)"},
     {"prune", 0, NULL, "apply: also free the compositions that FILE does not list"},
     {"dry-run", 0, NULL, "print the plan and change nothing"},
@@ -167,7 +183,7 @@ static const struct cli_option options[] = {
 
 const struct cli_command cli_pool = {
     .name = "pool",
-    .operands = "list|compose|attach|detach|free|snapshot|apply [NAME|FILE]",
+    .operands = "list|compose|attach|detach|free|snapshot|apply [NAME [DEVICE...]|FILE]",
     .summary = "attach GPUs and NVMe drives from a composable fabric to this host",
     .description =
         "compose creates a named set of devices, attach and detach change it, and free returns it. "
@@ -177,6 +193,6 @@ const struct cli_command cli_pool = {
                 "reitos pool snapshot > layout.json\nreitos pool free train",
     .options = options,
     .min = 1,
-    .max = 2,
+    .max = -1,
     .run = run_pool,
 };
