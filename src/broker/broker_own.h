@@ -66,8 +66,9 @@ struct pool_host {
     size_t slots;
     struct pool_slot {
         const struct pool_device *device;
-        size_t index;    /* among the host's devices */
-        int64_t used_us; /* when it last had a lease, or was not automatic */
+        size_t index;       /* among the host's devices */
+        int64_t used_us;    /* when it last had a lease, or was not automatic */
+        int64_t claimed_us; /* when it was last seen in a composition */
     } slot[SCHED_DEVICES];
     uint64_t detached;
     int64_t rescan_us, scale_us; /* neither is repeated before these */

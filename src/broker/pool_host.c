@@ -47,7 +47,8 @@ static bool add_next_slot(struct broker *b)
     int index = devices_add_slot(hotplug_devices(b->lend), id,
                                  lend_gpus(b->lend) ? DEVICE_GPU : DEVICE_SIM);
     assert(index >= 0);
-    b->pool.slot[b->pool.slots++] = (struct pool_slot){next, (size_t)index, sys.mono_us()};
+    b->pool.slot[b->pool.slots++] =
+        (struct pool_slot){next, (size_t)index, sys.mono_us(), sys.mono_us()};
     return true;
 }
 
@@ -72,8 +73,10 @@ static void update_slots(struct broker *b)
     while (add_next_slot(b))
         changed = true;
     for (size_t i = 0; i < b->pool.slots; i++) {
-        const struct pool_slot *slot = &b->pool.slot[i];
+        struct pool_slot *slot = &b->pool.slot[i];
         const struct pool_device *d = slot->device;
+        if (d->claim.phase == CLAIM_ATTACHED)
+            slot->claimed_us = sys.mono_us();
         autofree char *id = format_host_id(b, d);
         uint64_t bit = 1ULL << slot->index;
         changed |= devices_set_slot(hotplug_devices(b->lend), slot->index, id, d->block.model,
@@ -127,10 +130,14 @@ static bool is_in_use(void *arg, const struct pool_device *d)
         return lend_gpus(b->lend) && nvme_in_use("", d->block.identity);
     if (!slot || d->unplugged)
         return false;
+    /* Processes that only see the GPU get until the revocation deadline to be replaced. */
+    bool is_patient =
+        !b->conf.revoke_after_us || sys.mono_us() - slot->claimed_us < b->conf.revoke_after_us;
     list_foreach(it, &b->leases)
     {
         const struct lease *lease = container_of(it, struct lease, link);
-        if ((lease_occupied(lease) | awaited_devices(&lease->loan)) >> slot->index & 1)
+        uint64_t seen = is_patient ? (uint64_t)lease->report.home : 0;
+        if ((lease_occupied(lease) | awaited_devices(&lease->loan) | seen) >> slot->index & 1)
             return true;
     }
     const struct device *gpu = devices_at(hotplug_devices(b->lend), slot->index);

@@ -91,11 +91,14 @@ static void hide_kernels_of_others(json_t *rows, const struct account *viewer)
 static void describe_pool(const struct broker *b, json_t *model)
 {
     json_t *devices = json_object_get(model, "devices");
-    for (size_t i = json_array_size(devices); i-- > 0;)
-        if (json_get_bool(json_array_get(devices, i), "detached", 0))
+    for (size_t i = json_array_size(devices); i-- > 0;) {
+        json_t *device = json_array_get(devices, i);
+        json_object_set_new(device, "index", json_integer((json_int_t)i));
+        json_object_set_new(device, "leaving",
+                            json_boolean(hotplug_leaving_devices(b->lend) >> i & 1));
+        if (json_get_bool(device, "detached", 0))
             json_array_remove(devices, i);
-        else
-            json_object_set_new(json_array_get(devices, i), "index", json_integer((json_int_t)i));
+    }
     json_object_set_new(model, "pool", pool_report(b->pool.pool));
 }
 

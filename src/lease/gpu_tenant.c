@@ -87,6 +87,16 @@ uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid)
     return devices;
 }
 
+bool gpu_tenant_missed_pool(const struct gpu_tenant *t, pid_t pid)
+{
+    foreach_process(p, t)
+    {
+        if (p->pid == pid && !p->devices && !is_exiting(p))
+            return hotplug_pool_broker(t->host->lend) != NULL;
+    }
+    return false;
+}
+
 uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t)
 {
     uint64_t bytes = 0;
@@ -116,8 +126,6 @@ static const char *checkpoint_obstacle(const struct gpu_tenant *t)
 {
     if (list_empty(&t->processes))
         return "it uses the GPU without CUDA";
-    if (gpu_tenant_devices(t, 0) & hotplug_leaving_devices(t->host->lend))
-        return "its GPU is being returned to the pool"; /* a checkpoint needs the same GPU */
     return sys.mono_us() < t->retry_us ? t->failure
                                        : checkpointer_unavailable(t->host->checkpointer);
 }
@@ -301,6 +309,18 @@ static void serve_requests(struct gpu_tenant *t, int64_t now)
         t->timer = loop_timer_stop(t->timer); /* a stalled call asks again at the next poll */
     } else if (loan_granted(loan)) {
         open_gates(t, now);
+    }
+}
+
+/* Even a checkpointed process is bound to its GPUs, so it is replaced before they are detached. */
+static void leave_returning_gpu(struct gpu_tenant *t, int64_t now)
+{
+    if (!(gpu_tenant_devices(t, 0) & hotplug_leaving_devices(t->host->lend))) {
+        t->evicted_us = 0;
+    } else if (!t->loan->state && !t->loan->left && !t->target &&
+               (!t->evicted_us || now - t->evicted_us > RETRY_US)) {
+        t->evicted_us = now;
+        t->ops->evict(t->loan->arg);
     }
 }
 
@@ -489,11 +509,12 @@ static void reconcile(void *arg)
             end_unused_lease(t, now);
     }
     publish_residency(t);
+    leave_returning_gpu(t, now);
     residency_set_preemptible(t->host->lend, t->loan, gpu_tenant_can_checkpoint(t));
     report_wait(t, now);
     charge_for_blocking(t, now);
     warn_of_revocation(t);
-    bool active = t->loan->left || find_process(t, is_suspended) ||
+    bool active = t->loan->left || t->evicted_us || find_process(t, is_suspended) ||
                   (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
                   find_process(t, has_context);
     if (active && !t->timer)

@@ -46,6 +46,7 @@ struct gpu_tenant {
     int64_t sampled_us;       /* the last poll of the shared pages */
     int64_t waiting_us;       /* a process has waited since */
     int64_t wanted_us;        /* another tenant has waited since */
+    int64_t evicted_us;       /* it was last told to leave a GPU that returns to the pool */
     int64_t blocking_us;      /* it has blocked others, uncharged, since */
     uint32_t blocked_devices; /* how many GPUs that concerns */
 };
@@ -75,6 +76,8 @@ void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_
 
 /* The GPUs that `pid`, or with 0 any of its processes, sees; a bit for each. */
 uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid);
+/* `pid` initialized CUDA while no GPU of the pool was attached, so it will never see one. */
+bool gpu_tenant_missed_pool(const struct gpu_tenant *t, pid_t pid);
 uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t); /* now in host memory */
 bool gpu_tenant_can_checkpoint(const struct gpu_tenant *t);
 bool gpu_tenant_interruptible(const struct gpu_tenant *t); /* user code waits in the gate */

@@ -35,6 +35,7 @@ struct remote_loan {
     int64_t granted_serial;
     int64_t pausing;  /* the token of the pause in progress */
     int64_t ended_us; /* monotonic */
+    bool leaving;     /* its processes see a GPU that is returning to the pool */
     bool revoked;     /* LOAN_REVOKED was delivered */
 };
 

@@ -197,6 +197,10 @@ void remote_loan_sync(struct remote_loan *m)
         loan->unconfirmed = false;
         loan->tell(loan->arg, LOAN_WANTED);
     }
+    bool was_leaving = m->leaving;
+    m->leaving = (uint64_t)m->report.home & m->remote->lend->leaving;
+    if (m->leaving && !was_leaving)
+        loan->tell(loan->arg, LOAN_WANTED);
     send_report(m);
 }
 

@@ -17,6 +17,7 @@
 
 #define SECOND 1000000LL
 #define DISCOVERY_INTERVAL_US (10 * SECOND)
+#define LOGIN_RETRY_US (60 * SECOND) /* services lock an account after repeated failures */
 #define SUSPECT_US (3600 * SECOND)
 #define BACKOFF_FACTOR 5 /* a failing call takes at most a sixth of the executor's time */
 #define CONFLICTS_MAX 3
@@ -141,6 +142,7 @@ static void merge_rack(struct pool *p, size_t rack, const struct rack_call *c)
         log_warn("cannot read a rack of the pool", "reason", c->error.msg, NULL);
     r->fault = c->result < 0 ? c->error : (struct err){0};
     r->retry_us = c->result < 0 ? sys.mono_us() + BACKOFF_FACTOR * c->duration_us : 0;
+    r->retry_us += c->result == ERR_DENIED ? LOGIN_RETRY_US : 0;
     for (size_t i = 0; i < p->table.count; i++)
         if (p->table.devices[i].rack == rack)
             p->table.devices[i].block.state = BLOCK_UNKNOWN;

@@ -9,6 +9,7 @@
 /* The order in which devices are chosen for a user. */
 enum tier {
     TIER_OWN,      /* contributed by the user */
+    TIER_RELEASED, /* freed by the user, whose kernel may still be bound to it */
     TIER_COMMON,   /* contributed by nobody */
     TIER_IN_USE,   /* attached for queued cells, or about to be released */
     TIER_BORROWED, /* contributed by another user */
@@ -44,12 +45,15 @@ static enum tier rank_device(const struct planner *p, const struct pool_device *
                       !d->in_doubt && !pool_device_in(d, p->claim.name);
     bool is_spare = is_movable && (claim->phase == CLAIM_RELEASING ||
                                    (claim->phase == CLAIM_ATTACHED && is_automatic(claim)));
-    if (pool_device_is_free(d) || is_spare)
-        return is_own ? TIER_OWN : *d->owner ? TIER_BORROWED : is_spare ? TIER_IN_USE : TIER_COMMON;
-    return is_own && is_movable && claim->phase == CLAIM_ATTACHED &&
-                   strcmp(claim->user, p->claim.user) != 0
-               ? TIER_RECLAIM
-               : TIER_NEVER;
+    bool is_users = !strcmp(claim->user, p->claim.user);
+    if (!pool_device_is_free(d) && !is_spare)
+        return is_own && is_movable && claim->phase == CLAIM_ATTACHED && !is_users ? TIER_RECLAIM
+                                                                                   : TIER_NEVER;
+    if (is_own)
+        return TIER_OWN;
+    if (is_users)
+        return TIER_RELEASED;
+    return *d->owner ? TIER_BORROWED : is_spare ? TIER_IN_USE : TIER_COMMON;
 }
 
 /* ---- quotas ---- */

@@ -112,12 +112,13 @@ static int parse_selector(const json_t *message, struct pool_selector *s, struct
                            pool_kind_names[kind], POOL_DEVICES_MAX);
         s->count[kind] = (int)count;
     }
-    s->model = get_text(message, "model");
-    if (!s->model || strlen(s->model) >= FABRIC_TEXT_SIZE)
+    const char *model = get_text(message, "model");
+    if (!model || strlen(model) >= FABRIC_TEXT_SIZE)
         return err_set(e, ERR_INVALID, "model must be a part of a model name, such as H200");
     int scope = find_word(scopes, COUNTOF(scopes), get_text(message, "same"));
     if (scope < 0)
         return err_set(e, ERR_INVALID, "same must be switch or zone");
+    s->model = model;
     s->same = (enum pool_scope)scope;
     return 0;
 }
@@ -150,6 +151,7 @@ int pool_request_parse(const json_t *message, const struct pool_caller *caller,
     struct pool_request r = {.verb = (enum pool_verb)verb,
                              .caller = *caller,
                              .name = get_text(message, "name"),
+                             .selector = {.model = "", .same = SCOPE_ANY},
                              .dry_run = json_get_bool(message, "dry_run", 0),
                              .prune = json_get_bool(message, "prune", 0),
                              .bind = json_get_bool(message, "bind", 0)};

@@ -73,6 +73,13 @@ class _Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
     wbufsize = 1 << 16
 
+    def handle(self):
+        self.server.fabric.connections.add(self)
+        try:
+            super().handle()
+        finally:
+            self.server.fabric.connections.remove(self)
+
     def serve(self):
         data = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         reply = self.server.fabric.serve(self.command, self.path, self.headers, data)
@@ -112,7 +119,7 @@ class RedfishServer:
             self.blocks[f"NVMe{i}"] = Block("nvme", i, "AB"[i % 2], model="Test SSD")
         self.page_size, self.expand, self.task_polls = page_size, expand, tasks
         self.sessions, self.tasks, self.faults, self.postponed = {}, {}, [], []
-        self.requests, self.violations = [], []
+        self.requests, self.violations, self.connections = [], [], set()
         self.observer, self.on_change = lambda *_: None, lambda: None
         self.lock, self.closing, self.numbers = threading.RLock(), threading.Event(), itertools.count(1)
         self.http = _Server(("127.0.0.1", 0), _Handler)

@@ -119,6 +119,8 @@ static void test_owners_and_quotas(void **state)
     check("ada", "{'verb':'compose','name':'a','gpu':3}", "M.M..A.");
     check("ada", "{'verb':'free','name':'b'}", "belongs to bob");
     check("root", "{'verb':'free','name':'b'}", ".D.....");
+    table.devices[3].claim = (struct claim){.phase = CLAIM_RELEASING, .user = "eve"};
+    check("eve", "{'verb':'compose','name':'e','gpu':1}", "...M...");
 }
 
 static void test_snapshots(void **state)

@@ -51,19 +51,28 @@ def _receive(stream: BinaryIO, op: str) -> dict[str, Any]:
             return message
 
 
+def find_socket(broker: str | os.PathLike[str] | None = None) -> str:
+    return os.fspath(broker or os.environ.get("REITOS_BROKER") or DEFAULT_SOCKET)
+
+
 def call(broker: str | os.PathLike[str] | None, verb: str, **fields: object) -> dict[str, Any]:
     """Returns the result. An interrupt closes the connection, which rolls an unfinished request back."""
-    path = os.fspath(broker or os.environ.get("REITOS_BROKER") or DEFAULT_SOCKET)
-    request = _encode({"op": "pool", "verb": verb, **fields})
+    reply = exchange(find_socket(broker), {"op": "pool", "verb": verb, **fields}, REPLY_TIMEOUT_S)
+    return dict(reply["result"])
+
+
+def exchange(path: str, message: dict[str, Any], timeout_s: float = HELLO_TIMEOUT_S) -> dict[str, Any]:
+    """Returns the broker's reply to one message."""
+    request = _encode(message)
     try:
         with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as stream:
             connection.settimeout(HELLO_TIMEOUT_S)
             connection.connect(path)
             connection.sendall(_encode({"op": "hello", "version": PROTOCOL}))
             _receive(stream, "inventory")
-            connection.settimeout(REPLY_TIMEOUT_S)
+            connection.settimeout(timeout_s)
             connection.sendall(request)
-            return dict(_receive(stream, "pool")["result"])
+            return _receive(stream, message["op"])
     except OSError as error:
         raise PoolError(f"no answer from a broker at {path} ({error.strerror or error}); "
                         "start `reitos broker --pool URL`, and set REITOS_BROKER to its socket") from None

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import warnings
 from typing import Any
 
 from reitos import gate
+from reitos.pool import cuda
 from reitos.pool.broker_client import PoolError, call
 
 
@@ -39,9 +41,14 @@ class Composition:
         self._freed = True
 
     def __enter__(self) -> Composition:
-        # The gate gives a process one GPU unless the placeholder asks for more before CUDA starts.
-        gpus = sum(device["kind"] == "gpu" for device in self.devices)
-        if gpus > 1 and not self.dry_run and os.environ.get(gate.VISIBLE) == gate.placeholder(1):
+        gpus = 0 if self.dry_run else sum(device["kind"] == "gpu" for device in self.devices)
+        is_new = all(step["action"] == "attach" for step in self.steps)  # or it may see them already
+        if gpus and is_new and cuda.has_started():
+            warnings.warn("CUDA has already started in this process, so only child processes can use the new "
+                          "GPUs. To use them here, call reitos.pool.compose() in an earlier cell and start "
+                          f"this one with %%reitos gpu={gpus}.", RuntimeWarning, stacklevel=2)
+        elif gpus and gate.epoch() is not None and os.environ.get(gate.VISIBLE, "").startswith("00"):
+            # Under the gate, the placeholder says how many GPUs the process gets when CUDA starts.
             self._visible = os.environ[gate.VISIBLE], gate.placeholder(gpus)
             os.environ[gate.VISIBLE] = self._visible[1]
         return self

@@ -1,4 +1,4 @@
-pool_files = files('__init__.py', 'broker_client.py', 'composition.py')
+pool_files = files('__init__.py', 'broker_client.py', 'composition.py', 'cuda.py')
 foreach f : pool_files
   fs.copyfile(f)
 endforeach

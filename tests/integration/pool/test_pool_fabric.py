@@ -232,6 +232,7 @@ def crash_during(broker, fabric, client, rng, request):
     fabric.observer = lambda *_: None
     process.kill()
     process.wait()
+    wait_until(lambda: not fabric.connections, "the fabric to finish the last request")
     return acknowledged
 
 

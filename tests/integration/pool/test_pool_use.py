@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from accounts import needs_root, unused_uid
 from broker import WAITS, Broker
-from cuda_double import CudaDouble
+from cuda_double import ML_PYTHON, CudaDouble
 from daemon import BUILD, REPO, VENV, Daemon
 from gpu_lab import CLIENT
 from live_notebook import Notebook
@@ -27,6 +27,16 @@ def open_notebook(lab, broker, **options):
     daemon = Daemon(**{"broker": broker.socket, "spares": 0, "preload": "", **options})
     lab.callback(daemon.close)
     return Notebook(daemon.start())
+
+
+def connect_driver(fabric, cuda, built_in):
+    """Makes the NVML double list the attached GPUs, and those with lower numbers."""
+
+    def plug():
+        cuda.set(nvml={"gpus": max([built_in, *(int(name[3:]) + 1 for name in fabric.attached())])})
+
+    fabric.on_change = plug
+    plug()
 
 
 def host_devices(client):
@@ -193,8 +203,9 @@ def test_example_notebook_and_kernel_death(lab):
     wait_until(lambda: "bound" in client.layout(), "the block to start")
     notebook.kill(pid, signal.SIGKILL)
     wait_until(lambda: list(client.layout()) == ["kept"], "the devices to be returned")
-    overview = notebook.server.api("GET", "reitos/api/overview").json()
-    assert len(overview["hosts"][0]["pool"]["devices"]) == 12
+    shown = wait_until(lambda: notebook.server.api("GET", "reitos/api/overview").json()["hosts"][0].get("pool"),
+                       "the dashboard's data")
+    assert len(shown["devices"]) == 12
 
 
 def test_driver_follows_the_fabric(lab, tmp_path):
@@ -203,15 +214,12 @@ def test_driver_follows_the_fabric(lab, tmp_path):
     del fabric.blocks["GPU0"]
     occupants = []
 
-    def plug():
-        cuda.set(nvml={"gpus": 1 + max((int(name[3:]) for name in fabric.attached()), default=0)})
-
-    fabric.on_change = plug
+    connect_driver(fabric, cuda, built_in=1)
     fabric.observer = lambda _method, path, _stage: "Remove" in path and occupants.extend(cuda.processes(1))
-    plug()
     (tmp_path / "cu.py").write_text(CLIENT)
     broker = lab.broker(fabric, env=cuda.env)
     client = lab.client(broker)
+    assert set(client.states().values()) == {"free"}
     ids = [f"GPU-{number}0000000-1111-2222-3333-444444444444" for number in (1, 2, 3)]
     notebook = open_notebook(lab, broker, python=VENV / "bin/python",
                              env={**cuda.env, "PYTHONPATH": str(tmp_path)})
@@ -221,7 +229,8 @@ def test_driver_follows_the_fabric(lab, tmp_path):
     code = "with reitos.compose(gpu=2) as c: print(cu.count(), cu.get(cu.put(b'mine')), c.devices[1]['path'])"
     holder = lab.client(broker)
     holder.acquire()  # the built-in GPU is busy
-    assert notebook.text(code) == f"2 mine {ids[2]}"
+    for _ in range(2):  # the second block may start before the first one's GPUs have left
+        assert notebook.text(code) == f"2 mine {ids[2]}"
     wait_until(lambda: not fabric.attached(), "the kernel to release the GPUs")
     holder.release()
     assert occupants == [] and host_devices(client) == ids[:1]
@@ -242,3 +251,25 @@ def test_device_that_the_host_does_not_detect_is_rolled_back(lab, tmp_path):
     wait_until(lambda: "PCIe hot-plug" in client.ask("compose", "a", gpu=1)["text"], "the host's deadline")
     wait_until(lambda: not fabric.attached(), "the rollback")
     assert host_devices(client) == []
+
+
+@pytest.mark.extended
+def test_pytorch_on_a_host_without_gpus_of_its_own(lab, tmp_path):
+    cuda, fabric = CudaDouble(tmp_path, gpus=1, memory_mib=128), lab.fabric(gpus=1, drives=0)
+    connect_driver(fabric, cuda, built_in=0)
+    notebook = open_notebook(lab, lab.broker(fabric, env=cuda.env), python=ML_PYTHON,
+                             env={**cuda.env, "REITOS_DEVICE_SECONDS": "600"})
+    use = "t = torch.ones(2).cuda(); print(t.device)"
+
+    def run(code):
+        return notebook.run(code, timeout=150).text
+
+    run("import reitos, torch")
+    for _ in range(2):  # restoring `t` must not start CUDA, or the next block would see no GPU
+        assert run(f"with reitos.compose(gpu=1): {use}") == "cuda:0\n"
+        wait_until(lambda: not fabric.attached(), "the kernel to release the GPU", 150)
+        assert run("print(t.device, t.tolist())") == "cpu [1.0, 1.0]\n"
+
+    assert run("print(torch.cuda.is_available())") == "False\n"
+    assert "CUDA has already started" in run("with reitos.compose(gpu=1): pass")
+    assert run(f"%%reitos gpu=1\n{use}") == "cuda:0\n"
