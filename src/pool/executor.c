@@ -44,6 +44,7 @@ static void publish_changes(struct pool *p)
     if (pool_record(p, &e) < 0 && !p->journal_fault.code)
         log_error("the pool cannot be changed", "reason", e.msg, NULL);
     p->journal_fault = e;
+    p->has_erased = false;
     p->host->changed(p->arg);
 }
 
@@ -197,7 +198,7 @@ static void finish_detach(struct call *call)
     erase_claim(d);
     if (d->block.state != BLOCK_ELSEWHERE)
         d->block.state = BLOCK_FREE;
-    publish_changes(call->pool);
+    call->pool->has_erased = true;
 }
 
 /* Returns whether it has started a call. */
@@ -213,6 +214,8 @@ static bool start_detach(struct pool *p, bool retries)
         start_call(prepare_call(p, d, false, finish_detach));
         return true;
     }
+    if (p->has_erased) /* one write for a whole series of detaches */
+        publish_changes(p);
     return false;
 }
 

@@ -151,14 +151,13 @@ void pool_submit(struct pool *p, json_t *message, const struct pool_caller *call
 {
     struct pool_request request;
     struct err e = {0};
-    if (pool_request_parse(message, caller, &request, &e) < 0) {
+    if (pool_request_parse(message, caller, &request, &e) < 0 ||
+        check_queue(p, caller->user, &e) < 0) {
         done(arg, report_error(&e));
     } else if (request.verb == POOL_SNAPSHOT) {
         done(arg, json_pack("{s:o}", "result", report_snapshot(p, caller)));
     } else if (request.verb == POOL_LIST && p->job && p->job->request.verb != POOL_LIST) {
         done(arg, json_pack("{s:o}", "result", pool_report(p))); /* shows the change in progress */
-    } else if (check_queue(p, caller->user, &e) < 0) {
-        done(arg, report_error(&e));
     } else {
         struct job *job = xcalloc(1, sizeof *job);
         *job = (struct job){.message = json_incref(message),

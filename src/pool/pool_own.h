@@ -43,6 +43,7 @@ struct pool {
     json_t *owners;
     int64_t timeout_us, discovery_us; /* the latter: when the racks are polled next */
     bool is_simulated, is_calling, is_closing;
+    bool has_erased; /* the journal still has claims of detached devices */
     char *journal_path;
     json_t *journal; /* as last written */
     struct err journal_fault;

@@ -60,7 +60,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (pool_journal_decode(json_object_get(input, "journal"), urls, &table, NULL) < 0)
         table.count = 0;
     read_resources(input);
-    autojson json_t *journal = pool_journal_encode(&table, urls);
+    json_decref(pool_journal_encode(&table, urls));
     plan_request(json_object_get(input, "request"));
     return 0;
 }

@@ -236,6 +236,7 @@ def crash_during(broker, fabric, client, rng, request):
     return acknowledged
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("crashes", quick_and_extended([10, 100], quick=[10]))
 def test_crash_leaves_every_device_in_one_state(lab, crashes):
     """Only kills that interrupt a request count. After each, the layout is the old one or the new one."""
@@ -255,6 +256,7 @@ def test_crash_leaves_every_device_in_one_state(lab, crashes):
         old = client.layout()
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("cycles", quick_and_extended([20, 1000], quick=[20]))
 def test_cycles_leave_the_pool_unchanged_and_dry_runs_predict_them(lab, cycles):
     fabric, rng = lab.fabric(expand=True, page_size=50), random.Random(cycles)

@@ -254,6 +254,7 @@ def test_device_that_the_host_does_not_detect_is_rolled_back(lab, tmp_path):
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(600)
 def test_pytorch_on_a_host_without_gpus_of_its_own(lab, tmp_path):
     cuda, fabric = CudaDouble(tmp_path, gpus=1, memory_mib=128), lab.fabric(gpus=1, drives=0)
     connect_driver(fabric, cuda, built_in=0)
