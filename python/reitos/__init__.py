@@ -41,3 +41,15 @@ def devices():
     import os
     found = lent()
     return {"devices": found.get("devices", []), "cores": found.get("cores") or sorted(os.sched_getaffinity(0))}
+
+
+def compose(name=None, **request):
+    """Attaches devices from the broker's pool to this host, until the block or this process ends.
+
+    Takes the arguments of `reitos.pool.compose`, and returns a `reitos.pool.Composition`.
+
+        with reitos.compose(gpu=2, nvme=1, ttl="2h"):
+            train(model)
+    """
+    from reitos import pool
+    return pool.compose(name, **{"bind": True, **request})

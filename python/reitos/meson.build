@@ -37,6 +37,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
 subdir('stale')
 subdir('state')
 subdir('package')
+subdir('pool')
 subdir('repeat')
 subdir('tasks')
 subdir('doctor')

@@ -27,7 +27,8 @@ ALLOWED = {
     "history": "base store state meta",
     "shimc": "base wire proc",
     "lease": "gate base wire device sched proc",
-    "broker": "base meta device sched proc lease",
+    "pool": "base wire",
+    "broker": "base meta device sched proc lease pool",
     "shim": "gate base wire device sched journal proc shimc lease",
     "node": "base store wire meta journal shimc",
     "gateway/core": "base http shimc",
@@ -46,7 +47,7 @@ ALLOWED = {
     "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
-                    "broker cli/core cli/runner cli/proxy",
+                    "pool broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",

@@ -11,6 +11,7 @@
 #include "device/usage.h"
 #include "lease/broker_protocol.h"
 #include "lease/gpu_host.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 
 #define POLL_MS 250
@@ -84,6 +85,16 @@ uint64_t gpu_tenant_devices(const struct gpu_tenant *t, pid_t pid)
             devices |= p->devices;
     }
     return devices;
+}
+
+bool gpu_tenant_missed_pool(const struct gpu_tenant *t, pid_t pid)
+{
+    foreach_process(p, t)
+    {
+        if (p->pid == pid && !p->devices && !is_exiting(p))
+            return hotplug_pool_broker(t->host->lend) != NULL;
+    }
+    return false;
 }
 
 uint64_t gpu_tenant_checkpoint_bytes(const struct gpu_tenant *t)
@@ -301,6 +312,18 @@ static void serve_requests(struct gpu_tenant *t, int64_t now)
     }
 }
 
+/* Even a checkpointed process is bound to its GPUs, so it is replaced before they are detached. */
+static void leave_returning_gpu(struct gpu_tenant *t, int64_t now)
+{
+    if (!(gpu_tenant_devices(t, 0) & hotplug_leaving_devices(t->host->lend))) {
+        t->evicted_us = 0;
+    } else if (!t->loan->state && !t->loan->left && !t->target &&
+               (!t->evicted_us || now - t->evicted_us > RETRY_US)) {
+        t->evicted_us = now;
+        t->ops->evict(t->loan->arg);
+    }
+}
+
 static void end_unused_lease(struct gpu_tenant *t, int64_t now)
 {
     struct loan *loan = t->loan;
@@ -486,11 +509,12 @@ static void reconcile(void *arg)
             end_unused_lease(t, now);
     }
     publish_residency(t);
+    leave_returning_gpu(t, now);
     residency_set_preemptible(t->host->lend, t->loan, gpu_tenant_can_checkpoint(t));
     report_wait(t, now);
     charge_for_blocking(t, now);
     warn_of_revocation(t);
-    bool active = t->loan->left || find_process(t, is_suspended) ||
+    bool active = t->loan->left || t->evicted_us || find_process(t, is_suspended) ||
                   (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
                   find_process(t, has_context);
     if (active && !t->timer)

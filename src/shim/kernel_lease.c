@@ -283,7 +283,7 @@ static int sees_others(const struct kernel *k)
     uint64_t lent = k->loan.devices;
     if (lend_gpus(k->host->lend) && !lend_simulates(k->host->lend)) {
         uint64_t visible = k->pid ? gpu_tenant_devices(&k->gpu, k->pid) : 0;
-        return visible && lent & ~visible;
+        return visible ? (lent & ~visible) != 0 : lent && gpu_tenant_missed_pool(&k->gpu, k->pid);
     }
     return lent && k->bound && k->bound == k->pid &&
            (k->sees & ~0ULL >> __builtin_clzll(lent)) != lent;

@@ -16,6 +16,7 @@ fuzz_targets = {
   'launch': cli,
   'login': gateway,
   'pack': store,
+  'pool': pool,
   'relay_head': http,
   'program': audit_program,
   'request': sched,

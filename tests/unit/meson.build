@@ -38,6 +38,7 @@ unit_tests = {
   'origin': gateway,
   'pageout': shim,
   'pages': state,
+  'pool': [pool, device],
   'pull': node,
   'resume': gateway,
   'request': sched,

@@ -23,6 +23,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_devices,
     &cli_exec,
     &cli_broker,
+    &cli_pool,
     &cli_status,
     &cli_doctor,
     &cli_usage,

@@ -25,6 +25,7 @@ extern const struct cli_command cli_log;
 extern const struct cli_command cli_move;
 extern const struct cli_command cli_nodes;
 extern const struct cli_command cli_pack;
+extern const struct cli_command cli_pool;
 extern const struct cli_command cli_ps;
 extern const struct cli_command cli_replay;
 extern const struct cli_command cli_run;

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos import gate
+from reitos.pool import cuda as pool_cuda
 from reitos.state import host_memory
 from reitos.state.errors import Unsaveable
 
@@ -155,6 +156,9 @@ def place(host: Any, device: str) -> Any:
     between GPU and host is unusable.
     """
     torch = sys.modules["torch"]
+    if device.startswith("cuda") and not torch.cuda.is_initialized() and pool_cuda.must_not_start():
+        notes.add(f"Tensors from {device} were restored to the CPU: no GPU of the pool is attached.")
+        return host
     with gate.copying_state():
         try:
             storage = torch.UntypedStorage(host.nbytes(), device=device)
