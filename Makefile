@@ -40,6 +40,8 @@ soak: build
 	@build/venv-test/bin/python tests/soak/soak.py $(SOAK)
 	@build/venv-test/bin/python tests/soak/faults.py $(FAULTS)
 	@build/venv-test/bin/python tests/soak/leases.py $(LEASES)
+	@tests/doubles/build.sh
+	@build/venv-test/bin/python tests/soak/broker_faults.py
 
 lint:
 	@scripts/check.sh setup lint

@@ -45,9 +45,10 @@ static void mark_blocked(struct lease *lease)
     int64_t limit_s = lease->broker->conf.revoke_after_us / SCHED_SECOND;
     if (lease->loan.blocked)
         return;
-    lease->loan.blocked = limit_s ? xasprintf("it belongs to %s, and is terminated after %lld s",
-                                              lease->account->name, (long long)limit_s)
-                                  : xasprintf("it belongs to %s", lease->account->name);
+    lease->loan.blocked = limit_s
+                              ? xasprintf("it belongs to %s and will be terminated within %lld s",
+                                          lease->account->name, (long long)limit_s)
+                              : xasprintf("it belongs to %s", lease->account->name);
     log_warn("an idle holder does not release its GPU", "user", lease->account->name, "kernel",
              lease->report.kernel, NULL);
 }

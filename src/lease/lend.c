@@ -404,6 +404,15 @@ static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
            !strcmp(a->ignore, b->ignore ? b->ignore : "");
 }
 
+static void warn_of_unknown_groups(const struct groups *groups)
+{
+    const struct group_limit *group;
+    for (size_t i = 0; (group = groups_at(groups, i)); i++)
+        if (!groups_exists(group->name))
+            log_warn("group-limit names an unknown group, so that limit has no effect", "group",
+                     group->name, NULL);
+}
+
 int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
 {
     const char *broker = conf->broker ? conf->broker : "";
@@ -427,6 +436,7 @@ int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e)
     int rc = groups_parse(conf->groups, &groups, e);
     if (rc < 0)
         return rc;
+    warn_of_unknown_groups(groups);
     struct devices_conf dc = {.simulated = conf->simulated,
                               .nvml = conf->gpus ? NULL : "",
                               .visible = sys.env("CUDA_VISIBLE_DEVICES"),

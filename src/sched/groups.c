@@ -91,6 +91,11 @@ void groups_begin(struct groups *g, int64_t begin_us)
         g->items[i].limit.begin_us = begin_us;
 }
 
+bool groups_exists(const char *name)
+{
+    return getgrnam(name) != NULL;
+}
+
 static int has(const gid_t *ids, int n, const char *name)
 {
     const struct group *it = getgrnam(name);

@@ -20,6 +20,8 @@ struct groups;
 int groups_parse(const char *text, struct groups **ret, struct err *e) WARN_UNUSED;
 struct groups *groups_free(struct groups *g);                          /* NULL-safe, returns NULL */
 const struct group_limit *groups_at(const struct groups *g, size_t i); /* NULL: no more */
+/* Whether the system knows the group. May block on the name service. */
+bool groups_exists(const char *name);
 const char *groups_text(const struct groups *g);
 void groups_begin(struct groups *g, int64_t begin_us); /* sched_limit.begin_us of all */
 /* NULL: none. Valid as long as `g`. */

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/text.h"
+#include "sched/need.h"
 
 #define EXECUTING_MAGICS "%%time|%%timeit|%%capture|%%prun|%%bash|%%sh|%%script|%%python|%%python3"
 
@@ -27,6 +28,15 @@ static enum request_kind read_kind(const char **pos)
     if (skip_word(pos, "need"))
         return REQUEST_NEED;
     return skip_word(pos, "hold") ? REQUEST_HOLD : REQUEST_NONE;
+}
+
+/* Whether the line at `pos` reads like "gpu=1", which Python would run as an assignment. */
+static bool starts_with_resources(const char *pos, const char *end)
+{
+    struct slice line = text_trim(text_next_line(&pos, end));
+    struct sched_need need = {.share = SCHED_WHOLE};
+    struct err ignored;
+    return need_parse(line.data, line.len, &need, &ignored) == 0 && !need_none(&need);
 }
 
 int request_find(const char *code, struct request_line *ret, struct err *e)
@@ -52,6 +62,9 @@ int request_find(const char *code, struct request_line *ret, struct err *e)
             return err_set(e, ERR_INVALID,
                            "the cell has more than one resource request; combine them in its first "
                            "line or use separate cells");
+        if (kind == REQUEST_CELL && !*rest && pos < end && starts_with_resources(pos, end))
+            return err_set(e, ERR_INVALID,
+                           "put the resources on the same line, as in %%%%reitos gpu=1");
         found.kind = kind;
         found.line = line;
         snprintf(found.arguments, sizeof found.arguments, "%s", rest);

@@ -741,8 +741,9 @@ static int too_much(const struct sched_need *need, const struct sched_size *most
                              .share = SCHED_WHOLE,
                              .cores = need->cores ? most->cores : 0,
                              .memory = need->memory ? most->memory : 0};
-    return err_set(e, ERR_INVALID, "no node can give %s; the largest has %s",
-                   need_text(need, wanted), *need_text(&all, has) ? has : "no devices");
+    return err_set(
+        e, ERR_INVALID, "no node can give %s; the largest has %s", need_text(need, wanted),
+        *need_text(&all, has) ? has : "no devices (reitos doctor --gpu checks for GPUs)");
 }
 
 int sched_check(const struct sched *s, const struct sched_need *need, struct err *e)

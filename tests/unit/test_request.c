@@ -114,9 +114,20 @@ static void test_group_limits(void **state)
     assert_int_equal(groups_parse("a: gpu=1, b: gpu=2", &groups, &(struct err){0}), ERR_INVALID);
 }
 
+static void test_resources_below_the_magic_are_refused(void **state)
+{
+    struct request_line request;
+    struct err e;
+    (void)state;
+    assert_int_equal(request_find("%%reitos\r\ngpu=1\ntrain()", &request, &e), ERR_INVALID);
+    assert_int_equal(request_find("%%reitos\nepochs=1", &request, &e), 0);
+    assert_int_equal(request_find("%%reitos cpu=1\ngpu=1", &request, &e), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_resources_below_the_magic_are_refused),
         cmocka_unit_test(test_every_spelling_gives_the_same_request),
         cmocka_unit_test(test_text_is_not_a_request),
         cmocka_unit_test(test_errors_name_the_cause),

@@ -64,6 +64,10 @@ def test_group_limit_from_the_configuration_file(start, tmp_path):
     assert "group-limit reached" in client.acquire(kernel="other")["text"]
 
 
+def test_unknown_group_in_a_limit_is_reported(start):
+    assert "unknown group" in start(simulated_devices=1, group_limit="no-such-group: gpu=1").log
+
+
 @needs_root
 def test_fair_share_spans_users(start):
     broker = start(lend_policy="fair-share")
