@@ -18,6 +18,7 @@
 #include "cli/runner/nbresume.h"
 #include "cli/runner/nbrun.h"
 #include "cli/runner/params.h"
+#include "cli/runner/recorder.h"
 #include "cli/runner/repeat.h"
 #include "cli/runner/resume_log.h"
 #include "cli/runner/run_io.h"
@@ -30,8 +31,9 @@ struct run {
     uv_signal_t signals[2];
     struct kern *kern;
     struct nbrun *nbrun;
-    struct keep *keep;     /* NULL: no state is kept */
-    struct repeat *repeat; /* NULL for reitos run */
+    struct keep *keep;         /* NULL: no state is kept */
+    struct repeat *repeat;     /* NULL for reitos run */
+    struct recorder *recorder; /* NULL unless the run is seeded or recorded */
     json_t *notebook;
     char *in, *out, *folder;
     int code;
@@ -124,6 +126,7 @@ static int prepare(struct run *r, const struct cli *c, struct err *e)
     if (nb_check(r->notebook, &unknown_type) < 0)
         fprintf(stderr, "Warning: %s; such cells are kept but not run\n", unknown_type.msg);
     nbprep_upgrade(r->notebook);
+    recorder_clear(r->notebook);
     r->has_params = json_object_size(values) > 0;
     return params_apply(&params, r->notebook, e);
 }
@@ -225,14 +228,14 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     return tell_missing(r, version, e);
 }
 
-static int resume(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
-                  struct err *e)
+static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
+                      struct err *e)
 {
     autofree char *out = absolute_path(r->out, e);
     if (!out)
         return ERR_NOT_FOUND;
     int rc = keep_open(&r->loop, c, out, &r->keep, e);
-    if (rc >= 0)
+    if (rc >= 0 && cli_given(c, "resume"))
         rc = find_start(r, nc, restore, e);
     nc->keep = 1;
     return rc < 0 ? rc : keep_serve(r->keep, e);
@@ -321,9 +324,13 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
                            .annotation = annotation,
                            .env = env,
                            .needs_python = r->has_params || r->keep};
-    if (r->repeat) { /* a zygote has imported libraries where no audit could observe them */
-        static char *const args[] = {"--HistoryManager.hist_file=:memory:"};
+    if (r->repeat)
         repeat_prepare_kernel(r->repeat, env);
+    if (r->recorder)
+        recorder_prepare_kernel(r->recorder, env);
+    /* A zygote has a hash seed already, and has imported libraries where no hook observed them. */
+    if (r->repeat || r->recorder) {
+        static char *const args[] = {"--HistoryManager.hist_file=:memory:"};
         kc.needs_python = kc.no_zygote = 1;
         kc.args = args;
         kc.nargs = COUNTOF(args);
@@ -345,6 +352,7 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
                             .log_output = cli_given(c, "log-output"),
                             .hide_progress = cli_given(c, "no-progress-bar"),
                             .repeat = r->repeat,
+                            .recorder = r->recorder,
                             .send = on_send,
                             .interrupt = on_interrupt,
                             .done = on_done,
@@ -354,8 +362,8 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
         return rc;
     autofree char *restore = NULL;
     uv_loop_init(&r->loop);
-    if (cli_given(c, "resume") && !r->repeat)
-        rc = resume(r, c, &nc, &restore, e);
+    if ((cli_given(c, "resume") && !r->repeat) || cli_given(c, "record"))
+        rc = keep_state(r, c, &nc, &restore, e);
     else
         keep_tidy(c);
     nc.restore = restore;
@@ -405,6 +413,15 @@ static int repeat_notebook(struct run *r, const struct cli *c, struct err *e)
     return rc;
 }
 
+static int record_notebook(struct run *r, const struct cli *c, struct err *e)
+{
+    autofree char *out = NULL;
+    if (!run_io_is_stream(r->out) && !(out = absolute_path(r->out, e)))
+        return ERR_NOT_FOUND;
+    int rc = recorder_open(c, r->notebook, out, &r->recorder, e);
+    return rc < 0 ? rc : run_notebook(r, c, e);
+}
+
 static int run_command(struct cli *c,
                        int (*execute)(struct run *, const struct cli *, struct err *),
                        struct err *e)
@@ -417,6 +434,7 @@ static int run_command(struct cli *c,
         fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped",
                 strcmp(r.out, "-") ? r.out : "standard output");
     repeat_free(r.repeat);
+    recorder_free(r.recorder);
     json_decref(r.notebook);
     free(r.in);
     free(r.out);
@@ -426,7 +444,7 @@ static int run_command(struct cli *c,
 
 static int run_run(struct cli *c, struct err *e)
 {
-    return run_command(c, run_notebook, e);
+    return run_command(c, recorder_is_requested(c) ? record_notebook : run_notebook, e);
 }
 
 static int run_repeat(struct cli *c, struct err *e)
@@ -467,13 +485,15 @@ const struct cli_command cli_run = {
                    "or the cell is tagged raises-exception. sys.exit(0) stops it with exit code 0. "
                    "Ctrl-C interrupts the cell, saves the notebook and exits with code 130.\n"
                    "With --resume, a run that failed, timed out or was killed continues at the "
-                   "first unfinished or changed cell. The first run must also use --resume.",
+                   "first unfinished or changed cell. The first run must also use --resume.\n"
+                   "With --record, the variables after each cell are kept for reitos compare.",
     .examples = "reitos run train.ipynb\n"
                 "reitos run train.ipynb -o out/lr3.ipynb -p lr=0.001 -p layers='[64, 32]'\n"
                 "reitos run train.ipynb out.ipynb -p lr 0.001 -r tag 007 -f params.yaml\n"
                 "reitos run report.ipynb --timeout 600 --allow-errors\n"
-                "reitos run overnight.ipynb --resume",
-    .options = repeat_options + REPEAT_ONLY_OPTIONS,
+                "reitos run overnight.ipynb --resume\n"
+                "reitos run train.ipynb a.ipynb --record --seed 7 --deterministic",
+    .options = run_options,
     .parse_option = run_options_parse,
     .min = 1,
     .max = 2,

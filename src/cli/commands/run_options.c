@@ -5,32 +5,48 @@
 
 #include "base/alloc.h"
 
+/* clang-format off */
+#define COMMON_OPTIONS \
+    {"output", 'o', "FILE", "notebook to write (default: NAME.out.ipynb next to the input)"}, \
+    {"param", 'p', "NAME=VALUE", \
+     "set a parameter to a number, true, false, none, a JSON value or a string; -p NAME VALUE " \
+     "follows papermill's rules instead"}, \
+    {"parameters-raw", 0, "NAME VALUE", "set a parameter to a string; also -r NAME VALUE"}, \
+    {"parameters-file", 'f', "FILE", "read parameters from a YAML or JSON file"}, \
+    {"parameters-yaml", 'y', "YAML", "read parameters from a YAML string"}, \
+    {"parameters-base64", 'b', "BASE64", "read parameters from base64-encoded YAML"}, \
+    {"inject-input-path", 0, NULL, "set the parameter PAPERMILL_INPUT_PATH"}, \
+    {"inject-output-path", 0, NULL, "set the parameter PAPERMILL_OUTPUT_PATH"}, \
+    {"inject-paths", 0, NULL, "set both path parameters"}, \
+    {"kernel", 'k', "NAME", "kernelspec (default: the notebook's, or the configured one)"}, \
+    CLI_BROKER, \
+    {"cwd", 0, "DIR", "working directory of the kernel (default: the notebook's folder)"}, \
+    {"timeout", 't', "SECONDS", "interrupt a cell that runs longer, and exit with code 1"}, \
+    {"allow-errors", 0, NULL, "continue after a cell raises an error"}, \
+    {"resume", 'r', NULL, "save the kernel's state, and continue a run that used this option"}, \
+    {"prepare-only", 0, NULL, "inject the parameters and write the notebook without running it"}, \
+    {"log-output", 0, NULL, "copy the text output of cells to stderr"}, \
+    {"progress-bar", 0, NULL, "print a progress line for each cell (default)"}, \
+    {"no-progress-bar", 0, NULL, "do not print progress lines"}
+/* clang-format on */
+
 const struct cli_option repeat_options[] = {
     {"plan", 0, NULL, "show which cells would run, why and for how long; run nothing"},
     {"json", 0, NULL, "print the plan as JSON"},
     {"force", 0, NULL, "run and audit every cell"},
-    [REPEAT_ONLY_OPTIONS] = {"output", 'o', "FILE",
-                             "notebook to write (default: NAME.out.ipynb next to the input)"},
-    {"param", 'p', "NAME=VALUE",
-     "set a parameter to a number, true, false, none, a JSON value or a string; -p NAME VALUE "
-     "follows papermill's rules instead"},
-    {"parameters-raw", 0, "NAME VALUE", "set a parameter to a string; also -r NAME VALUE"},
-    {"parameters-file", 'f', "FILE", "read parameters from a YAML or JSON file"},
-    {"parameters-yaml", 'y', "YAML", "read parameters from a YAML string"},
-    {"parameters-base64", 'b', "BASE64", "read parameters from base64-encoded YAML"},
-    {"inject-input-path", 0, NULL, "set the parameter PAPERMILL_INPUT_PATH"},
-    {"inject-output-path", 0, NULL, "set the parameter PAPERMILL_OUTPUT_PATH"},
-    {"inject-paths", 0, NULL, "set both path parameters"},
-    {"kernel", 'k', "NAME", "kernelspec (default: the notebook's, or the configured one)"},
-    CLI_BROKER,
-    {"cwd", 0, "DIR", "working directory of the kernel (default: the notebook's folder)"},
-    {"timeout", 't', "SECONDS", "interrupt a cell that runs longer, and exit with code 1"},
-    {"allow-errors", 0, NULL, "continue after a cell raises an error"},
-    {"resume", 'r', NULL, "save the kernel's state, and continue a run that used this option"},
-    {"prepare-only", 0, NULL, "inject the parameters and write the notebook without running it"},
-    {"log-output", 0, NULL, "copy the text output of cells to stderr"},
-    {"progress-bar", 0, NULL, "print a progress line for each cell (default)"},
-    {"no-progress-bar", 0, NULL, "do not print progress lines"},
+    COMMON_OPTIONS,
+    CLI_OPTIONS_END,
+};
+
+const struct cli_option run_options[] = {
+    COMMON_OPTIONS,
+    {"record", 0, NULL, "keep each cell's variables, the environment and the data order"},
+    {"metric", 0, "NAME", "with --record, also note the value of this variable (repeatable)"},
+    {"seed", 0, "N", "seed Python, NumPy, PyTorch, TensorFlow and DataLoader workers"},
+    {"deterministic", 0, NULL,
+     "use deterministic algorithms and a fixed thread count; the default seed is 0"},
+    {"replay-order", 0, "NOTEBOOK", "give DataLoaders the sample order of this recorded run"},
+    {"order-seed", 0, "N", "change the order of shuffled DataLoaders and nothing else"},
     CLI_OPTIONS_END,
 };
 

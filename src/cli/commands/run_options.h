@@ -4,8 +4,7 @@
 
 #include "cli/core/cli.h"
 
-/* `reitos repeat` has a few options of its own, followed by those of `reitos run`. */
-#define REPEAT_ONLY_OPTIONS 3
+extern const struct cli_option run_options[];
 extern const struct cli_option repeat_options[];
 
 /* Implements cli_command.parse_option. */

@@ -197,8 +197,10 @@ void nbresume_take(json_t *notebook, const json_t *old, size_t n)
 
 void nbresume_mark(json_t *notebook, size_t done)
 {
-    json_object_set_new(json_object_get(notebook, "metadata"), "reitos",
-                        json_pack("{s:I}", "done", (json_int_t)done));
+    json_t *metadata = json_object_get(notebook, "metadata");
+    json_t *record = json_object_get(json_object_get(metadata, "reitos"), "record");
+    json_object_set_new(metadata, "reitos",
+                        json_pack("{s:I,s:O*}", "done", (json_int_t)done, "record", record));
 }
 
 void nbresume_widgets(json_t *notebook, const json_t *before)

@@ -11,6 +11,7 @@
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/progress.h"
+#include "cli/runner/recorder.h"
 #include "cli/runner/repeat.h"
 #include "cli/runner/resume_log.h"
 #include "cli/runner/run_io.h"
@@ -35,7 +36,7 @@ struct nbrun {
     struct run_cell *cells; /* code cells that hold code */
     size_t ncells, at, done;
     int usage_error; /* IPython reports this exception on stderr, without an error output */
-    enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_REPEAT } step; /* what the request is for */
+    enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_REPEAT, RUN_RECORD } step; /* of the request */
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
     int replied, idle, failed;
@@ -178,6 +179,8 @@ static void finish(struct nbrun *r, int code)
         return;
     r->over = 1;
     stop_timers(r);
+    if (r->conf.recorder)
+        recorder_finish(r->conf.recorder, code == 0);
     int rc = nbrun_save(r, &e);
     if (rc < 0) {
         progress_note(&r->progress, e.msg);
@@ -328,6 +331,30 @@ static void end_repeat_step(struct nbrun *r)
         r->done = r->at += (size_t)reused;
 }
 
+/* `executed` is as for begin_repeat_step(). */
+static void begin_record_step(struct nbrun *r, const struct run_cell *executed)
+{
+    autofree char *code = NULL;
+    struct err e = {0};
+    if (recorder_begin_step(r->conf.recorder, executed ? executed->cell : NULL, r->failed, &code,
+                            &e) < 0) {
+        nbrun_lost(r, &e);
+        return;
+    }
+    r->step = RUN_RECORD;
+    send_code(r, code);
+}
+
+static void end_record_step(struct nbrun *r)
+{
+    struct err e = {0};
+    r->step = RUN_CELLS;
+    if (!r->failed && recorder_end_step(r->conf.recorder, &e) < 0)
+        progress_note(&r->progress, e.msg);
+    if (!r->ending && (r->failed || e.code)) /* take_reply() has printed the kernel's error */
+        r->ending = 1;
+}
+
 static const json_t *error_output(struct nb_cell *fold)
 {
     const json_t *outputs = nb_cell_outputs(fold), *o, *found = NULL;
@@ -408,6 +435,8 @@ static void cell_ended(struct nbrun *r)
     tell_captured(r);
     if (r->conf.repeat)
         begin_repeat_step(r, c);
+    else if (r->conf.recorder)
+        begin_record_step(r, c);
     else
         next_cell(r);
 }
@@ -417,6 +446,13 @@ static void step_ended(struct nbrun *r)
 {
     if (r->step == RUN_REPEAT)
         end_repeat_step(r);
+    if (r->step == RUN_RECORD)
+        end_record_step(r);
+    if (r->conf.restore && !r->ending) { /* after seeding, so that the saved generators win */
+        r->step = RUN_RESTORE;
+        send_code(r, STEAL(r->conf.restore));
+        return;
+    }
     if (r->step == RUN_RESTORE) {
         r->step = RUN_CELLS;
         if (r->failed) {
@@ -456,9 +492,11 @@ static void take_info(struct nbrun *r, const struct jmsg *m)
             json_object_set(json_object_get(r->conf.notebook, "metadata"), "language_info", info);
     }
     r->tick = loop_timer_start(r->loop, TICK_MS, TICK_MS, on_tick, r);
-    if (r->conf.restore) {
+    if (r->conf.recorder) {
+        begin_record_step(r, NULL);
+    } else if (r->conf.restore) {
         r->step = RUN_RESTORE;
-        send_code(r, r->conf.restore);
+        send_code(r, STEAL(r->conf.restore));
     } else if (r->conf.repeat) {
         begin_repeat_step(r, NULL);
     } else {

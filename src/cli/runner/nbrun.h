@@ -23,6 +23,7 @@ struct nbrun_conf {
     size_t skip; /* cells that are done, with what they have said in the notebook */
     const char *restore;   /* code that takes a fresh kernel to where they left it; NULL: none */
     struct repeat *repeat; /* borrowed; decides which cells are reused. NULL: all run. */
+    struct recorder *recorder; /* borrowed; seeds and records the run. May be NULL. */
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);
     /* Once: 0 when all cells ran, else the exit code. `now`: a cell still runs, kill the kernel. */

@@ -4,7 +4,6 @@
 #include <spawn.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -12,6 +11,7 @@
 #include "base/crypto.h"
 #include "base/fs.h"
 #include "base/sys.h"
+#include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/progress.h"
@@ -23,8 +23,7 @@ struct repeat {
     json_t *cells; /* the notebook's cells that a run executes */
     json_t *job;   /* the first request to the planner and to each kernel */
     char *launcher, *library;
-    int fd;         /* the memory file */
-    char *exchange; /* its path for other processes */
+    struct exchange exchange;
     struct progress progress;
     size_t reused;
     int kernels, restart, log_output;
@@ -35,17 +34,6 @@ char *repeat_cache_dir(const char *data, const char *notebook)
     char digest[SHA256_HEX];
     sha256_hex(notebook, strlen(notebook), digest);
     return xasprintf("%s/repeat/%s", data, digest);
-}
-
-static int find_installed(const struct cli *c, const char *name, char **ret, struct err *e)
-{
-    struct paths paths;
-    paths_find(&paths, &c->conf);
-    autofree char *built = xasprintf("%s/%s", paths.dir, name);
-    autofree char *installed = xasprintf("%s/../lib/reitos/%s", paths.dir, name);
-    paths_free(&paths);
-    *ret = realpath(access(built, R_OK) == 0 ? built : installed, NULL);
-    return *ret ? 0 : err_set(e, ERR_UNAVAILABLE, "cannot find %s; reinstall REITOS", name);
 }
 
 static json_t *ensure_object(json_t *parent, const char *key)
@@ -87,12 +75,10 @@ static json_t *collect_cells(struct repeat *r)
 
 static int open_files(struct repeat *r, const struct cli *c, struct err *e)
 {
-    r->fd = memfd_create("reitos-repeat", MFD_CLOEXEC);
-    if (r->fd < 0)
-        return err_errno(e, errno, "cannot create a memory file");
-    r->exchange = xasprintf("/proc/%d/fd/%d", (int)getpid(), r->fd);
-    int rc = find_installed(c, "python/reitos/repeat/launch.py", &r->launcher, e);
-    if (rc < 0 || (rc = find_installed(c, "libreitos-audit.so", &r->library, e)) < 0)
+    int rc = exchange_open(&r->exchange, e);
+    if (rc >= 0)
+        rc = exchange_find_installed(c, "python/reitos/repeat/launch.py", &r->launcher, e);
+    if (rc < 0 || (rc = exchange_find_installed(c, "libreitos-audit.so", &r->library, e)) < 0)
         return rc;
     if (strpbrk(r->library, " :"))
         return err_set(e, ERR_UNSUPPORTED,
@@ -130,33 +116,12 @@ void repeat_free(struct repeat *r)
 {
     if (!r)
         return;
-    if (r->fd >= 0)
-        close(r->fd);
+    exchange_close(&r->exchange);
     json_decref(r->cells);
     json_decref(r->job);
     free(r->launcher);
     free(r->library);
-    free(r->exchange);
     free(r);
-}
-
-static int write_request(struct repeat *r, const json_t *request, struct err *e)
-{
-    autobuf struct buf text = BUF_INIT(JSON_TEXT_MAX);
-    if (nb_write_json(request, &text) < 0)
-        return err_set(e, ERR_TOO_LARGE, "the cell's output is too large to cache; use reitos run");
-    if (ftruncate(r->fd, 0) < 0 || lseek(r->fd, 0, SEEK_SET) < 0)
-        return err_errno(e, errno, "cannot reset the memory file");
-    return fs_write_all(r->fd, text.data, text.len, e);
-}
-
-static int read_reply(struct repeat *r, json_t **ret, struct err *e)
-{
-    autobuf struct buf text = BUF_INIT(JSON_TEXT_MAX);
-    if (lseek(r->fd, 0, SEEK_SET) < 0)
-        return err_errno(e, errno, "cannot rewind the memory file");
-    int rc = fs_read_fd(r->fd, JSON_TEXT_MAX, &text, e);
-    return rc < 0 ? rc : json_parse_lenient(text.data, text.len, ret, e);
 }
 
 static void reuse_cell(struct repeat *r, size_t index, const json_t *result)
@@ -186,7 +151,7 @@ static void reuse_cell(struct repeat *r, size_t index, const json_t *result)
 int repeat_end_step(struct repeat *r, size_t first, struct err *e)
 {
     autojson json_t *reply = NULL;
-    int rc = read_reply(r, &reply, e);
+    int rc = exchange_read(&r->exchange, &reply, e);
     if (rc < 0)
         return rc;
     json_t *reused = json_object_get(reply, "reused"), *item;
@@ -245,8 +210,8 @@ static int run_planner(struct repeat *r, const struct cli *c, const struct kern_
     const char *python = json_string_value(json_array_get(json_object_get(start, "argv"), 0));
     if (!python || !kspec_is_python(python))
         return 0;
-    char *argv[] = {(char *)python, r->launcher, action, r->exchange, NULL};
-    if ((rc = write_request(r, r->job, e)) < 0 ||
+    char *argv[] = {(char *)python, r->launcher, action, r->exchange.path, NULL};
+    if ((rc = exchange_write(&r->exchange, r->job, e)) < 0 ||
         (rc = run_program(argv, json_object_get(start, "env"), e)) < 0)
         return rc;
     return 1;
@@ -263,7 +228,7 @@ int repeat_print_plan(struct repeat *r, const struct cli *c, const struct kern_c
     int rc = run_planner(r, c, kernel, "plan", e);
     if (rc == 0)
         return err_set(e, ERR_UNSUPPORTED, "--plan needs a kernelspec that starts Python directly");
-    if (rc < 0 || (rc = read_reply(r, &reply, e)) < 0)
+    if (rc < 0 || (rc = exchange_read(&r->exchange, &reply, e)) < 0)
         return rc;
     if (cli_given(c, "json")) {
         cli_print_json(json_object_get(reply, "rows"));
@@ -307,14 +272,14 @@ int repeat_begin_step(struct repeat *r, const struct repeat_step *step, char **r
                         json_object_get(json_object_get(r->notebook, "metadata"), "language_info"));
         *ret_code = xasprintf("__import__('runpy').run_path(__import__('os').environ"
                               "['REITOS_REPEAT_LAUNCHER'])['start_session']('%s')",
-                              r->exchange);
-        return write_request(r, r->job, e);
+                              r->exchange.path);
+        return exchange_write(&r->exchange, r->job, e);
     }
     autojson json_t *request = json_pack("{s:O,s:O?,s:b,s:b}", "outputs", step->outputs, "widgets",
                                          step->widgets, "failed", step->failed, "stop", step->stop);
     *ret_code = xasprintf("__import__('reitos.repeat.launch').repeat.launch.continue_session('%s')",
-                          r->exchange);
-    return write_request(r, request, e);
+                          r->exchange.path);
+    return exchange_write(&r->exchange, request, e);
 }
 
 int repeat_needs_restart(const struct repeat *r)

@@ -1,0 +1,63 @@
+"""Seeds and deterministic modes of Python, NumPy, PyTorch and TensorFlow.
+
+DataLoader workers need nothing here: PyTorch seeds `random`, NumPy and itself in each worker from a number
+that it draws from its own generator.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from typing import Any
+
+from reitos.repro.import_hooks import ImportHooks
+
+
+class SeededEntropy:
+    """Replaces the system's entropy for generators created without a seed, such as default_rng()."""
+
+    def __init__(self, seed: int) -> None:
+        self._stream, self._forks = f"entropy/{seed}", 0
+        self._generator = random.Random(self._stream)
+        os.register_at_fork(before=self._count_fork, after_in_child=self._start_child_stream)
+
+    def _count_fork(self) -> None:
+        self._forks += 1
+
+    def _start_child_stream(self) -> None:
+        """Otherwise all workers would draw the same numbers."""
+        self._stream += f"/{self._forks}"
+        self._generator.seed(self._stream)
+
+    def __call__(self, bits: int) -> int:
+        return self._generator.getrandbits(bits)
+
+
+def seed_libraries(hooks: ImportHooks, seed: int) -> None:
+    def seed_numpy(numpy_random: Any) -> None:
+        numpy_random.seed(seed)
+        numpy_random.bit_generator.randbits = SeededEntropy(seed)
+
+    random.seed(seed)
+    hooks.add("numpy.random", seed_numpy)
+    hooks.add("torch", lambda torch: torch.manual_seed(seed))
+    hooks.add("tensorflow", lambda tensorflow: tensorflow.random.set_seed(seed))
+
+
+def make_torch_deterministic(torch: Any) -> None:
+    torch.use_deterministic_algorithms(True)
+    torch.backends.cudnn.benchmark = False
+    torch.backends.cudnn.deterministic = True
+
+
+def make_tensorflow_deterministic(tensorflow: Any) -> None:
+    threads = os.environ["OMP_NUM_THREADS"].partition(",")[0].strip()
+    tensorflow.config.experimental.enable_op_determinism()
+    tensorflow.config.threading.set_inter_op_parallelism_threads(1)
+    tensorflow.config.threading.set_intra_op_parallelism_threads(int(threads) if threads.isdigit() else 1)
+
+
+def enable_determinism(hooks: ImportHooks) -> None:
+    """The runner has set the thread counts of other libraries in the environment."""
+    hooks.add("torch", make_torch_deterministic)
+    hooks.add("tensorflow", make_tensorflow_deterministic)
