@@ -1,5 +1,6 @@
 #include "state/tree_bytes.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <unistd.h>
 
@@ -152,6 +153,10 @@ int tree_get(struct store *s, const struct chunk_id *id, struct chunk *ret, stru
 
 int tree_write_at(struct tree_out *o, const void *data, size_t len, uint64_t at, struct err *e)
 {
+    if (o->memory) {
+        memcpy(o->memory + at, data, len);
+        return 0;
+    }
     int r = lseek(o->fd, (off_t)at, SEEK_SET) < 0 ? err_errno(e, errno, "writing an image")
                                                   : fs_write_all(o->fd, data, len, e);
     o->failed |= r < 0;
@@ -227,6 +232,82 @@ int tree_get_piece(struct store *s, const struct chunk_id *id, uint64_t len, str
         r = malformed(id, e);
     }
     return r;
+}
+
+/* ---- ranges ---- */
+
+static int get_node(struct store *s, const struct chunk_id *id, uint64_t len, struct chunk *ret,
+                    struct err *e)
+{
+    int r = tree_get(s, id, ret, e);
+    if (r == 0 && (ret->nrefs != (len - 1) / under_each(len) + 1 || ret->len)) {
+        chunk_free(ret);
+        r = malformed(id, e);
+    }
+    return r;
+}
+
+/* The part of a node's range that lies under its child at `start`, relative to that child. */
+static struct tree_range child_range(struct tree_range range, uint64_t start, uint64_t each)
+{
+    uint64_t len = range.len - start < each ? range.len - start : each;
+    return (struct tree_range){len, range.from > start ? range.from - start : 0,
+                               range.to - start < len ? range.to - start : len};
+}
+
+int tree_read_range(struct store *s, const struct chunk_id *id, struct tree_range range, void *out,
+                    struct err *e)
+{
+    uint64_t each = under_each(range.len);
+    struct chunk c;
+    assert(range.from < range.to && range.to <= range.len);
+    int r = each ? get_node(s, id, range.len, &c, e) : tree_get_piece(s, id, range.len, &c, e);
+    if (r < 0)
+        return r;
+    if (!each)
+        memcpy(out, c.data + range.from, range.to - range.from);
+    for (uint64_t i = each ? range.from / each : 0; each && i * each < range.to && r == 0; i++) {
+        struct tree_range part = child_range(range, i * each, each);
+        r = tree_read_range(s, &c.refs[i], part, (char *)out + (i * each + part.from - range.from),
+                            e);
+    }
+    chunk_free(&c);
+    return r;
+}
+
+struct difference_walk {
+    struct store *const *stores;
+    tree_difference_cb cb;
+    void *arg;
+};
+
+static int walk_differences(const struct difference_walk *w, const struct chunk_id ids[2],
+                            uint64_t start, struct tree_range range, struct err *e)
+{
+    uint64_t each = under_each(range.len);
+    struct chunk a, b;
+    if (chunk_id_equal(&ids[0], &ids[1]))
+        return 0;
+    if (!each)
+        return w->cb(w->arg, start + range.from, start + range.to, e);
+    int r = get_node(w->stores[0], &ids[0], range.len, &a, e);
+    if (r < 0)
+        return r;
+    if ((r = get_node(w->stores[1], &ids[1], range.len, &b, e)) == 0) {
+        for (uint64_t i = range.from / each; i * each < range.to && r == 0; i++)
+            r = walk_differences(w, (struct chunk_id[]){a.refs[i], b.refs[i]}, start + i * each,
+                                 child_range(range, i * each, each), e);
+        chunk_free(&b);
+    }
+    chunk_free(&a);
+    return r;
+}
+
+int tree_each_difference(struct store *const stores[2], const struct chunk_id ids[2],
+                         struct tree_range range, tree_difference_cb cb, void *arg, struct err *e)
+{
+    assert(range.from < range.to && range.to <= range.len);
+    return walk_differences(&(struct difference_walk){stores, cb, arg}, ids, 0, range, e);
 }
 
 /* Arrays of equal numbers are one piece many times over. */

@@ -45,10 +45,27 @@ int tree_each_piece(struct store *s, const struct chunk_id *id, uint64_t len, tr
 int tree_get_piece(struct store *s, const struct chunk_id *id, uint64_t len, struct chunk *ret,
                    struct err *e) WARN_UNUSED;
 
+/* Bytes `from` to `to` (exclusive) of a buffer of `len` bytes. */
+struct tree_range {
+    uint64_t len, from, to;
+};
+/* Copies the range to `out`, reading only the chunks above it. */
+int tree_read_range(struct store *s, const struct chunk_id *id, struct tree_range range, void *out,
+                    struct err *e) WARN_UNUSED;
+
+/* Calls back, in order, for the part of the range in each piece whose id differs between two
+ * buffers of the same length. Reads no piece, and no node below equal ids. A nonzero result of the
+ * callback ends the walk and is returned. */
+typedef int (*tree_difference_cb)(void *arg, uint64_t from, uint64_t to, struct err *e);
+int tree_each_difference(struct store *const stores[2], const struct chunk_id ids[2],
+                         struct tree_range range, tree_difference_cb cb, void *arg,
+                         struct err *e) WARN_UNUSED;
+
 struct tree_out {
     struct store *store;
     int fd;
-    bool failed; /* the file could not be written: the error is not about the chunks */
+    char *memory; /* if not NULL, it is written instead of the file */
+    bool failed;  /* the file could not be written: the error is not about the chunks */
 };
 int tree_write_at(struct tree_out *o, const void *data, size_t len, uint64_t at,
                   struct err *e) WARN_UNUSED;
