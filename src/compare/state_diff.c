@@ -182,6 +182,15 @@ static void compare_variables(struct pair *p)
     compare_cell_results(p);
 }
 
+/* A page of the tree that cannot be read appears as one entry such as "(64 names)". */
+static int check_pages(const struct graph *g, struct err *e)
+{
+    for (size_t i = 0; i < g->names.n; i++)
+        if (g->names.list[i].kind == STATE_SEG_MISSING && g->names.list[i].name[0] == '(')
+            return err_set(e, ERR_IO, "%s", g->names.list[i].reason);
+    return 0;
+}
+
 static unsigned char *mark_changes(const struct graph *before, const struct graph *now)
 {
     unsigned char *marks = xcalloc(now->names.n + 1, 1);
@@ -194,8 +203,10 @@ int state_diff_next(struct state_diff *d, const struct state_diff_side sides[2],
 {
     struct pair p = {.diff = d, .sides = sides};
     int rc = graph_open(sides[0].store, sides[0].tree, &p.graphs[0], e);
-    if (rc < 0 || (rc = graph_open(sides[1].store, sides[1].tree, &p.graphs[1], e)) < 0) {
+    if (rc < 0 || (rc = graph_open(sides[1].store, sides[1].tree, &p.graphs[1], e)) < 0 ||
+        (rc = check_pages(&p.graphs[0], e)) < 0 || (rc = check_pages(&p.graphs[1], e)) < 0) {
         graph_close(&p.graphs[0]);
+        graph_close(&p.graphs[1]);
         return rc;
     }
     autofree unsigned char *changed_a = p.changed[0] = mark_changes(&d->previous[0], &p.graphs[0]);

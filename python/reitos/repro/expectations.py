@@ -116,7 +116,7 @@ class Experiment:
         hardware = reference.record["hardware"]
         if not hardware["gpu used"]:
             return make_result("not run", "The notebook did not use a GPU through PyTorch or TensorFlow."
-                               if hardware["gpus installed"] else "This machine has no NVIDIA GPU.")
+                               if hardware["gpus installed"] else "No NVIDIA GPU was found.")
         replay = [f"--replay-order={reference.path}"] if "order_file" in reference.record else []
         try:
             cpu = self.record_run("cpu", *replay, env={"CUDA_VISIBLE_DEVICES": ""})

@@ -10,7 +10,9 @@ import difflib
 import json
 import math
 import numbers
+import os
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +23,7 @@ from reitos.repro.import_hooks import ImportHooks
 from reitos.repro.order_file import OrderWriter, read_passes
 
 SAVE_SECONDS = 3600
+RECONNECT_SECONDS, RECONNECT_PAUSE_SECONDS = 60, 0.05
 
 
 def read_metric(namespace: dict[str, Any], name: str) -> float:
@@ -47,6 +50,17 @@ def find_keeper() -> Any:
     return keeper
 
 
+def wait_until_durable(keeper: Any) -> bool:
+    """The process that stores versions may be replaced meanwhile, as when a concurrent run exits."""
+    for _ in range(round(RECONNECT_SECONDS / RECONNECT_PAUSE_SECONDS)):
+        if keeper.durable(keeper.seq, SAVE_SECONDS):
+            return True
+        if keeper.link.channel is not None:  # connected, so the save itself has timed out
+            break
+        time.sleep(RECONNECT_PAUSE_SECONDS)
+    return False
+
+
 class Session:
     def __init__(self, job: dict[str, Any]) -> None:
         self._metrics: list[str] = job["metrics"]
@@ -57,6 +71,8 @@ class Session:
         writer = OrderWriter(Path(job["output"]).with_suffix(".order.gz"), job["id"]) if self._keeper else None
         replay = read_passes(**job["replay"]) if "replay" in job else None
         self._order = DataOrder(writer, replay, job["order_seed"])
+        if job["hide_gpus"]:  # the shim replaces this variable when it shares GPUs
+            os.environ["CUDA_VISIBLE_DEVICES"] = ""
         hooks = ImportHooks()
         sys.meta_path.insert(0, hooks)
         if writer or replay is not None or job["order_seed"] is not None:
@@ -68,8 +84,7 @@ class Session:
 
     def _wait_for_version(self, keeper: Any) -> int | None:
         """The version that holds the current variables, or None if the cell was not saved."""
-        durable = keeper.durable(keeper.seq, SAVE_SECONDS)
-        if durable and not keeper.off and keeper.complaint is None:
+        if wait_until_durable(keeper) and not keeper.off and keeper.complaint is None:
             return keeper.version or 0
         self._unsaved_cells.append(str(self._cells))
         return None

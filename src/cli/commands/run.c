@@ -238,7 +238,9 @@ static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc,
     if (rc >= 0 && cli_given(c, "resume"))
         rc = find_start(r, nc, restore, e);
     nc->keep = 1;
-    return rc < 0 ? rc : keep_serve(r->keep, e);
+    if (rc >= 0 && (rc = keep_serve(r->keep, e)) >= 0 && cli_given(c, "record"))
+        keep_stand_by(r->keep);
+    return rc;
 }
 
 /* --- the run ------------------------------------------------------------------------------- */

@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
@@ -9,11 +10,14 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/loop.h"
 #include "base/sys.h"
 #include "history/limit.h"
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
+
+#define STAND_BY_MS 50
 
 struct keep {
     uv_loop_t *loop;
@@ -24,6 +28,8 @@ struct keep {
     struct lineages *lineages;
     struct statechan *chan;
     struct history_limit limit;
+    struct store_options options;
+    struct loop_timer *stand_by;
     int ours; /* the store is: nobody else writes to it */
     /* of the operation that is waited for */
     int done;
@@ -52,6 +58,7 @@ static int open_store(struct keep *k, const struct cli *c, struct err *e)
 {
     autofree char *path = xasprintf("%s/store", k->data);
     struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20};
+    k->options = o;
     int rc = history_limit_load(k->data, c->conf.history_limit, &k->limit, e);
     if (rc < 0)
         return rc;
@@ -119,6 +126,33 @@ int keep_serve(struct keep *k, struct err *e)
     return k->ours ? statechan_new(&c, &k->chan, e) : 0;
 }
 
+static void try_takeover(void *arg)
+{
+    struct keep *k = arg;
+    autofree char *path = xasprintf("%s/store", k->data);
+    struct store *store = NULL;
+    struct err e = {0};
+    int rc = store_open(path, &k->options, &store, &e);
+    if (rc == ERR_BUSY)
+        return;
+    k->stand_by = loop_timer_stop(k->stand_by);
+    if (rc >= 0) {
+        store_close(k->store);
+        k->store = store;
+        k->ours = 1;
+        lineages_refresh(k->lineages);
+        rc = keep_serve(k, &e);
+    }
+    if (rc < 0)
+        fprintf(stderr, "Warning: cannot save the kernel's state: %s\n", e.msg);
+}
+
+void keep_stand_by(struct keep *k)
+{
+    if (!k->ours)
+        k->stand_by = loop_timer_start(k->loop, STAND_BY_MS, STAND_BY_MS, try_takeover, k);
+}
+
 static void on_thinned(void *arg, const struct err *e, const json_t *result)
 {
     (void)arg, (void)e, (void)result; /* the next one will do it */
@@ -138,6 +172,7 @@ void keep_close(struct keep *k)
 {
     if (!k)
         return;
+    loop_timer_stop(k->stand_by);
     statechan_free(k->chan);
     if (k->chan)
         thin(k);

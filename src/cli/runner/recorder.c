@@ -131,7 +131,9 @@ static int make_job(struct recorder *r, const struct cli *c, const char *out, st
     int rc = add_seeds(r->fields, c, e);
     if (rc < 0)
         return rc;
+    const char *devices = sys.env("CUDA_VISIBLE_DEVICES");
     r->job = json_copy(r->fields);
+    json_object_set_new(r->job, "hide_gpus", json_boolean(devices && !*devices));
     if (cli_given(c, "record") && json_object_set_new(r->job, "output", json_string(out)) < 0)
         return err_set(e, ERR_INVALID, "the output path must be valid UTF-8");
     rc = add_metric_names(r->job, c, e);
