@@ -1,0 +1,69 @@
+"""`reitos compare` on two large states that differ in one page, against loading both into NumPy.
+
+The command is timed as a whole process. NumPy gets its best case: .npy files in the page cache, timed inside
+a running interpreter, without comparing them. Writes build/bench-compare.json; exits with 1 if the command
+is not 20x faster.
+"""
+
+import argparse
+import json
+import statistics
+import subprocess
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
+
+from cli import BUILD, PYTHON, Cli, code
+from figures import format_distribution
+
+SPEEDUP_MIN = 20
+PAGE_ELEMENTS = 512
+CELL = """import os, numpy as np
+state = np.random.default_rng(0).random({count})
+if os.environ["RUN"] == "b":
+    page = state[{count} // 2:][:{page}]
+    page[:] = np.nextafter(page, 2)
+    del page
+np.save(os.environ["RUN"], state)"""
+LOAD = """import time, numpy as np
+start = time.perf_counter()
+a, b = np.load("a.npy"), np.load("b.npy")
+print(time.perf_counter() - start)"""
+
+
+def time_compare(cli):
+    start = time.perf_counter()
+    done = cli("compare", "a.ipynb", "b.ipynb", "-o", "json", rc=1)
+    seconds = time.perf_counter() - start
+    [found] = json.loads(done.out)["first_divergence"]["differences"]
+    assert (found["path"], found["differing"], found["max_ulp"]) == ("state", PAGE_ELEMENTS, 1), found
+    return seconds
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--mib", type=int, default=1024, help="size of each state")
+    parser.add_argument("--rounds", type=int, default=7)
+    options = parser.parse_args()
+    seconds = {"reitos compare": [], "NumPy load": []}
+    with closing(Cli()) as cli:
+        cli.notebook("in.ipynb", code(CELL.format(count=options.mib << 17, page=PAGE_ELEMENTS)))
+        for name in "ab":
+            cli("run", "in.ipynb", f"{name}.ipynb", "--record", env={**cli.env, "RUN": name}, timeout=900)
+        for _ in range(options.rounds + 1):
+            seconds["reitos compare"].append(time_compare(cli))
+            seconds["NumPy load"].append(float(subprocess.check_output([PYTHON, "-c", LOAD], cwd=cli.work)))
+    for label, samples in seconds.items():
+        del samples[0]  # that round fills the page cache
+        print(f"{label}: {format_distribution([1000 * sample for sample in samples], 'ms', 1)}")
+    speedup = statistics.median(seconds["NumPy load"]) / statistics.median(seconds["reitos compare"])
+    print(f"two states of {options.mib} MiB: {speedup:.0f}x faster (target: at least {SPEEDUP_MIN}x at 1024 MiB)")
+    (BUILD / "bench-compare.json").write_text(json.dumps({"mib": options.mib, "speedup": speedup, **seconds}))
+    return speedup < SPEEDUP_MIN
+
+
+if __name__ == "__main__":
+    sys.exit(main())
