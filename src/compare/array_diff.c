@@ -8,8 +8,9 @@
 #include "state/tree_bytes.h"
 
 #define WINDOW_BYTES ((uint64_t)1 << 20)
-#define REPEATS_MAX \
-    4096 /* elements per stored byte; broadcasting can make the count astronomical */
+/* A view of overlapping windows can have astronomically more elements than bytes. */
+#define OVERLAP_ELEMENTS_FREE ((uint64_t)1 << 22)
+#define OVERLAP_ELEMENTS_PER_BYTE 32
 
 struct diff {
     const struct array *arrays[2];
@@ -143,20 +144,18 @@ static int compare_strided(struct diff *d, bool same_strides, struct err *e)
         return rc;
     if (same_strides && !memcmp(x, y, len_a))
         return 0;
-    if (a->count / REPEATS_MAX > len_a + len_b)
-        return err_set(e, ERR_TOO_LARGE, "it has a broadcast array with too many elements");
+    if (a->count > OVERLAP_ELEMENTS_FREE + OVERLAP_ELEMENTS_PER_BYTE * (len_a + len_b))
+        return err_set(e, ERR_TOO_LARGE, "it has a view that repeats its memory too often");
     compare_gathered(d, x, y);
     return 0;
 }
 
-int array_diff(const struct array *a, const struct array *b, const struct tolerance *tolerance,
-               struct element_stats *stats, int64_t index[STATE_DIMS_MAX], struct err *e)
+static int compare_all(const struct array *a, const struct array *b,
+                       const struct tolerance *tolerance, struct element_stats *stats,
+                       int64_t index[STATE_DIMS_MAX], struct err *e)
 {
     struct diff d = {.arrays = {a, b}, .tolerance = tolerance, .stats = stats};
     int rc;
-    assert(a->nd == b->nd && a->count == b->count && a->type.size == b->type.size);
-    if (!a->count)
-        return 0;
     sort_dimensions(a, d.order);
     bool same_strides = !memcmp(a->strides, b->strides, a->nd * sizeof *a->strides);
     if (!same_strides || !is_dense(a, d.order))
@@ -168,5 +167,27 @@ int array_diff(const struct array *a, const struct array *b, const struct tolera
         index[d.order[i]] = (int64_t)(position % (uint64_t)a->shape[d.order[i]]);
         position /= (uint64_t)a->shape[d.order[i]];
     }
+    return rc;
+}
+
+int array_diff(const struct array *a, const struct array *b, const struct tolerance *tolerance,
+               struct element_stats *stats, int64_t index[STATE_DIMS_MAX], struct err *e)
+{
+    assert(a->nd == b->nd && a->count == b->count && a->type.size == b->type.size);
+    assert(!stats->differing);
+    if (!a->count)
+        return 0;
+    struct array x = *a, y = *b; /* without the dimensions along which both are broadcast */
+    for (unsigned i = 0; i < a->nd; i++) {
+        if (a->strides[i] || b->strides[i])
+            continue;
+        x.count = y.count /= (uint64_t)a->shape[i];
+        x.shape[i] = y.shape[i] = 1;
+    }
+    int rc = compare_all(&x, &y, tolerance, stats, index, e);
+    uint64_t repeats = a->count / x.count;
+    stats->differing *= repeats;
+    stats->exceeding *= repeats;
+    stats->non_finite *= repeats;
     return rc;
 }

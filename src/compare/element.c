@@ -60,7 +60,7 @@ static double half_value(uint64_t bits)
 {
     int exponent = bits >> 10 & 31;
     double fraction = (double)(bits & 1023);
-    double magnitude = exponent == 31 ? (fraction ? NAN : INFINITY)
+    double magnitude = exponent == 31 ? (fraction > 0 ? NAN : INFINITY)
                        : exponent     ? ldexp(1024 + fraction, exponent - 25)
                                       : ldexp(fraction, -24);
     return bits >> 15 ? -magnitude : magnitude;
@@ -89,7 +89,7 @@ static double note_distance(struct element_stats *stats, double absolute, double
 {
     double larger = fabs(a) > fabs(b) ? fabs(a) : fabs(b);
     double relative = isinf(absolute) ? fabs(a / larger - b / larger)
-                      : absolute      ? absolute / larger
+                      : absolute > 0  ? absolute / larger
                                       : 0;
     if (absolute > stats->max_absolute)
         stats->max_absolute = isinf(absolute) ? DBL_MAX : absolute;

@@ -168,6 +168,9 @@ static void print_causes(struct buf *out, const json_t *report)
             buf_add(&same, "%s%s", same.len ? ", " : "", inputs[i]);
     print_category(out, causes, "status");
     print_category(out, causes, "output");
+    if (!json_get_bool(json_object_get(report, "a"), "complete", 0) &&
+        !json_get_bool(json_object_get(report, "b"), "complete", 0))
+        buf_add(out, "\nBoth runs failed or were interrupted.\n");
     if (!json_is_object(json_object_get(report, "first_divergence")))
         return;
     if (same.len)

@@ -209,18 +209,21 @@ int state_diff_next(struct state_diff *d, const struct state_diff_side sides[2],
         graph_close(&p.graphs[1]);
         return rc;
     }
-    autofree unsigned char *changed_a = p.changed[0] = mark_changes(&d->previous[0], &p.graphs[0]);
-    autofree unsigned char *changed_b = p.changed[1] = mark_changes(&d->previous[1], &p.graphs[1]);
-    autofree unsigned char *differs = p.differs = mark_changes(&p.graphs[0], &p.graphs[1]);
-    autojson json_t *identities = p.identities = json_object();
+    p.changed[0] = mark_changes(&d->previous[0], &p.graphs[0]);
+    p.changed[1] = mark_changes(&d->previous[1], &p.graphs[1]);
+    p.differs = mark_changes(&p.graphs[0], &p.graphs[1]);
+    p.identities = json_object();
     p.results = json_object();
     p.differences = json_array();
     compare_variables(&p);
     for (int side = 0; side < 2; side++) {
+        free(p.changed[side]);
         graph_unload(&p.graphs[side]);
         graph_close(&d->previous[side]);
         d->previous[side] = p.graphs[side];
     }
+    free(p.differs);
+    json_decref(p.identities);
     json_decref(d->results);
     d->results = p.results;
     *ret = json_pack("{s:s,s:I,s:f,s:o,s:I}", "status",

@@ -60,7 +60,7 @@ def main():
         del samples[0]  # that round fills the page cache
         print(f"{label}: {format_distribution([1000 * sample for sample in samples], 'ms', 1)}")
     speedup = statistics.median(seconds["NumPy load"]) / statistics.median(seconds["reitos compare"])
-    print(f"two states of {options.mib} MiB: {speedup:.0f}x faster (target: at least {SPEEDUP_MIN}x at 1024 MiB)")
+    print(f"2 x {options.mib} MiB: {speedup:.0f}x faster (target: at least {SPEEDUP_MIN}x at 1024 MiB)")
     (BUILD / "bench-compare.json").write_text(json.dumps({"mib": options.mib, "speedup": speedup, **seconds}))
     return speedup < SPEEDUP_MIN
 

@@ -44,6 +44,7 @@ counts = collections.OrderedDict(pick({"a": 1}, {"a": 2, "b": 3}))
 resized = np.zeros(pick(3, 4), "int16")
 zero, scalar = pick(0.0, -0.0), np.float32(pick(1, 1.5))
 broken, words = np.array([1, pick(2, np.inf)], "float64"), np.array(["ab", pick("cd", "ce")])
+wide = np.broadcast_to(np.array([0, pick(1, 2)]), (10**12, 2))
 objects = np.array([None, pick("x", "y")])
 cycle = [pick(1, 2)]
 cycle.append(cycle)
@@ -94,8 +95,10 @@ def test_differences_of_other_values(cli):
         "losses": ("0.5", "0.25"), "counts['a']": ("1", "2"), "counts['b']": (None, "3"),
         "resized": ("int16[3]", "int16[4]"), "zero": ("0.0", "-0.0"), "scalar": ("1.0", "1.5"),
         "broken": ("2.0", "inf"), "words": ("0x6300000064000000", "0x6300000065000000"),
+        "wide": ("1", "2"),
         "objects[1]": ("'x'", "'y'"), "cycle[0]": ("1", "2"), "extra": ("<int>", None), "Out[4]": ("5", "6")}
     assert (found["zero"]["max_ulp"], found["broken"]["non_finite"]) == (0, 1)
+    assert found["wide"]["differing"] == 10**12
 
 
 @pytest.mark.parametrize(("option", "status"), [
@@ -110,7 +113,7 @@ def test_exit_codes_and_ignored_paths(cli):
     assert cli("compare", "a.ipynb", "copy.ipynb").out.startswith("The runs are identical (4 cells compared).")
     text = cli("compare", "a.ipynb", "b.ipynb", rc=1).out
     assert "diverge at cell 3" in text and "small: 1 of 12 elements of float32[3, 4], by 1 ULP" in text
-    patterns = "config.* losses counts['*'] resized scalar broken words objects[1] cycle extra Out[4]".split()
+    patterns = "config.* losses counts['*'] resized scalar broken w* objects[1] cycle extra Out[4]".split()
     ignored = [f"--ignore={pattern}" for pattern in patterns]
     assert compare(cli, "a", "b", "--ulp=1", *ignored, rc=0)["verdict"] == "close"
     assert list(differences(compare(cli, "a", "b", "--ulp=1", *ignored[1:])["first_divergence"]))[:2] == [
@@ -140,12 +143,13 @@ def test_different_notebooks_are_compared_where_cells_match(cli):
         (None, 1, "only in B"), (1, 2, "identical"), (2, 3, "identical"), (3, None, "only in A"),
         (4, None, "only in A"), (None, 4, "only in B")]
     found = causes(report)
-    assert found["code", "cell 1, line 19"] == ("numbers = (n for n in range(3))", "numbers = (n for n in range(4))")
+    assert found["code", "cell 1, line 19"] == tuple(f"numbers = (n for n in range({n}))" for n in (3, 4))
     assert found["settings", "--deterministic"] == found["status", "run completed"] == ("true", "false")
     assert "only_here" in [skipped["variable"] for skipped in report["not_compared"]]
+    assert "Both runs failed" in cli("compare", "other.ipynb", "other.ipynb").out
     cli("forget", done.record["cells"][1]["version"], "other.ipynb")
     report = compare(cli, "other", "other", rc=2)
-    assert (report["verdict"], report["cells"][1]["reason"]) == ("incomplete", "A: its version was pruned or erased")
+    assert report["verdict"] == "incomplete" and "pruned or erased" in report["cells"][1]["reason"]
 
 
 def test_packages_and_hardware_are_named(cli):
@@ -208,7 +212,8 @@ def test_seed_changes_every_generator_and_resume_continues_them(cli):
 def test_a_run_outlives_the_concurrent_run_that_held_the_store(cli):
     runs = []
     for name in ("first", "second"):
-        cells = ["x = 1", f"open('{name}.started', 'w').close()", code_waiting_for(cli.work / f"{name}.go"), "x = 2"]
+        held = code_waiting_for(cli.work / f"{name}.go")
+        cells = ["x = 1", f"open('{name}.started', 'w').close()", held, "x = 2"]
         cli.notebook(f"{name}.in.ipynb", *map(code, cells))
         runs.append(cli.start("run", f"{name}.in.ipynb", f"{name}.ipynb", "--record"))
         wait_until((cli.work / f"{name}.started").exists, f"the {name} run")

@@ -27,7 +27,8 @@ def repro(cli, cells, *options, rc=0):
 
 
 def test_three_expectations(cli):
-    results = repro(cli, ["import random", "score = base + random.random()"], "--orders=2", "-p", "base", "1000")
+    cells = ["import random", "score = base + random.random()"]
+    results = repro(cli, cells, "--orders=2", "-p", "base", "1000")
     assert [result["status"] for result in results.values()] == ["passed", "not run", "passed"]
     assert "GPU" in results["cpu_and_gpu"]["summary"]
     order = results["data_order"]
@@ -36,6 +37,7 @@ def test_three_expectations(cli):
     assert order["interval"] == pytest.approx([sum(values) / 2 - half_width, sum(values) / 2 + half_width])
 
 
+@pytest.mark.extended
 def test_statistics_agree_with_scipy():
     check = """from scipy.special import stdtrit
 from reitos.repro.expectations import judge_interval
@@ -43,8 +45,8 @@ from reitos.repro.interval import t_critical
 for degrees in (1, 2, 4, 29, 999):
     assert abs(t_critical(degrees) / stdtrit(degrees, 0.975) - 1) < 1e-7, degrees
 print(*(judge_interval(low, low + 1, 10, 1) for low in (7.9, 8.5, 9, 10, 10.5, 11.1)))"""
-    done = subprocess.run([PYTHON, "-c", check], cwd=BUILD / "python", capture_output=True, text=True, check=False)
-    assert done.stdout == "failed inconclusive passed passed inconclusive failed\n", done.stderr
+    done = subprocess.check_output([PYTHON, "-c", check], cwd=BUILD / "python", text=True)
+    assert done == "failed inconclusive passed passed inconclusive failed\n"
 
 
 @pytest.mark.parametrize(("arguments", "message"), [
@@ -77,7 +79,8 @@ def test_failures_are_explained(cli):
 def test_cpu_and_gpu_on_the_cuda_double_and_loader_orders(cli, tmp_path):
     """The double runs no kernels, so the notebook itself makes the result depend on the device."""
     cells = ["import torch\ndevice = 'cuda' if torch.cuda.is_available() else 'cpu'",
-             "weights = torch.rand(50).to(device)\nloader = torch.utils.data.DataLoader(range(50), shuffle=True)",
+             "weights = torch.rand(50).to(device)",
+             "loader = torch.utils.data.DataLoader(range(50), shuffle=True)",
              "score = 100 + weights.cpu()[next(iter(loader))] + 0.5 * weights.is_cuda"]
     with closing(GpuLab(tmp_path)) as lab:
         cli.env = {**lab.daemon.env, "REITOS_DATA": str(lab.daemon.data), "REITOS_PYTHON": ML_PYTHON}
@@ -107,7 +110,7 @@ def test_export_is_read_back_by_mlflow(cli):
     stored = subprocess.check_output([MLFLOW_PYTHON, "-c", READ_STORE, result["tracking_uri"]], env=cli.env,
                                      cwd=cli.work)
     assert json.loads(stored) == [
-        "trial", "FINISHED", {"rate": "0.25", "reitos.seed": "5", "reitos.deterministic": "false"}, {"loss": 0.5},
-        [[2, 2.0], [4, 0.5]], ["packages.json", "trial.ipynb"]]
+        "trial", "FINISHED", {"rate": "0.25", "reitos.seed": "5", "reitos.deterministic": "false"},
+        {"loss": 0.5}, [[2, 2.0], [4, 0.5]], ["packages.json", "trial.ipynb"]]
     assert [path.name for path in cli.work.iterdir() if path.is_dir()] == ["my store"]
     assert (cli.work / "my store/mlflow.db").exists()

@@ -23,6 +23,7 @@ from reitos.repro.interval import CONFIDENCE, mean_interval
 RUNS_MAX = 1000
 SEEDS = 2**32
 RUN_OPTIONS = "param", "parameters-file", "kernel", "cwd", "timeout", "broker"
+TITLES = {"same_processor": "Same processor", "cpu_and_gpu": "CPU and GPU", "data_order": "Other data orders"}
 
 Result = dict[str, Any]
 
@@ -100,7 +101,8 @@ class Experiment:
         if cell is None:
             return " Some variables could not be compared." if done.returncode else "", None
         paths = [difference["path"] for difference in cell["differences"] if difference["exceeds_tolerance"]]
-        return f" Variables of {other.path.name} first differ at cell {cell['a']}: {', '.join(paths[:3])}.", cell
+        shown = ", ".join(paths[:3])
+        return f" Variables of {other.path.name} first differ at cell {cell['a']}: {shown}.", cell
 
     def check_same_processor(self, reference: Run) -> Result:
         runs = [self.record_run(f"repeat-{number}") for number in range(1, self.times)]
@@ -126,9 +128,9 @@ class Experiment:
             return make_result("not run", "The notebook used the GPU although CUDA_VISIBLE_DEVICES was empty.")
         close = math.isclose(cpu.value, reference.value, rel_tol=self.rtol)
         note, cell = self.locate_divergence(reference, cpu, f"--rtol={self.rtol}", "--ignore=device")
-        return make_result("passed" if close else "failed",
-                           f"GPU {reference.value!r}, CPU {cpu.value!r}; relative tolerance {self.rtol:g}.{note}",
-                           gpu=reference.value, cpu=cpu.value, first_divergence=cell)
+        summary = f"GPU {reference.value!r}, CPU {cpu.value!r}; relative tolerance {self.rtol:g}.{note}"
+        return make_result("passed" if close else "failed", summary, gpu=reference.value, cpu=cpu.value,
+                           first_divergence=cell)
 
     def check_data_order(self, reference: Run) -> Result:
         if not self.orders:
@@ -151,15 +153,14 @@ class Experiment:
             summary += " The notebook has no shuffled DataLoader, so all its random numbers varied."
         if status == "inconclusive":
             summary += " More --orders would narrow the interval."
-        return make_result(status, summary, varied=varied, values=values, mean=mean, standard_deviation=deviation,
-                           interval=[low, high], confidence=CONFIDENCE, margin=margin)
+        return make_result(status, summary, varied=varied, values=values, mean=mean, interval=[low, high],
+                           standard_deviation=deviation, confidence=CONFIDENCE, margin=margin)
 
 
 def print_table(report: dict[str, Any]) -> None:
-    titles = {"same_processor": "Same processor", "cpu_and_gpu": "CPU and GPU", "data_order": "Other data orders"}
     print(f"{report['metric']} = {report['value']!r} (seed {report['seed']})")
     for name, result in report["expectations"].items():
-        print(f"\n{titles[name]}: {result['status']}\n  {result['summary']}")
+        print(f"\n{TITLES[name]}: {result['status']}\n  {result['summary']}")
 
 
 def run(call: Call) -> int:

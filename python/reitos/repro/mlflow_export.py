@@ -42,7 +42,8 @@ def describe_run(entities: Any, metadata: dict[str, Any], time: int) -> dict[str
                   if record.get(key) is not None} | metadata.get("papermill", {}).get("parameters", {})
     tags = {f"reitos.{section}.{key}": value for section in ("hardware", "settings")
             for key, value in record.get(section, {}).items() if value is not None}
-    metrics, latest = [], {}
+    metrics = []
+    latest: dict[str, float] = {}
     for step, cell in enumerate(record["cells"], 1):
         for name, value in cell.get("metrics", {}).items():
             if latest.get(name) != value:
@@ -69,9 +70,10 @@ class Exporter:
             raise ValueError("invalid run ID")
         for run in self._client.search_runs([self._experiment], f"tags.`{RUN_TAG}` = '{record['id']}'"):
             return {"notebook": str(notebook), "run_id": run.info.run_id, "created": False}
-        started, finished = (milliseconds(record.get(key, record["started"])) for key in ("started", "finished"))
+        started = milliseconds(record["started"])
+        finished = milliseconds(record["finished"]) if "finished" in record else started
         batch = describe_run(self._entities, metadata, finished)
-        run_id = self._client.create_run(self._experiment, start_time=started, run_name=notebook.stem).info.run_id
+        run_id = self._client.create_run(self._experiment, started, run_name=notebook.stem).info.run_id
         try:
             self._client.log_batch(run_id, **batch, synchronous=True)
             self._client.log_artifact(run_id, str(notebook))
@@ -104,6 +106,6 @@ def run(call: Call) -> int:
         print(json.dumps({"tracking_uri": exporter.uri, "runs": rows}, indent=2))
     else:
         for row in rows:
-            print(f"{row['notebook']}: {'exported' if row['created'] else 'already exported'} as {row['run_id']}")
+            print(f"{row['notebook']}: {'' if row['created'] else 'already '}exported as {row['run_id']}")
         print(f"Tracking URI: {exporter.uri}")
     return 0

@@ -110,7 +110,7 @@ class Session:
                **self._order.describe(), **self._environment.describe()}
         warnings += [f"metric {name} was not recorded: {problem}" for name, problem in problems.items()]
         if self._unsaved_cells:
-            warnings.append(f"these cells were not saved and cannot be compared: {', '.join(self._unsaved_cells)}")
+            warnings.append(f"unsaved cells cannot be compared: {', '.join(self._unsaved_cells)}")
         return {"run": run, "warnings": warnings,
                 "cell": {key: value for key, value in cell.items() if value is not None}}
 
