@@ -25,7 +25,8 @@ static const char page_head[] =
     "table{border-collapse:collapse;width:100%}\n"
     "th,td{text-align:left;vertical-align:top;padding:.3em 1em .3em 0;border-bottom:1px solid "
     "#8884}\n"
-    "td{overflow-wrap:break-word}.code{font-family:ui-monospace,monospace;font-size:90%}\n"
+    "td{overflow-wrap:break-word}.short{white-space:nowrap}\n"
+    ".code{font-family:ui-monospace,monospace;font-size:90%}\n"
     "svg{max-width:800px;font-size:12px}text{fill:currentColor}line{stroke:#8884}\n"
     ".different{fill:#d55e00}.close{fill:#0072b2}.identical{fill:#888}\n"
     "</style></head><body>\n<h1>Run comparison</h1>\n";
@@ -121,7 +122,8 @@ static void put_cell(struct buf *out, const json_t *cell, bool expanded)
     const json_t *differences = json_object_get(cell, "differences");
     json_t *difference;
     size_t i;
-    buf_add(out, "<tr><td>%s</td><td>%s</td><td>", name, json_get_str(cell, "status", ""));
+    buf_add(out, "<tr><td class=\"short\">%s</td><td class=\"short\">%s</td><td>", name,
+            json_get_str(cell, "status", ""));
     put_element(out, "div class=\"code\"", json_get_str(cell, "source", ""));
     put_text(out, json_get_str(cell, "reason", ""));
     if (json_array_size(differences))

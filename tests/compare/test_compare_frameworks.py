@@ -11,6 +11,8 @@ import training_notebook
 from cli import REPO, Cli, code, text_of
 from recorded_runs import ML_PYTHON, causes, compare, differences, record, statuses
 
+pytestmark = pytest.mark.timeout(600)  # each run imports its framework
+
 PARAMETERS = code("nudge, workers, batch = False, 0, 4", ["parameters"])
 MODEL = """import torch
 from torch import nn
@@ -43,6 +45,7 @@ CELLS = [PARAMETERS, MODEL, NUDGE, TRAIN]
 def cli():
     with closing(Cli()) as made:
         made.env["REITOS_PYTHON"] = ML_PYTHON
+        made.env.pop("OMP_NUM_THREADS", None)
         yield made
 
 

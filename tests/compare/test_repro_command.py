@@ -1,4 +1,4 @@
-"""`reitos repro` and `reitos export`."""
+"""`reitos repro` and `reitos mlflow-export`."""
 
 import json
 import statistics
@@ -9,6 +9,8 @@ import pytest
 from cli import BUILD, PYTHON, REPO, Cli, code
 from gpu_lab import GpuLab
 from recorded_runs import ML_PYTHON, record
+
+pytestmark = pytest.mark.timeout(600)  # one command starts several kernels
 
 MLFLOW_PYTHON = str(REPO / "build/venv-mlflow/bin/python")
 
@@ -21,7 +23,7 @@ def cli():
 
 def repro(cli, cells, *options, rc=0):
     cli.notebook("in.ipynb", *map(code, cells))
-    done = cli("repro", "in.ipynb", "--metric=score", "-o", "json", *options, rc=rc, timeout=170)
+    done = cli("repro", "in.ipynb", "--metric=score", "-o", "json", *options, rc=rc, timeout=590)
     assert json.loads(done.out) == cli.read("in.repro/report.json")
     return json.loads(done.out)["expectations"]
 
@@ -54,9 +56,9 @@ print(*(judge_interval(low, low + 1, 10, 1) for low in (7.9, 8.5, 9, 10, 10.5, 1
     ("repro in.ipynb --metric x --orders 1", "at least 2 runs"),
     ("repro in.ipynb --metric x --margin wide", "not a non-negative number"),
     ("repro absent.ipynb --metric x", "absent.ipynb"),
-    ("export in.ipynb --mlflow store", "not a recorded run"),
-    ("export out.ipynb --mlflow store", "pip install mlflow-skinny"),
-    ("export out.ipynb --mlflow file:///store", "takes a local folder")])
+    ("mlflow-export in.ipynb --out store", "not a recorded run"),
+    ("mlflow-export out.ipynb --out store", "pip install mlflow-skinny"),
+    ("mlflow-export out.ipynb --out file:///store", "takes a local folder")])
 def test_bad_arguments(cli, arguments, message):
     cli.notebook("in.ipynb", code("x = 1"))
     cli.notebook("out.ipynb", reitos={"record": {"cells": []}})
@@ -104,7 +106,7 @@ print(json.dumps([run.info.run_name, run.info.status, run.data.params, run.data.
 def test_export_is_read_back_by_mlflow(cli):
     record(cli, "trial", ["loss = 2", "pass", "loss *= rate"], "--seed=5", "--metric=loss", "-p", "rate=0.25")
     cli.env.update(REITOS_PYTHON=MLFLOW_PYTHON, MLFLOW_DISABLE_TELEMETRY="true")
-    command = "export", "trial.ipynb", "trial.ipynb", "--mlflow", "my store", "--experiment", "it's mine"
+    command = "mlflow-export", "trial.ipynb", "trial.ipynb", "--out", "my store", "--experiment", "it's mine"
     result = json.loads(cli(*command, "-o", "json", timeout=170).out)
     assert [row["created"] for row in result["runs"]] == [True, False]
     stored = subprocess.check_output([MLFLOW_PYTHON, "-c", READ_STORE, result["tracking_uri"]], env=cli.env,

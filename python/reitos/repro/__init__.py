@@ -1,1 +1,1 @@
-"""Reproducible runs: seeding and recording in the kernel, `reitos repro` and `reitos export`."""
+"""Reproducible runs: seeding and recording in the kernel, `reitos repro` and `reitos mlflow-export`."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 EXIT_ERROR = 2
-MODULES = {"repro": "reitos.repro.expectations", "export": "reitos.repro.mlflow_export"}
+MODULES = {"repro": "reitos.repro.expectations", "mlflow-export": "reitos.repro.mlflow_export"}
 
 
 class CommandError(Exception):

@@ -1,4 +1,4 @@
-"""`reitos export`: adds recorded runs to a local MLflow store through MLflow's client."""
+"""`reitos mlflow-export`: adds recorded runs to a local MLflow store through MLflow's client."""
 
 from __future__ import annotations
 
@@ -87,9 +87,9 @@ class Exporter:
 
 
 def run(call: Call) -> int:
-    target = call.value("mlflow")
+    target = call.value("out")
     if re.match(r"[a-z][\w+]*:/", target):
-        raise CommandError(f"--mlflow takes a local folder, not the URI {target}")
+        raise CommandError(f"--out takes a local folder, not the URI {target}")
     mlflow, folder = import_mlflow(), Path(target).resolve()
     folder.mkdir(parents=True, exist_ok=True)
     rows = []

@@ -1,4 +1,4 @@
-/* `reitos repro` and `reitos export`: parses the options and runs python/reitos/repro. */
+/* `reitos repro` and `reitos mlflow-export`: parses the options and runs python/reitos/repro. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -97,7 +97,7 @@ static const struct cli_option repro_options[] = {
     CLI_OPTIONS_END};
 
 static const struct cli_option export_options[] = {
-    {"mlflow", 0, "DIR", "folder of the MLflow database and artifacts (required)"},
+    {"out", 0, "DIR", "folder of the MLflow database and artifacts (required)"},
     {"experiment", 0, "NAME", "experiment to add the runs to (default: reitos)"},
     CLI_OUTPUT,
     CLI_OPTIONS_END};
@@ -119,13 +119,13 @@ const struct cli_command cli_repro = {
     .run = run_repro,
 };
 
-const struct cli_command cli_export = {
-    .name = "export",
+const struct cli_command cli_mlflow_export = {
+    .name = "mlflow-export",
     .operands = "NOTEBOOK...",
-    .summary = "export recorded runs to MLflow",
+    .summary = "mlflow-export recorded runs to MLflow",
     .description = "Adds outputs of reitos run --record to a local MLflow store, with their "
                    "parameters, metrics and environment. Requires the MLflow client.",
-    .examples = "reitos export a.ipynb b.ipynb --mlflow tracking",
+    .examples = "reitos mlflow-export a.ipynb b.ipynb --out tracking",
     .options = export_options,
     .min = 1,
     .max = -1,

@@ -184,7 +184,7 @@ void recorder_prepare_kernel(const struct recorder *r, json_t *env)
     autojson json_t *defaults = json_object();
     json_object_set_new(env, "REITOS_LAUNCHER", json_string(r->launcher));
     if (seed >= 0)
-        json_object_set_new(defaults, "PYTHONHASHSEED", json_sprintf("%lld", (long long)seed));
+        json_object_set_new(env, "PYTHONHASHSEED", json_sprintf("%lld", (long long)seed));
     if (json_get_bool(r->fields, "deterministic", 0)) {
         /* Any fixed count gives a fixed order of summation, so the user's choice stands. */
         const char *threads = json_get_str(env, "OMP_NUM_THREADS", "1");
