@@ -148,6 +148,7 @@ stage_extended_setup() {
     scripts/testenv.sh stock tests/stock-requirements.txt
     scripts/testenv.sh jax tests/jax-requirements.txt
     scripts/testenv.sh pool tests/pool-requirements.txt
+    scripts/testenv.sh mlflow tests/mlflow-requirements.txt
     for version in $other_pythons; do
         python=$(scripts/find-python.sh "$version")
         requirements=tests/python$version-requirements.txt

@@ -17,6 +17,7 @@ ALLOWED = {
     "base": "",
     "store": "base",
     "state": "base store",
+    "compare": "base store state",
     "wire": "base",
     "meta": "base wire",
     "device": "base",
@@ -47,7 +48,7 @@ ALLOWED = {
     "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
-                    "pool broker cli/core cli/runner cli/proxy",
+                    "state compare pool broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",

@@ -100,6 +100,7 @@ static int exec(struct db *m, const char *text, const char *what, struct err *e)
     return sqlite3_exec(m->db, text, NULL, NULL, NULL) == SQLITE_OK ? 0 : sql_error(m, e, what);
 }
 
+/* Returns the schema's version, which is 0 in a new file. */
 static int check_version(struct db *m, const char *path, struct err *e)
 {
     sqlite3_stmt *st;
@@ -112,7 +113,7 @@ static int check_version(struct db *m, const char *path, struct err *e)
     if (version > SCHEMA_VERSION)
         return err_set(e, ERR_UNSUPPORTED, "%s: written by a newer version of reitosd (format %d)",
                        path, version);
-    return 0;
+    return version;
 }
 
 static int open_db(struct db *m, struct err *e)
@@ -131,8 +132,8 @@ static int open_db(struct db *m, struct err *e)
     int rc = exec(m, "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;", path, e);
     if (rc == 0)
         rc = check_version(m, path, e);
-    if (rc == 0)
-        rc = exec(m, schema, path, e);
+    if (rc >= 0) /* writing it again would cost every reader three flushes */
+        rc = rc == SCHEMA_VERSION ? 0 : exec(m, schema, path, e);
     for (int i = 0; rc == 0 && i < ST_N; i++) {
         if (sqlite3_prepare_v3(m->db, sql[i], -1, SQLITE_PREPARE_PERSISTENT, &m->st[i], NULL) !=
             SQLITE_OK)

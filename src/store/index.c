@@ -1,5 +1,7 @@
 #include "store/index.h"
 
+#include <sys/mman.h>
+
 #include "base/alloc.h"
 #include "base/bytes.h"
 
@@ -30,10 +32,25 @@ struct entry *index_find(const struct index *ix, const struct chunk_id *id)
     return chunk_id_is_none(&n->id) ? NULL : n;
 }
 
-static void grow(struct index *ix)
+/* Entries land on every page, so page faults would dominate the loading of a large table. */
+static struct entry *allocate_slots(size_t cap)
 {
-    struct index larger = {.cap = ix->cap ? 2 * ix->cap : 256, .n = ix->n};
-    larger.slots = xcalloc(larger.cap, sizeof *larger.slots);
+    const size_t huge_page = (size_t)2 << 20, bytes = cap * sizeof(struct entry);
+    void *slots = bytes % huge_page ? NULL : aligned_alloc(huge_page, bytes);
+    if (!slots)
+        return xcalloc(cap, sizeof(struct entry));
+    IGNORE_RESULT(madvise(slots, bytes, MADV_HUGEPAGE)); /* only a hint */
+    return memset(slots, 0, bytes);
+}
+
+void index_reserve(struct index *ix, size_t n)
+{
+    struct index larger = {.cap = ix->cap ? ix->cap : 256, .n = ix->n};
+    while (n * 4 > larger.cap * 3)
+        larger.cap *= 2;
+    if (larger.cap == ix->cap)
+        return;
+    larger.slots = allocate_slots(larger.cap);
     for (size_t i = 0; i < ix->cap; i++)
         if (!chunk_id_is_none(&ix->slots[i].id))
             *slot_of(&larger, &ix->slots[i].id) = ix->slots[i];
@@ -43,8 +60,7 @@ static void grow(struct index *ix)
 
 void index_add(struct index *ix, const struct entry *n)
 {
-    if (ix->n * 4 >= ix->cap * 3)
-        grow(ix);
+    index_reserve(ix, ix->n + 1);
     struct entry *slot = slot_of(ix, &n->id);
     ix->n += (size_t)chunk_id_is_none(&slot->id);
     *slot = *n;

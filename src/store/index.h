@@ -13,6 +13,8 @@ struct index {
 void index_free(struct index *ix);
 /* Borrowed until the next add or remove; NULL when absent. */
 struct entry *index_find(const struct index *ix, const struct chunk_id *id);
+/* Makes room for `n` entries in all, so that adding them does not rehash. */
+void index_reserve(struct index *ix, size_t n);
 /* Adds, or replaces the one with that id. */
 void index_add(struct index *ix, const struct entry *n);
 void index_remove(struct index *ix, const struct chunk_id *id);

@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/bytes.h"
 #include "base/crypto.h"
+#include "store/pack_int.h"
 #include "store/store_int.h"
 
 /* Outputs, control records and notebooks lie on the same disk, and are worth more than versions. */
@@ -95,11 +96,27 @@ static int load(struct store *s, uint32_t number, struct err *e)
     return r;
 }
 
+/* From the sizes of the index files. A damaged size must not exhaust
+ * memory, so large tables grow as they are filled. */
+static size_t estimate_entries(const struct store *s, const uint32_t *numbers, size_t n)
+{
+    const size_t most = (size_t)1 << 19;
+    size_t entries = 0;
+    for (size_t i = 0; i < n; i++) {
+        char name[PACK_NAME_MAX];
+        struct stat st;
+        if (fstatat(s->dirfd, pack_name(numbers[i], "idx", name), &st, 0) == 0)
+            entries += (size_t)st.st_size / INDEX_ENTRY;
+    }
+    return entries < most ? entries : most;
+}
+
 int packs_load(struct store *s, struct err *e)
 {
     uint32_t *numbers = NULL;
     size_t n = 0;
     int r = pack_list(s->dirfd, &numbers, &n, e);
+    index_reserve(&s->index, estimate_entries(s, numbers, n));
     for (size_t i = 0; i < n && r == 0; i++) {
         r = load(s, numbers[i], e);
         if (r == ERR_NOT_FOUND && s->options.read_only)

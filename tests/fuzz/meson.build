@@ -2,6 +2,7 @@
 fuzz_targets = {
   'broker': broker,
   'carbon': device,
+  'compare': compare,
   'conf': base,
   'folder': node,
   'frame': wire,

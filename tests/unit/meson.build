@@ -4,6 +4,7 @@ unit_tests = {
   'carbon': device,
   'cellrun': journal,
   'cli': cli,
+  'compare': compare,
   'conf': base,
   'contents': gateway,
   'cookie': gateway,

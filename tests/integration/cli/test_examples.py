@@ -14,7 +14,8 @@ FASTER = {"close-the-page": ["-p", "pause=0.01"]}
 # not what `reitos run` wrote beside them
 EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match("*.out.ipynb"))
 # gpu-sharing needs PyTorch and runs in tests/integration/gpu. tour kills its kernel; see test_tour.py.
-CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in ("gpu-sharing", "tour")]
+# compare needs PyTorch and runs in tests/compare.
+CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in ("compare", "gpu-sharing", "tour")]
 QUICK = [p for p in CPU_EXAMPLES if p.stem not in ("digits", "repeat")]
 
 
