@@ -1,0 +1,151 @@
+"""The futures of a context, and the bound on how many are unfinished."""
+
+from __future__ import annotations
+
+import contextlib
+import pickle
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+from typing import Any
+
+from reitos.contexts import errors, frames
+from reitos.contexts.backend import Backend
+
+PENDING_BYTES_MAX = 256 << 20
+
+
+class _Thread(threading.local):
+    is_delivering = False
+
+
+_thread = _Thread()
+
+
+class Call(Future[Any]):
+    """A future that receives a backend's replies. `run_seconds` is the time that the worker spent on it."""
+
+    run_seconds: float | None = None
+    _number = 0
+    _is_notified = False  # of the start or the cancellation; Future allows that only once
+
+    def __init__(self, pending: PendingCalls, size: int, store: Callable[[bytes], None] | None) -> None:
+        super().__init__()
+        self._pending: PendingCalls | None = pending
+        self._size, self._store = size, store
+
+    def cancel(self) -> bool:
+        pending = self._pending
+        if not super().cancel():
+            return False
+        self.notify_started()  # wakes wait() and as_completed()
+        if pending is not None:
+            pending.backend.cancel(self._number)
+        return True
+
+    def notify_started(self) -> None:
+        with self._condition:
+            if not self._is_notified:
+                self._is_notified = True
+                self.set_running_or_notify_cancel()
+
+    def deliver(self, kind: int, value: int, payload: bytes) -> None:
+        pending, self._pending = self._pending, None
+        assert pending is not None
+        was_delivering, _thread.is_delivering = _thread.is_delivering, True
+        try:
+            self._settle(kind, value, payload)
+        except InvalidStateError:
+            assert self.cancelled()
+        finally:
+            _thread.is_delivering = was_delivering
+            self._store = None
+            pending.remove(self, self._size)
+
+    def _settle(self, kind: int, value: int, payload: bytes) -> None:
+        if kind == frames.FAILED:
+            if value != frames.FAIL_CANCELLED or not self.cancel():
+                self.set_exception(errors.decode_failure(value, payload))
+            return
+        self.run_seconds = value / 1e9
+        if kind == frames.ERROR:
+            self.set_exception(errors.decode(payload))
+            return
+        try:
+            result = pickle.loads(payload)
+        except Exception as error:
+            failure = errors.SerializationError(f"the result cannot be loaded: {errors.summarize(error)}")
+            failure.__cause__ = error
+            self.set_exception(failure)
+            return
+        if self._store is not None:
+            self._store(payload)
+        self.set_result(result)
+
+
+class PendingCalls:
+    """The calls that a backend has not answered. Any thread."""
+
+    def __init__(self, backend: Backend, limit: int) -> None:
+        self.backend, self.limit = backend, limit
+        self._lock = threading.RLock()  # garbage collection may abandon a context at any time
+        self._changed = threading.Condition(self._lock)
+        self._calls: dict[Call, None] = {}  # oldest first
+        self._bytes = 0
+        self._waiters = 0
+        self._accepting = True
+        self._close_when_empty = False
+
+    def is_full(self) -> bool:
+        return len(self._calls) >= self.limit or self._bytes >= PENDING_BYTES_MAX
+
+    def submit(self, function: bytes, arguments: bytes, store: Callable[[bytes], None] | None = None) -> Call:
+        """Blocks while it is full, except in a callback, which would be waiting for its own thread."""
+        call = Call(self, len(arguments), store)
+        with self._lock:
+            if self.is_full() and not _thread.is_delivering:
+                self._wait_for(lambda: not self._accepting or not self.is_full())
+            if not self._accepting:
+                raise RuntimeError("cannot submit to a context that was shut down")
+            self._calls[call] = None
+            self._bytes += len(arguments)
+        try:
+            call._number = self.backend.submit(function, arguments, call)
+        except BaseException:  # an interrupt
+            self.remove(call, len(arguments))
+            raise
+        return call
+
+    def remove(self, call: Call, size: int) -> None:
+        with self._lock:
+            with contextlib.suppress(KeyError):  # its submission was interrupted
+                del self._calls[call]
+                self._bytes -= size
+            if self._waiters:
+                self._changed.notify_all()
+            must_close = self._close_when_empty and not self._calls
+        if must_close:
+            self.backend.close()
+
+    def _wait_for(self, predicate: Callable[[], bool]) -> None:
+        self._waiters += 1
+        try:
+            self._changed.wait_for(predicate)
+        finally:
+            self._waiters -= 1
+
+    def shut_down(self, wait: bool, cancel: bool = False) -> None:
+        """The backend is closed once all calls have been answered."""
+        wait = wait and not _thread.is_delivering
+        with self._lock:
+            self._accepting, calls = False, list(self._calls)
+            self._close_when_empty |= not wait
+            self._changed.notify_all()
+        if cancel:
+            for call in calls:
+                call.cancel()
+        if wait:
+            with self._lock:
+                self._wait_for(lambda: not self._calls)
+        if wait or not calls:
+            self.backend.close()

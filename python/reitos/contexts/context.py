@@ -1,0 +1,198 @@
+"""The executor that reitos.sticky() returns."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import math
+import numbers
+import os
+import pickle
+import weakref
+from collections.abc import Callable, Iterable, Sized
+from concurrent.futures import Executor, Future
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from reitos.contexts import frames, serialize
+from reitos.contexts.backend import Backend, Settings, Status
+from reitos.contexts.calls import Call, PendingCalls
+from reitos.contexts.local import LocalBackend
+from reitos.contexts.mapping import MapResults, open_progress_bar
+
+if TYPE_CHECKING:
+    from reitos.tasks.cache import Paths, TaskCache
+
+PENDING_MAX = 1 << 16  # half of what the dispatcher queues for one client
+RETRIES_MAX = 1000
+GPUS_MAX = 64
+SECONDS_MAX = 1e9
+NO_KEYWORDS: dict[str, Any] = {}
+
+_backends = weakref.WeakSet[Backend]()
+
+
+@atexit.register
+def _close_backends() -> None:
+    for backend in list(_backends):
+        backend.close()
+
+
+def _check_count(name: str, value: Any, low: int, high: int) -> int:
+    if not isinstance(value, numbers.Integral) or not low <= int(value) <= high:
+        raise ValueError(f"{name} must be a whole number from {low} to {high}, not {value!r}")
+    return int(value)
+
+
+def _check_seconds(name: str, value: Any) -> float | None:
+    if value is None or value == math.inf:
+        return None
+    if not isinstance(value, numbers.Real) or not 0 < float(value) <= SECONDS_MAX:
+        raise ValueError(f"{name} must be a positive number of seconds or None, not {value!r}")
+    return float(value)
+
+
+class StickyContext(Executor):
+    """Runs `function(state, ...)` in workers that build `state` once. reitos.sticky() lists the arguments."""
+
+    def __init__(
+        self,
+        setup: Callable[..., Any] | None = None,
+        *,
+        workers: int = 1,
+        gpu: int = 0,
+        version: int | str | None = None,
+        client: Any = None,
+        retries: int = 2,
+        timeout: float | None = None,
+        setup_timeout: float | None = None,
+        max_pending: int = 1024,
+    ) -> None:
+        if not callable(setup) and (setup is not None or version is None):
+            raise TypeError("pass a function that returns the state, without calling it, or version=")
+        max_pending = _check_count("max_pending", max_pending, 1, PENDING_MAX)
+        settings = functools.partial(
+            Settings,
+            workers=_check_count("workers", workers, 1, frames.WORKERS_MAX),
+            gpus=_check_count("gpu", gpu, 0, GPUS_MAX),
+            retries=_check_count("retries", retries, 0, RETRIES_MAX),
+            timeout=_check_seconds("timeout", timeout),
+            setup_timeout=_check_seconds("setup_timeout", setup_timeout),
+        )
+        self._identity: object = setup  # of the state, for the task cache
+        self._backend: Backend
+        with contextlib.ExitStack() as resources:
+            if version is not None:
+                from reitos.contexts.versions import SavedVersion
+
+                saved = resources.enter_context(SavedVersion(version))
+                self._identity = setup, saved.digest
+                setup = saved.portable_setup(setup, settings(b"")) if client else saved.local_setup(setup)
+            pickled = serialize.dump(setup, "the set-up function, or a variable that it uses,")
+            if client is None:
+                self._backend = LocalBackend(settings(pickled))
+            else:
+                from reitos.contexts.dask_backend import DaskBackend
+
+                self._backend = DaskBackend(settings(pickled), client)
+            weakref.finalize(self._backend, resources.pop_all().close)
+        self._pending = PendingCalls(self._backend, max_pending)
+        self._pickles = serialize.FunctionPickles()
+        self._maps = weakref.WeakSet[MapResults]()
+        self._unread_maps: dict[MapResults, None] = {}  # their calls run even if the caller drops them
+        self._pid = os.getpid()
+        _backends.add(self._backend)
+        # Running a cell again must not leave the previous context's workers behind.
+        weakref.finalize(self, self._pending.shut_down, False).atexit = False
+
+    def __reduce__(self) -> NoReturn:
+        raise pickle.PicklingError("a sticky context belongs to the process that created it")
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if kind is None:
+            self.shutdown()
+        else:
+            self.terminate()
+
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call:  # type: ignore[override]
+        """Schedules function(state, *args, **kwargs). Blocks while `max_pending` calls are unfinished."""
+        self._check_process()
+        return self._pending.submit(self._pickles.get(function), serialize.dump((args, kwargs), "an argument"))
+
+    def map(  # type: ignore[override]
+        self,
+        function: Callable[..., Any],
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        progress: bool = False,
+        cache: TaskCache | str | os.PathLike[str] | None = None,
+        inputs: Paths = (),
+    ) -> MapResults:
+        """Yields function(state, *items) in input order. `chunksize` is ignored: batching is automatic.
+
+        With `cache`, a folder or TaskCache, results are stored as they arrive and reused by later maps.
+        `inputs` lists the files and folders that the set-up or the function reads.
+        """
+        self._check_process()
+        pickled, items = self._pickles.get(function), zip(*iterables)
+        stored = None
+        if cache is not None:
+            from reitos.tasks.map_cache import open_map_cache
+
+            stored = open_map_cache(cache, self._identity, function, inputs)
+
+        def submit(args: tuple[Any, ...]) -> Future[Any]:
+            entry = stored and stored.find(args)
+            if entry and (future := entry.reuse()):
+                return future
+            arguments = serialize.dump((args, NO_KEYWORDS), "an argument")
+            return self._pending.submit(pickled, arguments, entry.store if entry else None)
+
+        sizes = [len(iterable) for iterable in iterables if isinstance(iterable, Sized)]
+        total = min(sizes, default=None)
+        bar = open_progress_bar(getattr(function, "__name__", "map"), total) if progress else None
+        results = MapResults(self._pending, submit, items, total, timeout, bar)
+        results.submit_ahead()
+        results.on_start = self._unread_maps.pop
+        self._unread_maps[results] = None
+        self._maps.add(results)
+        return results
+
+    def resize(self, workers: int) -> None:
+        """Adds workers, or removes some after their running calls. Also retries a set-up that failed."""
+        self._backend.resize(_check_count("workers", workers, 0, frames.WORKERS_MAX))
+
+    def wait_ready(self, timeout: float | None = None) -> None:
+        """Waits until every worker has built the state. Raises SetupError or TimeoutError."""
+        self._backend.wait_ready(timeout)
+
+    def status(self) -> Status:
+        return self._backend.status()
+
+    def expose(self, function: Callable[[Any, bytes], bytes | None]) -> tuple[str, int]:
+        """Lets other programs call function(state, bytes). Returns the socket and slot (src/sticky/frame.h)."""
+        if not isinstance(self._backend, LocalBackend):
+            raise ValueError("only a context without client= can expose a function")
+        return self._backend.address, self._backend.expose(serialize.dump_function(function, is_raw=True))
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """As for any executor. An interrupt during the wait terminates the context."""
+        try:
+            for results in () if cancel_futures else list(self._maps):
+                results.submit_rest()
+            self._unread_maps.clear()
+            self._pending.shut_down(wait, cancel_futures)
+        except BaseException:
+            self.terminate()
+            raise
+
+    def terminate(self) -> None:
+        """Cancels all calls and kills the workers that are running one."""
+        self._unread_maps.clear()
+        self._pending.shut_down(wait=False)
+        self._backend.close()
+
+    def _check_process(self) -> None:
+        if os.getpid() != self._pid:
+            raise RuntimeError("a sticky context cannot be used in a forked process")

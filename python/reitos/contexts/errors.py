@@ -1,0 +1,76 @@
+"""The exceptions of sticky contexts, and how an exception travels from a worker to the caller."""
+
+from __future__ import annotations
+
+import pickle
+import traceback
+from concurrent.futures import BrokenExecutor, CancelledError
+
+from reitos.contexts import frames
+
+TRACEBACK_CHARACTERS_MAX = 1 << 20
+
+
+class SetupError(BrokenExecutor):
+    """No worker could build the state."""
+
+
+class WorkerLostError(RuntimeError):
+    """The call's worker died at every attempt, or the context lost its dispatcher or cluster."""
+
+
+class CallTimeoutError(TimeoutError):
+    """The call exceeded the context's `timeout`, and its worker was killed."""
+
+
+class SerializationError(pickle.PickleError):
+    """A function, argument or result cannot be sent to another process."""
+
+
+class RemoteError(RuntimeError):
+    """Stands for a worker's exception that cannot be raised here."""
+
+
+class RemoteTraceback(Exception):
+    """The cause of a worker's exception; its text is the traceback in the worker."""
+
+
+FAILURES: dict[int, type[BaseException]] = {
+    frames.FAIL_CANCELLED: CancelledError,
+    frames.FAIL_SETUP: SetupError,
+    frames.FAIL_WORKER_LOST: WorkerLostError,
+    frames.FAIL_TIMEOUT: CallTimeoutError,
+}
+
+
+def summarize(error: BaseException) -> str:
+    return "".join(traceback.format_exception_only(error)).strip()
+
+
+def encode(error: BaseException, pickled: bytes) -> bytes:
+    """The payload of an ERROR frame. Its text is a summary, a blank line and the traceback."""
+    summary = summarize(error).replace("\n\n", "\n")[:TRACEBACK_CHARACTERS_MAX]
+    stack = "".join(traceback.format_exception(error))[-TRACEBACK_CHARACTERS_MAX:]
+    return f"{summary}\n\n{stack}".replace("\0", r"\0").encode(errors="backslashreplace") + b"\0" + pickled
+
+
+def decode(payload: bytes) -> BaseException:
+    text, _, pickled = payload.partition(b"\0")
+    summary, _, stack = text.decode(errors="replace").partition("\n\n")
+    try:
+        error = pickle.loads(pickled)
+    except Exception:  # typically a constructor whose parameters differ from `args`
+        error = None
+    if not isinstance(error, Exception):  # SystemExit must not end the caller
+        error = RemoteError(summary)
+    error.__cause__ = RemoteTraceback("\n" + stack.rstrip())
+    return error
+
+
+def decode_failure(failure: int, payload: bytes) -> BaseException:
+    text, has_exception, _ = payload.partition(b"\0")
+    message = text.decode(errors="replace").partition("\n\n")[0]
+    error = FAILURES[failure](f"the set-up failed: {message}" if failure == frames.FAIL_SETUP else message)
+    if has_exception:
+        error.__cause__ = decode(payload)
+    return error

@@ -1,0 +1,281 @@
+"""Runs calls on this host, through a dispatcher process (src/sticky) that this module starts and owns."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import math
+import os
+import queue
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import warnings
+
+import reitos
+from reitos.contexts import errors, eviction, frames, gpu
+from reitos.contexts.backend import Receiver, Settings, Status
+from reitos.programs import find_program
+
+ROTATING_SLOTS = 32  # for submitted functions; the others are for exposed ones
+FUNCTION_BYTES_MAX = 64 << 20  # beyond this total, a new function replaces the oldest
+SOCKET_FOLDER_LENGTH_MAX = 70
+WRITE_SIZE = 1 << 20
+EXIT_TIMEOUT_S = 30
+THREAD_VARIABLES = "OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"
+
+# Loads this installation of the package, which need not be on sys.path.
+WORKER_PROGRAM = """# reitos.sticky worker
+def start():
+    import importlib.util, sys
+    gpus, package = int(sys.argv[1]), sys.argv[2].split("\\n")
+    sys.path[:], sys.argv[1:] = sys.argv[3:], []
+    spec = importlib.util.spec_from_file_location(
+        "reitos", package[0] + "/__init__.py", submodule_search_locations=package)
+    sys.modules["reitos"] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(sys.modules["reitos"])
+    del globals()["start"]
+    importlib.import_module("reitos.contexts.worker").main(gpus)
+start()
+"""
+
+
+def _dispatcher_command(address: str, settings: Settings) -> list[str]:
+    limits = [str(math.ceil((seconds or 0) * 1e6)) for seconds in (settings.timeout, settings.setup_timeout)]
+    worker = [sys.executable, "-c", WORKER_PROGRAM, str(settings.gpus), "\n".join(reitos.__path__)]
+    return [
+        *(find_program("reitos-dispatcher"), address, str(settings.retries), *limits),
+        *(*gpu.command_prefix(settings.gpus), *worker, *map(str, sys.path)),
+    ]
+
+
+def _worker_environment(workers: int) -> dict[str, str]:
+    """Divides the cores, because numerical libraries would each start a thread for every one."""
+    if any(name in os.environ for name in THREAD_VARIABLES):
+        return dict(os.environ)
+    threads = max(1, len(os.sched_getaffinity(0)) // max(workers, 1))
+    return {**os.environ, **dict.fromkeys(THREAD_VARIABLES, str(threads))}
+
+
+class LocalBackend:
+    """One thread writes frames, many at a time, and another reads replies and delivers them."""
+
+    def __init__(self, settings: Settings) -> None:
+        short = len(os.fsencode(tempfile.gettempdir())) <= SOCKET_FOLDER_LENGTH_MAX
+        self._folder = tempfile.mkdtemp(prefix="reitos-sticky-", dir=None if short else "/tmp")
+        self.address = os.path.join(self._folder, "socket")
+        self._connection, theirs = socket.socketpair()
+        try:
+            with theirs:
+                self._process = subprocess.Popen(
+                    _dispatcher_command(self.address, settings),
+                    stdin=theirs,
+                    env=_worker_environment(settings.workers),
+                    start_new_session=True,  # Ctrl-C and kernel interrupts are for the caller alone
+                )
+        except BaseException:
+            self._connection.close()
+            os.rmdir(self._folder)
+            raise
+        self._pid = os.getpid()
+        self._outbox = queue.SimpleQueue[bytes | None]()
+        self._numbers = itertools.count(1)
+        self._lock = threading.RLock()  # for all below
+        self._changed = threading.Condition(self._lock)
+        self._receivers: dict[int, Receiver] = {}
+        self._slots: dict[bytes, int] = {}  # oldest first
+        self._next_exposed_slot = ROTATING_SLOTS
+        self._build_seconds: dict[int, float] = {}  # by the process ID of each worker that has the state
+        self._paused: set[int] = set()
+        self._status = Status()
+        self._target = 0
+        self._setup_failure: bytes | None = None
+        self._closing = False
+        self._ended: tuple[int, bytes] | None = None  # how calls fail now that the dispatcher has gone
+        self.last_used = eviction.clock()
+        self._outbox.put(frames.pack(frames.SETUP, payload=settings.setup))
+        self.resize(settings.workers)
+        self._writer = threading.Thread(target=self._write_frames, name="reitos-sticky-writer", daemon=True)
+        self._reader = threading.Thread(target=self._read_frames, name="reitos-sticky-reader", daemon=True)
+        eviction.register(self)
+        self._writer.start()
+        self._reader.start()
+
+    def submit(self, function: bytes, arguments: bytes, receiver: Receiver) -> int:
+        number = next(self._numbers)
+        with self._lock:
+            if not (ended := self._ended):
+                if (slot := self._slots.get(function)) is None:
+                    slot = self._define(function)
+                frame = frames.pack(frames.CALL, number, slot, arguments)
+                self._receivers[number] = receiver
+                self._outbox.put(frame)
+        if ended:
+            receiver.deliver(frames.FAILED, *ended)
+        return number
+
+    def _define(self, function: bytes) -> int:
+        taken = set(self._slots.values())
+        free = [slot for slot in range(ROTATING_SLOTS) if slot not in taken]
+        held = sum(map(len, self._slots)) + len(function)
+        if not free or (self._slots and held > FUNCTION_BYTES_MAX):
+            free = [self._slots.pop(next(iter(self._slots)))]
+        self._outbox.put(frames.pack(frames.DEFINE, value=free[0], payload=function))
+        self._slots[function] = free[0]
+        return free[0]
+
+    def expose(self, function: bytes) -> int:
+        with self._lock:
+            slot = self._next_exposed_slot
+            if slot == frames.SLOTS:
+                raise ValueError(f"a context can expose at most {frames.SLOTS - ROTATING_SLOTS} functions")
+            self._next_exposed_slot += 1
+            self._outbox.put(frames.pack(frames.DEFINE, value=slot, payload=function))
+            # The reply to a call of a slot that cannot exist shows that the definition has arrived.
+            arrived = _Acknowledgement()
+            if self._ended:
+                raise errors.decode_failure(*self._ended)
+            self._receivers[number := next(self._numbers)] = arrived
+            self._outbox.put(frames.pack(frames.CALL, number, frames.SLOTS))
+        if not arrived.wait(EXIT_TIMEOUT_S):
+            raise TimeoutError("the dispatcher does not answer")
+        return slot
+
+    def cancel(self, number: int) -> None:
+        self._outbox.put(frames.pack(frames.CANCEL, number))
+
+    def resize(self, workers: int) -> None:
+        with self._lock:
+            self._target, self._setup_failure = workers, None
+            self._outbox.put(frames.pack(frames.RESIZE, value=workers))
+            self._changed.notify_all()
+
+    def wait_ready(self, timeout: float | None) -> None:
+        with self._lock:
+            if not self._setup_failure or self._target:
+                self.resize(self._target)  # replaces workers that were lost or evicted while idle
+            if not self._changed.wait_for(
+                lambda: self._ended or len(self._build_seconds) >= self._target, timeout
+            ):
+                raise TimeoutError(f"{len(self._build_seconds)} of {self._target} workers are ready")
+            if self._ended:
+                raise errors.decode_failure(*self._ended)
+            if self._setup_failure and not self._target:
+                raise errors.decode_failure(frames.FAIL_SETUP, self._setup_failure)
+
+    def status(self) -> Status:
+        with self._lock:
+            ready = tuple(pid for pid in self._build_seconds if pid not in self._paused)
+            return dataclasses.replace(self._status, workers=ready)
+
+    def resident_workers(self) -> dict[int, float]:
+        with self._lock:
+            return dict(self._build_seconds)
+
+    def evict_if_idle(self) -> bool:
+        with self._lock:
+            if self._receivers:
+                return False
+            self._outbox.put(frames.pack(frames.EVICT))
+            self._build_seconds.clear()
+            self._status = dataclasses.replace(self._status, evictions=self._status.evictions + 1)
+            return True
+
+    def close(self) -> None:
+        if os.getpid() != self._pid:  # a fork shares the socket
+            return
+        self._closing = True
+        with contextlib.suppress(OSError):  # the reader has closed it
+            self._connection.shutdown(socket.SHUT_RDWR)
+        if threading.current_thread() not in (self._reader, self._writer):
+            self._reader.join(EXIT_TIMEOUT_S)
+
+    def _write_frames(self) -> None:
+        with contextlib.suppress(OSError):  # the reader reports that the dispatcher has gone
+            while frame := self._outbox.get():
+                batch = bytearray(frame) if len(frame) < WRITE_SIZE else frame
+                while len(batch) < WRITE_SIZE and not self._outbox.empty():
+                    if not (frame := self._outbox.get()):
+                        return
+                    batch += frame
+                self._connection.sendall(batch, socket.MSG_NOSIGNAL)
+                del batch, frame  # they may be large
+
+    def _read_frames(self) -> None:
+        reader = frames.FrameReader(self._connection)
+        try:
+            while True:
+                self._deliver(reader.read())
+        except EOFError:
+            return
+        finally:
+            self._finish()
+
+    def _deliver(self, received: list[frames.Frame]) -> None:
+        self.last_used = eviction.clock()
+        for kind, number, value, payload in received:
+            if kind < frames.STARTED:
+                self._receivers.pop(number).deliver(kind, value, payload)
+            elif kind == frames.STARTED:
+                self._receivers[number].notify_started()
+            else:
+                self._record_worker_event(kind, number, value, payload)
+
+    def _record_worker_event(self, kind: int, pid: int, value: int, payload: bytes) -> None:
+        with self._lock:
+            status = self._status
+            self._paused.discard(pid)
+            if kind == frames.READY and value:
+                self._build_seconds[pid] = value / 1e9
+                self._status = dataclasses.replace(
+                    status, builds=status.builds + 1, build_seconds=status.build_seconds + value / 1e9
+                )
+            elif kind == frames.PAUSED:
+                self._paused.add(pid)
+            elif kind == frames.EXITED:
+                self._build_seconds.pop(pid, None)
+                self._status = dataclasses.replace(status, lost_workers=status.lost_workers + value)
+            elif kind == frames.SETUP_FAILED:
+                self._target, self._setup_failure = max(self._target - 1, 0), payload
+            is_degraded = self._setup_failure and self._build_seconds
+            failure = self._setup_failure or b""
+            self._changed.notify_all()
+        if kind == frames.READY and value:
+            eviction.enforce_limit(self)
+        if is_degraded and kind in (frames.READY, frames.SETUP_FAILED):
+            error = errors.decode_failure(frames.FAIL_SETUP, failure)
+            warnings.showwarning(f"a sticky context has fewer workers: {error}", RuntimeWarning, __file__, 0, line="")
+
+    def _finish(self) -> None:
+        with contextlib.suppress(OSError):
+            self._connection.shutdown(socket.SHUT_RDWR)
+        self._outbox.put(None)
+        self._writer.join(EXIT_TIMEOUT_S)
+        self._connection.close()
+        try:
+            code = self._process.wait(EXIT_TIMEOUT_S / 2)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            code = self._process.wait()
+        shutil.rmtree(self._folder, ignore_errors=True)  # the dispatcher does it unless it was killed
+        ended = frames.FAIL_CANCELLED, b"the context was closed"
+        if not self._closing:
+            ended = frames.FAIL_WORKER_LOST, f"the dispatcher exited ({code}); create a new context".encode()
+        with self._lock:
+            self._ended, receivers, self._receivers = ended, self._receivers, {}
+            self._build_seconds.clear()
+            self._changed.notify_all()
+        for receiver in receivers.values():
+            receiver.deliver(frames.FAILED, *ended)
+
+
+class _Acknowledgement(threading.Event):
+    def notify_started(self) -> None:
+        raise AssertionError("an undefined function cannot start")
+
+    def deliver(self, kind: int, value: int, payload: bytes) -> None:
+        self.set()

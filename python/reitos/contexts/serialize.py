@@ -1,0 +1,125 @@
+"""Pickles functions, arguments and results. cloudpickle sends by value what `__main__` defines."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import io
+import operator
+import pickle
+import sys
+import types
+from collections.abc import Callable
+from typing import Any
+
+from reitos.contexts import frames
+from reitos.contexts.errors import SerializationError
+
+try:
+    import cloudpickle
+except ImportError:  # REITOS can run kernels in environments where it is not installed
+    raise ImportError("sticky contexts need cloudpickle; run: pip install cloudpickle") from None
+
+PROTOCOL = 5
+IMMUTABLE = {type(None), bool, int, float, complex, str, bytes, types.ModuleType}
+FUNCTIONS_CACHED = 32
+MISSING = object()
+
+
+def find_in_main(qualified_name: str) -> Any:
+    return operator.attrgetter(qualified_name)(sys.modules["__main__"])
+
+
+class _ReplyPickler(cloudpickle.Pickler):
+    """Returns the caller's classes by name: by value, they would overwrite the originals' methods."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, type) and value.__module__ == "__main__" and "<" not in value.__qualname__:
+            return find_in_main, (value.__qualname__,)
+        return super().reducer_override(value)
+
+
+def dump(value: object, what: str, is_reply: bool = False) -> bytes:
+    """Raises SerializationError, whose message starts with `what`."""
+    try:
+        data = pickle.dumps(value, PROTOCOL)  # several times faster than cloudpickle
+    except Exception:
+        data = None
+    if data is None or b"__main__" in data:
+        try:
+            (_ReplyPickler if is_reply else cloudpickle.Pickler)(file := io.BytesIO(), PROTOCOL).dump(value)
+        except Exception as error:  # reducers can raise anything
+            raise SerializationError(f"{what} cannot be pickled: {error}") from error
+        data = file.getvalue()
+    if len(data) > frames.PAYLOAD_MAX:
+        raise SerializationError(
+            f"{what} cannot be sent: {len(data) >> 20} MiB exceed the limit of "
+            f"{frames.PAYLOAD_MAX >> 20} MiB; use a file"
+        )
+    return data
+
+
+def dump_function(function: object, is_raw: bool = False) -> bytes:
+    """The payload of a DEFINE frame. A raw function takes and returns bytes instead of pickles."""
+    name = getattr(function, "__qualname__", type(function).__name__)
+    if not callable(function):
+        raise TypeError(f"expected a function, not {name}")
+    return dump((function, is_raw), f"the function {name}, or a variable that it uses,")
+
+
+@functools.lru_cache(1024)
+def _global_names(code: types.CodeType) -> tuple[str, ...]:
+    names = [i.argval for i in dis.get_instructions(code) if i.opname in ("LOAD_GLOBAL", "LOAD_NAME")]
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            names += _global_names(constant)
+    return tuple(dict.fromkeys(names))
+
+
+def _is_importable(value: Any) -> bool:
+    module = getattr(value, "__module__", None) or "__main__"
+    name = getattr(value, "__qualname__", "")
+    return module != "__main__" and getattr(sys.modules.get(module), name, None) is value
+
+
+def _collect_captured(value: Any, found: list[object]) -> bool:
+    """Lists what a pickle of `value` contains. Returns False if any of it can change in place."""
+    kind = type(value)
+    if kind in IMMUTABLE or value is MISSING:
+        found.append(value)
+        return True
+    if kind is tuple:
+        return all(_collect_captured(item, found) for item in value)
+    is_known = any(value is other for other in found)
+    found.append(value)
+    if is_known or (callable(value) and _is_importable(value)):
+        return True
+    if kind is not types.FunctionType or value.__kwdefaults__ or value.__dict__:
+        return False
+    found.append(value.__code__)
+    captured = [value.__globals__.get(name, MISSING) for name in _global_names(value.__code__)]
+    try:
+        captured += [cell.cell_contents for cell in value.__closure__ or ()]
+    except ValueError:  # not assigned yet
+        return False
+    return _collect_captured((*captured, value.__defaults__), found)
+
+
+class FunctionPickles:
+    """Saves pickling a function for every call, where it provably has not changed. Any thread."""
+
+    def __init__(self) -> None:
+        self._cached: dict[int, tuple[list[object], bytes]] = {}  # the list keeps the id from being reused
+
+    def get(self, function: Callable[..., Any]) -> bytes:
+        captured: list[object] = []
+        if not _collect_captured(function, captured):
+            return dump_function(function)
+        known = self._cached.get(id(function))
+        if known and len(known[0]) == len(captured) and all(map(operator.is_, known[0], captured)):
+            return known[1]
+        if len(self._cached) >= FUNCTIONS_CACHED:
+            self._cached.clear()
+        data = dump_function(function)
+        self._cached[id(function)] = captured, data
+        return data

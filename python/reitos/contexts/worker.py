@@ -1,0 +1,139 @@
+"""The main program of a worker process. src/sticky/worker.h describes its side of the protocol."""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+import pickle
+import select
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+from reitos.contexts import errors, frames, gpu, serialize
+
+CHANNEL_FD, RECALL_FD = 3, 4
+PR_SET_PDEATHSIG = 1
+
+
+def encode_exception(error: BaseException) -> bytes:
+    """Omits this module's frame from the traceback."""
+    if error.__traceback__ is not None:
+        error.__traceback__ = error.__traceback__.tb_next
+    try:
+        pickled = serialize.dump(error, "the exception", is_reply=True)
+    except errors.SerializationError:
+        pickled = b""  # the caller raises RemoteError with the same text
+    return errors.encode(error, pickled if len(pickled) < frames.PAYLOAD_MAX // 2 else b"")
+
+
+def load(data: bytes, what: str) -> Any:
+    try:
+        return pickle.loads(data)
+    except Exception as error:
+        raise errors.SerializationError(f"the worker cannot load {what}: {errors.summarize(error)}") from error
+
+
+class Worker:
+    def __init__(self, lease: gpu.Lease | None) -> None:
+        self._channel = socket.socket(fileno=CHANNEL_FD)
+        self._channel.set_inheritable(False)
+        self._recalled = memoryview(mmap.mmap(RECALL_FD, 8)).cast("Q")
+        os.close(RECALL_FD)
+        self._lease = lease
+        self._pid = os.getpid()
+        self._state: Any = None
+        self._definitions: dict[int, bytes] = {}
+        self._functions: dict[int, tuple[Callable[..., Any], bool]] = {}  # loaded at their first call
+        self._pausing = False  # calls are discarded until the dispatcher confirms it
+
+    def serve(self) -> None:
+        """Returns when the worker should exit."""
+        reader = frames.FrameReader(self._channel)
+        try:
+            while self._await_frames():
+                for frame in reader.read():
+                    if not self._handle(*frame):
+                        return
+        except (EOFError, ConnectionError):
+            return
+
+    def _await_frames(self) -> bool:
+        while self._lease and not select.select([self._channel], [], [], gpu.POLL_S)[0]:
+            if self._lease.must_exit():
+                self._send(frames.PAUSED)  # a call that is on its way is not to blame
+                return False
+        return True
+
+    def _send(self, kind: int, number: int = 0, value: int = 0, payload: bytes = b"") -> None:
+        self._channel.sendall(frames.pack(kind, number, value, payload), socket.MSG_NOSIGNAL)
+
+    def _handle(self, kind: int, number: int, slot: int, payload: bytes) -> bool:
+        if kind == frames.SETUP:
+            return self._build_state(payload)
+        if kind == frames.DEFINE:
+            self._definitions[slot] = payload
+            self._functions.pop(slot, None)
+        elif kind == frames.PAUSED:
+            assert self._lease is not None
+            if not self._lease.yield_and_resume():
+                return False
+            self._pausing = False
+            self._send(frames.READY)
+        elif self._pausing:
+            assert kind == frames.CALL
+        elif number <= self._recalled[0]:
+            self._send(frames.SKIPPED, number)
+        elif self._lease and self._lease.must_pause():
+            self._pausing = True
+            self._send(frames.PAUSED)
+        else:
+            self._run_call(number, slot, payload)
+        return True
+
+    def _build_state(self, setup: bytes) -> bool:
+        started = time.perf_counter_ns()
+        try:
+            self._state = load(setup, "the set-up function")()
+        except BaseException as error:
+            self._send(frames.SETUP_FAILED, payload=encode_exception(error))
+            return False
+        self._send(frames.READY, value=time.perf_counter_ns() - started)
+        return True
+
+    def _run_call(self, number: int, slot: int, payload: bytes) -> None:
+        started = time.perf_counter_ns()
+        try:
+            if slot not in self._functions:
+                self._functions[slot] = load(self._definitions[slot], "the function")
+            function, is_raw = self._functions[slot]
+            if is_raw:
+                reply = _as_bytes(function(self._state, payload))
+            else:
+                args, kwargs = load(payload, "the arguments")
+                reply = serialize.dump(function(self._state, *args, **kwargs), "the result", True)
+            kind = frames.RESULT
+        except BaseException as error:
+            kind, reply = frames.ERROR, encode_exception(error)
+        if os.getpid() != self._pid:  # the call forked, and the child returned from it
+            os._exit(0)
+        self._send(kind, number, time.perf_counter_ns() - started, reply)
+
+
+def _as_bytes(result: Any) -> bytes:
+    data = b"" if result is None else bytes(memoryview(result))
+    if len(data) > frames.PAYLOAD_MAX:
+        raise errors.SerializationError(f"the result exceeds {frames.PAYLOAD_MAX >> 20} MiB")
+    return data
+
+
+def main(gpus: int) -> None:
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    for stream in sys.stdout, sys.stderr:
+        if reconfigure := getattr(stream, "reconfigure", None):
+            reconfigure(line_buffering=True)
+    Worker(gpu.Lease(gpus) if gpus else None).serve()
