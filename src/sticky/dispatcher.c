@@ -174,6 +174,8 @@ static bool receive_from_owner(struct dispatcher *d, const struct sticky_frame *
         d->start_now = true;
         d->setup_crashes = 0;
         buf_clear(&d->setup_error);
+    } else if (frame->type == STICKY_START) {
+        d->start_now = true;
     } else if (frame->type == STICKY_EVICT) {
         evict_idle_workers(d);
     } else {

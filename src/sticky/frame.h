@@ -35,6 +35,8 @@ enum sticky_frame_type {
     STICKY_EXITED,       /* value: 1 if unexpected; payload: the cause */
     /* From a worker, instead of the result of a call that was recalled (worker.h). */
     STICKY_SKIPPED,
+    /* From the owner: replaces lost and evicted workers without waiting for a call. */
+    STICKY_START,
     STICKY_TYPE_END
 };
 

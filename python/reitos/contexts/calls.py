@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import pickle
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from typing import Any
 
-from reitos.contexts import errors, frames
+from reitos.contexts import errors, frames, serialize
 from reitos.contexts.backend import Backend
 
 PENDING_BYTES_MAX = 256 << 20
@@ -72,11 +71,9 @@ class Call(Future[Any]):
             self.set_exception(errors.decode(payload))
             return
         try:
-            result = pickle.loads(payload)
-        except Exception as error:
-            failure = errors.SerializationError(f"the result cannot be loaded: {errors.summarize(error)}")
-            failure.__cause__ = error
-            self.set_exception(failure)
+            result = serialize.load(payload, "the result")
+        except errors.SerializationError as error:
+            self.set_exception(error)
             return
         if self._store is not None:
             self._store(payload)

@@ -86,7 +86,7 @@ class StickyContext(Executor):
                 from reitos.contexts.versions import SavedVersion
 
                 saved = resources.enter_context(SavedVersion(version))
-                self._identity = setup, saved.digest
+                self._identity = setup, saved.identity
                 setup = saved.portable_setup(setup, settings(b"")) if client else saved.local_setup(setup)
             pickled = serialize.dump(setup, "the set-up function, or a variable that it uses,")
             if client is None:
@@ -138,12 +138,12 @@ class StickyContext(Executor):
         pickled, items = self._pickles.get(function), zip(*iterables)
         stored = None
         if cache is not None:
-            from reitos.tasks.map_cache import open_map_cache
+            from reitos.tasks.map_cache import MapCache
 
-            stored = open_map_cache(cache, self._identity, function, inputs)
+            stored = MapCache(cache, (self._identity, function), inputs)
 
         def submit(args: tuple[Any, ...]) -> Future[Any]:
-            entry = stored and stored.find(args)
+            entry = stored.find(args) if stored else None
             if entry and (future := entry.reuse()):
                 return future
             arguments = serialize.dump((args, NO_KEYWORDS), "an argument")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import subprocess
 import time
@@ -15,6 +16,7 @@ RETRY_S = 1.0  # after a restore was denied
 CHECK_TIMEOUT_S = 60
 SOCKET_VARIABLE, TENANT_VARIABLE = "REITOS_GATE_SOCKET", "REITOS_GATE_TENANT"
 BACKGROUND_PREFIX = "exec:sticky:"
+YIELD_NONE, YIELD_PAUSE, YIELD_EXIT = range(3)  # enum gate_yield
 
 
 def command_prefix(gpus: int) -> list[str]:
@@ -37,12 +39,13 @@ class Lease:
     def __init__(self, gpus: int) -> None:
         os.environ[TENANT_VARIABLE] = f"{BACKGROUND_PREFIX}{os.getpid()}"
         os.environ[gate.VISIBLE] = gate.placeholder(gpus)
+        self._yield_request = getattr(ctypes.CDLL(None), "reitos_gate_yield_request", lambda: YIELD_NONE)
 
     def must_pause(self) -> bool:
-        return gate.yield_request() != gate.YIELD_NONE or gate.released()
+        return self._yield_request() != YIELD_NONE or gate.released()
 
     def must_exit(self) -> bool:
-        return gate.yield_request() == gate.YIELD_EXIT
+        return self._yield_request() == YIELD_EXIT
 
     def yield_and_resume(self) -> bool:
         """Stays off the GPU while others need it, then queues for it. Returns False if it must exit."""

@@ -61,6 +61,23 @@ def _worker_environment(workers: int) -> dict[str, str]:
     return {**os.environ, **dict.fromkeys(THREAD_VARIABLES, str(threads))}
 
 
+class Reply:
+    """A receiver for a thread that waits."""
+
+    def __init__(self) -> None:
+        self._frame = queue.SimpleQueue[tuple[int, int, bytes]]()
+
+    def notify_started(self) -> None:
+        """Only the final reply matters."""
+
+    def deliver(self, kind: int, value: int, payload: bytes) -> None:
+        self._frame.put((kind, value, payload))
+
+    def wait(self) -> tuple[int, int, bytes]:
+        """Needs no deadline: every call is answered, at the latest when its backend ends."""
+        return self._frame.get()
+
+
 class LocalBackend:
     """One thread writes frames, many at a time, and another reads replies and delivers them."""
 
@@ -94,7 +111,7 @@ class LocalBackend:
         self._status = Status()
         self._target = 0
         self._setup_failure: bytes | None = None
-        self._closing = False
+        self._has_warned = self._closing = False
         self._ended: tuple[int, bytes] | None = None  # how calls fail now that the dispatcher has gone
         self.last_used = eviction.clock()
         self._outbox.put(frames.pack(frames.SETUP, payload=settings.setup))
@@ -135,14 +152,13 @@ class LocalBackend:
                 raise ValueError(f"a context can expose at most {frames.SLOTS - ROTATING_SLOTS} functions")
             self._next_exposed_slot += 1
             self._outbox.put(frames.pack(frames.DEFINE, value=slot, payload=function))
-            # The reply to a call of a slot that cannot exist shows that the definition has arrived.
-            arrived = _Acknowledgement()
             if self._ended:
                 raise errors.decode_failure(*self._ended)
-            self._receivers[number := next(self._numbers)] = arrived
+            # The reply to a call of a slot that cannot exist shows that the definition has arrived.
+            number, arrived = next(self._numbers), Reply()
+            self._receivers[number] = arrived
             self._outbox.put(frames.pack(frames.CALL, number, frames.SLOTS))
-        if not arrived.wait(EXIT_TIMEOUT_S):
-            raise TimeoutError("the dispatcher does not answer")
+        arrived.wait()
         return slot
 
     def cancel(self, number: int) -> None:
@@ -150,22 +166,28 @@ class LocalBackend:
 
     def resize(self, workers: int) -> None:
         with self._lock:
-            self._target, self._setup_failure = workers, None
+            self._target, self._setup_failure, self._has_warned = workers, None, False
             self._outbox.put(frames.pack(frames.RESIZE, value=workers))
             self._changed.notify_all()
 
     def wait_ready(self, timeout: float | None) -> None:
+        if failure := self.await_setup(timeout):
+            raise errors.decode_failure(frames.FAIL_SETUP, failure)
+
+    def await_setup(self, timeout: float | None) -> bytes | None:
+        """Returns the last failure if no worker could build the state."""
         with self._lock:
-            if not self._setup_failure or self._target:
-                self.resize(self._target)  # replaces workers that were lost or evicted while idle
+            self._outbox.put(frames.pack(frames.START))
             if not self._changed.wait_for(
                 lambda: self._ended or len(self._build_seconds) >= self._target, timeout
             ):
                 raise TimeoutError(f"{len(self._build_seconds)} of {self._target} workers are ready")
             if self._ended:
                 raise errors.decode_failure(*self._ended)
-            if self._setup_failure and not self._target:
-                raise errors.decode_failure(frames.FAIL_SETUP, self._setup_failure)
+            return None if self._target else self._setup_failure
+
+    def has_lost_dispatcher(self) -> bool:
+        return self._ended is not None and not self._closing
 
     def status(self) -> Status:
         with self._lock:
@@ -241,14 +263,14 @@ class LocalBackend:
                 self._status = dataclasses.replace(status, lost_workers=status.lost_workers + value)
             elif kind == frames.SETUP_FAILED:
                 self._target, self._setup_failure = max(self._target - 1, 0), payload
-            is_degraded = self._setup_failure and self._build_seconds
-            failure = self._setup_failure or b""
+            failure = self._setup_failure if self._build_seconds and not self._has_warned else None
+            self._has_warned |= failure is not None
             self._changed.notify_all()
         if kind == frames.READY and value:
             eviction.enforce_limit(self)
-        if is_degraded and kind in (frames.READY, frames.SETUP_FAILED):
-            error = errors.decode_failure(frames.FAIL_SETUP, failure)
-            warnings.showwarning(f"a sticky context has fewer workers: {error}", RuntimeWarning, __file__, 0, line="")
+        if failure:  # warn() would raise in this thread if warnings are errors
+            text = f"a sticky context has fewer workers: {errors.decode_failure(frames.FAIL_SETUP, failure)}"
+            warnings.showwarning(text, RuntimeWarning, "reitos", 0, line="")
 
     def _finish(self) -> None:
         with contextlib.suppress(OSError):
@@ -271,11 +293,3 @@ class LocalBackend:
             self._changed.notify_all()
         for receiver in receivers.values():
             receiver.deliver(frames.FAILED, *ended)
-
-
-class _Acknowledgement(threading.Event):
-    def notify_started(self) -> None:
-        raise AssertionError("an undefined function cannot start")
-
-    def deliver(self, kind: int, value: int, payload: bytes) -> None:
-        self.set()

@@ -5,7 +5,10 @@ from __future__ import annotations
 import dis
 import functools
 import io
+import linecache
+import marshal
 import operator
+import os
 import pickle
 import sys
 import types
@@ -13,7 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.contexts import frames
-from reitos.contexts.errors import SerializationError
+from reitos.contexts.errors import SerializationError, summarize
 
 try:
     import cloudpickle
@@ -30,7 +33,42 @@ def find_in_main(qualified_name: str) -> Any:
     return operator.attrgetter(qualified_name)(sys.modules["__main__"])
 
 
-class _ReplyPickler(cloudpickle.Pickler):
+def load_code(data: bytes, lines: dict[int, str]) -> types.CodeType:
+    """Registers the source, because a notebook's cells are not files that a traceback could quote."""
+    code = marshal.loads(data)
+    if lines and not os.path.exists(code.co_filename):
+        known = list(linecache.getlines(code.co_filename))
+        known += ["\n"] * (max(lines) - len(known))
+        for number, line in lines.items():
+            known[number - 1] = line
+        linecache.cache[code.co_filename] = 0, None, known, code.co_filename
+    return code
+
+
+def _source_lines(code: types.CodeType) -> dict[int, str]:
+    lines = {n: linecache.getline(code.co_filename, n) for _, _, n in code.co_lines() if n}
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            lines.update(_source_lines(constant))
+    return lines
+
+
+@functools.lru_cache(1024)
+def _reduce_code(code: types.CodeType, filename: str) -> tuple[Any, ...]:
+    """`filename` is part of the key because code objects compare equal without it."""
+    return load_code, (marshal.dumps(code), _source_lines(code))
+
+
+class _Pickler(cloudpickle.Pickler):
+    """Keeps the file names of functions, which cloudpickle may erase."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is types.CodeType:
+            return _reduce_code(value, value.co_filename)
+        return super().reducer_override(value)
+
+
+class _ReplyPickler(_Pickler):
     """Returns the caller's classes by name: by value, they would overwrite the originals' methods."""
 
     def reducer_override(self, value: Any) -> Any:
@@ -47,7 +85,7 @@ def dump(value: object, what: str, is_reply: bool = False) -> bytes:
         data = None
     if data is None or b"__main__" in data:
         try:
-            (_ReplyPickler if is_reply else cloudpickle.Pickler)(file := io.BytesIO(), PROTOCOL).dump(value)
+            (_ReplyPickler if is_reply else _Pickler)(file := io.BytesIO(), PROTOCOL).dump(value)
         except Exception as error:  # reducers can raise anything
             raise SerializationError(f"{what} cannot be pickled: {error}") from error
         data = file.getvalue()
@@ -57,6 +95,13 @@ def dump(value: object, what: str, is_reply: bool = False) -> bytes:
             f"{frames.PAYLOAD_MAX >> 20} MiB; use a file"
         )
     return data
+
+
+def load(data: bytes, what: str) -> Any:
+    try:
+        return pickle.loads(data)
+    except Exception as error:
+        raise SerializationError(f"{what} cannot be unpickled: {summarize(error)}") from error
 
 
 def dump_function(function: object, is_raw: bool = False) -> bytes:

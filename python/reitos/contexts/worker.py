@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import mmap
 import os
-import pickle
 import select
 import signal
 import socket
@@ -29,13 +28,6 @@ def encode_exception(error: BaseException) -> bytes:
     except errors.SerializationError:
         pickled = b""  # the caller raises RemoteError with the same text
     return errors.encode(error, pickled if len(pickled) < frames.PAYLOAD_MAX // 2 else b"")
-
-
-def load(data: bytes, what: str) -> Any:
-    try:
-        return pickle.loads(data)
-    except Exception as error:
-        raise errors.SerializationError(f"the worker cannot load {what}: {errors.summarize(error)}") from error
 
 
 class Worker:
@@ -98,7 +90,7 @@ class Worker:
     def _build_state(self, setup: bytes) -> bool:
         started = time.perf_counter_ns()
         try:
-            self._state = load(setup, "the set-up function")()
+            self._state = serialize.load(setup, "the set-up function")()
         except BaseException as error:
             self._send(frames.SETUP_FAILED, payload=encode_exception(error))
             return False
@@ -109,12 +101,12 @@ class Worker:
         started = time.perf_counter_ns()
         try:
             if slot not in self._functions:
-                self._functions[slot] = load(self._definitions[slot], "the function")
+                self._functions[slot] = serialize.load(self._definitions[slot], "the function")
             function, is_raw = self._functions[slot]
             if is_raw:
                 reply = _as_bytes(function(self._state, payload))
             else:
-                args, kwargs = load(payload, "the arguments")
+                args, kwargs = serialize.load(payload, "the arguments")
                 reply = serialize.dump(function(self._state, *args, **kwargs), "the result", True)
             kind = frames.RESULT
         except BaseException as error:

@@ -1,5 +1,5 @@
 task_files = files('__init__.py', 'accesses.py', 'cache.py', 'console.py', 'dask_hooks.py', 'executor_hooks.py',
-  'fingerprint.py', 'random_streams.py', 'session.py', 'store.py')
+  'fingerprint.py', 'map_cache.py', 'random_streams.py', 'session.py', 'store.py')
 foreach f : task_files
   fs.copyfile(f)
 endforeach
