@@ -99,7 +99,7 @@ class StickyContext(Executor):
         self._pending = PendingCalls(self._backend, max_pending)
         self._pickles = serialize.FunctionPickles()
         self._maps = weakref.WeakSet[MapResults]()
-        self._unread_maps: dict[MapResults, None] = {}  # their calls run even if the caller drops them
+        self._unread_maps: set[MapResults] = set()
         self._pid = os.getpid()
         _backends.add(self._backend)
         # Running a cell again must not leave the previous context's workers behind.
@@ -152,11 +152,13 @@ class StickyContext(Executor):
         sizes = [len(iterable) for iterable in iterables if isinstance(iterable, Sized)]
         total = min(sizes, default=None)
         bar = open_progress_bar(getattr(function, "__name__", "map"), total) if progress else None
-        results = MapResults(self._pending, submit, items, total, timeout, bar)
-        results.submit_ahead()
-        results.on_start = self._unread_maps.pop
-        self._unread_maps[results] = None
+        results = MapResults(self._pending, submit, items, total, timeout, bar, self._unread_maps)
         self._maps.add(results)
+        try:
+            results.submit_ahead()
+        except BaseException:  # an interrupt
+            results.close()
+            raise
         return results
 
     def resize(self, workers: int) -> None:

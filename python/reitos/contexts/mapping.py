@@ -33,21 +33,25 @@ class MapResults(Iterator[Any]):
         total: int | None,
         timeout: float | None,
         progress_bar: Any,
+        unread: set[MapResults],
     ) -> None:
+        """It stays in `unread` until its first use, so that its calls run even if the caller drops it."""
         self._pending, self._submit, self._total, self._progress_bar = pending, submit, total, progress_bar
         self._items: Iterator[tuple[Any, ...]] | None = items
         self._deadline = None if timeout is None else time.monotonic() + timeout
         self._futures = collections.deque[Future[Any]]()
-        self.on_start: Callable[[MapResults], None] | None = None
+        self._unread, self._is_started = unread, False
+        unread.add(self)
 
     def submit_ahead(self) -> None:
         while len(self._futures) < self._pending.limit and not (self._futures and self._pending.is_full()):
             if not self._submit_next():
+                self._unread.discard(self)
                 return
 
     def submit_rest(self) -> None:
         """For a context that is shutting down. An iterator that is being consumed may be endless."""
-        if self._total is not None or self.on_start is not None:
+        if self._total is not None or not self._is_started:
             while self._submit_next():
                 pass
 
@@ -68,9 +72,9 @@ class MapResults(Iterator[Any]):
 
     def __next__(self) -> Any:
         try:
-            if self.on_start is not None:
-                self.on_start(self)
-                self.on_start = None
+            if not self._is_started:
+                self._is_started = True
+                self._unread.discard(self)
             self.submit_ahead()
             if not self._futures:
                 raise StopIteration
@@ -85,11 +89,12 @@ class MapResults(Iterator[Any]):
 
     def close(self) -> None:
         self._items = None
+        self._unread.discard(self)
         while self._futures:
             self._futures.popleft().cancel()
         if self._progress_bar is not None:
             self._progress_bar.close()
 
     def __del__(self) -> None:
-        if self.on_start is None:
+        if self._is_started:
             self.close()

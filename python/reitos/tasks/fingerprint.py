@@ -71,7 +71,9 @@ def is_library_definition(value: Any) -> bool:
 
 
 @functools.lru_cache(4096)
-def scan_code(code: types.CodeType, may_assign_globals: bool) -> tuple[frozenset[str], ...]:
+def scan_code(
+    code: types.CodeType, may_assign_globals: bool, may_be_volatile: bool
+) -> tuple[frozenset[str], ...]:
     """Returns the globals, the imported modules and all names in `code` and the code nested in it."""
     variables, imports, words = set(), set(), set(code.co_names)
     instructions = [i for i in dis.get_instructions(code) if i.opname != "EXTENDED_ARG"]
@@ -84,11 +86,12 @@ def scan_code(code: types.CodeType, may_assign_globals: bool) -> tuple[frozenset
             imports.add("." * instructions[position - 2].argval + instruction.argval)
     for constant in code.co_consts:
         if isinstance(constant, types.CodeType):
-            for found, nested in zip((variables, imports, words), scan_code(constant, may_assign_globals)):
+            inner = scan_code(constant, may_assign_globals, may_be_volatile)
+            for found, nested in zip((variables, imports, words), inner):
                 found.update(nested)
     if dynamic := variables & DYNAMIC_GLOBALS or words & DYNAMIC_ATTRIBUTES:
         raise Uncacheable(f"uses {min(dynamic)}")
-    if reason := analyze_code(code).volatile():
+    if not may_be_volatile and (reason := analyze_code(code).volatile()):
         raise Uncacheable(reason)
     return frozenset(variables), frozenset(imports), frozenset(words)
 
@@ -101,8 +104,8 @@ def reject_shared_state(module: object) -> None:
 class Fingerprint:
     """Raises Uncacheable if some part of `value` cannot be compared."""
 
-    def __init__(self, value: object, may_assign_globals: bool = False) -> None:
-        self._may_assign_globals = may_assign_globals
+    def __init__(self, value: object, may_assign_globals: bool = False, may_be_volatile: bool = False) -> None:
+        self._allowed = may_assign_globals, may_be_volatile
         self.definitions: list[Any] = []  # functions and classes that were hashed by content
         self.has_user_code = False
         self.objects: dict[int, tuple[int, object]] = {}  # by id; the reference keeps the id from being reused
@@ -248,7 +251,7 @@ class Fingerprint:
         if not is_users:
             return *parts, scope["__name__"]
         self.has_user_code = True
-        variables, imports, words = scan_code(function.__code__, self._may_assign_globals)
+        variables, imports, words = scan_code(function.__code__, *self._allowed)
         self._words |= words
         return (
             *parts,

@@ -28,7 +28,8 @@ class MapCache:
         if isinstance(inputs, (str, os.PathLike)):
             raise TypeError("inputs must be a list of paths")
         try:
-            code = Fingerprint(identity).digest
+            # The caller has asked for reuse, so code that merely reads the clock does not prevent it.
+            code = Fingerprint(identity, may_assign_globals=True, may_be_volatile=True).digest
         except Uncacheable as error:
             raise ValueError(f"cannot cache this map: its set-up or function {error}") from None
         if not isinstance(cache, TaskCache):
