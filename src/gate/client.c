@@ -161,6 +161,11 @@ int reitos_gate_wanted(void)
     return client_page->wanted != 0;
 }
 
+int reitos_gate_yield_request(void)
+{
+    return (int)client_page->yield;
+}
+
 int reitos_gate_host_memory_mapped(void)
 {
     return host_memory_mapped;

@@ -32,6 +32,7 @@ GATE_EXPORT unsigned reitos_gate_epoch(void);
 GATE_EXPORT unsigned reitos_gate_device_count(void); /* 0 before cuInit */
 GATE_EXPORT int reitos_gate_released(void);
 GATE_EXPORT int reitos_gate_wanted(void);
+GATE_EXPORT int reitos_gate_yield_request(void);
 GATE_EXPORT int reitos_gate_host_memory_mapped(void);
 GATE_EXPORT void reitos_gate_set_save_pending(int pending);
 GATE_EXPORT void reitos_gate_request_restore(int requested);

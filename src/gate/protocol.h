@@ -15,6 +15,7 @@
 #define GATE_ENV_SOCKET "REITOS_GATE_SOCKET"
 #define GATE_ENV_TENANT "REITOS_GATE_TENANT" /* a kernel's id, or GATE_JOB_PREFIX and a name */
 #define GATE_JOB_PREFIX "exec:"
+#define GATE_BACKGROUND_PREFIX GATE_JOB_PREFIX "sticky:" /* a job that yields to other tenants */
 #define GATE_DEVICES_MAX 64
 #define GATE_TEXT_MAX 4096
 #define GATE_THREAD_SLOTS 1021 /* prime, so that any stride visits every slot */
@@ -46,6 +47,13 @@ enum gate_flag {
     GATE_FAST_PATH = GATE_OPEN | GATE_RESIDENT | GATE_USED | GATE_DIRTY
 };
 
+/* What a background job must do between its calls, because another tenant waits for its GPU. */
+enum gate_yield {
+    GATE_YIELD_NONE,
+    GATE_YIELD_PAUSE, /* stop using the GPU, so that it can be checkpointed */
+    GATE_YIELD_EXIT   /* it cannot be checkpointed */
+};
+
 struct gate_page {
     atomic_uint flags;
     atomic_uint wanted;       /* set by the shim: another tenant waits for this GPU */
@@ -53,6 +61,7 @@ struct gate_page {
     /* Set by the process, to queue for its checkpointed memory without blocking. Cleared by the
      * process, or by the shim if the request fails. */
     atomic_uint restore_requested;
+    atomic_uint yield; /* set by the shim: enum gate_yield */
     /* Per thread: a serial number while it is inside the driver, otherwise 0. */
     _Alignas(64) atomic_uint calls[GATE_THREAD_SLOTS];
 };

@@ -279,6 +279,8 @@ void worker_flush(struct worker *w)
 {
     uv_os_fd_t fd;
     channel_flush(&w->channel);
+    if (w->state == WORKER_PAUSED && w->retiring)
+        worker_retire(w);
     if (w->state == WORKER_READY && w->retiring && !w->held) {
         enter_state(w, WORKER_EXITING);
         if (uv_fileno((uv_handle_t *)&w->channel.pipe, &fd) == 0)

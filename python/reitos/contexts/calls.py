@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import _thread
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
@@ -18,7 +18,22 @@ class _Thread(threading.local):
     is_delivering = False
 
 
-_thread = _Thread()
+_current = _Thread()
+
+
+class _LazyCondition(_thread.RLock):  # type: ignore[misc]
+    """As much of threading.Condition as Future uses. Creating a real one costs more than a short call."""
+
+    _real: threading.Condition | None = None
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self._real = self._real or threading.Condition(self)
+        return self._real.wait(timeout)
+
+    def notify_all(self) -> None:
+        if self._real:
+            self._real.notify_all()
+            self._real = None  # it refers back to this lock
 
 
 class Call(Future[Any]):
@@ -28,10 +43,13 @@ class Call(Future[Any]):
     _number = 0
     _is_notified = False  # of the start or the cancellation; Future allows that only once
 
-    def __init__(self, pending: PendingCalls, size: int, store: Callable[[bytes], None] | None) -> None:
-        super().__init__()
+    def __init__(self, pending: PendingCalls, store: Callable[[bytes], None] | None) -> None:
+        # These replace Future.__init__(), for the sake of the condition.
+        self._condition = _LazyCondition()  # type: ignore[assignment]
+        self._state, self._result, self._exception = "PENDING", None, None
+        self._waiters, self._done_callbacks = [], []
         self._pending: PendingCalls | None = pending
-        self._size, self._store = size, store
+        self._store = store
 
     def cancel(self) -> bool:
         pending = self._pending
@@ -51,15 +69,15 @@ class Call(Future[Any]):
     def deliver(self, kind: int, value: int, payload: bytes) -> None:
         pending, self._pending = self._pending, None
         assert pending is not None
-        was_delivering, _thread.is_delivering = _thread.is_delivering, True
+        was_delivering, _current.is_delivering = _current.is_delivering, True
         try:
             self._settle(kind, value, payload)
         except InvalidStateError:
             assert self.cancelled()
         finally:
-            _thread.is_delivering = was_delivering
+            _current.is_delivering = was_delivering
             self._store = None
-            pending.remove(self, self._size)
+            pending.remove(self)
 
     def _settle(self, kind: int, value: int, payload: bytes) -> None:
         if kind == frames.FAILED:
@@ -87,9 +105,9 @@ class PendingCalls:
         self.backend, self.limit = backend, limit
         self._lock = threading.RLock()  # garbage collection may abandon a context at any time
         self._changed = threading.Condition(self._lock)
-        self._calls: dict[Call, None] = {}  # oldest first
+        self._calls: dict[Call, int] = {}  # the size of each, oldest first
         self._bytes = 0
-        self._waiters = 0
+        self._is_awaited = False
         self._accepting = True
         self._close_when_empty = False
 
@@ -98,42 +116,39 @@ class PendingCalls:
 
     def submit(self, function: bytes, arguments: bytes, store: Callable[[bytes], None] | None = None) -> Call:
         """Blocks while it is full, except in a callback, which would be waiting for its own thread."""
-        call = Call(self, len(arguments), store)
+        call = Call(self, store)
         with self._lock:
-            if self.is_full() and not _thread.is_delivering:
+            if self.is_full() and not _current.is_delivering:
                 self._wait_for(lambda: not self._accepting or not self.is_full())
             if not self._accepting:
                 raise RuntimeError("cannot submit to a context that was shut down")
-            self._calls[call] = None
+            self._calls[call] = len(arguments)
             self._bytes += len(arguments)
         try:
             call._number = self.backend.submit(function, arguments, call)
         except BaseException:  # an interrupt
-            self.remove(call, len(arguments))
+            self.remove(call)
             raise
         return call
 
-    def remove(self, call: Call, size: int) -> None:
+    def remove(self, call: Call) -> None:
         with self._lock:
-            with contextlib.suppress(KeyError):  # its submission was interrupted
-                del self._calls[call]
-                self._bytes -= size
-            if self._waiters:
+            self._bytes -= self._calls.pop(call, 0)  # absent if its submission was interrupted
+            if self._is_awaited:
+                self._is_awaited = False
                 self._changed.notify_all()
             must_close = self._close_when_empty and not self._calls
         if must_close:
             self.backend.close()
 
     def _wait_for(self, predicate: Callable[[], bool]) -> None:
-        self._waiters += 1
-        try:
-            self._changed.wait_for(predicate)
-        finally:
-            self._waiters -= 1
+        while not predicate():
+            self._is_awaited = True
+            self._changed.wait()
 
     def shut_down(self, wait: bool, cancel: bool = False) -> None:
         """The backend is closed once all calls have been answered."""
-        wait = wait and not _thread.is_delivering
+        wait = wait and not _current.is_delivering
         with self._lock:
             self._accepting, calls = False, list(self._calls)
             self._close_when_empty |= not wait

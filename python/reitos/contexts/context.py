@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
 import functools
@@ -102,8 +103,9 @@ class StickyContext(Executor):
         self._unread_maps: set[MapResults] = set()
         self._pid = os.getpid()
         _backends.add(self._backend)
-        # Running a cell again must not leave the previous context's workers behind.
-        weakref.finalize(self, self._pending.shut_down, False).atexit = False
+        # Running a cell again must not leave the previous context's workers behind. That needs a thread
+        # of its own, because garbage collection can run in one that closing has to wait for.
+        weakref.finalize(self, _thread.start_new_thread, self._pending.shut_down, (False,)).atexit = False
 
     def __reduce__(self) -> NoReturn:
         raise pickle.PicklingError("a sticky context belongs to the process that created it")

@@ -61,7 +61,8 @@ def decode(payload: bytes) -> BaseException:
         error = pickle.loads(pickled)
     except Exception:  # typically a constructor whose parameters differ from `args`
         error = None
-    if not isinstance(error, Exception):  # SystemExit must not end the caller
+    # SystemExit would end the caller, and StopIteration would silently cut a map short.
+    if not isinstance(error, Exception) or isinstance(error, StopIteration):
         error = RemoteError(summary)
     error.__cause__ = RemoteTraceback("\n" + stack.rstrip())
     return error

@@ -108,6 +108,7 @@ class LocalBackend:
         self._next_exposed_slot = ROTATING_SLOTS
         self._build_seconds: dict[int, float] = {}  # by the process ID of each worker that has the state
         self._paused: set[int] = set()
+        self._evicted: set[int] = set()
         self._status = Status()
         self._target = 0
         self._setup_failure: bytes | None = None
@@ -176,11 +177,15 @@ class LocalBackend:
 
     def await_setup(self, timeout: float | None) -> bytes | None:
         """Returns the last failure if no worker could build the state."""
-        with self._lock:
+
+        def is_settled() -> bool:
+            if self._ended or len(self._build_seconds) >= self._target:
+                return True
             self._outbox.put(frames.pack(frames.START))
-            if not self._changed.wait_for(
-                lambda: self._ended or len(self._build_seconds) >= self._target, timeout
-            ):
+            return False
+
+        with self._lock:
+            if not self._changed.wait_for(is_settled, timeout):
                 raise TimeoutError(f"{len(self._build_seconds)} of {self._target} workers are ready")
             if self._ended:
                 raise errors.decode_failure(*self._ended)
@@ -203,8 +208,9 @@ class LocalBackend:
             if self._receivers:
                 return False
             self._outbox.put(frames.pack(frames.EVICT))
-            self._build_seconds.clear()
-            self._status = dataclasses.replace(self._status, evictions=self._status.evictions + 1)
+            if self._build_seconds.keys() - self._evicted:  # otherwise they are still exiting
+                self._evicted = set(self._build_seconds)
+                self._status = dataclasses.replace(self._status, evictions=self._status.evictions + 1)
             return True
 
     def close(self) -> None:

@@ -83,7 +83,7 @@ def dump(value: object, what: str, is_reply: bool = False) -> bytes:
         data = pickle.dumps(value, PROTOCOL)  # several times faster than cloudpickle
     except Exception:
         data = None
-    if data is None or b"__main__" in data:
+    if data is None or data.find(b"__main__") >= 0:
         try:
             (_ReplyPickler if is_reply else _Pickler)(file := io.BytesIO(), PROTOCOL).dump(value)
         except Exception as error:  # reducers can raise anything
@@ -124,47 +124,68 @@ def _global_names(code: types.CodeType) -> tuple[str, ...]:
 def _is_importable(value: Any) -> bool:
     module = getattr(value, "__module__", None) or "__main__"
     name = getattr(value, "__qualname__", "")
-    return module != "__main__" and getattr(sys.modules.get(module), name, None) is value
+    if module == "__main__" or module in cloudpickle.list_registry_pickle_by_value():
+        return False
+    return isinstance(name, str) and getattr(sys.modules.get(module), name, None) is value
 
 
-def _collect_captured(value: Any, found: list[object]) -> bool:
-    """Lists what a pickle of `value` contains. Returns False if any of it can change in place."""
-    kind = type(value)
-    if kind in IMMUTABLE or value is MISSING:
-        found.append(value)
-        return True
-    if kind is tuple:
-        return all(_collect_captured(item, found) for item in value)
-    is_known = any(value is other for other in found)
-    found.append(value)
-    if is_known or (callable(value) and _is_importable(value)):
-        return True
-    if kind is not types.FunctionType or value.__kwdefaults__ or value.__dict__:
-        return False
-    found.append(value.__code__)
-    captured = [value.__globals__.get(name, MISSING) for name in _global_names(value.__code__)]
-    try:
-        captured += [cell.cell_contents for cell in value.__closure__ or ()]
-    except ValueError:  # not assigned yet
-        return False
-    return _collect_captured((*captured, value.__defaults__), found)
+class _Snapshot:
+    """What the pickle of a function depends on. `is_complete` is false if some of it can change in place."""
+
+    def __init__(self, function: object) -> None:
+        self._function = function  # keeps its id from being reused
+        self._functions: list[tuple[types.FunctionType, types.CodeType, object]] = []
+        self._variables: list[tuple[dict[str, Any], str, object]] = []
+        self._cells: list[tuple[types.CellType, object]] = []
+        try:
+            self.is_complete = self._add(function)
+        except ValueError:  # an empty cell
+            self.is_complete = False
+
+    def _add(self, value: Any) -> bool:
+        kind = type(value)
+        if kind in IMMUTABLE or value is MISSING or (callable(value) and _is_importable(value)):
+            return True
+        if kind is tuple:
+            return all(map(self._add, value))
+        if kind is not types.FunctionType or value.__kwdefaults__ or value.__dict__:
+            return False
+        if any(value is known for known, _, _ in self._functions):
+            return True
+        scope = value.__globals__
+        variables = [(scope, name, scope.get(name, MISSING)) for name in _global_names(value.__code__)]
+        cells = [(cell, cell.cell_contents) for cell in value.__closure__ or ()]
+        self._functions.append((value, value.__code__, value.__defaults__))
+        self._variables += variables
+        self._cells += cells
+        return self._add((value.__defaults__, *(entry[-1] for entry in (*variables, *cells))))
+
+    def is_current(self) -> bool:
+        for function, code, defaults in self._functions:
+            if function.__code__ is not code or function.__defaults__ is not defaults or function.__dict__:
+                return False
+        for scope, name, value in self._variables:
+            if scope.get(name, MISSING) is not value:
+                return False
+        try:
+            return not self._cells or all(cell.cell_contents is value for cell, value in self._cells)
+        except ValueError:
+            return False
 
 
 class FunctionPickles:
     """Saves pickling a function for every call, where it provably has not changed. Any thread."""
 
     def __init__(self) -> None:
-        self._cached: dict[int, tuple[list[object], bytes]] = {}  # the list keeps the id from being reused
+        self._cached: dict[int, tuple[_Snapshot, bytes]] = {}
 
     def get(self, function: Callable[..., Any]) -> bytes:
-        captured: list[object] = []
-        if not _collect_captured(function, captured):
-            return dump_function(function)
         known = self._cached.get(id(function))
-        if known and len(known[0]) == len(captured) and all(map(operator.is_, known[0], captured)):
+        if known and known[0].is_current():
             return known[1]
+        snapshot, data = _Snapshot(function), dump_function(function)
         if len(self._cached) >= FUNCTIONS_CACHED:
             self._cached.clear()
-        data = dump_function(function)
-        self._cached[id(function)] = captured, data
+        if snapshot.is_complete:
+            self._cached[id(function)] = snapshot, data
         return data
