@@ -63,12 +63,15 @@ class StickyContext(Executor):
         workers: int = 1,
         gpu: int = 0,
         version: int | str | None = None,
+        notebook: str | os.PathLike[str] | None = None,
         client: Any = None,
         retries: int = 2,
         timeout: float | None = None,
         setup_timeout: float | None = None,
         max_pending: int = 1024,
     ) -> None:
+        if version is None and notebook is not None:
+            version = "head"
         if not callable(setup) and (setup is not None or version is None):
             raise TypeError("pass a function that returns the state, without calling it, or version=")
         max_pending = _check_count("max_pending", max_pending, 1, PENDING_MAX)
@@ -86,9 +89,10 @@ class StickyContext(Executor):
             if version is not None:
                 from reitos.contexts.versions import SavedVersion
 
-                saved = resources.enter_context(SavedVersion(version))
+                saved = SavedVersion(notebook, version, is_portable=client is not None)
+                resources.callback(saved.close)
                 self._identity = setup, saved.identity
-                setup = saved.portable_setup(setup, settings(b"")) if client else saved.local_setup(setup)
+                setup = saved.make_setup(setup)
             pickled = serialize.dump(setup, "the set-up function, or a variable that it uses,")
             if client is None:
                 self._backend = LocalBackend(settings(pickled))

@@ -1,17 +1,21 @@
-"""State from a saved version of the running notebook."""
+"""State from a saved version of a notebook."""
 
 from __future__ import annotations
 
-import dataclasses
 import functools
+import hashlib
+import mmap
 import os
+import subprocess
 import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from reitos.contexts import errors, frames, serialize
-from reitos.contexts.backend import Settings
-from reitos.contexts.local import LocalBackend, Reply
+from reitos.programs import find_program
+
+EXPORT_TIMEOUT_S = 600
 
 Setup = Callable[..., Any] | None
 
@@ -31,12 +35,29 @@ class NotebookState:
 
 
 class SavedVersion:
-    """Holds the files of a version open, so that workers can load it even after it has been pruned."""
+    """Holds the files of a version open, so that workers can load it even after it has been pruned.
 
-    def __init__(self, version: int | str) -> None:
+    `notebook` None is the running one. Raises SetupError if the version cannot be read.
+    """
+
+    def __init__(self, notebook: str | os.PathLike[str] | None, version: int | str, is_portable: bool) -> None:
+        self._is_portable = is_portable
+        self._files: list[int] = []  # the image, then the store's files that it refers to
+        self.identity: object  # for the task cache
         keeper = getattr(sys.modules.get("reitos.state.kernel"), "keeper", None)
+        options = ["--data", str(Path(keeper.link.path).parents[1])] if keeper else []
+        if notebook is not None:
+            self._export(options, os.path.abspath(notebook), version)
+            return
         if keeper is None:
-            raise RuntimeError("version= needs a notebook that REITOS saves; in a script, pass a function")
+            raise RuntimeError("version= needs notebook= here, because this is not a notebook that REITOS saves")
+        number = self._check_out(keeper, version)
+        if is_portable:
+            self.close()
+            self._export(options, keeper.kernel, number)
+
+    def _check_out(self, keeper: Any, version: int | str) -> int:
+        """Workers will map the store's files, so they share the memory of large arrays."""
         from reitos.state.channel import Closed
         from reitos.state.checkout import settled
         from reitos.state.link import Refusal
@@ -48,31 +69,35 @@ class SavedVersion:
         except (Refusal, Closed) as error:
             raise errors.SetupError(f"cannot load version {version}: {error}") from None
         self.identity = answer["version"], answer["started"]
+        return answer["version"]
 
-    def __enter__(self) -> SavedVersion:
-        return self
+    def _export(self, options: list[str], source: str, version: int | str) -> None:
+        with open(os.memfd_create("reitos-version"), "rb") as image:
+            command = [find_program("reitos"), *options, "export", "--", source, str(version)]
+            done = subprocess.run(command, stdout=image, stderr=subprocess.PIPE, timeout=EXPORT_TIMEOUT_S)
+            if done.returncode:
+                reason = done.stderr.decode(errors="replace").strip()
+                raise errors.SetupError(f"cannot load version {version}: {reason}")
+            with mmap.mmap(image.fileno(), 0, access=mmap.ACCESS_READ) as content:
+                self.identity = hashlib.sha256(content).digest()
+            self._files = [os.dup(image.fileno())]
 
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         while self._files:
             os.close(self._files.pop())
 
-    def local_setup(self, setup: Setup) -> Callable[[], Any]:
-        """Workers map the store's files, so they share the memory of large arrays."""
+    def make_setup(self, setup: Setup) -> Callable[[], Any]:
+        """Returns the function that workers run: it loads the version and passes it to `setup`, if any."""
         paths = [f"/proc/{os.getpid()}/fd/{number}" for number in self._files]
-        return functools.partial(_load_files, paths, _pickle_setup(setup))
-
-    def portable_setup(self, setup: Setup, settings: Settings) -> Callable[[], Any]:
-        """For other hosts: a temporary worker turns the version into one self-contained image."""
-        loader = serialize.dump(self.local_setup(None), "the version")
-        backend = LocalBackend(dataclasses.replace(settings, setup=loader, workers=1, gpus=0, timeout=None))
-        try:
-            backend.submit(serialize.dump_function(_export_image, is_raw=True), b"", reply := Reply())
-            kind, value, payload = reply.wait()
-        finally:
-            backend.close()
-        if kind != frames.RESULT:
-            raise errors.decode(payload) if kind == frames.ERROR else errors.decode_failure(value, payload)
-        return functools.partial(_load_image, payload, [], _pickle_setup(setup))
+        if not self._is_portable:
+            return functools.partial(_load_files, paths, _pickle_setup(setup))
+        if (size := os.stat(paths[0]).st_size) > frames.PAYLOAD_MAX:
+            raise errors.SerializationError(
+                f"the version has {size >> 20} MiB, too much to send to Dask; load a file in the set-up"
+            )
+        image = Path(paths[0]).read_bytes()
+        self.close()
+        return functools.partial(_load_image, image, [], _pickle_setup(setup))
 
 
 def _pickle_setup(setup: Setup) -> bytes:
@@ -97,12 +122,3 @@ def _load_image(image: int | bytes, packs: list[int], setup: bytes) -> Any:
     notebook = NotebookState(variables, missing_of(state.load(image, variables, packs=packs)))
     function = serialize.load(setup, "the set-up function")
     return notebook if function is None else function(notebook)
-
-
-def _export_image(notebook: NotebookState, _: bytes) -> bytes:
-    from reitos import state
-
-    with open(os.memfd_create("reitos-version"), "rb") as file:
-        state.save(vars(notebook), file.fileno())
-        file.seek(0)
-        return file.read()
