@@ -1,0 +1,112 @@
+"""Scripts that use sticky contexts on a real Dask cluster. test_sticky.py runs each `check_` function."""
+
+import concurrent.futures
+import itertools
+import os
+import signal
+
+import reitos
+from dask_cluster import DaskCluster
+from distributed import Client
+from reitos import contexts
+from scenario_tools import add, await_exit, await_log, hold, load_state, log, logged, raises, read_status, run_named
+from waiting import wait_until
+
+
+def dask_worker_of(pid):
+    return int(read_status(read_status(pid, "PPid"), "PPid"))
+
+
+def check_context_stays_resident_in_dask_workers():
+    with DaskCluster(1) as dask:
+        with reitos.sticky(load_state, client=dask.client, retries=1) as ctx:
+            ctx.wait_ready()
+            assert list(ctx.map(add, range(3000))) == list(range(100, 3100))
+            for n in range(5):
+                assert dask.client.submit(abs, -n).result() + 100 == ctx.submit(add, n).result()
+            assert ctx.status().builds == len(logged("builds")) == 1
+            with raises(ZeroDivisionError) as caught:
+                ctx.submit(lambda _: 1 / 0).result()
+            assert "1 / 0" in str(caught[0].__cause__)
+            with raises(contexts.WorkerLostError, "2 times; the last one exited with code 5"):
+                ctx.submit(lambda _: os._exit(5)).result()
+            assert dask.processes[0].poll() is None
+
+            futures = [ctx.submit(hold) for _ in range(4)]
+            await_log("held")
+            assert futures.pop().cancel()
+            log("release")
+        assert len(logged("held")) == 3
+        await_exit(futures[0].result())
+        with reitos.sticky(lambda: open("absent"), client=dask.client) as ctx:
+            with raises(contexts.SetupError, "FileNotFoundError"):
+                list(ctx.map(add, range(9)))
+            with raises(contexts.SetupError, "absent"):
+                ctx.wait_ready()
+
+
+def check_dask_workers_are_killed_retired_and_replaced():
+    with DaskCluster(0) as dask, reitos.sticky(load_state, client=dask.client) as ctx:
+        futures = [ctx.submit(hold), *(ctx.submit(add, n) for n in range(50))]
+        for attempt, stop in enumerate([signal.SIGKILL, signal.SIGINT], 1):
+            process = dask.add_worker()
+            worker = await_log("held", attempt)[-1]
+            process.send_signal(stop)
+            await_exit(worker, process.pid)
+        log("release")
+        dask.add_worker()
+        assert [future.result() for future in futures][1:] == list(range(100, 150))
+
+
+def check_disconnected_client_fails_calls_and_frees_workers():
+    with DaskCluster(1) as dask:
+        client = Client(dask.cluster.scheduler_address, set_as_default=False)
+        with reitos.sticky(load_state, client=client) as ctx:
+            futures = [ctx.submit(hold) for _ in range(5)]
+            worker = await_log("held")[0]
+            client.close()
+            assert not concurrent.futures.wait(futures, 60).not_done
+            assert all(isinstance(future.exception(), contexts.WorkerLostError) for future in futures)
+            await_exit(worker)
+
+
+def check_real_model_survives_a_kill_and_a_join():
+    """The sentences are synthetic. The expected labels and scores come from a serial run of the model."""
+    from sentiment import classify, load_model, make_sentences
+
+    sentences = make_sentences(2000)
+    model = load_model()
+    expected = [classify(model, sentence) for sentence in sentences]
+    assert {label for label, _ in expected} == {"POSITIVE", "NEGATIVE"}
+
+    def classify_and_log(model, number, sentence):
+        log("calls", os.getpid())
+        if number == 500 and not logged("held"):
+            hold(model, "never")  # so that the worker is certain to die in the middle of a batch
+        if number >= 1500:
+            wait_until(lambda: logged("joined"), "the new worker", 600)
+        return classify(model, sentence)
+
+    def find_worker_of(process):
+        return [pid for pid in ctx.status().workers if dask_worker_of(pid) == process.pid]
+
+    with (
+        concurrent.futures.ThreadPoolExecutor(1) as thread,
+        DaskCluster(3) as dask,
+        reitos.sticky(load_model, client=dask.client) as ctx,
+    ):
+        ctx.wait_ready()
+        found = thread.submit(list, ctx.map(classify_and_log, itertools.count(), sentences))
+        parent = dask_worker_of(wait_until(lambda: logged("held"), "sentence 500", 600)[0])
+        (victim,) = [process for process in dask.processes if process.pid == parent]
+        victim.kill()
+        newcomer = dask.add_worker()
+        joined = wait_until(lambda: find_worker_of(newcomer), "the new worker's model", 600)
+        log("joined")
+        assert found.result() == expected
+        assert ctx.status().builds == 3  # one in each surviving worker
+    assert str(joined[0]) in logged("calls")
+
+
+if __name__ == "__main__":
+    run_named(globals())

@@ -1,0 +1,425 @@
+"""Scripts that use sticky contexts on one host. test_sticky.py runs each `check_` function."""
+
+import concurrent.futures
+import dataclasses
+import gc
+import itertools
+import multiprocessing
+import os
+import random
+import signal
+import socket
+import sys
+import threading
+import time
+import traceback
+import warnings
+from pathlib import Path
+
+import reitos
+from reitos import contexts
+from reitos.contexts import frames
+from reitos.tasks import TaskCache
+from scenario_tools import add, await_exit, await_log, hold, load_state, log, logged, raises, read_status, run_named
+from waiting import assert_holds, wait_until
+
+FACTOR = 2
+SEEN = []
+
+
+@dataclasses.dataclass
+class Claim:
+    text: str
+
+    def scale(self):
+        return FACTOR
+
+
+class NeedsTwoArguments(Exception):
+    def __init__(self, first, second):
+        super().__init__(f"{first} and {second}")
+
+
+def throw(error):
+    raise error
+
+
+def check_calls_share_one_build_per_worker():
+    with reitos.sticky(load_state, workers=2) as ctx:
+        assert isinstance(ctx, concurrent.futures.Executor)
+        ctx.wait_ready()
+        assert list(ctx.map(add, range(3000))) == list(range(100, 3100))
+        assert list(ctx.map(lambda _, a, b: a * b, [2, 3], "xyz")) == ["xx", "yyy"]
+        assert ctx.submit(add, n=1).result() == 101
+        assert ctx.submit(lambda _, data: data[::-1], bytes(range(256)) * 20000).result()[:2] == b"\xff\xfe"
+        futures = [ctx.submit(lambda _, n=n: n) for n in range(100)]  # more functions than slots
+        assert [future.result() for future in futures] == list(range(100))
+        status, unread = ctx.status(), ctx.map(add, iter(range(2000)))
+    assert list(unread) == list(range(100, 2100))
+    assert status.builds == 2 and sorted(status.workers) == sorted(map(int, logged("builds")))
+    await_exit(*status.workers)
+    with raises(RuntimeError, "shut down"):
+        ctx.submit(add, 1)
+
+
+def check_definitions_of_the_script():
+    global FACTOR
+
+    def scale(_, n):
+        return n * FACTOR
+
+    def count(_):
+        return len(SEEN)
+
+    with reitos.sticky(lambda: Claim("state")) as ctx:
+        assert ctx.submit(lambda state, c: Claim(state.text + c.text), Claim("!")).result() == Claim("state!")
+        assert (ctx.submit(scale, 1).result(), ctx.submit(count).result()) == (2, 0)
+        FACTOR = 3
+        SEEN.append(1)
+        assert (ctx.submit(scale, 1).result(), ctx.submit(count).result()) == (3, 1)
+        assert Claim("").scale() == 3  # the returned instance did not replace the class's methods
+
+
+def check_exceptions_and_values_that_cannot_be_sent():
+    def divide(_, n):
+        return 1 / n
+
+    class FailsToLoad:
+        def __reduce__(self):
+            return int, ("no number",)
+
+    with reitos.sticky(load_state) as ctx:
+        with raises(ZeroDivisionError) as caught:
+            ctx.submit(divide, 0).result()
+        remote = str(caught[0].__cause__)
+        assert "local_scenarios.py" in remote and "in divide" in remote and "return 1 / n" in remote
+        with raises(contexts.RemoteError, "NeedsTwoArguments: a and b"):
+            ctx.submit(lambda _: throw(NeedsTwoArguments("a", "b"))).result()
+        with raises(contexts.RemoteError, "SystemExit: 3"):
+            ctx.submit(lambda _: sys.exit(3)).result()
+        with raises(contexts.RemoteError, "StopIteration"):
+            list(ctx.map(lambda _, items: next(iter(items)), ["a", ""]))
+        with raises(contexts.SerializationError, "an argument cannot be pickled"):
+            ctx.submit(add, threading.Lock())
+        with raises(contexts.SerializationError, "belongs to the process that created it"):
+            ctx.submit(lambda _: ctx)
+        with raises(contexts.SerializationError, "the result cannot be pickled"):
+            ctx.submit(lambda _: threading.Lock()).result()
+        with raises(contexts.SerializationError, "the arguments cannot be unpickled"):
+            ctx.submit(add, FailsToLoad()).result()
+        with raises(contexts.SerializationError, "the result cannot be unpickled"):
+            ctx.submit(lambda _: FailsToLoad()).result()
+        results = ctx.map(add, [1, threading.Lock(), 3])
+        assert next(results) == 101
+        with raises(contexts.SerializationError):
+            next(results)
+        assert ctx.submit(add, 1).result() == 101 and ctx.status().builds == 1
+
+
+def check_bad_options():
+    with raises(TypeError, "without calling it"):
+        reitos.sticky({"already": "loaded"})
+    for option in {"workers": 0}, {"workers": 1.5}, {"gpu": -1}, {"timeout": 0}, {"max_pending": 0}:
+        with raises(ValueError, f"{next(iter(option))} must be"):
+            reitos.sticky(load_state, **option)
+    with raises(TypeError, "dask.distributed.Client"):
+        reitos.sticky(load_state, client="tcp://scheduler")
+    with raises(RuntimeError, "needs notebook="):
+        reitos.sticky(version=3)
+    with raises(contexts.SetupError, "no saved versions"):
+        reitos.sticky(notebook="absent.ipynb")
+    with raises(contexts.SetupError, "start reitosd --lend-gpus"):
+        reitos.sticky(load_state, gpu=1)
+
+
+def check_failing_setup():
+    with reitos.sticky(lambda: Path("weights").read_text(), workers=2) as ctx:
+        with raises(contexts.SetupError, "FileNotFoundError") as caught:
+            ctx.submit(lambda state: state).result()
+        assert "in read_text" in "".join(traceback.format_exception(caught[0]))
+        with raises(contexts.SetupError, "weights"):
+            ctx.wait_ready()
+        Path("weights").write_text("found")
+        ctx.resize(1)
+        assert ctx.submit(lambda state: state).result() == "found"
+    with reitos.sticky(lambda: log("crashes") or os._exit(7), retries=1) as ctx:
+        with raises(contexts.SetupError, "exited with code 7"):
+            list(ctx.map(add, range(5)))
+    assert len(logged("crashes")) == 2
+
+
+def check_setup_that_fails_in_one_worker():
+    with warnings.catch_warnings(record=True) as shown:
+        with reitos.sticky(lambda: os.mkdir("only-one"), workers=2) as ctx:
+            ctx.wait_ready()
+            assert list(ctx.map(lambda _, n: n, range(9))) == list(range(9))
+            wait_until(lambda: shown, "the warning")
+    assert "fewer workers" in str(shown[0].message) and "FileExistsError" in str(shown[0].message)
+
+
+def check_call_that_crashes_its_worker():
+    def crash_on_zero(_, n):
+        log("runs", n)
+        return n or os.kill(os.getpid(), signal.SIGKILL)
+
+    with reitos.sticky(load_state, retries=1) as ctx:
+        list(ctx.map(crash_on_zero, [-1] * 20))  # known to be fast, so the next calls are prefetched
+        futures = [ctx.submit(crash_on_zero, n) for n in range(-10, 10)]
+        with raises(contexts.WorkerLostError, "lost its worker 2 times; the last one was killed by signal 9"):
+            futures.pop(10).result()
+        assert [future.result() for future in futures] == [*range(-10, 0), *range(1, 10)]
+        assert ctx.status().lost_workers == 2
+    assert logged("runs").count("0") == 2 and logged("runs").count("1") == 1
+
+
+def check_killed_worker_whose_child_keeps_the_socket():
+    def fork_and_hold(state):
+        if not logged("held") and os.fork() == 0:
+            log("child", os.getpid())
+            signal.pause()
+        return hold(state)
+
+    with reitos.sticky(load_state) as ctx:
+        future = ctx.submit(fork_and_hold)
+        child, victim = await_log("child")[0], await_log("held")[0]
+        os.kill(int(victim), signal.SIGKILL)
+        log("release")
+        await_exit(child)
+        future.result()
+
+
+def check_suspended_worker_is_replaced():
+    with reitos.sticky(load_state) as ctx:
+        future = ctx.submit(hold)
+        os.kill(victim := int(await_log("held")[0]), signal.SIGSTOP)
+        await_log("held", 2)
+        log("release")
+        assert future.result() != victim
+
+
+def check_timeouts():
+    with reitos.sticky(load_state, timeout=0.2) as ctx:
+        with raises(contexts.CallTimeoutError, "within 0.2 s"):
+            ctx.submit(hold).result()
+    with reitos.sticky(signal.pause, setup_timeout=0.2, retries=0) as ctx:
+        with raises(contexts.SetupError, "the set-up timed out"):
+            ctx.wait_ready()
+
+
+def check_workers_join_and_leave():
+    with reitos.sticky(load_state) as ctx:
+        futures = [ctx.submit(hold) for _ in range(2)]
+        await_log("held")
+        ctx.resize(2)
+        pids = set(map(int, await_log("held", 2)))
+        ctx.resize(0)
+        queued = ctx.submit(add, 1)
+        log("release")
+        assert {future.result() for future in futures} == pids and len(pids) == 2
+        await_exit(*pids)
+        ctx.resize(1)
+        assert queued.result() == 101 and ctx.status().lost_workers == 0
+
+
+def check_prefetched_calls_leave_a_slow_worker():
+    def run(state, n):
+        log("runs", n)
+        return hold(state) if n == 500 else n
+
+    with reitos.sticky(load_state, workers=2) as ctx:
+        futures = [ctx.submit(run, n) for n in range(1000)]
+        slow = futures.pop(500)
+        assert not concurrent.futures.wait(futures, 60).not_done
+        log("release")
+        slow.result()
+    assert sorted(map(int, logged("runs"))) == list(range(1000))
+
+
+def check_cancellation_and_back_pressure():
+    with reitos.sticky(load_state, max_pending=3) as ctx:
+        running, first, second = ctx.submit(hold), *(ctx.submit(lambda _, n: log("runs", n), n) for n in (1, 2))
+        wait_until(running.running, "the call to start")
+        assert not running.cancel()
+        with concurrent.futures.ThreadPoolExecutor(1) as thread:
+            blocked = thread.submit(ctx.submit, add, 1)
+            assert_holds(lambda: not blocked.done(), "submit() blocks", 0.1)
+            assert first.cancel() and concurrent.futures.wait([first], 0).done
+            last = blocked.result()  # the dispatcher has confirmed the cancellation
+        log("release")
+        assert last.result() == 101 and second.done() and logged("runs") == ["2"]
+
+        endless = itertools.count()
+        assert list(itertools.islice(ctx.map(add, endless), 5)) == list(range(100, 105))
+        assert next(endless) <= 5 + 3
+
+        chained = []  # a callback is not subject to the limit
+        ctx.submit(hold, "go").add_done_callback(lambda _: chained.extend([ctx.submit(add, 0) for _ in range(9)]))
+        log("go")
+        wait_until(lambda: len(chained) == 9, "the callback")
+    assert [future.result() for future in chained] == [100] * 9
+
+
+def check_interrupt_stops_running_calls():
+    with raises(KeyboardInterrupt), reitos.sticky(load_state) as ctx:
+        futures = [ctx.submit(hold) for _ in range(3)]
+        await_log("held")
+        raise KeyboardInterrupt
+    await_exit(*logged("held"))
+    for future in futures:
+        with raises(concurrent.futures.CancelledError):
+            future.result(0)
+
+
+def check_lost_dispatcher_and_abandoned_context():
+    ctx = reitos.sticky(load_state)
+    future = ctx.submit(hold)
+    worker = await_log("held")[0]
+    os.kill(int(read_status(worker, "PPid")), signal.SIGKILL)
+    for failing in future, ctx.submit(add, 1):
+        with raises(contexts.WorkerLostError, "the dispatcher exited"):
+            failing.result()
+    await_exit(worker)
+
+    future = reitos.sticky(load_state).submit(hold)
+    gc.collect()
+    log("release")
+    await_exit(future.result())
+
+
+def own_a_context():
+    ctx = reitos.sticky(load_state)
+    log("socket", ctx.expose(lambda _, data: data)[0])
+    if os.fork() == 0:  # keeps the dispatcher's socket open
+        with raises(RuntimeError, "forked process"):
+            ctx.submit(add, 1)
+        log("forked")
+        await_log("finished")
+        os._exit(0)
+    ctx.submit(hold).result()
+
+
+def check_killed_owner_leaves_nothing():
+    (owner := multiprocessing.get_context("fork").Process(target=own_a_context)).start()
+    worker = await_log("held")[0]
+    await_log("forked")
+    dispatcher = read_status(worker, "PPid")
+    owner.kill()
+    await_exit(worker, dispatcher)
+    log("finished")
+    assert not Path(logged("socket")[0]).parent.exists()
+
+
+def check_exposed_function():
+    with reitos.sticky(load_state) as ctx:
+        path, slot = ctx.expose(lambda state, data: str(state["offset"] // int(data)).encode())
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(path)
+            for number, (where, data) in enumerate([(slot, b"4"), (slot, b"0"), (slot + 1, b"")]):
+                client.sendall(frames.pack(frames.CALL, number, where, data))
+            reader, replies = frames.FrameReader(client), {}
+            while len(replies) < 3:
+                replies |= {n: (kind, data) for kind, n, _, data in reader.read() if kind != frames.STARTED}
+            assert replies[0] == (frames.RESULT, b"25") and replies[2][0] == frames.FAILED
+            assert replies[1][0] == frames.ERROR and replies[1][1].startswith(b"ZeroDivisionError")
+            client.sendall(frames.pack(frames.CALL, 9, slot, b"1") + frames.pack(frames.RESIZE, value=0))
+            with raises(EOFError):  # only the owner may resize
+                while True:
+                    reader.read()
+        assert ctx.submit(add, 1).result() == 101
+
+
+def check_eviction_by_rebuild_cost():
+    def build_slowly():
+        """Takes longer than the cheap set-up, however loaded the machine is."""
+        log("started")
+        time.sleep(2 * float(await_log("cheap-seconds")[0]) + 0.2)
+        return bytes(range(256)) * (1 << 18)
+
+    def build():
+        return bytes(range(256)) * (1 << 18)  # 64 MiB
+
+    with reitos.sticky(build_slowly) as costly, reitos.sticky(build) as cheap:
+        cheap.wait_ready()
+        log("cheap-seconds", cheap.status().build_seconds)
+        costly.wait_ready()
+        cheap.submit(len).result()  # the cheap one is also the most recently used
+        (victim,) = cheap.status().workers
+        contexts.set_memory_limit(200 << 20)
+        with reitos.sticky(build) as third:
+            third.wait_ready()
+            await_exit(victim)
+        assert (cheap.status().evictions, costly.status().evictions) == (1, 0)
+        assert cheap.submit(len).result() == costly.submit(len).result() == 64 << 20
+        assert (cheap.status().builds, costly.status().builds) == (2, 1)
+
+
+def square_until_released(state, n):
+    log("runs", n)
+    if n == 6:
+        hold(state)
+    return n * n
+
+
+def map_with_cache(function=square_until_released, items=range(10), setup=load_state, **options):
+    with reitos.sticky(setup) as ctx:
+        return list(ctx.map(function, items, **{"cache": "cache", **options}))
+
+
+def check_map_resumes_after_a_kill():
+    (first := multiprocessing.get_context("fork").Process(target=map_with_cache)).start()
+    wait_until(lambda: len(list(Path("cache/tasks").glob("*/*-1"))) == 6, "six stored results")
+    worker = await_log("held")[0]
+    first.kill()
+    await_exit(worker)
+    log("release")
+    os.remove("runs")
+    with TaskCache("cache") as cache:
+        assert map_with_cache(cache=cache, progress=True) == [n * n for n in range(10)]
+        assert cache.outcomes() == {"reused": 6, "stored": 4}
+    assert logged("runs") == ["6", "7", "8", "9"]
+
+
+def check_cache_depends_on_state_and_files():
+    def read(state, name):
+        return state + Path(name).read_text()
+
+    def load_prefix():
+        return Path("prefix").read_text()
+
+    def run(setup=load_prefix):
+        return map_with_cache(read, ["item"], setup, inputs=["prefix"])
+
+    for name, text, expected in ("prefix", "a", None), ("item", "1", "a1"), ("item", "2", "a2"), ("prefix", "b", "b2"):
+        Path(name).write_text(text)
+        assert not expected or run() == [expected]
+    assert run(lambda: "c") == ["c2"]
+    samples = [map_with_cache(lambda *_: random.random(), [0, 0]) for _ in range(2)]
+    assert samples[0] == samples[1] and samples[0][0] != samples[0][1]
+    with raises(ValueError, "cannot cache this map: its set-up or function uses eval"):
+        map_with_cache(lambda _, text: eval(text))
+
+
+def check_random_faults():
+    """Whatever happens to the workers, each call gets its own result or is cancelled."""
+    rng = random.Random(20)
+
+    def work(state, n):
+        time.sleep(0.3 if n % 701 == 0 else 0)
+        return add(state, n)
+
+    with reitos.sticky(load_state, workers=2, retries=1000, max_pending=200) as ctx:
+        futures = []
+        for n in range(20000):
+            futures.append(ctx.submit(work, n))
+            if (fault := rng.random()) < 0.02:
+                rng.choice(futures[-200:]).cancel()
+            elif fault < 0.021:
+                ctx.resize(rng.randint(1, 3))
+            elif fault < 0.022:
+                ctx.submit(lambda _, name: logged(name) or log(name) or os._exit(1), f"crash-{n}")
+    assert all(future.cancelled() or future.result(0) == 100 + n for n, future in enumerate(futures))
+    assert ctx.status().lost_workers >= len(list(Path().glob("crash-*"))) > 5
+
+
+if __name__ == "__main__":
+    run_named(globals())
