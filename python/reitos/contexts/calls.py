@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import _thread
+import pickle
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
@@ -12,6 +13,7 @@ from reitos.contexts import errors, frames, serialize
 from reitos.contexts.backend import Backend
 
 PENDING_BYTES_MAX = 256 << 20
+SHUT_DOWN = "cannot submit to a context that was shut down"
 
 
 class _Thread(threading.local):
@@ -43,13 +45,19 @@ class Call(Future[Any]):
     _number = 0
     _is_notified = False  # of the start or the cancellation; Future allows that only once
 
-    def __init__(self, pending: PendingCalls, store: Callable[[bytes], None] | None) -> None:
+    def __init__(self, pending: PendingCalls | None, store: Callable[[bytes], None] | None) -> None:
         # These replace Future.__init__(), for the sake of the condition.
         self._condition = _LazyCondition()  # type: ignore[assignment]
         self._state, self._result, self._exception = "PENDING", None, None
-        self._waiters, self._done_callbacks = [], []
-        self._pending: PendingCalls | None = pending
+        self._waiters = []
+        self._done_callbacks: list[Callable[[Future[Any]], object]] = []
+        self._pending = pending
         self._store = store
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if not self.done():
+            raise pickle.PicklingError("the call has not finished")
+        return restore_call, (self.cancelled(), self._result, self._exception, self.run_seconds)
 
     def cancel(self) -> bool:
         pending = self._pending
@@ -98,6 +106,19 @@ class Call(Future[Any]):
         self.set_result(result)
 
 
+def restore_call(is_cancelled: bool, result: Any, error: BaseException | None, seconds: float | None) -> Call:
+    """Saved versions refer to this function by name."""
+    call = Call(None, None)
+    call.run_seconds = seconds
+    if is_cancelled:
+        call.cancel()
+    elif error is not None:
+        call.set_exception(error)
+    else:
+        call.set_result(result)
+    return call
+
+
 class PendingCalls:
     """The calls that a backend has not answered. Any thread."""
 
@@ -111,6 +132,9 @@ class PendingCalls:
         self._accepting = True
         self._close_when_empty = False
 
+    def is_finished(self) -> bool:
+        return not self._accepting and not self._calls
+
     def is_full(self) -> bool:
         return len(self._calls) >= self.limit or self._bytes >= PENDING_BYTES_MAX
 
@@ -121,7 +145,7 @@ class PendingCalls:
             if self.is_full() and not _current.is_delivering:
                 self._wait_for(lambda: not self._accepting or not self.is_full())
             if not self._accepting:
-                raise RuntimeError("cannot submit to a context that was shut down")
+                raise RuntimeError(SHUT_DOWN)
             self._calls[call] = len(arguments)
             self._bytes += len(arguments)
         try:

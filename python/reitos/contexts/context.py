@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from reitos.contexts import frames, serialize
 from reitos.contexts.backend import Backend, Settings, Status
-from reitos.contexts.calls import Call, PendingCalls
+from reitos.contexts.calls import SHUT_DOWN, Call, PendingCalls
 from reitos.contexts.local import LocalBackend
 from reitos.contexts.mapping import MapResults, open_progress_bar
 
@@ -51,6 +51,19 @@ def _check_seconds(name: str, value: Any) -> float | None:
     if not isinstance(value, numbers.Real) or not 0 < float(value) <= SECONDS_MAX:
         raise ValueError(f"{name} must be a positive number of seconds or None, not {value!r}")
     return float(value)
+
+
+class ClosedContext(Executor):
+    """What a context that was shut down is restored as. Saved versions refer to it by name."""
+
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> NoReturn:
+        raise RuntimeError(SHUT_DOWN)
+
+
+def _abandon(pending: PendingCalls) -> None:
+    """Uses a new thread, because garbage collection can run in one that closing has to wait for."""
+    if not pending.is_finished():
+        _thread.start_new_thread(pending.shut_down, (False,))
 
 
 class StickyContext(Executor):
@@ -107,12 +120,14 @@ class StickyContext(Executor):
         self._unread_maps: set[MapResults] = set()
         self._pid = os.getpid()
         _backends.add(self._backend)
-        # Running a cell again must not leave the previous context's workers behind. That needs a thread
-        # of its own, because garbage collection can run in one that closing has to wait for.
-        weakref.finalize(self, _thread.start_new_thread, self._pending.shut_down, (False,)).atexit = False
+        # Running a cell again must not leave the previous context's workers behind.
+        weakref.finalize(self, _abandon, self._pending).atexit = False
 
-    def __reduce__(self) -> NoReturn:
-        raise pickle.PicklingError("a sticky context belongs to the process that created it")
+    def __reduce__(self) -> tuple[Any, ...]:
+        """The variable of a finished `with` block must not keep its kernel from sleeping."""
+        if not self._pending.is_finished():
+            raise pickle.PicklingError("a running sticky context belongs to the process that created it")
+        return ClosedContext, ()
 
     def __exit__(self, kind: object, *_: object) -> None:
         if kind is None:
@@ -120,12 +135,12 @@ class StickyContext(Executor):
         else:
             self.terminate()
 
-    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call:  # type: ignore[override]
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call:
         """Schedules function(state, *args, **kwargs). Blocks while `max_pending` calls are unfinished."""
         self._check_process()
         return self._pending.submit(self._pickles.get(function), serialize.dump((args, kwargs), "an argument"))
 
-    def map(  # type: ignore[override]
+    def map(
         self,
         function: Callable[..., Any],
         *iterables: Iterable[Any],

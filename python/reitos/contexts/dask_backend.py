@@ -39,7 +39,7 @@ class DaskBackend:
 
     def __init__(self, settings: Settings, client: Any) -> None:
         if not hasattr(client, "register_plugin") or client.asynchronous:
-            raise TypeError("client must be a synchronous dask.distributed.Client, version 2023.9.2 or later")
+            raise TypeError("client must be a synchronous dask.distributed.Client")
         self._client, self._settings, self._pid = client, settings, os.getpid()
         self._name = f"reitos-sticky-{os.urandom(8).hex()}"
         self._run_batch = dask_plugins.make_batch_task()

@@ -16,7 +16,6 @@ from reitos.contexts import frames
 from reitos.contexts.backend import Settings
 
 
-
 def pack_batch(calls: list[tuple[bytes, bytes]]) -> bytes:
     """Pickle stores a function once, however many calls share it."""
     return pickle.dumps(calls, 5)

@@ -90,7 +90,7 @@ class LocalBackend:
             with theirs:
                 self._process = subprocess.Popen(
                     _dispatcher_command(self.address, settings),
-                    stdin=theirs,
+                    stdin=theirs.fileno(),
                     env=_worker_environment(settings.workers),
                     start_new_session=True,  # Ctrl-C and kernel interrupts are for the caller alone
                 )

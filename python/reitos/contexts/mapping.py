@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import pickle
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -42,6 +43,11 @@ class MapResults(Iterator[Any]):
         self._futures = collections.deque[Future[Any]]()
         self._unread, self._is_started = unread, False
         unread.add(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self._items is not None or self._futures:
+            raise pickle.PicklingError("the map has results that were not read")
+        return iter, ((),)
 
     def submit_ahead(self) -> None:
         while len(self._futures) < self._pending.limit and not (self._futures and self._pending.is_full()):

@@ -50,7 +50,9 @@ class SavedVersion:
             self._export(options, os.path.abspath(notebook), version)
             return
         if keeper is None:
-            raise RuntimeError("version= needs notebook= here, because this is not a notebook that REITOS saves")
+            raise RuntimeError(
+                "version= needs notebook= here, because this is not a notebook that REITOS saves"
+            )
         number = self._check_out(keeper, version)
         if is_portable:
             self.close()

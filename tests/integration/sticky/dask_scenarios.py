@@ -9,7 +9,18 @@ import reitos
 from dask_cluster import DaskCluster
 from distributed import Client
 from reitos import contexts
-from scenario_tools import add, await_exit, await_log, hold, load_state, log, logged, raises, read_status, run_named
+from scenario_tools import (
+    add,
+    await_exit,
+    await_log,
+    hold,
+    load_state,
+    log,
+    logged,
+    raises,
+    read_status,
+    run_named,
+)
 from waiting import wait_until
 
 

@@ -20,7 +20,18 @@ import reitos
 from reitos import contexts
 from reitos.contexts import frames
 from reitos.tasks import TaskCache
-from scenario_tools import add, await_exit, await_log, hold, load_state, log, logged, raises, read_status, run_named
+from scenario_tools import (
+    add,
+    await_exit,
+    await_log,
+    hold,
+    load_state,
+    log,
+    logged,
+    raises,
+    read_status,
+    run_named,
+)
 from waiting import assert_holds, wait_until
 
 FACTOR = 2
@@ -253,7 +264,9 @@ def check_cancellation_and_back_pressure():
         assert next(endless) <= 5 + 3
 
         chained = []  # a callback is not subject to the limit
-        ctx.submit(hold, "go").add_done_callback(lambda _: chained.extend([ctx.submit(add, 0) for _ in range(9)]))
+        ctx.submit(hold, "go").add_done_callback(
+            lambda _: chained.extend([ctx.submit(add, 0) for _ in range(9)])
+        )
         log("go")
         wait_until(lambda: len(chained) == 9, "the callback")
     assert [future.result() for future in chained] == [100] * 9
@@ -389,7 +402,12 @@ def check_cache_depends_on_state_and_files():
     def run(setup=load_prefix):
         return map_with_cache(read, ["item"], setup, inputs=["prefix"])
 
-    for name, text, expected in ("prefix", "a", None), ("item", "1", "a1"), ("item", "2", "a2"), ("prefix", "b", "b2"):
+    for name, text, expected in (
+        ("prefix", "a", None),
+        ("item", "1", "a1"),
+        ("item", "2", "a2"),
+        ("prefix", "b", "b2"),
+    ):
         Path(name).write_text(text)
         assert not expected or run() == [expected]
     assert run(lambda: "c") == ["c2"]

@@ -34,7 +34,9 @@ def test_cells_and_versions(daemon_factory):
     notebook.run(TRAINING)
     notebook.run("%reitos tag trained")
     notebook.run("model = Model(5)")
-    notebook.run("old, new = reitos.sticky(version='trained'), reitos.sticky(lambda nb: nb.model, version='head')")
+    notebook.run(
+        "old, new = reitos.sticky(version='trained'), reitos.sticky(lambda nb: nb.model, version='head')"
+    )
     assert notebook.text("print(*old.map(lambda nb, n: nb.model.predict(n), [1, 2]))") == "2 4"
     assert notebook.text("print(new.submit(Model.predict, 1).result(), model.predict(1))") == "5 5"
 
@@ -48,11 +50,21 @@ with reitos.sticky(notebook="a.ipynb", version="trained") as ctx:
     failed = notebook.run("old.submit(read_stream).result()", "error").reply
     assert "the variable stream was not restored" in failed["evalue"]
     assert "return list(nb.stream)" in "".join(failed["traceback"])
-    assert "cannot load version nothing" in notebook.run("reitos.sticky(version='nothing')", "error").reply["evalue"]
+    assert (
+        "cannot load version nothing"
+        in notebook.run("reitos.sticky(version='nothing')", "error").reply["evalue"]
+    )
 
     _, release = notebook.start_blocked("old.submit(lambda _: print('from a worker')).result()")
     wait_until(lambda: "from a worker" in notebook.c.recv(60)["content"].get("text", ""), "its output")
     release()
+
+    notebook.run("del stream; done = old.submit(lambda _: 7); old.shutdown(); new.shutdown()")
+    notebook.run("with reitos.sticky(dict) as ctx: sizes = ctx.map(lambda *_: 1, 'ab')\nlist(sizes)")
+    pid = notebook.pid()
+    notebook.calm()
+    notebook.kill(pid)
+    assert notebook.text("print(done.result(), list(sizes), type(ctx).__name__)") == "7 [] ClosedContext"
 
 
 @pytest.mark.extended
@@ -105,7 +117,9 @@ with reitos.sticky(lambda: cu.put(b'kept'), gpu=1, workers=2) as ctx:
     sys.stdin.read()"""
     env = {**lab.daemon.env, "REITOS_DATA": lab.daemon.data, "PYTHONPATH": f"{BUILD}/python:{lab.folder}"}
     command = [VENV / "bin/python", "-c", script]
-    with subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
         *pids, result = process.stdout.readline().split()
         assert sorted(lab.cuda.processes(gpu) for gpu in (0, 1)) == sorted([int(pid)] for pid in pids)
     assert (process.returncode, result) == (0, "kept")
