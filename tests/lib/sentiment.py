@@ -26,11 +26,15 @@ def load_model():
     return AutoTokenizer.from_pretrained(MODEL), AutoModelForSequenceClassification.from_pretrained(MODEL)
 
 
-def classify(state, sentence):
-    """Returns the label and its probability."""
+def classify_batch(state, sentences):
+    """Returns each one's label and its probability."""
     import torch
 
     tokenizer, model = state
     with torch.inference_mode():
-        score, label = model(**tokenizer(sentence, return_tensors="pt")).logits[0].softmax(0).max(0)
-    return model.config.id2label[int(label)], float(score)
+        scores, labels = model(**tokenizer(sentences, padding=True, return_tensors="pt")).logits.softmax(1).max(1)
+    return [(model.config.id2label[label], score) for label, score in zip(labels.tolist(), scores.tolist())]
+
+
+def classify(state, sentence):
+    return classify_batch(state, [sentence])[0]

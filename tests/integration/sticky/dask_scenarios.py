@@ -83,20 +83,21 @@ def check_disconnected_client_fails_calls_and_frees_workers():
 
 def check_real_model_survives_a_kill_and_a_join():
     """The sentences are synthetic. The expected labels and scores come from a serial run of the model."""
-    from sentiment import classify, load_model, make_sentences
+    from sentiment import classify_batch, load_model, make_sentences
 
     sentences = make_sentences(2000)
+    groups = [sentences[start : start + 20] for start in range(0, len(sentences), 20)]
     model = load_model()
-    expected = [classify(model, sentence) for sentence in sentences]
-    assert {label for label, _ in expected} == {"POSITIVE", "NEGATIVE"}
+    expected = [classify_batch(model, group) for group in groups]
+    assert {label for label, _ in itertools.chain(*expected)} == {"POSITIVE", "NEGATIVE"}
 
-    def classify_and_log(model, number, sentence):
+    def classify_and_log(model, number, group):
         log("calls", os.getpid())
-        if number == 500 and not logged("held"):
-            hold(model, "never")  # so that the worker is certain to die in the middle of a batch
-        if number >= 1500:
+        if number == 25 and not logged("held"):
+            hold(model, "never")  # so that the worker is certain to die in the middle of a call
+        if number >= 50:
             wait_until(lambda: logged("joined"), "the new worker", 600)
-        return classify(model, sentence)
+        return classify_batch(model, group)
 
     def find_worker_of(process):
         return [pid for pid in ctx.status().workers if dask_worker_of(pid) == process.pid]
@@ -107,8 +108,8 @@ def check_real_model_survives_a_kill_and_a_join():
         reitos.sticky(load_model, client=dask.client) as ctx,
     ):
         ctx.wait_ready()
-        found = thread.submit(list, ctx.map(classify_and_log, itertools.count(), sentences))
-        parent = dask_worker_of(wait_until(lambda: logged("held"), "sentence 500", 600)[0])
+        found = thread.submit(list, ctx.map(classify_and_log, itertools.count(), groups))
+        parent = dask_worker_of(wait_until(lambda: logged("held"), "the held call", 600)[0])
         (victim,) = [process for process in dask.processes if process.pid == parent]
         victim.kill()
         newcomer = dask.add_worker()
