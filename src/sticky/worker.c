@@ -57,10 +57,10 @@ static bool receive_reply(struct worker *w, const struct sticky_frame *frame)
     struct call *call = call_first(&w->calls);
     if (!call || call->sequence != frame->id) /* it was recalled, or has timed out */
         return frame->type == STICKY_SKIPPED || w->state == WORKER_EXITING;
+    w->held--;
     if (frame->type == STICKY_SKIPPED) {
-        requeue_calls(w, 0); /* a recall covers all later calls too */
+        call_requeue(call); /* only this one: later calls may have been sent after the recall */
     } else {
-        w->held--;
         function_record_time(call->function, frame->value);
         call_finish(call, frame->type, frame->value, frame->payload);
     }
