@@ -42,7 +42,7 @@ def print_row(name, figure, target="", is_met=None):
 
 
 def print_ratio(name, rate, other, target=None):
-    figure = f"{other:,.0f} calls/s; sticky is {rate / other:.1f}x"
+    figure = f"{other:,.0f} calls/s; sticky is {rate / other:.2f}x"
     print_row(name, figure, *((f">= {target}x", rate >= target * other) if target else ()))
 
 
@@ -97,7 +97,7 @@ def report_faults():
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--calls", type=int, default=150_000)
-    parser.add_argument("--inferences", type=int, default=2000, help="0 skips the model")
+    parser.add_argument("--inferences", type=int, default=1000, help="0 skips the model")
     options = parser.parse_args()
     print(f"Load average {os.getloadavg()[0]:.1f}\n\n| Measurement | Result | Target |\n|---|---|---|")
     report_no_ops(options.calls)

@@ -32,7 +32,9 @@ def classify_batch(state, sentences):
 
     tokenizer, model = state
     with torch.inference_mode():
-        scores, labels = model(**tokenizer(sentences, padding=True, return_tensors="pt")).logits.softmax(1).max(1)
+        scores, labels = (
+            model(**tokenizer(sentences, padding=True, return_tensors="pt")).logits.softmax(1).max(1)
+        )
     return [(model.config.id2label[label], score) for label, score in zip(labels.tolist(), scores.tolist())]
 
 

@@ -8,6 +8,7 @@ import mmap
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -74,7 +75,7 @@ class SavedVersion:
         return answer["version"]
 
     def _export(self, options: list[str], source: str, version: int | str) -> None:
-        with open(os.memfd_create("reitos-version"), "rb") as image:
+        with tempfile.TemporaryFile(prefix="reitos-version-") as image:
             command = [find_program("reitos"), *options, "export", "--", source, str(version)]
             done = subprocess.run(command, stdout=image, stderr=subprocess.PIPE, timeout=EXPORT_TIMEOUT_S)
             if done.returncode:
