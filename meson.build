@@ -69,12 +69,15 @@ subdir('src/gateway')
 subdir('src/cluster')
 subdir('src/daemon')
 subdir('src/sim')
+subdir('src/sticky')
 subdir('src/cli')
 
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.
 reitosd = executable('reitosd', 'src/main_reitosd.c', package == 'wheel' ? 'src/http/http_bundled.c' : [],
   dependencies: daemon, install: true, install_dir: bin_dir)
 executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir)
+executable('reitos-dispatcher', 'src/main_dispatcher.c', dependencies: sticky,
+  install: true, install_dir: bin_dir)
 executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
   install: true, install_dir: private_dir)
 shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,

@@ -411,7 +411,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
@@ -526,7 +526,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
+        "200": {description: "log: head, branch, branches, tags, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"

@@ -53,3 +53,22 @@ def compose(name=None, **request):
     """
     from reitos import pool
     return pool.compose(name, **{"bind": True, **request})
+
+
+def sticky(setup=None, **options):
+    """Returns a concurrent.futures.Executor whose workers call `setup()` once and pass its result to each call.
+
+        with reitos.sticky(load_model, workers=2) as ctx:
+            labels = list(ctx.map(classify, claims))  # classify(model, claim)
+
+    workers: processes, on this host or in each Dask worker (default 1).
+    gpu: GPUs that each worker leases; it yields them to interactive cells (default 0).
+    version: a saved version, whose variables are the state, or the argument of `setup`.
+    notebook: the path of the notebook that has the version (default: the running one).
+    client: a dask.distributed.Client whose workers run the calls.
+    retries: how often a call is repeated after its worker dies (default 2).
+    timeout, setup_timeout: seconds after which a call or a set-up is killed (default: no limit).
+    max_pending: unfinished calls at which submit() blocks (default 1024).
+    """
+    from reitos.contexts import StickyContext
+    return StickyContext(setup, **options)

@@ -44,12 +44,14 @@ ALLOWED = {
     "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",
     "daemon": f"base store wire device history node {GATEWAY} cluster",
     "sim": "base device sched",
+    "sticky": "base",
     "cli/core": "base wire device journal shimc",
     "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
                     "state compare pool broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
+    "main_dispatcher.c": "base sticky",
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",
     "main_reitosd.c": f"base meta node {GATEWAY} cluster daemon",

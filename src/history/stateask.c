@@ -237,6 +237,8 @@ static void do_show(struct ask *a)
             json_array_append_new(list, name_json(&names.list[i]));
         a->answer = describe(a, v, body.record);
         json_object_set_new(a->answer, "names", list);
+        json_object_set_new(a->answer, "tree",
+                            json_string(chunk_id_text(&body.tree, (char[CHUNK_ID_TEXT]){0})));
         json_object_set(a->answer, "cell", json_object_get(body.record, "cell"));
         json_object_set(a->answer, "notes", json_object_get(body.record, "notes"));
     }

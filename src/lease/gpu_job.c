@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "base/sys.h"
 #include "device/usage.h"
 #include "lease/gpu_host.h"
 #include "lease/residency.h"
@@ -13,13 +14,18 @@
 #define NAME_SIZE 64
 #define IDLE_CONTENDED_US (5 * SCHED_SECOND)
 #define IDLE_US (30 * SCHED_SECOND)
+#define BACKGROUND_IDLE_US (2 * SCHED_SECOND)
+#define BACKGROUND_PAUSED_US (SCHED_SECOND / 5)
+#define BACKGROUND_GRACE_US (5 * SCHED_SECOND) /* for its running call, while others wait */
 
 struct gpu_job {
     struct gpu_tenant tenant;
     struct loan loan;
     char name[NAME_SIZE];
     char *user;
-    char *shown; /* the last status line of the current wait */
+    char *shown;          /* the last status line of the current wait */
+    int64_t contended_us; /* monotonic; of a background job, others have waited since; or 0 */
+    bool must_exit;       /* a background job could not be checkpointed for them */
 };
 
 static void release_lease(void *arg)
@@ -44,12 +50,20 @@ static int acquire_lease(void *arg, struct err *e)
 static int64_t idle_timeout(void *arg)
 {
     struct gpu_job *job = arg;
+    if (job->contended_us) /* -1 ends the lease although it is in use */
+        return sys.mono_us() - job->contended_us > BACKGROUND_GRACE_US &&
+                       gpu_tenant_can_checkpoint(&job->tenant)
+                   ? -1
+                   : BACKGROUND_PAUSED_US;
+    if (residency_is_background(&job->loan))
+        return BACKGROUND_IDLE_US;
     return residency_contended(job->tenant.host->lend, &job->loan) ? IDLE_CONTENDED_US : IDLE_US;
 }
 
 static void refuse_eviction(void *arg)
 {
     struct gpu_job *job = arg;
+    job->must_exit = residency_is_background(&job->loan);
     gpu_tenant_refuse(&job->tenant, "a job has no saved state to restart from");
     lend_stays(&job->loan);
 }
@@ -82,9 +96,26 @@ static const char *usage_path(void *arg)
     return ((struct gpu_job *)arg)->name;
 }
 
-static void free_if_finished(void *arg)
+static void request_yield(struct gpu_job *job)
+{
+    if (!residency_contended(job->tenant.host->lend, &job->loan))
+        job->contended_us = 0;
+    else if (!job->contended_us)
+        job->contended_us = sys.mono_us();
+    list_foreach(it, &job->tenant.processes)
+    {
+        container_of(it, struct gate_process, tenant_link)->page->yield =
+            job->must_exit      ? GATE_YIELD_EXIT
+            : job->contended_us ? GATE_YIELD_PAUSE
+                                : GATE_YIELD_NONE;
+    }
+}
+
+static void on_reconciled(void *arg)
 {
     struct gpu_job *job = arg;
+    if (residency_is_background(&job->loan))
+        request_yield(job);
     if (list_empty(&job->tenant.processes))
         gpu_job_free(&job->tenant);
 }
@@ -101,7 +132,7 @@ static const struct gpu_tenant_ops job_ops = {.acquire = acquire_lease,
                                               .warn = warn_on_stderr,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
-                                              .reconciled = free_if_finished};
+                                              .reconciled = on_reconciled};
 
 struct gpu_tenant *gpu_job_new(struct gpu_host *host, const char *name)
 {

@@ -7,6 +7,7 @@
 #include "base/buf.h"
 #include "base/sys.h"
 #include "device/device.h"
+#include "gate/protocol.h"
 #include "lease/remote.h"
 
 /* Weights in the load of a GPU: each tenant bound to it counts 1. */
@@ -67,6 +68,11 @@ static uint64_t useful_devices(const struct lend *l, const struct loan *loan)
                                                                                : loan->required;
 }
 
+bool residency_is_background(const struct loan *loan)
+{
+    return strncmp(loan->kernel, GATE_BACKGROUND_PREFIX, strlen(GATE_BACKGROUND_PREFIX)) == 0;
+}
+
 bool residency_contended(const struct lend *l, const struct loan *loan)
 {
     if (l->remote)
@@ -74,8 +80,10 @@ bool residency_contended(const struct lend *l, const struct loan *loan)
     uint64_t occupied = loan->left | (loan->state == LOAN_HAS ? loan->devices : 0);
     if (loan->left & l->leaving)
         return true;
+    bool background = loan->state == LOAN_HAS && residency_is_background(loan);
     for (uint32_t i = 0; i < l->nloans; i++)
-        if (l->loans[i] && l->loans[i] != loan && useful_devices(l, l->loans[i]) & occupied)
+        if (l->loans[i] && l->loans[i] != loan && useful_devices(l, l->loans[i]) & occupied &&
+            !(background && residency_is_background(l->loans[i])))
             return true;
     return false;
 }

@@ -7,8 +7,10 @@
 
 /* `gated`: the owner has processes that initialized CUDA. `resident`: they have memory on a GPU. */
 void residency_update(struct lend *l, struct loan *loan, bool gated, bool resident);
-bool residency_wanted(const struct loan *loan); /* it is idle on a GPU and must release it */
-/* Whether a queued request could use the GPUs that this loan occupies. */
+bool residency_wanted(const struct loan *loan);        /* it is idle on a GPU and must release it */
+bool residency_is_background(const struct loan *loan); /* a worker of a sticky context */
+/* Whether a queued request could use the GPUs that this loan occupies. A background job does
+ * not contend for the lease of another one, or they would swap at every call. */
 bool residency_contended(const struct lend *l, const struct loan *loan);
 void residency_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
 /* Answers loan->preempting: the loan is paused or, if it is still resident, keeps running. */

@@ -25,6 +25,7 @@ fuzz_targets = {
   'site_usage': broker,
   'state_image': state,
   'state_tree': state,
+  'sticky_frame': sticky,
   'usage': device,
   'table': base,
   'trace': sim,

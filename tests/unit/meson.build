@@ -53,6 +53,7 @@ unit_tests = {
   'state_edit': state,
   'state_image': state,
   'state_tree': state,
+  'sticky': sticky,
   'store': store,
   'store_damage': store,
   'store_kill': store,

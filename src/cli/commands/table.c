@@ -18,6 +18,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_diff,
     &cli_why,
     &cli_verify,
+    &cli_export,
     &cli_tag,
     &cli_branch,
     &cli_forget,

@@ -20,6 +20,7 @@ extern const struct cli_command cli_broker;
 extern const struct cli_command cli_diff;
 extern const struct cli_command cli_doctor;
 extern const struct cli_command cli_drain;
+extern const struct cli_command cli_export;
 extern const struct cli_command cli_forget;
 extern const struct cli_command cli_kernel_proxy;
 extern const struct cli_command cli_kernelspec;

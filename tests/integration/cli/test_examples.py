@@ -16,7 +16,7 @@ EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match(
 # gpu-sharing needs PyTorch and runs in tests/integration/gpu. tour kills its kernel; see test_tour.py.
 # compare needs PyTorch and runs in tests/compare.
 CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in ("compare", "gpu-sharing", "tour")]
-QUICK = [p for p in CPU_EXAMPLES if p.stem not in ("digits", "repeat")]
+QUICK = [p for p in CPU_EXAMPLES if p.stem not in ("digits", "repeat", "sticky")]
 
 
 @pytest.mark.parametrize("path", quick_and_extended(CPU_EXAMPLES, QUICK), ids=lambda p: p.stem)
