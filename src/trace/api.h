@@ -1,0 +1,41 @@
+/* What libreitos-trace.so exports to language runtimes, as the symbol `reitos_trace_api`. */
+#ifndef REITOS_TRACE_API_H
+#define REITOS_TRACE_API_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+
+#include "trace/format.h"
+
+struct trace_clock {
+    _Atomic uint64_t tick;
+    /* Changes when recording starts or stops and after a fork. Records of an earlier generation
+     * must not be used. */
+    _Atomic uint64_t generation;
+};
+
+struct trace_api {
+    const struct trace_clock *clock;
+    /* Records a first entry. NULL if nothing is being recorded or the file is full. Any thread. */
+    struct trace_function *(*add_function)(const char *name, const char *file, uint32_t line);
+    /* Starts recording a process that did not preload the library. Returns 0 or an errno value,
+     * EALREADY if it is being recorded. Unix sockets whose path starts with `console` count as
+     * standard streams. One thread at a time, as for the next two. */
+    int (*start)(const char *folder, const char *console);
+    void (*stop)(void);
+    /* Intercepts the calls of libraries that were loaded since start(). 0 or an errno value. */
+    int (*attach)(void);
+};
+
+/* Records an entry or a return. Only one thread at a time may use a record. */
+static inline void trace_function_update(struct trace_function *f, const struct trace_clock *clock,
+                                         bool entering)
+{
+    f->last = atomic_load_explicit(&clock->tick, memory_order_relaxed);
+    if (entering)
+        f->depth++;
+    else if (f->depth) /* the call may have begun before this record */
+        f->depth--;
+}
+
+#endif

@@ -1,0 +1,88 @@
+/* The trace file that libreitos-trace.so writes for each process image: a header followed by
+ * records, in native byte order. Times are CLOCK_MONOTONIC nanoseconds. A record is complete before
+ * `length` covers it, so a process can be killed at any point. */
+#ifndef REITOS_TRACE_FORMAT_H
+#define REITOS_TRACE_FORMAT_H
+
+#include <stdint.h>
+
+#define TRACE_MAGIC "RTRACE1"
+#define TRACE_SUFFIX ".trace"
+#define TRACE_FILE_MAX ((uint64_t)1 << 30)
+#define TRACE_NEVER UINT64_MAX
+#define TRACE_ALIGN 8
+
+#define TRACE_ENV_FOLDER "REITOS_TRACE"
+#define TRACE_ENV_ROOT "REITOS_TRACE_ROOT"       /* process ID of the traced command */
+#define TRACE_ENV_INCLUDE "REITOS_TRACE_INCLUDE" /* folders, separated by colons */
+
+struct trace_header {
+    char magic[8];
+    uint64_t length; /* bytes in use, including this header */
+    uint64_t started;
+    uint64_t finished; /* TRACE_NEVER while the process runs, or if it was killed */
+    uint64_t overflow; /* when a record first did not fit, or TRACE_NEVER */
+    uint64_t boot;     /* identifies the host and its boot, and so the clock */
+    uint64_t pid;
+    char command[200];
+};
+
+enum trace_record_type { TRACE_FUNCTION = 1, TRACE_CHANNEL, TRACE_TRANSFER };
+
+struct trace_record {
+    uint16_t type;
+    uint16_t size; /* of the whole record; a multiple of TRACE_ALIGN */
+};
+
+/* Updated in place. Each thread may have its own record of a function. */
+struct trace_function {
+    struct trace_record record;
+    uint32_t line; /* 0 if unknown */
+    uint64_t first;
+    /* The process's latest tick at the last entry or return. First entries and transfers tick. */
+    uint64_t last;
+    uint32_t depth;     /* calls that have not returned */
+    uint32_t in_binary; /* the file is a program or library, because the source is unknown */
+    char text[];        /* name, NUL, file, NUL */
+};
+
+enum trace_direction { TRACE_SEND, TRACE_RECEIVE };
+
+enum trace_channel_kind {
+    TRACE_STREAM,   /* delivers every byte once and in order */
+    TRACE_DATAGRAM, /* a receiver may see anything that was sent earlier */
+    TRACE_SEMAPHORE,
+    TRACE_STORAGE, /* a file or shared memory */
+    TRACE_START,   /* from a process to the program that it starts */
+    TRACE_EXIT,    /* from a process to the one that waits for it */
+    TRACE_KIND_COUNT,
+};
+
+/* One end of a one-way channel. Records are numbered from 0 in each file. */
+struct trace_channel {
+    struct trace_record record;
+    uint8_t kind, direction;
+    uint16_t standard; /* a standard stream, a terminal or a kernel's Jupyter connection */
+    uint64_t key;      /* equal at both ends. 0: as in another record of this object, or unknown */
+    uint64_t object;   /* identifies the pipe, socket or file at this end */
+    char label[];
+};
+
+enum trace_transfer_state {
+    TRACE_CANCELLED,
+    TRACE_PENDING,  /* the call has not returned; `bytes` is the size requested */
+    TRACE_DONE,     /* `bytes` were transferred between `begin` and `end` */
+    TRACE_INTERVAL, /* unobserved transfers were possible between `begin` and `end` */
+    TRACE_DORMANT,  /* an interval for a standard stream that stdio has not used yet */
+    TRACE_STATE_COUNT,
+};
+
+struct trace_transfer {
+    struct trace_record record;
+    uint32_t channel;
+    uint64_t begin, end;
+    uint32_t bytes;
+    uint32_t state;
+};
+
+#endif

@@ -1,0 +1,9 @@
+/* Records the functions of code compiled with -finstrument-functions. */
+#ifndef REITOS_TRACE_FUNCTIONS_H
+#define REITOS_TRACE_FUNCTIONS_H
+
+/* In a forked child, re-records the calls that the forking thread is in. The log must be locked,
+ * and the parent's file still mapped. */
+void trace_functions_inherit(void);
+
+#endif

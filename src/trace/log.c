@@ -1,0 +1,268 @@
+#include "trace/log.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "trace/hash.h"
+
+#define FIRST_CAPACITY ((uint64_t)16 << 10)
+#define GROWTH_MAX ((uint64_t)4 << 20)
+#define TEXT_MAX 1024
+
+struct trace_clock trace_clock;
+
+static struct trace_header *_Atomic header;
+static uint64_t capacity;
+static int64_t channel_count;
+static char folder_path[PATH_MAX - 64], file_path[PATH_MAX];
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static TRACE_THREAD_LOCAL volatile bool holds_lock;
+static int saved_errno;
+
+bool trace_is_active(void)
+{
+    return header != NULL;
+}
+
+struct trace_header *trace_log_header(void)
+{
+    return header;
+}
+
+bool trace_lock(void)
+{
+    if (holds_lock)
+        return false;
+    holds_lock = true;
+    pthread_mutex_lock(&mutex);
+    saved_errno = errno;
+    return true;
+}
+
+void trace_unlock(void)
+{
+    errno = saved_errno;
+    pthread_mutex_unlock(&mutex);
+    holds_lock = false;
+}
+
+uint64_t trace_now(void)
+{
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC, &t);
+    return (uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec;
+}
+
+uint64_t trace_tick(void)
+{
+    uint64_t now = trace_now(), seen = trace_clock.tick;
+    while (seen < now && !atomic_compare_exchange_weak(&trace_clock.tick, &seen, now))
+        ;
+    return now;
+}
+
+static void *map_memory(void *at, size_t size, int flags, int fd)
+{
+    long address = syscall(SYS_mmap, at, size, PROT_READ | PROT_WRITE, flags, fd, 0L);
+    return address == -1 ? NULL : (void *)address;
+}
+
+void *trace_allocate(size_t size)
+{
+    return map_memory(NULL, size, MAP_PRIVATE | MAP_ANONYMOUS, -1);
+}
+
+void trace_release(void *memory, size_t size)
+{
+    if (memory)
+        syscall(SYS_munmap, memory, size);
+}
+
+static size_t read_start(const char *path, char *out, size_t size)
+{
+    long fd = syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return 0;
+    long len = syscall(SYS_read, fd, out, size);
+    syscall(SYS_close, fd);
+    return len < 0 ? 0 : (size_t)len;
+}
+
+/* Allocates blocks in advance, because a store to a hole on a full disk raises SIGBUS. */
+static int extend_file(int fd, uint64_t from, uint64_t to)
+{
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_FSIZE, &limit) == 0 && to > limit.rlim_cur)
+        return EFBIG; /* exceeding it would raise SIGXFSZ */
+    return posix_fallocate(fd, (off_t)from, (off_t)(to - from));
+}
+
+static void fill_header(struct trace_header *h, uint64_t started)
+{
+    char boot[64];
+    size_t len = read_start("/proc/self/cmdline", h->command, sizeof h->command - 1);
+    for (size_t i = 0; i + 1 < len; i++)
+        if (!h->command[i])
+            h->command[i] = ' ';
+    len = read_start("/proc/sys/kernel/random/boot_id", boot, sizeof boot);
+    h->boot = trace_hash_bytes(0, boot, len);
+    h->length = sizeof *h;
+    h->started = started;
+    h->finished = h->overflow = TRACE_NEVER;
+    h->pid = (uint64_t)getpid();
+    atomic_signal_fence(memory_order_release);
+    memcpy(h->magic, TRACE_MAGIC, sizeof h->magic);
+}
+
+int trace_log_open(const char *folder)
+{
+    header = NULL;
+    trace_clock.generation++;
+    if (folder &&
+        snprintf(folder_path, sizeof folder_path, "%s", folder) >= (int)sizeof folder_path)
+        return ENAMETOOLONG;
+    uint64_t started = trace_tick();
+    snprintf(file_path, sizeof file_path, "%s/%d-%" PRIu64 TRACE_SUFFIX, folder_path, (int)getpid(),
+             started);
+    int fd =
+        (int)syscall(SYS_openat, AT_FDCWD, file_path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (fd < 0)
+        return errno;
+    int error = extend_file(fd, 0, FIRST_CAPACITY);
+    struct trace_header *h = error ? NULL : map_memory(NULL, TRACE_FILE_MAX, MAP_SHARED, fd);
+    if (!h && !error)
+        error = errno;
+    syscall(SYS_close, fd);
+    if (!h)
+        return error;
+    fill_header(h, started);
+    capacity = FIRST_CAPACITY;
+    channel_count = 0;
+    header = h;
+    return 0;
+}
+
+void trace_log_close(void)
+{
+    struct trace_header *h = header;
+    if (!h)
+        return;
+    h->finished = trace_now();
+    header = NULL;
+    trace_clock.generation++;
+    /* Blocked threads still point to records, so the addresses must remain writable. If this fails
+     * they complete their records in the file, which is harmless. */
+    map_memory(h, capacity, MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1);
+    trace_release((char *)h + capacity, TRACE_FILE_MAX - capacity);
+}
+
+void trace_log_unmap(struct trace_header *log)
+{
+    trace_release(log, TRACE_FILE_MAX);
+}
+
+/* Reopens the file each time, because programs close descriptors that they do not know. */
+static bool grow_file(void)
+{
+    uint64_t wanted = capacity + (capacity < GROWTH_MAX ? capacity : GROWTH_MAX);
+    if (wanted > TRACE_FILE_MAX)
+        return false;
+    int fd = (int)syscall(SYS_openat, AT_FDCWD, file_path, O_RDWR | O_CLOEXEC);
+    if (fd < 0)
+        return false;
+    int error = extend_file(fd, capacity, wanted);
+    syscall(SYS_close, fd);
+    if (!error)
+        capacity = wanted;
+    return !error;
+}
+
+static void *reserve_record(enum trace_record_type type, size_t size)
+{
+    struct trace_header *h = header;
+    size = (size + TRACE_ALIGN - 1) & ~(size_t)(TRACE_ALIGN - 1);
+    if (!h || h->overflow != TRACE_NEVER)
+        return NULL;
+    if (h->length + size > capacity && !grow_file()) {
+        h->overflow = trace_tick();
+        return NULL;
+    }
+    void *space = (char *)h + h->length;
+    memset(space, 0, size);
+    *(struct trace_record *)space = (struct trace_record){(uint16_t)type, (uint16_t)size};
+    return space;
+}
+
+static void commit_record(const struct trace_record *record)
+{
+    __atomic_store_n(&header->length, header->length + record->size, __ATOMIC_RELEASE);
+}
+
+struct trace_function *trace_log_function(const char *name, const char *file, uint32_t line,
+                                          bool in_binary)
+{
+    size_t name_len = strnlen(name, TEXT_MAX), file_len = strnlen(file, TEXT_MAX);
+    struct trace_function *f = reserve_record(TRACE_FUNCTION, sizeof *f + name_len + file_len + 2);
+    if (!f)
+        return NULL;
+    memcpy(f->text, name, name_len);
+    memcpy(f->text + name_len + 1, file, file_len);
+    f->line = line;
+    f->in_binary = in_binary;
+    f->first = f->last = trace_tick();
+    commit_record(&f->record);
+    return f;
+}
+
+int64_t trace_log_channel(const struct trace_channel *channel, const char *label,
+                          const struct trace_channel **ret)
+{
+    size_t len = strnlen(label, TRACE_LABEL_MAX);
+    struct trace_channel *c = reserve_record(TRACE_CHANNEL, sizeof *c + len + 1);
+    if (!c)
+        return -1;
+    c->kind = channel->kind;
+    c->direction = channel->direction;
+    c->standard = channel->standard;
+    c->key = channel->key;
+    c->object = channel->object;
+    memcpy(c->label, label, len);
+    commit_record(&c->record);
+    if (ret)
+        *ret = c;
+    return channel_count++;
+}
+
+struct trace_transfer *trace_log_transfer(int64_t channel, enum trace_transfer_state state,
+                                          size_t bytes)
+{
+    struct trace_transfer *t = channel < 0 ? NULL : reserve_record(TRACE_TRANSFER, sizeof *t);
+    if (!t)
+        return NULL;
+    t->channel = (uint32_t)channel;
+    t->begin = trace_tick();
+    t->end = state == TRACE_DONE ? t->begin : TRACE_NEVER;
+    t->bytes = bytes < UINT32_MAX ? (uint32_t)bytes : UINT32_MAX;
+    t->state = state;
+    commit_record(&t->record);
+    return t;
+}
+
+void trace_log_cancel(struct trace_transfer *transfer)
+{
+    struct trace_header *h = header;
+    transfer->state = TRACE_CANCELLED;
+    /* Polling a non-blocking descriptor must not fill the file. */
+    if (h && (char *)(transfer + 1) == (char *)h + h->length)
+        h->length -= sizeof *transfer;
+}
