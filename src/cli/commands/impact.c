@@ -1,0 +1,144 @@
+/* `reitos impact`: lists the functions that a change can affect in a recorded run. */
+#include <errno.h>
+#include <fcntl.h>
+#include <spawn.h>
+#include <string.h>
+#include <sys/wait.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "cli/commands/table.h"
+#include "cli/core/installed.h"
+#include "cli/core/kern.h"
+#include "impact/report.h"
+#include "impact/selection.h"
+
+#define CHANGES_MAX ((size_t)64 << 20)
+
+/* Runs a program to its end and collects its output. */
+static int capture_output(char *const *argv, struct buf *out, struct err *e)
+{
+    int fds[2], status = 0;
+    pid_t pid;
+    if (pipe2(fds, O_CLOEXEC) < 0)
+        return err_errno(e, errno, "cannot create a pipe");
+    posix_spawn_file_actions_t actions;
+    posix_spawn_file_actions_init(&actions);
+    posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
+    int error = posix_spawnp(&pid, argv[0], &actions, NULL, argv, environ);
+    posix_spawn_file_actions_destroy(&actions);
+    close(fds[1]);
+    int rc = error ? err_errno(e, error, "cannot start %s", argv[0])
+                   : fs_read_fd(fds[0], CHANGES_MAX, out, e);
+    close(fds[0]);
+    if (!error && (waitpid(pid, &status, 0) < 0 || status != 0) && rc >= 0)
+        return err_set(e, ERR_IO, "%s failed", argv[0]);
+    return rc;
+}
+
+/* Sets *ret to the reply of python/reitos/trace/changes.py. */
+static int read_changes(const struct cli *c, const char *revision, json_t **ret, struct err *e)
+{
+    autofree char *script = NULL;
+    autobuf struct buf text = BUF_INIT(CHANGES_MAX);
+    int rc = installed_find("python/reitos/trace/changes.py", &script, e);
+    if (rc < 0)
+        return rc;
+    struct paths paths;
+    paths_find(&paths, &c->conf);
+    const char *argv[] = {paths.python, "-I", script, revision, NULL};
+    rc = capture_output((char *const *)argv, &text, e);
+    paths_free(&paths);
+    if (rc < 0 || (rc = json_parse(buf_str(&text), text.len, ret, e)) < 0)
+        return err_wrap(e, "--diff");
+    const char *error = json_get_str(*ret, "error", NULL);
+    return error ? err_set(e, ERR_INVALID, "--diff: %s", error) : 0;
+}
+
+/* Fills `changed`, and adds the query to `report`. */
+static int select_functions(const struct cli *c, const struct recordings *all,
+                            const struct recorded_function **changed, json_t *report, struct err *e)
+{
+    autojson json_t *changes = NULL;
+    json_t *query = json_array(), *not_run = json_array(), *pattern;
+    size_t i;
+    json_object_set_new(report, "query", query);
+    json_object_set_new(report, "not_run", not_run);
+    json_object_set_new(report, "not_analyzed", json_array());
+    for (int n = 0; n < c->noperands; n++) {
+        if (!selection_add(all, c->operands[n], false, changed))
+            return selection_explain(all, c->operands[n], e);
+        json_array_append_new(query, json_string(c->operands[n]));
+    }
+    if (!cli_given(c, "diff"))
+        return 0;
+    int rc = read_changes(c, cli_value(c, "diff"), &changes, e);
+    if (rc < 0)
+        return rc;
+    json_array_foreach(json_object_get(changes, "functions"), i, pattern)
+    {
+        bool ran = selection_add(all, json_string_value(pattern), true, changed);
+        json_array_append(ran ? query : not_run, pattern);
+    }
+    json_object_set(report, "not_analyzed", json_object_get(changes, "not_analyzed"));
+    return 0;
+}
+
+static int print_impact(const struct cli *c, const struct recordings *all, struct err *e)
+{
+    autofree const struct recorded_function **changed = xcalloc(all->count, sizeof *changed);
+    autojson json_t *report = json_object();
+    int rc = select_functions(c, all, changed, report, e);
+    if (rc < 0)
+        return rc;
+    struct graph graph;
+    struct impact impact;
+    graph_build(all, &graph);
+    impact_compute(&graph, changed, &impact);
+    json_object_update_new(report, report_build(&graph, changed, &impact));
+    impact_free(&impact);
+    graph_free(&graph);
+    const char *format = cli_value(c, "output");
+    if (c->json)
+        cli_print_json(report);
+    else if (format && !strcmp(format, "dot"))
+        report_print_dot(report, stdout);
+    else
+        report_print_table(report, stdout);
+    return 0;
+}
+
+static int run_impact(struct cli *c, struct err *e)
+{
+    struct recordings all;
+    if (!cli_given(c, "trace"))
+        return err_set(e, ERR_INVALID, "needs --trace DIR, as written by reitos trace");
+    if (!c->noperands && !cli_given(c, "diff"))
+        return err_set(e, ERR_INVALID, "needs a FUNCTION or --diff REV; see reitos help impact");
+    int rc = recordings_load(cli_value(c, "trace"), &all, e);
+    if (rc < 0)
+        return rc;
+    rc = print_impact(c, &all, e);
+    recordings_free(&all);
+    return rc;
+}
+
+static const struct cli_option options[] = {
+    {"trace", 0, "DIR", "folder that reitos trace wrote (required)"},
+    {"diff", 0, "REV", "query the functions that differ between a git revision and the work tree"},
+    {"output", 'o', "json|table|dot", "output format (default: table)"},
+    CLI_OPTIONS_END};
+
+const struct cli_command cli_impact = {
+    .name = "impact",
+    .operands = "[FUNCTION...]",
+    .summary = "list the functions that a change can affect, in every traced process",
+    .description = "FUNCTION is NAME, CLASS.NAME or FILE:NAME; the name * selects all functions. A "
+                   "function is affected if it ran after FUNCTION began, in the same process or in "
+                   "one that a chain of messages reached.",
+    .examples =
+        "reitos impact normalize --trace run1\nreitos impact --diff HEAD --trace run1 -o json",
+    .options = options,
+    .max = -1,
+    .run = run_impact,
+};

@@ -1,0 +1,217 @@
+#include "impact/recording.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "trace/hash.h"
+
+static bool is_valid_function(const struct trace_function *f)
+{
+    const char *end = (const char *)f + f->record.size;
+    const char *name_end = memchr(f->text, 0, (size_t)(end - f->text));
+    return name_end && memchr(name_end + 1, 0, (size_t)(end - name_end - 1));
+}
+
+static bool is_valid_record(const void *at, size_t available, size_t channel_count)
+{
+    const struct trace_record *record = at;
+    const struct trace_channel *c = at;
+    const struct trace_transfer *t = at;
+    if (available < sizeof *record || record->size > available || record->size % TRACE_ALIGN)
+        return false;
+    switch (record->type) {
+    case TRACE_FUNCTION:
+        return record->size > sizeof(struct trace_function) && is_valid_function(at);
+    case TRACE_CHANNEL:
+        return record->size > sizeof *c && c->kind < TRACE_KIND_COUNT &&
+               c->direction <= TRACE_RECEIVE && memchr(c->label, 0, record->size - sizeof *c);
+    case TRACE_TRANSFER:
+        return record->size == sizeof *t && t->channel < channel_count &&
+               t->state < TRACE_STATE_COUNT && t->begin <= t->end;
+    default:
+        return false;
+    }
+}
+
+/* `index` is an open-addressing table of function numbers plus one. */
+static void merge_function(struct recording *r, const struct trace_function *f, uint32_t *index,
+                           size_t mask)
+{
+    const char *file = strchr(f->text, 0) + 1;
+    uint64_t last = f->depth ? TRACE_NEVER : f->last;
+    size_t i = trace_hash_bytes(f->line, f->text, f->record.size - sizeof *f) & mask;
+    for (; index[i]; i = (i + 1) & mask) {
+        struct recorded_function *known = &r->functions[index[i] - 1];
+        if (known->line == f->line && !strcmp(known->name, f->text) && !strcmp(known->file, file)) {
+            known->first = f->first < known->first ? f->first : known->first;
+            known->last = last > known->last ? last : known->last;
+            return;
+        }
+    }
+    r->functions[r->function_count++] =
+        (struct recorded_function){f->text, file, f->first, last, f->line, f->in_binary != 0};
+    index[i] = (uint32_t)r->function_count;
+}
+
+/* Returns the offset after the last valid record. */
+static size_t read_records(struct recording *r, size_t length)
+{
+    size_t counts[TRACE_TRANSFER + 1] = {0}, end = sizeof r->header, slots = 1;
+    while (is_valid_record(r->bytes.data + end, length - end, counts[TRACE_CHANNEL])) {
+        const struct trace_record *record = (const void *)(r->bytes.data + end);
+        counts[record->type]++;
+        end += record->size;
+    }
+    while (slots <= 2 * counts[TRACE_FUNCTION])
+        slots *= 2;
+    autofree uint32_t *index = xcalloc(slots, sizeof *index);
+    r->functions = xcalloc(counts[TRACE_FUNCTION] + 1, sizeof *r->functions);
+    r->channels = xcalloc(counts[TRACE_CHANNEL] + 1, sizeof *r->channels);
+    r->transfers = xcalloc(counts[TRACE_TRANSFER] + 1, sizeof *r->transfers);
+    for (size_t at = sizeof r->header; at < end;) {
+        const void *data = r->bytes.data + at;
+        const struct trace_record *record = data;
+        if (record->type == TRACE_FUNCTION)
+            merge_function(r, data, index, slots - 1);
+        else if (record->type == TRACE_CHANNEL)
+            r->channels[r->channel_count++] = data;
+        else
+            r->transfers[r->transfer_count++] = data;
+        at += record->size;
+    }
+    return end;
+}
+
+/* Records are appended in order of these times. */
+static uint64_t last_append_time(const struct recording *r)
+{
+    uint64_t function = r->function_count ? r->functions[r->function_count - 1].first : 0;
+    uint64_t transfer = r->transfer_count ? r->transfers[r->transfer_count - 1]->begin : 0;
+    uint64_t latest = function > transfer ? function : transfer;
+    return latest > r->header.started ? latest : r->header.started;
+}
+
+int recording_parse(struct buf *bytes, struct recording *ret, struct err *e)
+{
+    struct recording r = {.bytes = *bytes};
+    buf_init(bytes, bytes->max);
+    /* The magic number is written last. */
+    if (r.bytes.len < sizeof r.header || !*r.bytes.data) {
+        recording_free(&r);
+        return err_set(e, ERR_GONE, "the header is incomplete");
+    }
+    memcpy(&r.header, r.bytes.data, sizeof r.header);
+    if (memcmp(r.header.magic, TRACE_MAGIC, sizeof r.header.magic) ||
+        r.header.length < sizeof r.header) {
+        recording_free(&r);
+        return err_set(e, ERR_PARSE, "not a trace file of this version of REITOS");
+    }
+    r.header.command[sizeof r.header.command - 1] = 0;
+    size_t end = read_records(&r, r.header.length < r.bytes.len ? r.header.length : r.bytes.len);
+    r.lost_after = end < r.header.length ? last_append_time(&r) : r.header.overflow;
+    *ret = r;
+    return 0;
+}
+
+void recording_free(struct recording *r)
+{
+    buf_free(&r->bytes);
+    free(r->functions);
+    free(r->channels);
+    free(r->transfers);
+}
+
+const char *recording_partial_reason(const struct recording *r)
+{
+    if (r->lost_after != r->header.overflow)
+        return "its trace file is truncated or damaged";
+    if (r->lost_after != TRACE_NEVER)
+        return "its trace file could not grow";
+    return r->header.finished == TRACE_NEVER ? "it was killed or is still running" : NULL;
+}
+
+static void raise_to(uint64_t *latest, uint64_t tick, uint64_t limit)
+{
+    if (tick <= limit && tick > *latest)
+        *latest = tick;
+}
+
+uint64_t recording_tick_before(const struct recording *r, uint64_t time)
+{
+    uint64_t latest = 0;
+    for (size_t i = 0; i < r->function_count; i++)
+        raise_to(&latest, r->functions[i].first, time);
+    for (size_t i = 0; i < r->transfer_count; i++) {
+        const struct trace_transfer *t = r->transfers[i];
+        raise_to(&latest, t->end, time);
+        if (r->channels[t->channel]->kind != TRACE_START) /* those may be backdated */
+            raise_to(&latest, t->begin, time);
+    }
+    return latest;
+}
+
+static int load_file(const char *folder, const char *name, struct recordings *all, struct err *e)
+{
+    autofree char *path = xasprintf("%s/%s", folder, name);
+    autobuf struct buf bytes = BUF_INIT(TRACE_FILE_MAX);
+    int rc = fs_read_path(path, TRACE_FILE_MAX, &bytes, e);
+    if (rc < 0)
+        return rc;
+    all->items = xrealloc(all->items, (all->count + 1) * sizeof *all->items);
+    rc = recording_parse(&bytes, &all->items[all->count], e);
+    if (rc < 0 && rc != ERR_GONE)
+        return err_wrap(e, "%s", path);
+    if (rc == ERR_GONE)
+        all->skipped++;
+    else if (all->items[all->count++].header.boot != all->items[0].header.boot)
+        return err_set(
+            e, ERR_UNSUPPORTED,
+            "%s mixes traces of several hosts or boots, whose clocks cannot be compared; "
+            "use one folder for each",
+            folder);
+    return 0;
+}
+
+static int compare_start(const void *a, const void *b)
+{
+    uint64_t x = ((const struct recording *)a)->header.started;
+    uint64_t y = ((const struct recording *)b)->header.started;
+    return (x > y) - (x < y);
+}
+
+int recordings_load(const char *folder, struct recordings *ret, struct err *e)
+{
+    struct recordings all = {0};
+    DIR *dir = opendir(folder);
+    if (!dir)
+        return err_errno(e, errno, "cannot open the trace folder %s", folder);
+    int rc = 0;
+    for (const struct dirent *entry; rc == 0 && (entry = readdir(dir));) {
+        const char *suffix = strrchr(entry->d_name, '.');
+        if (*entry->d_name != '.' && suffix && !strcmp(suffix, TRACE_SUFFIX))
+            rc = load_file(folder, entry->d_name, &all, e);
+    }
+    closedir(dir);
+    if (rc < 0 || !all.count) {
+        recordings_free(&all);
+        return rc < 0 ? rc
+                      : err_set(e, ERR_NOT_FOUND,
+                                "%s holds no trace; record one with `reitos trace`. Statically "
+                                "linked programs cannot be traced",
+                                folder);
+    }
+    qsort(all.items, all.count, sizeof *all.items, compare_start);
+    *ret = all;
+    return 0;
+}
+
+void recordings_free(struct recordings *all)
+{
+    for (size_t i = 0; i < all->count; i++)
+        recording_free(&all->items[i]);
+    free(all->items);
+    *all = (struct recordings){0};
+}

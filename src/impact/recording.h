@@ -1,0 +1,49 @@
+/* Reads trace files (trace/format.h). Any thread. */
+#ifndef REITOS_IMPACT_RECORDING_H
+#define REITOS_IMPACT_RECORDING_H
+
+#include <stdbool.h>
+
+#include "base/buf.h"
+#include "trace/format.h"
+
+struct recorded_function {
+    const char *name, *file;
+    uint64_t first, last; /* `last` is TRACE_NEVER if a call never returned */
+    uint32_t line;
+    bool in_binary;
+};
+
+/* One process image. The members point into `bytes`. */
+struct recording {
+    struct buf bytes;
+    struct trace_header header;
+    uint64_t lost_after; /* records after this time are missing; TRACE_NEVER if none is */
+    struct recorded_function *functions; /* in order of first entry; threads are merged */
+    const struct trace_channel **channels;
+    const struct trace_transfer **transfers;
+    size_t function_count, channel_count, transfer_count;
+};
+
+struct recordings {
+    struct recording *items; /* in order of starting time */
+    size_t count;
+    size_t skipped; /* files that end within their header */
+};
+
+/* Takes over `bytes`, also on failure. Reads up to the last whole, valid record. ERR_GONE if the
+ * header is incomplete, ERR_PARSE if this is not a trace file. */
+int recording_parse(struct buf *bytes, struct recording *ret, struct err *e) WARN_UNUSED;
+void recording_free(struct recording *r);
+/* Returns why the recording is partial, or NULL if it is complete. */
+const char *recording_partial_reason(const struct recording *r);
+/* Returns the latest time, not after `time`, at which the process's clock is known to have ticked.
+ * A function that ran after `time` has a `last` of at least this. */
+uint64_t recording_tick_before(const struct recording *r, uint64_t time);
+
+/* Reads every trace file in a folder. ERR_NOT_FOUND if there is none, ERR_UNSUPPORTED if they come
+ * from several hosts. */
+int recordings_load(const char *folder, struct recordings *ret, struct err *e) WARN_UNUSED;
+void recordings_free(struct recordings *all);
+
+#endif

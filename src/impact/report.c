@@ -1,0 +1,293 @@
+#include "impact/report.h"
+
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/utf8.h"
+
+#define NAME_COLUMN_MAX 48
+#define COMMAND_WIDTH 72
+
+/* ---- The document ---- */
+
+/* File names and commands are arbitrary bytes. Control characters would act on a terminal. */
+static json_t *make_text(const char *bytes)
+{
+    autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
+    IGNORE_RESULT(utf8_repair(bytes, strlen(bytes), &b)); /* a record is far below the maximum */
+    for (size_t i = 0; i < b.len; i++)
+        if ((unsigned char)b.data[i] < ' ' || b.data[i] == 0x7f)
+            b.data[i] = ' ';
+    return json_string_nocheck(buf_str(&b));
+}
+
+/* `set` is an object whose keys are the members. */
+static json_t *list_members(json_t *set)
+{
+    json_t *list = json_array(), *value;
+    const char *key;
+    json_object_foreach(set, key, value) json_array_append_new(list, json_string(key));
+    json_decref(set);
+    return list;
+}
+
+static json_t *name_channel(const struct arrival *a)
+{
+    const char *sent = a->sender->label, *received = a->receiver->label;
+    autofree char *name = a->sender->channel == GRAPH_OUTSIDE
+                              ? xasprintf("%s, untraced peers, %s", sent, received)
+                              : xstrdup(sent);
+    return make_text(name);
+}
+
+static json_t *describe_path(const struct recorded_function *const *changed,
+                             const struct arrival *arrivals, size_t process, json_t *widened_by)
+{
+    json_t *hops = json_array();
+    for (const struct arrival *a; (a = &arrivals[process])->sender; process = a->sender->process) {
+        bool observed = !a->sender->unobserved && !a->receiver->unobserved;
+        json_t *channel = name_channel(a);
+        if (!observed)
+            json_object_set_new(widened_by, json_string_value(channel), json_true());
+        json_array_insert_new(
+            hops, 0,
+            json_pack("{s:I,s:I,s:o,s:b}", "from", (json_int_t)a->sender->process + 1, "to",
+                      (json_int_t)process + 1, "channel", channel, "observed", observed));
+    }
+    return json_pack("{s:o,s:I,s:o}", "function", make_text(changed[process]->name), "process",
+                     (json_int_t)process + 1, "hops", hops);
+}
+
+static json_t *describe_process(const struct recording *r, size_t process,
+                                const struct recorded_function *const *changed,
+                                const struct impact *impact, json_t *widened_by)
+{
+    json_t *functions = json_array();
+    bool any_widened = false;
+    for (const struct recorded_function *f = r->functions; f < r->functions + r->function_count;
+         f++) {
+        enum verdict verdict = impact_verdict(impact, process, f);
+        any_widened |= verdict == VERDICT_WIDENED;
+        if (verdict != VERDICT_UNAFFECTED)
+            json_array_append_new(functions,
+                                  json_pack("{s:o,s:o,s:I,s:b}", "name", make_text(f->name), "file",
+                                            make_text(f->file), "line", (json_int_t)f->line,
+                                            "widened", verdict == VERDICT_WIDENED));
+    }
+    json_t *path = impact->observed[process].time == TRACE_NEVER
+                       ? NULL
+                       : describe_path(changed, impact->observed, process, widened_by);
+    json_t *widened_path =
+        any_widened ? describe_path(changed, impact->widened, process, widened_by) : NULL;
+    return json_pack("{s:I,s:I,s:o,s:s?,s:I,s:o?,s:o?,s:o}", "id", (json_int_t)process + 1, "pid",
+                     (json_int_t)r->header.pid, "command", make_text(r->header.command), "partial",
+                     recording_partial_reason(r), "recorded", (json_int_t)r->function_count, "path",
+                     path, "widened_path", widened_path, "functions", functions);
+}
+
+static json_t *list_untraced_peers(const struct graph *g, const struct impact *impact)
+{
+    json_t *peers = json_object();
+    for (size_t i = 0; i < g->senders.count; i++) {
+        const struct graph_port *port = &g->senders.items[i];
+        uint64_t since = impact->widened[port->process].time;
+        if (port->escapes && since != TRACE_NEVER && impact_first_send(port, since)) {
+            autojson json_t *label = make_text(port->label);
+            json_object_set_new(peers, json_string_value(label), json_true());
+        }
+    }
+    return list_members(peers);
+}
+
+json_t *report_build(const struct graph *g, const struct recorded_function *const *changed,
+                     const struct impact *impact)
+{
+    json_t *processes = json_array(), *widened_by = json_object();
+    bool partial = g->processes->skipped;
+    for (size_t p = 0; p < g->processes->count; p++) {
+        const struct recording *r = &g->processes->items[p];
+        partial |= recording_partial_reason(r) != NULL;
+        json_array_append_new(processes, describe_process(r, p, changed, impact, widened_by));
+    }
+    return json_pack("{s:b,s:I,s:o,s:o,s:o}", "partial", partial, "unreadable_files",
+                     (json_int_t)g->processes->skipped, "widened_by", list_members(widened_by),
+                     "untraced_peers", list_untraced_peers(g, impact), "processes", processes);
+}
+
+/* ---- Table ---- */
+
+static long long number_of(const json_t *object, const char *key)
+{
+    return (long long)json_get_int(object, key, 0);
+}
+
+static const char *text_of(const json_t *object, const char *key)
+{
+    return json_get_str(object, key, "");
+}
+
+/* Shortens a command to its program's base name and the first arguments. */
+static char *summarize_command(const json_t *process)
+{
+    const char *command = text_of(process, "command");
+    const char *slash = memrchr(command, '/', strcspn(command, " "));
+    const char *start = slash ? slash + 1 : command;
+    int len = (int)strnlen(start, COMMAND_WIDTH);
+    while ((start[len] & 0xc0) == 0x80)
+        len--;
+    return xasprintf("%.*s%s", len, start, start[len] ? "..." : "");
+}
+
+static void print_path(const char *title, const json_t *path, FILE *out)
+{
+    const json_t *hop;
+    size_t i;
+    if (!json_is_object(path))
+        return;
+    fprintf(out, "  %s: %s in process %lld", title, text_of(path, "function"),
+            number_of(path, "process"));
+    json_array_foreach(json_object_get(path, "hops"), i, hop)
+        fprintf(out, " -> [%s] -> process %lld", text_of(hop, "channel"), number_of(hop, "to"));
+    fputc('\n', out);
+}
+
+static void print_process(const json_t *process, const char *folder, FILE *out)
+{
+    const json_t *functions = json_object_get(process, "functions"), *f;
+    autofree char *command = summarize_command(process);
+    size_t i, width = strlen("FUNCTION"), folder_len = strlen(folder);
+    fprintf(out, "Process %lld (pid %lld): %s\n", number_of(process, "id"),
+            number_of(process, "pid"), command);
+    print_path("Path", json_object_get(process, "path"), out);
+    print_path("Widened path", json_object_get(process, "widened_path"), out);
+    json_array_foreach(functions, i, f)
+    {
+        size_t len = strnlen(text_of(f, "name"), NAME_COLUMN_MAX);
+        width = len > width ? len : width;
+    }
+    fprintf(out, "  %-*s  LOCATION\n", (int)width, "FUNCTION");
+    json_array_foreach(functions, i, f)
+    {
+        const char *file = text_of(f, "file");
+        if (folder_len && !strncmp(file, folder, folder_len) && file[folder_len] == '/')
+            file += folder_len + 1;
+        fprintf(out, "  %-*s  %s", (int)width, text_of(f, "name"), file);
+        if (number_of(f, "line"))
+            fprintf(out, ":%lld", number_of(f, "line"));
+        fputs(json_get_bool(f, "widened", 0) ? "  (widened)\n" : "\n", out);
+    }
+    fputc('\n', out);
+}
+
+static void print_notes(const json_t *report, const char *key, const char *title, FILE *out)
+{
+    const json_t *note;
+    size_t i;
+    json_array_foreach(json_object_get(report, key), i, note)
+        fprintf(out, "%s: %s\n", title, json_string_value(note));
+}
+
+void report_print_table(const json_t *report, FILE *out)
+{
+    const json_t *processes = json_object_get(report, "processes"), *process;
+    autofree char *folder = getcwd(NULL, 0);
+    size_t i, affected = 0, affected_processes = 0;
+    long long recorded = 0;
+    json_array_foreach(processes, i, process)
+    {
+        size_t count = json_array_size(json_object_get(process, "functions"));
+        recorded += number_of(process, "recorded");
+        affected += count;
+        affected_processes += count > 0;
+        if (count)
+            print_process(process, folder ? folder : "", out);
+    }
+    fprintf(out, "Affected: %zu of %lld functions, in %zu of %zu processes.\n", affected, recorded,
+            affected_processes, json_array_size(processes));
+    print_notes(report, "not_run", "Changed, but not in the trace", out);
+    print_notes(report, "not_analyzed", "Changed, but not analyzed", out);
+    print_notes(report, "widened_by", "Widened by", out);
+    print_notes(report, "untraced_peers", "May also affect an untraced peer", out);
+    json_array_foreach(processes, i, process)
+    {
+        if (*text_of(process, "partial"))
+            fprintf(out, "Partial trace of process %lld (pid %lld): %s.\n",
+                    number_of(process, "id"), number_of(process, "pid"),
+                    text_of(process, "partial"));
+    }
+    if (number_of(report, "unreadable_files"))
+        fprintf(out, "Partial trace: files that end within their header were skipped (%lld).\n",
+                number_of(report, "unreadable_files"));
+}
+
+/* ---- Graphviz ---- */
+
+static void print_escaped(const char *text, FILE *out)
+{
+    for (; *text; text++) {
+        if (*text == '"' || *text == '\\')
+            fputc('\\', out);
+        fputc(*text, out);
+        if (*text == '&')
+            fputs("amp;", out);
+    }
+}
+
+static void print_node(const json_t *process, FILE *out)
+{
+    const json_t *f;
+    size_t i;
+    autofree char *command = summarize_command(process);
+    fprintf(out, "  p%lld [label=\"Process %lld%s: ", number_of(process, "id"),
+            number_of(process, "id"), *text_of(process, "partial") ? " (partial)" : "");
+    print_escaped(command, out);
+    fputs("\\l", out);
+    json_array_foreach(json_object_get(process, "functions"), i, f)
+    {
+        fputs("\" +\n    \"  ", out); /* Graphviz limits the length of one string */
+        print_escaped(text_of(f, "name"), out);
+        fputs(json_get_bool(f, "widened", 0) ? " (widened)\\l" : "\\l", out);
+    }
+    fputs("\"];\n", out);
+}
+
+/* `seen` is the set of edges already printed. */
+static void print_edges(const json_t *path, json_t *seen, bool *needs_node, FILE *out)
+{
+    const json_t *hop;
+    size_t i;
+    json_array_foreach(json_object_get(path, "hops"), i, hop)
+    {
+        autofree char *key = json_text(hop);
+        if (json_object_get(seen, key))
+            continue;
+        json_object_set_new(seen, key, json_true());
+        needs_node[number_of(hop, "from")] = true;
+        fprintf(out, "  p%lld -> p%lld [label=\"", number_of(hop, "from"), number_of(hop, "to"));
+        print_escaped(text_of(hop, "channel"), out);
+        fputs(json_get_bool(hop, "observed", 0) ? "\"];\n" : "\", style=dashed];\n", out);
+    }
+}
+
+void report_print_dot(const json_t *report, FILE *out)
+{
+    const json_t *processes = json_object_get(report, "processes"), *process;
+    autofree bool *needs_node = xcalloc(json_array_size(processes) + 1, sizeof *needs_node);
+    autojson json_t *seen = json_object();
+    size_t i;
+    fputs("digraph impact {\n  node [shape=box];\n", out);
+    json_array_foreach(processes, i, process)
+    {
+        if (!json_array_size(json_object_get(process, "functions")))
+            continue;
+        needs_node[i + 1] = true;
+        print_edges(json_object_get(process, "path"), seen, needs_node, out);
+        print_edges(json_object_get(process, "widened_path"), seen, needs_node, out);
+    }
+    json_array_foreach(processes, i, process)
+    {
+        if (needs_node[i + 1])
+            print_node(process, out);
+    }
+    fputs("}\n", out);
+}

@@ -1,0 +1,118 @@
+"""Queries, output formats, --diff and error messages of `reitos impact` and `reitos trace`."""
+
+import json
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+from cli import code
+from tracing import Tracing, affected, compile_c
+
+JOB = """\
+LIMIT = 1
+def load(): return 1
+class Model:
+    def fit(self): return 2
+def report(): return 3
+def unused(): return 4
+load(), Model().fit(), report()
+"""
+PROGRAM = """\
+#define STEP 1
+static const char *const names[] = {"}", "{"};
+static int first(void) { return *names[0] == '{'; }
+__attribute__((noinline)) int
+second(int (*f)(void))
+{
+    return f() + STEP; /* } */
+}
+static int third(void) { return 0; }
+int main(void) { int sum = second(first); return sum * third(); }
+"""
+
+
+@pytest.fixture
+def cli():
+    with closing(Tracing()) as made:
+        yield made
+
+
+def commit_all(cli):
+    for arguments in "init -q", "add .", "-c user.name=test -c user.email=test@example.org commit -qm initial":
+        subprocess.run(["git", *arguments.split()], cwd=cli.work, env=cli.env, check=True)
+
+
+def test_names_and_table(cli):
+    cli.trace_python(JOB)
+    for name in "fit", "Model.fit", "job.py:fit", "./job.py:Model.fit", f"{cli.work}/job.py:fit":
+        assert affected(cli.impact(name)) == {"Model.fit", "report"}
+    assert cli("impact", "fit", "--trace", "trace").out.splitlines()[1:] == [
+        "  Path: Model.fit in process 1",
+        "  FUNCTION   LOCATION",
+        "  <module>   job.py:1",
+        "  Model.fit  job.py:4",
+        "  report     job.py:5",
+        "",
+        "Affected: 3 of 5 functions, in 1 of 1 processes."]
+    for name, hint in [("reprot", "job.py:report"), ("other.py:fit", "job.py:Model.fit"), ("LOAD", "job.py:load"),
+                       ("unused", "did not run")]:
+        assert hint in cli("impact", name, "--trace", "trace", rc=2).err
+
+
+def test_dot_and_json_keep_odd_text_as_text(cli):
+    name = 'a"b\\\x1b\udcff.py'
+    cli.write(name, "import os\ndef change(): pass\nchange()\nif os.fork(): os.wait()")
+    cli.trace(sys.executable, name)
+    assert cli.impact("change")["processes"][0]["command"].endswith('a"b\\ \ufffd.py')
+    dot = cli("impact", "change", "--trace", "trace", "-o", "dot").out
+    assert 'p1 -> p2 [label="fork"];' in dot and 'a\\"b\\\\ \ufffd.py\\l' in dot
+
+
+def test_diff_of_python(cli):
+    cli.write("job.py", JOB)
+    cli.write("notes.txt", "old")
+    commit_all(cli)
+    cli.trace(sys.executable, "job.py")
+    reformatted = "\ufeff# A comment\n\n" + JOB.replace("return 1", "return (1)")
+    (cli.work / "job.py").write_bytes(reformatted.replace("\n", "\r\n").encode())
+    assert cli.impact("--diff", "HEAD")["query"] == []
+    cli.write("job.py", "\n\n" + JOB.replace("return 2", "return 5").replace("return 4", "return 6"))
+    cli.write("notes.txt", "new")
+    report = cli.impact("--diff", "HEAD")
+    assert (report["query"], report["not_run"], report["not_analyzed"]) == (
+        ["job.py:Model.fit"], ["job.py:unused"], ["notes.txt"])
+    assert affected(report) == {"Model.fit", "report"}
+    for source, query in (JOB.replace("LIMIT = 1", "LIMIT = 2"), "job.py:<module>"), ("def broken(", "job.py:*"):
+        cli.write("job.py", source)
+        assert cli.impact("--diff", "HEAD")["query"] == [query]
+    assert "nothing is not a git revision" in cli("impact", "--diff", "nothing", "--trace", "trace", rc=2).err
+
+
+def test_diff_of_c_and_notebooks(cli):
+    source = cli.write("program.c", PROGRAM)
+    notebook = cli.notebook("in.ipynb", code("%matplotlib inline\ndef third():\n    !ls\n    return 1"))
+    commit_all(cli)
+    cli.trace(compile_c(source, cli.work / "program"))
+    cli.write("program.c", PROGRAM.replace("f() +", "f() -").replace("return 0;", "return /* none */ 0;"))
+    report = cli.impact("--diff", "HEAD")
+    assert report["query"] == ["program.c:second"] and affected(report) == {"main", "second", "first", "third"}
+    cli.write("program.c", PROGRAM.replace("STEP 1", "STEP 2"))
+    assert cli.impact("--diff", "HEAD")["query"] == [f"program.c:{n}" for n in ("first", "main", "second", "third")]
+    cli.write("program.c", PROGRAM)
+    notebook.write_text(json.dumps(json.loads(notebook.read_text().replace("return 1", "return 2")), indent=1))
+    assert cli.impact("--diff", "HEAD")["query"] == ["third"]
+
+
+def test_errors_name_the_cause(cli):
+    assert "--out" in cli("trace", "--", "true", rc=2).err
+    assert "cannot run absent" in cli.trace("absent", rc=127).err
+    assert "holds no trace" in cli("impact", "f", "--trace", "trace", rc=1).err
+    assert "cannot open the trace folder" in cli("impact", "f", "--trace", "absent", rc=1).err
+    cli.trace("true")
+    assert "--append" in cli.trace("true", rc=1).err
+    assert "-finstrument-functions" in cli("impact", "f", "--trace", "trace", rc=2).err
+    assert "git repository" in cli("impact", "--diff", "HEAD", "--trace", "trace", rc=2).err
+    cli.write("trace/other.trace", "text\n" * 100)
+    assert "other.trace: not a trace file" in cli("impact", "f", "--trace", "trace", rc=2).err

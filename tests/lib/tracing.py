@@ -1,0 +1,44 @@
+"""Records programs with `reitos trace` and queries the result."""
+
+import subprocess
+import sys
+import textwrap
+
+from cli import REPO, Cli
+
+PROGRAMS = REPO / "tests/integration/impact/programs"
+DASK_PYTHON = REPO / "build/venv-dask/bin/python"
+
+
+def compile_c(source, program, *flags, instrument=True):
+    subprocess.run(["cc", "-O2", *["-finstrument-functions"] * instrument, *flags, "-o", program, source], check=True)
+    return program
+
+
+class Tracing(Cli):
+    """The trace is in the folder `trace` of the working directory."""
+
+    def write(self, name, source):
+        (self.work / name).write_text(textwrap.dedent(source))
+        return self.work / name
+
+    def trace(self, *command, options=(), **kwargs):
+        return self("trace", "--out", "trace", *options, "--", *command, stdin=subprocess.DEVNULL, **kwargs)
+
+    def trace_python(self, source, python=sys.executable, **kwargs):
+        return self.trace(python, self.write("job.py", source), **kwargs)
+
+    def impact(self, *arguments):
+        return self.json("impact", *arguments, "--trace", "trace")
+
+
+def affected(report, widened=False):
+    """The names of the affected functions, without top-level code."""
+    return {function["name"] for process in report["processes"] for function in process["functions"]
+            if function["widened"] == widened} - {"<module>"}
+
+
+def channels_to(report, name):
+    """The channels on the path to the first process in which `name` is affected."""
+    process, function = next((p, f) for p in report["processes"] for f in p["functions"] if f["name"] == name)
+    return [hop["channel"] for hop in process["widened_path" if function["widened"] else "path"]["hops"]]
