@@ -125,10 +125,11 @@ static void describe_socket(int fd, enum trace_direction direction, const void *
     if (family == AF_UNIX) {
         snprintf(d->label, sizeof d->label, "unix %s", *peer ? peer : *own ? own : "socket");
         d->standard |= *console && !strncmp(own, console, strlen(console));
+        d->kind = type == SOCK_STREAM ? TRACE_STREAM : TRACE_DATAGRAM;
         d->key = type == SOCK_DGRAM && *target ? hash_text(target) : 0;
     } else if (type == SOCK_STREAM) {
         snprintf(d->label, sizeof d->label, "tcp %s > %s", source, target);
-        d->kind = TRACE_STREAM;
+        d->kind = *peer ? TRACE_STREAM : TRACE_DATAGRAM;
         d->provisional = !*peer;
         d->key = *peer ? hash_text(d->label) : 0;
     } else { /* a receiver may be bound to every address, so only the port counts */

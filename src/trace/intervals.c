@@ -35,7 +35,7 @@ TRACE_HOOK64(FILE *, fopen, (const char *p, const char *m), (p, m), (void)0,
 TRACE_HOOK64(FILE *, freopen, (const char *p, const char *m, FILE *f), (p, m, f),
              record_release(f, 0), record_stream(result, m));
 TRACE_HOOK(FILE *, fdopen, (int fd, const char *m), (fd, m), (void)0, record_stream(result, m));
-TRACE_HOOK(int, fclose, (FILE * f), (f), record_release(f, 0), (void)0);
+TRACE_HOOK(int, fclose, (FILE * f), (f), record_release(f, 0), trace_forget_descriptors());
 
 /* glibc starts the shell without an intercepted call, so the shell counts as an untraced peer. */
 static void begin_shell(const char *command)

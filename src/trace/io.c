@@ -112,8 +112,18 @@ TRACE_HOOK(int, recvmmsg, (int fd, struct mmsghdr *m, unsigned n, int f, void *w
                                                            0),
            trace_transfer_end(t, sum_lengths(m, result)));
 
+#define HOOK_DESCRIPTORS(name, params, args) \
+    TRACE_HOOK(int, name, params, args, trace_forget_descriptors(), trace_forget_descriptors())
+
+HOOK_DESCRIPTORS(close, (int fd), (fd));
+HOOK_DESCRIPTORS(dup2, (int from, int to), (from, to));
+HOOK_DESCRIPTORS(dup3, (int from, int to, int flags), (from, to, flags));
+HOOK_DESCRIPTORS(pipe, (int *fds), (fds));
+HOOK_DESCRIPTORS(pipe2, (int *fds, int flags), (fds, flags));
+
 static void record_connection(int fd, bool accepted)
 {
+    trace_forget_descriptors();
     if (fd >= 0 && trace_enter()) {
         trace_channel_declare_connection(fd, accepted);
         trace_unlock();
@@ -122,6 +132,7 @@ static void record_connection(int fd, bool accepted)
 
 static void record_pair(const int *fds)
 {
+    trace_forget_descriptors();
     if (fds && trace_enter()) {
         trace_channel_declare_pair(fds);
         trace_unlock();

@@ -246,11 +246,17 @@ int64_t trace_log_channel(const struct trace_channel *channel, const char *label
 struct trace_transfer *trace_log_transfer(int64_t channel, enum trace_transfer_state state,
                                           size_t bytes)
 {
+    return trace_log_transfer_at(channel, state, bytes, trace_tick());
+}
+
+struct trace_transfer *trace_log_transfer_at(int64_t channel, enum trace_transfer_state state,
+                                             size_t bytes, uint64_t begin)
+{
     struct trace_transfer *t = channel < 0 ? NULL : reserve_record(TRACE_TRANSFER, sizeof *t);
     if (!t)
         return NULL;
     t->channel = (uint32_t)channel;
-    t->begin = trace_tick();
+    t->begin = begin;
     t->end = state == TRACE_DONE ? t->begin : TRACE_NEVER;
     t->bytes = bytes < UINT32_MAX ? (uint32_t)bytes : UINT32_MAX;
     t->state = state;

@@ -37,6 +37,9 @@ int64_t trace_log_channel(const struct trace_channel *channel, const char *label
                           const struct trace_channel **ret);
 struct trace_transfer *trace_log_transfer(int64_t channel, enum trace_transfer_state state,
                                           size_t bytes);
+/* The same, for a `begin` that the caller has just got from trace_tick(). */
+struct trace_transfer *trace_log_transfer_at(int64_t channel, enum trace_transfer_state state,
+                                             size_t bytes, uint64_t begin);
 void trace_log_cancel(struct trace_transfer *transfer); /* locked */
 
 /* Zeroed memory that bypasses malloc, which may itself be instrumented. NULL on failure. */

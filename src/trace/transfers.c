@@ -4,6 +4,17 @@
 
 #define INTERVALS_MAX 1024
 #define STANDARD_STREAMS 3
+#define RECENT_SLOTS 64
+#define RECENT_NS 1000000
+
+/* Saves the fstat of a busy stream, which is most of the cost of a transfer. Entries expire,
+ * because a program can close a descriptor with a direct system call. */
+static struct recent_stream {
+    int fd;
+    int64_t channel;
+    uint64_t expires, epoch;
+} recent[RECENT_SLOTS][2];
+static _Atomic uint64_t descriptor_epoch;
 
 static struct interval {
     const void *owner;
@@ -38,13 +49,32 @@ bool trace_enter(void)
     return true;
 }
 
+void trace_forget_descriptors(void)
+{
+    descriptor_epoch++;
+}
+
+static int64_t find_channel(int fd, enum trace_direction direction, const void *to,
+                            socklen_t to_len, uint64_t now)
+{
+    struct recent_stream *r = &recent[(unsigned)fd % RECENT_SLOTS][direction];
+    uint64_t epoch = descriptor_epoch;
+    if (r->fd == fd && r->epoch == epoch && now < r->expires)
+        return r->channel;
+    struct trace_end end = trace_channel_of(fd, direction, to, to_len);
+    if (end.record && end.record->kind == TRACE_STREAM)
+        *r = (struct recent_stream){fd, end.number, now + RECENT_NS, epoch};
+    return end.number;
+}
+
 struct trace_transfer *trace_transfer_begin(int fd, enum trace_direction direction, size_t bytes,
                                             const void *to, socklen_t to_len)
 {
     if (!trace_enter())
         return NULL;
-    struct trace_end end = trace_channel_of(fd, direction, to, to_len);
-    struct trace_transfer *transfer = trace_log_transfer(end.number, TRACE_PENDING, bytes);
+    uint64_t now = trace_tick();
+    int64_t channel = find_channel(fd, direction, to, to_len, now);
+    struct trace_transfer *transfer = trace_log_transfer_at(channel, TRACE_PENDING, bytes, now);
     trace_unlock();
     return transfer;
 }
@@ -94,6 +124,7 @@ void trace_interval_close(const void *owner, size_t size)
 
 void trace_intervals_start(void)
 {
+    trace_forget_descriptors();
     interval_count = 0;
     for (int fd = 0; fd < STANDARD_STREAMS; fd++) {
         struct trace_end end = trace_channel_of(fd, fd ? TRACE_SEND : TRACE_RECEIVE, NULL, 0);

@@ -16,6 +16,8 @@ struct trace_transfer *trace_transfer_begin(int fd, enum trace_direction directi
 struct trace_transfer *trace_transfer_begin_on(enum trace_channel_kind kind,
                                                enum trace_direction direction, uint64_t key,
                                                const char *label);
+/* Must be called when a descriptor may start to refer to something else. */
+void trace_forget_descriptors(void);
 /* `bytes` <= 0 cancels the transfer. `transfer` may be NULL. */
 void trace_transfer_end(struct trace_transfer *transfer, ssize_t bytes);
 

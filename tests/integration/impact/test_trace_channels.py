@@ -83,6 +83,20 @@ def test_message_from_before_the_change_has_no_impact_even_if_read_after_it(cli,
     assert channels_to(report, "on_new")[0].startswith(kind)
 
 
+def test_descriptor_number_is_reused_at_once(cli):
+    cli.trace_python("""
+        import os
+        def change(): pass
+        def after(): pass
+        first, second = os.pipe(), os.pipe()
+        if os.fork() == 0:
+            os.read(second[0], 1), after(), os._exit(0)
+        change(), os.write(first[1], b"x"), os.dup2(second[1], first[1]), os.write(first[1], b"x")
+        os.wait()
+    """)
+    assert affected(cli.impact("change")) == {"change", "after"}
+
+
 def test_datagrams(cli):
     cli.trace_python("""
         import os, socket

@@ -40,7 +40,7 @@ def summarize(batches):
 def main(tasks):
     with Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None) as client:
         client.run(warm_up)
-        sample = client.submit(make_sample, 20_000)
+        sample = client.submit(make_sample, 2_000)
         batches = client.map(bootstrap, range(tasks), sample=sample)
         print(summarize(client.gather(batches)))
 
