@@ -1,0 +1,191 @@
+"""Pickles functions, arguments and results. cloudpickle sends by value what `__main__` defines."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import io
+import linecache
+import marshal
+import operator
+import os
+import pickle
+import sys
+import types
+from collections.abc import Callable
+from typing import Any
+
+from reitos.contexts import frames
+from reitos.contexts.errors import SerializationError, summarize
+
+try:
+    import cloudpickle
+except ImportError:  # REITOS can run kernels in environments where it is not installed
+    raise ImportError("sticky contexts need cloudpickle; run: pip install cloudpickle") from None
+
+PROTOCOL = 5
+IMMUTABLE = {type(None), bool, int, float, complex, str, bytes, types.ModuleType}
+FUNCTIONS_CACHED = 32
+MISSING = object()
+
+
+def find_in_main(qualified_name: str) -> Any:
+    return operator.attrgetter(qualified_name)(sys.modules["__main__"])
+
+
+def load_code(data: bytes, lines: dict[int, str]) -> types.CodeType:
+    """Registers the source, because a notebook's cells are not files that a traceback could quote."""
+    code = marshal.loads(data)
+    if lines and not os.path.exists(code.co_filename):
+        known = list(linecache.getlines(code.co_filename))
+        known += ["\n"] * (max(lines) - len(known))
+        for number, line in lines.items():
+            known[number - 1] = line
+        linecache.cache[code.co_filename] = 0, None, known, code.co_filename
+    return code
+
+
+def _source_lines(code: types.CodeType) -> dict[int, str]:
+    lines = {n: linecache.getline(code.co_filename, n) for _, _, n in code.co_lines() if n}
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            lines.update(_source_lines(constant))
+    return lines
+
+
+@functools.lru_cache(1024)
+def _reduce_code(code: types.CodeType, filename: str) -> tuple[Any, ...]:
+    """`filename` is part of the key because code objects compare equal without it."""
+    return load_code, (marshal.dumps(code), _source_lines(code))
+
+
+class _Pickler(cloudpickle.Pickler):
+    """Keeps the file names of functions, which cloudpickle may erase."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is types.CodeType:
+            return _reduce_code(value, value.co_filename)
+        return super().reducer_override(value)
+
+
+class _ReplyPickler(_Pickler):
+    """Returns the caller's classes by name: by value, they would overwrite the originals' methods."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, type) and value.__module__ == "__main__" and "<" not in value.__qualname__:
+            return find_in_main, (value.__qualname__,)
+        return super().reducer_override(value)
+
+
+def dump(value: object, what: str, is_reply: bool = False) -> bytes:
+    """Raises SerializationError, whose message starts with `what`."""
+    try:
+        data = pickle.dumps(value, PROTOCOL)  # several times faster than cloudpickle
+    except Exception:
+        data = None
+    if data is None or data.find(b"__main__") >= 0:
+        try:
+            (_ReplyPickler if is_reply else _Pickler)(file := io.BytesIO(), PROTOCOL).dump(value)
+        except Exception as error:  # reducers can raise anything
+            raise SerializationError(f"{what} cannot be pickled: {error}") from error
+        data = file.getvalue()
+    if len(data) > frames.PAYLOAD_MAX:
+        raise SerializationError(
+            f"{what} cannot be sent: {len(data) >> 20} MiB exceed the limit of "
+            f"{frames.PAYLOAD_MAX >> 20} MiB; use a file"
+        )
+    return data
+
+
+def load(data: bytes, what: str) -> Any:
+    try:
+        return pickle.loads(data)
+    except Exception as error:
+        raise SerializationError(f"{what} cannot be unpickled: {summarize(error)}") from error
+
+
+def dump_function(function: object, is_raw: bool = False) -> bytes:
+    """The payload of a DEFINE frame. A raw function takes and returns bytes instead of pickles."""
+    name = getattr(function, "__qualname__", type(function).__name__)
+    if not callable(function):
+        raise TypeError(f"expected a function, not {name}")
+    return dump((function, is_raw), f"the function {name}, or a variable that it uses,")
+
+
+@functools.lru_cache(1024)
+def _global_names(code: types.CodeType) -> tuple[str, ...]:
+    names = [i.argval for i in dis.get_instructions(code) if i.opname in ("LOAD_GLOBAL", "LOAD_NAME")]
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            names += _global_names(constant)
+    return tuple(dict.fromkeys(names))
+
+
+def _is_importable(value: Any) -> bool:
+    module = getattr(value, "__module__", None) or "__main__"
+    name = getattr(value, "__qualname__", "")
+    if module == "__main__" or module in cloudpickle.list_registry_pickle_by_value():
+        return False
+    return isinstance(name, str) and getattr(sys.modules.get(module), name, None) is value
+
+
+class _Snapshot:
+    """What the pickle of a function depends on. `is_complete` is false if some of it can change in place."""
+
+    def __init__(self, function: object) -> None:
+        self._function = function  # keeps its id from being reused
+        self._functions: list[tuple[types.FunctionType, types.CodeType, object]] = []
+        self._variables: list[tuple[dict[str, Any], str, object]] = []
+        self._cells: list[tuple[types.CellType, object]] = []
+        try:
+            self.is_complete = self._add(function)
+        except ValueError:  # an empty cell
+            self.is_complete = False
+
+    def _add(self, value: Any) -> bool:
+        kind = type(value)
+        if kind in IMMUTABLE or value is MISSING or (callable(value) and _is_importable(value)):
+            return True
+        if kind is tuple:
+            return all(map(self._add, value))
+        if kind is not types.FunctionType or value.__kwdefaults__ or value.__dict__:
+            return False
+        if any(value is known for known, _, _ in self._functions):
+            return True
+        scope = value.__globals__
+        variables = [(scope, name, scope.get(name, MISSING)) for name in _global_names(value.__code__)]
+        cells = [(cell, cell.cell_contents) for cell in value.__closure__ or ()]
+        self._functions.append((value, value.__code__, value.__defaults__))
+        self._variables += variables
+        self._cells += cells
+        return self._add((value.__defaults__, *(entry[-1] for entry in (*variables, *cells))))
+
+    def is_current(self) -> bool:
+        for function, code, defaults in self._functions:
+            if function.__code__ is not code or function.__defaults__ is not defaults or function.__dict__:
+                return False
+        for scope, name, value in self._variables:
+            if scope.get(name, MISSING) is not value:
+                return False
+        try:
+            return not self._cells or all(cell.cell_contents is value for cell, value in self._cells)
+        except ValueError:
+            return False
+
+
+class FunctionPickles:
+    """Saves pickling a function for every call, where it provably has not changed. Any thread."""
+
+    def __init__(self) -> None:
+        self._cached: dict[int, tuple[_Snapshot, bytes]] = {}
+
+    def get(self, function: Callable[..., Any]) -> bytes:
+        known = self._cached.get(id(function))
+        if known and known[0].is_current():
+            return known[1]
+        snapshot, data = _Snapshot(function), dump_function(function)
+        if len(self._cached) >= FUNCTIONS_CACHED:
+            self._cached.clear()
+        if snapshot.is_complete:
+            self._cached[id(function)] = snapshot, data
+        return data
