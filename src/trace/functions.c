@@ -153,7 +153,7 @@ static const struct module *find_module(const struct module_search *search)
         memcpy(m->path, m->loader_name, sizeof m->path);
     load_symbols(m, *search->name ? search->name : "/proc/self/exe");
     m->next = modules;
-    modules = m;
+    __atomic_store_n(&modules, m, __ATOMIC_RELEASE);
     return m;
 }
 
@@ -206,6 +206,7 @@ static inline void record_event(uintptr_t address, bool entering)
 
 void trace_functions_inherit(void)
 {
+    unused_tables = NULL; /* another thread may have been changing the list */
     if (!table || table->generation + 1 != trace_clock.generation)
         return;
     struct function_table *parent = table;

@@ -56,6 +56,18 @@ void trace_unlock(void)
     holds_lock = false;
 }
 
+void trace_suspend_thread(void)
+{
+    holds_lock = true;
+}
+
+void trace_resume_thread(bool in_child)
+{
+    if (in_child)
+        pthread_mutex_init(&mutex, NULL);
+    holds_lock = false;
+}
+
 uint64_t trace_now(void)
 {
     struct timespec t;

@@ -16,9 +16,15 @@
 extern struct trace_clock trace_clock;
 
 bool trace_is_active(void);
-/* Returns false, without locking, in a signal handler that interrupted the lock's holder. */
+/* Returns false, without locking, if this thread is suspended or a signal interrupted it while it
+ * held the lock. */
 bool trace_lock(void);
 void trace_unlock(void); /* restores errno to its value at trace_lock() */
+/* The lock is not held across a fork, because another library's fork handler may wait for a thread
+ * that needs it. Instead the forking thread records nothing between these calls, and the child
+ * resets the lock. State that a child uses must therefore be consistent at all times. */
+void trace_suspend_thread(void);
+void trace_resume_thread(bool in_child);
 
 uint64_t trace_now(void);
 uint64_t trace_tick(void); /* advances trace_clock and returns the time */

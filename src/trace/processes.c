@@ -14,7 +14,7 @@
 
 #define ARGUMENTS_MAX 256 /* of execl */
 
-static TRACE_THREAD_LOCAL uint64_t fork_key; /* nonzero while a fork holds the lock */
+static TRACE_THREAD_LOCAL uint64_t fork_key; /* nonzero during a recorded fork */
 
 static uint64_t key_of_process(enum trace_key_space space, pid_t pid)
 {
@@ -47,20 +47,25 @@ static void prepare_fork(void)
         return;
     fork_key = trace_hash(key_of_process(TRACE_KEY_FORK, getpid()), trace_now()) | 1;
     record_now(TRACE_START, TRACE_SEND, fork_key, "fork");
+    trace_unlock();
+    trace_suspend_thread();
 }
 
 static void resume_parent(void)
 {
     if (fork_key)
-        trace_unlock();
+        trace_resume_thread(false);
     fork_key = 0;
 }
 
 static void start_child(void)
 {
-    if (!fork_key)
-        return;
     struct trace_header *parent = trace_log_header();
+    trace_resume_thread(true);
+    if (!parent || !trace_lock()) {
+        fork_key = 0;
+        return;
+    }
     int error = trace_log_open(NULL);
     if (error) {
         report_failure(error);
@@ -71,7 +76,8 @@ static void start_child(void)
         trace_functions_inherit();
     }
     trace_log_unmap(parent);
-    resume_parent();
+    fork_key = 0;
+    trace_unlock();
 }
 
 static void register_fork_handlers(void)

@@ -109,8 +109,10 @@ void trace_interval_open(struct trace_end end, const void *owner, size_t size)
 {
     struct trace_transfer *transfer = trace_log_transfer(end.number, TRACE_INTERVAL, 0);
     /* An interval that is not listed lasts as long as the process. */
-    if (transfer && interval_count < INTERVALS_MAX)
-        intervals[interval_count++] = (struct interval){owner, size, end.record, transfer};
+    if (transfer && interval_count < INTERVALS_MAX) {
+        intervals[interval_count] = (struct interval){owner, size, end.record, transfer};
+        __atomic_store_n(&interval_count, interval_count + 1, __ATOMIC_RELEASE);
+    }
 }
 
 void trace_interval_close(const void *owner, size_t size)

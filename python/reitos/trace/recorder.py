@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 FOLDER = os.path.dirname(os.path.abspath(__file__))
 PACKAGE = os.path.dirname(FOLDER)
 LIBRARY = os.path.normpath(os.path.join(PACKAGE, "../../libreitos-trace.so"))
-INLINED = {"<listcomp>", "<setcomp>", "<dictcomp>"}  # parts of their function, as from Python 3.12 on
+# Parts of other code, which only some versions of Python compile separately.
+IMPLICIT = {"<listcomp>", "<setcomp>", "<dictcomp>", "__annotate__"}
 # cloudpickle replaces the file name of a function that it sends by value with <dynamic-code>.
 USER_PSEUDO_FILES = "<stdin>", "<ipython-input-", "<dynamic-code>"
 CALLBACKS = {"PY_START": "on_enter", "PY_RESUME": "on_enter", "PY_THROW": "on_throw",
@@ -68,7 +69,7 @@ class UserCode:
         if filename not in self.locations:
             self.locations[filename] = self.locate(filename)
         location = self.locations[filename]
-        if location is None or code.co_name in INLINED:
+        if location is None or code.co_name in IMPLICIT:
             return None
         name: str = getattr(code, "co_qualname", code.co_name)
         return name.replace("<locals>.", "").encode(errors="backslashreplace"), location, code.co_firstlineno

@@ -134,6 +134,22 @@ def test_program_continues_when_its_trace_cannot_grow(cli):
     assert "could not grow" in cli.impact("change")["processes"][0]["partial"]
 
 
+def test_magic_with_a_library_whose_fork_handler_waits_for_a_thread(cli):
+    """OpenBLAS has such a handler. It runs after the tracer's, and the thread makes a traced call."""
+    compile_c(cli.write("library.c", """
+        #include <pthread.h>
+        #include <unistd.h>
+        static void *work(void *arg) { return (char *)arg + write(1, "", 0); }
+        static void prepare(void) { pthread_t t; pthread_create(&t, 0, work, 0); pthread_join(t, 0); }
+        void install(void) { pthread_atfork(prepare, 0, 0); }
+    """), cli.work / "library.so", "-shared", "-fPIC", "-pthread")
+    cli.notebook("in.ipynb", *map(code, [
+        "import ctypes, os\nctypes.CDLL('./library.so').install()", "%reitos trace --out trace",
+        "os.waitpid(os.fork() or os._exit(0), 0)"]))
+    cli("run", "in.ipynb", "out.ipynb", timeout=120)
+    assert "work" in affected(cli.impact("*"))
+
+
 def test_magic_traces_a_running_kernel_and_its_workers(cli):
     cli.notebook("in.ipynb", *map(code, [
         "def outside(): pass\ndef before(): pass\ndef change(): return [3]\ndef square(x): return x * x\noutside()",
