@@ -11,7 +11,9 @@ DASK_PYTHON = REPO / "build/venv-dask/bin/python"
 
 
 def compile_c(source, program, *flags, instrument=True):
-    subprocess.run(["cc", "-O2", *["-finstrument-functions"] * instrument, *flags, "-o", program, source], check=True)
+    if instrument:
+        flags += ("-finstrument-functions",)
+    subprocess.run(["cc", "-O2", *flags, "-o", program, source], check=True)
     return program
 
 

@@ -41,6 +41,9 @@ class FunctionSplitter(ast.NodeTransformer):
         self.definitions = definitions
         self.scope: list[str] = []
 
+    def visit_Expr(self, node: ast.Expr) -> ast.AST | None:
+        return None if isinstance(node.value, ast.Constant) else node  # drops docstrings
+
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
         self.scope.append(node.name)
         self.generic_visit(node)
@@ -72,8 +75,9 @@ def split_notebook(source: bytes) -> Definitions:
         if cell["cell_type"] != "code":
             continue
         text = "".join(cell["source"])
-        for attempt in text, IPYTHON_LINE.sub(lambda line: line[1] + repr(line[2]), text), repr(text):
-            try:  # magics become string literals, as does a whole cell in another language
+        without_magics = IPYTHON_LINE.sub(lambda line: f"{line[1]}magic({line[2]!r})", text)
+        for attempt in text, without_magics, f"magic({text!r})":  # the last is for other languages
+            try:
                 parts = split_python(attempt)
             except SyntaxError:
                 continue
@@ -136,7 +140,8 @@ def find_changes(revision: str) -> dict[str, list[str]]:
         raise OSError(f"{revision} is not a git revision") from None
     fields = run_git("diff", "--name-status", "--no-renames", "-z", tree, "--", folder=root) \
         .decode(errors="surrogateescape").split("\0")
-    functions, not_analyzed = [], []
+    functions: list[str] = []
+    not_analyzed: list[str] = []
     for status, path in zip(fields[::2], fields[1::2], strict=False):
         if not path.endswith((".py", ".ipynb", ".c", ".h")):
             not_analyzed.append(path)

@@ -73,7 +73,8 @@ def check_request(out: str, append: bool, included: Sequence[str]) -> None:
     if "_reitos_recorder" in sys.modules:
         raise UsageError("this kernel was started under `reitos trace`, which already records it")
     if " " in recorder.LIBRARY or ":" in recorder.LIBRARY:
-        raise UsageError(f"cannot preload {recorder.LIBRARY}; install REITOS in a path without spaces or colons")
+        raise UsageError(f"cannot preload {recorder.LIBRARY}; "
+                         "install REITOS in a path without spaces or colons")
     if not append and glob.glob(os.path.join(glob.escape(out), "*.trace")):
         raise UsageError(f"{out} already holds a trace; remove it, or pass --append")
     for path in included:
@@ -92,7 +93,7 @@ def start_trace(out: str, append: bool, included: Sequence[str]) -> None:
         recorder.stop_recording_functions()
         raise UsageError(f"cannot trace into {out}: {error}") from None
     folder = out
-    _imp.create_dynamic = create_traced_extension  # type: ignore[assignment]
+    _imp.create_dynamic = create_traced_extension
     get_ipython().events.register("pre_run_cell", attach_before_cell)
     set_environment(out, included)
     print(f"Tracing into {out}. Processes that are already running are not traced.")
@@ -123,5 +124,5 @@ def run_trace_magic(words: Sequence[str]) -> None:
         parser.add_argument("--append", action="store_true")
         parser.add_argument("--include", action="append", default=[])
         options = parser.parse_args(words)
-        out, *included = (os.path.realpath(os.path.expanduser(path)) for path in (options.out, *options.include))
+        out, *included = map(os.path.realpath, map(os.path.expanduser, (options.out, *options.include)))
         start_trace(out, options.append, included)

@@ -46,7 +46,7 @@ class UserCode:
     def __init__(self, included: "Iterable[str]", name_cell: "Callable[[str], str | None] | None") -> None:
         self.included = tuple(os.path.join(path, "") for path in included if path)
         folders = os.path.dirname(os.__file__), PACKAGE, *site.getsitepackages()
-        self.excluded = tuple(os.path.join(form, "") for path in folders for form in (path, os.path.realpath(path)))
+        self.excluded = tuple(os.path.join(path, "") for path in (*folders, *map(os.path.realpath, folders)))
         self.name_cell = name_cell
         self.locations: dict[str, bytes | None] = {}
 
@@ -100,7 +100,8 @@ def record_functions(included: "Iterable[str]", name_cell: "Callable[[str], str 
         tracer = load_tracer()
         atexit.register(stop_recording_functions)  # runs before modules are torn down
         os.register_at_fork(after_in_child=record_forking_function)
-    tracer.configure(os.fsencode(LIBRARY), UserCode(included, name_cell).describe, monitoring and monitoring.DISABLE)
+    user_code = UserCode(included, name_cell)
+    tracer.configure(os.fsencode(LIBRARY), user_code.describe, monitoring and monitoring.DISABLE)
     if monitoring:
         start_monitoring()
     else:

@@ -1,5 +1,6 @@
 /* `reitos trace`: replaces itself with a command that preloads libreitos-trace.so. */
 #include <errno.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -28,7 +29,7 @@ static bool holds_trace(const char *folder)
     return found;
 }
 
-static int prepare_folder(const struct cli *c, char **ret, struct err *e)
+static int prepare_folder(const struct cli *c, char ret[PATH_MAX], struct err *e)
 {
     const char *out = cli_value(c, "out");
     if (!out || !*out)
@@ -38,7 +39,7 @@ static int prepare_folder(const struct cli *c, char **ret, struct err *e)
     int rc = fs_mkdirs(out, 0777, e);
     if (rc < 0)
         return rc;
-    if (access(out, W_OK | X_OK) < 0 || !(*ret = realpath(out, NULL)))
+    if (access(out, W_OK | X_OK) < 0 || !realpath(out, ret))
         return err_errno(e, errno, "cannot write to %s", out);
     return 0;
 }
@@ -67,7 +68,8 @@ static int prepend_to_variable(const char *name, const char *item)
 /* python/reitos/trace/magic.py sets the same variables for a kernel's children. */
 static int set_environment(const struct cli *c, struct err *e)
 {
-    autofree char *library = NULL, *startup = NULL, *folder = NULL;
+    autofree char *library = NULL, *startup = NULL;
+    char folder[PATH_MAX] = "";
     autofree char *pid = xasprintf("%d", (int)getpid());
     autobuf struct buf includes = BUF_INIT(BUF_DEFAULT_MAX);
     int rc = installed_find("libreitos-trace.so", &library, e);
@@ -77,7 +79,7 @@ static int set_environment(const struct cli *c, struct err *e)
         return err_set(e, ERR_UNSUPPORTED,
                        "cannot preload %s; install REITOS in a path without spaces or colons",
                        library);
-    if ((rc = join_includes(c, &includes, e)) < 0 || (rc = prepare_folder(c, &folder, e)) < 0)
+    if ((rc = join_includes(c, &includes, e)) < 0 || (rc = prepare_folder(c, folder, e)) < 0)
         return rc;
     if (prepend_to_variable("LD_PRELOAD", library) < 0 ||
         prepend_to_variable("PYTHONPATH", startup) < 0 || setenv(TRACE_ENV_FOLDER, folder, 1) < 0 ||

@@ -56,8 +56,8 @@ def test_names_and_table(cli):
         "  report     job.py:5",
         "",
         "Affected: 3 of 5 functions, in 1 of 1 processes."]
-    for name, hint in [("reprot", "job.py:report"), ("other.py:fit", "job.py:Model.fit"), ("LOAD", "job.py:load"),
-                       ("unused", "did not run")]:
+    for name, hint in [("reprot", "job.py:report"), ("other.py:fit", "job.py:Model.fit"),
+                       ("LOAD", "job.py:load"), ("unused", "did not run")]:
         assert hint in cli("impact", name, "--trace", "trace", rc=2).err
 
 
@@ -75,7 +75,7 @@ def test_diff_of_python(cli):
     cli.write("notes.txt", "old")
     commit_all(cli)
     cli.trace(sys.executable, "job.py")
-    reformatted = "\ufeff# A comment\n\n" + JOB.replace("return 1", "return (1)")
+    reformatted = "\ufeff# A comment\n'A docstring'\n" + JOB.replace("return 1", "return (1)")
     (cli.work / "job.py").write_bytes(reformatted.replace("\n", "\r\n").encode())
     assert cli.impact("--diff", "HEAD")["query"] == []
     cli.write("job.py", "\n\n" + JOB.replace("return 2", "return 5").replace("return 4", "return 6"))
@@ -84,7 +84,7 @@ def test_diff_of_python(cli):
     assert (report["query"], report["not_run"], report["not_analyzed"]) == (
         ["job.py:Model.fit"], ["job.py:unused"], ["notes.txt"])
     assert affected(report) == {"Model.fit", "report"}
-    for source, query in (JOB.replace("LIMIT = 1", "LIMIT = 2"), "job.py:<module>"), ("def broken(", "job.py:*"):
+    for source, query in (JOB.replace("= 1", "= 2"), "job.py:<module>"), ("def broken(", "job.py:*"):
         cli.write("job.py", source)
         assert cli.impact("--diff", "HEAD")["query"] == [query]
     assert "nothing is not a git revision" in cli("impact", "--diff", "nothing", "--trace", "trace", rc=2).err
@@ -99,7 +99,8 @@ def test_diff_of_c_and_notebooks(cli):
     report = cli.impact("--diff", "HEAD")
     assert report["query"] == ["program.c:second"] and affected(report) == {"main", "second", "first", "third"}
     cli.write("program.c", PROGRAM.replace("STEP 1", "STEP 2"))
-    assert cli.impact("--diff", "HEAD")["query"] == [f"program.c:{n}" for n in ("first", "main", "second", "third")]
+    assert cli.impact("--diff", "HEAD")["query"] == [
+        f"program.c:{name}" for name in ("first", "main", "second", "third")]
     cli.write("program.c", PROGRAM)
     notebook.write_text(json.dumps(json.loads(notebook.read_text().replace("return 1", "return 2")), indent=1))
     assert cli.impact("--diff", "HEAD")["query"] == ["third"]

@@ -139,8 +139,9 @@ def test_multiprocessing_pool_and_event(cli, method):
     assert channels_to(report, "released")[-1].startswith("semaphore")
 
 
-@pytest.mark.parametrize("start", ["subprocess.Popen(command).wait",
-                                   "functools.partial(os.waitpid, os.posix_spawn(command[0], command, os.environ), 0)"])
+@pytest.mark.parametrize("start", [
+    "subprocess.Popen(command).wait",
+    "functools.partial(os.waitpid, os.posix_spawn(command[0], command, os.environ), 0)"])
 def test_starting_and_waiting_for_programs(cli, start):
     cli.write("child.py", """
         import sys

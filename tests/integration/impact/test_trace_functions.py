@@ -83,7 +83,8 @@ def test_c_threads_fork_and_many_functions(cli):
     """), cli.work / "threads", "-O0", "-pthread"))
     parent, child = cli.impact("change")["processes"]
     assert parent["recorded"] == count + 3
-    assert [[f["name"] for f in p["functions"]] for p in (parent, child)] == [["main", "change"], ["main", "f7"]]
+    assert [[f["name"] for f in p["functions"]] for p in (parent, child)] == [
+        ["main", "change"], ["main", "f7"]]
     assert max(path.stat().st_size for path in (cli.work / "trace").iterdir()) <= 256 << 10
 
 
@@ -152,11 +153,13 @@ def test_magic_with_a_library_whose_fork_handler_waits_for_a_thread(cli):
 
 def test_magic_traces_a_running_kernel_and_its_workers(cli):
     cli.notebook("in.ipynb", *map(code, [
-        "def outside(): pass\ndef before(): pass\ndef change(): return [3]\ndef square(x): return x * x\noutside()",
+        "def outside(): pass\ndef before(): pass\ndef change(): return [3]\n"
+        "def square(x): return x * x\noutside()",
         "%reitos trace --out trace",
         "import multiprocessing, subprocess, sys\n"
         "pool = multiprocessing.get_context('fork').Pool(1)\npool.apply(before)",
-        "print(pool.map(square, change()))\npool.close(), pool.join()\nsubprocess.run([sys.executable, 'child.py']);",
+        "print(pool.map(square, change()))\npool.close(), pool.join()\n"
+        "subprocess.run([sys.executable, 'child.py']);",
         "%reitos trace off",
         "import os\noutside()\nprint([value for value in os.environ.values() if 'reitos-trace.so' in value])"]))
     cli.write("child.py", "def in_child(): pass\nin_child()")

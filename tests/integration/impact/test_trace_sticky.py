@@ -38,6 +38,7 @@ def test_script():
 
 def test_notebook():
     with closing(Tracing()) as cli:
-        cli.notebook("in.ipynb", *map(code, [FUNCTIONS, "%reitos trace --out trace", CALLS, "%reitos trace off"]))
+        cells = FUNCTIONS, "%reitos trace --out trace", CALLS, "%reitos trace off"
+        cli.notebook("in.ipynb", *map(code, cells))
         cli("run", "in.ipynb", "out.ipynb", timeout=170)
         check_impact(cli)
