@@ -38,7 +38,7 @@ def summarize(batches):
 
 
 def main(tasks):
-    with Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None) as client:
+    with Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address="127.0.0.1:0") as client:
         client.run(warm_up)
         sample = client.submit(make_sample, 2_000)
         batches = client.map(bootstrap, range(tasks), sample=sample)
