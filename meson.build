@@ -47,7 +47,9 @@ cmocka = dependency('cmocka', required: false)
 # One static library per layer; a layer links only itself and the rows above it.
 subdir('src/gate')
 subdir('src/audit')
+subdir('src/trace')
 subdir('src/base')
+subdir('src/impact')
 subdir('src/store')
 subdir('src/state')
 subdir('src/compare')
@@ -86,6 +88,10 @@ shared_library('reitos-gate', gate_sources, include_directories: src, c_args: ga
 shared_library('reitos-audit', audit_sources, include_directories: src, c_args: '-fno-sanitize=all',
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
   override_options: ['b_sanitize=none'], install: true, install_dir: private_dir)
+shared_library('reitos-trace', trace_sources, include_directories: src, c_args: '-fno-sanitize=all',
+  link_args: ['-fno-sanitize=all', '-Wl,-Bsymbolic', '-Wl,-z,nodelete'], gnu_symbol_visibility: 'hidden',
+  dependencies: [dependency('dl'), dependency('threads')], override_options: ['b_sanitize=none'],
+  install: true, install_dir: private_dir)
 reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true, install_dir: bin_dir)
 subdir('python/reitos')
 subdir('packaging')

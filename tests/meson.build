@@ -15,3 +15,5 @@ executable('nb_tool', 'lib/nb_tool.c', dependencies: wire)
 executable('state_tool', 'lib/state_tool.c', dependencies: state)
 # The server under tests/integration/gateway/test_http.py.
 executable('http_echo', 'lib/http_echo.c', dependencies: http)
+# Times queries for tests/bench/impact.py.
+executable('impact_query', 'bench/impact_query.c', dependencies: impact)

@@ -22,6 +22,7 @@
     %reitos include NAME...        save excluded variables again
     %reitos off, %reitos on        disable or enable saving
     %reitos keep [on|off]          keep the kernel's process running while it is idle
+    %reitos trace --out DIR        record function calls for `reitos impact`; `trace off` stops
     %reitos devices                list GPUs, their holders and the queue
     %reitos usage [OPTION...]      report GPU-hours and energy, as `reitos usage` does
 
@@ -96,6 +97,9 @@ class Commands:
             raise UsageError(f"to request resources, start the cell with %%reitos {' '.join(words)}")
         if command is None:
             raise UsageError(f"%reitos {words[0]}: no such command; see %reitos help")
+        if words[0] == "trace":  # needs no saved state
+            command(*words[1:])
+            return
         if self.keeper is None and words[0] not in ("help", "status", "need", "hold", "devices", "usage"):
             raise UsageError(f"no state is kept in this kernel: {self.why}")
         if self.keeper is not None and words[0] not in ("help", "need", "hold", "devices", "usage"):
@@ -210,6 +214,10 @@ class Commands:
     def do_stale(self, notebook=None):
         from reitos.stale.service import for_kernel
         for_kernel(self.keeper).print_report(notebook)
+
+    def do_trace(self, *words):
+        from reitos.trace.magic import run_trace_magic
+        run_trace_magic(words)
 
     def name_version(self, what, words):
         gone, rest = options(words, "-d", False)

@@ -14,7 +14,9 @@ GATEWAY = ("gateway/core gateway/auth gateway/notebooks gateway/kernels gateway/
 ALLOWED = {
     "gate": "",  # loaded into users' processes: libc only
     "audit": "",  # likewise
+    "trace": "audit",  # likewise
     "base": "",
+    "impact": "trace base",
     "store": "base",
     "state": "base store",
     "compare": "base store state",
@@ -49,7 +51,7 @@ ALLOWED = {
     "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
-                    "state compare pool broker cli/core cli/runner cli/proxy",
+                    "state compare trace impact pool broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_dispatcher.c": "base sticky",
     "main_gpu_helper.c": "lease",

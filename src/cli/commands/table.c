@@ -12,6 +12,8 @@ const struct cli_command *const cli_commands[] = {
     &cli_mlflow_export,
     &cli_pack,
     &cli_unpack,
+    &cli_trace,
+    &cli_impact,
     &cli_ps,
     &cli_log,
     &cli_show,
