@@ -1,0 +1,33 @@
+/* The arguments of `reitos serve-bench`. Main thread only. */
+#ifndef REITOS_CLI_SERVE_BENCH_OPTIONS_H
+#define REITOS_CLI_SERVE_BENCH_OPTIONS_H
+
+#include "cli/core/cli.h"
+#include "serving/bench.h"
+#include "serving/kserve_client.h"
+#include "serving/sticky_client.h"
+
+struct serve_bench_target {
+    struct kserve_url url; /* either this, or */
+    struct sticky_target sticky;
+    unsigned device, model;
+};
+
+struct serve_bench_options {
+    struct bench bench; /* without its callbacks; borrows from `targets` and the command line */
+    struct loadgen_options generator;
+    struct kserve_options kserve;
+    struct serve_bench_target targets[SERVING_DEVICES_MAX * SERVING_MODELS_MAX];
+    size_t ntargets;
+    const char *input_paths[SERVING_MODELS_MAX];
+    bool sticky; /* all targets are sticky contexts; otherwise all are URLs */
+};
+
+extern const struct cli_option serve_bench_option_table[];
+
+/* `ret` is zeroed by the caller, and freed by the caller even after an error. ERR_INVALID. */
+int serve_bench_options_read(const struct cli *c, struct serve_bench_options *ret,
+                             struct err *e) WARN_UNUSED;
+void serve_bench_options_free(struct serve_bench_options *o);
+
+#endif

@@ -1,0 +1,192 @@
+#include "serving/bench.h"
+
+#include <math.h>
+
+#include "base/alloc.h"
+
+#define IDLE_REQUESTS 5
+/* A run is long enough for this many late requests at the SLA's limit. With fewer than three, not
+ * even a run without a late request would be significant. */
+#define LATE_REQUESTS_MIN 6
+#define SAME_MIX_TOLERANCE 0.01
+
+unsigned load_model_count(const struct load *load)
+{
+    unsigned count = 0;
+    for (unsigned m = 0; m < SERVING_MODELS_MAX; m++)
+        count += load->rates[m] > 0;
+    return count;
+}
+
+const struct peak *bench_peak_alone(const struct bench *b, unsigned device, unsigned model)
+{
+    for (size_t i = 0; i < b->npeaks; i++) {
+        const struct load *mix = &b->peaks[i].mix;
+        if (mix->device == device && mix->rates[model] > 0 && load_model_count(mix) == 1)
+            return &b->peaks[i];
+    }
+    return NULL;
+}
+
+/* Returns the latency of one request to an idle server, in microseconds. */
+static int send_one_request(struct bench *b, unsigned device, unsigned model, struct err *e)
+{
+    struct schedule s;
+    schedule_init_single(&s, device, model);
+    int rc = b->execute(b->arg, &s, e);
+    if (rc == 0)
+        rc = s.error.code ? err_set(e, s.error.code, "%s", s.error.msg) : s.requests->latency_us;
+    schedule_free(&s);
+    return rc < 0 ? err_wrap(e, "%s on %s", b->models[model], b->devices[device].name) : rc;
+}
+
+/* Also warms every model up, and finds a broken one before any time is spent on the others. */
+static int measure_idle_latencies(struct bench *b, unsigned device, struct err *e)
+{
+    for (unsigned m = 0; m < b->nmodels; m++) {
+        int64_t *least = &b->idle_latency_us[device][m];
+        for (int i = 0; i < IDLE_REQUESTS && b->devices[device].batch[m]; i++) {
+            int latency_us = send_one_request(b, device, m, e);
+            if (latency_us < 0)
+                return latency_us;
+            if (i == 0 || latency_us < *least)
+                *least = latency_us + 1;
+        }
+    }
+    return 0;
+}
+
+static int64_t choose_run_length(const struct bench *b, const struct load *load)
+{
+    double length_us = (double)b->duration_us;
+    double requests = LATE_REQUESTS_MIN / sla_allowed_share(&b->sla);
+    for (unsigned m = 0; m < b->nmodels; m++)
+        if (load->rates[m] > 0)
+            length_us = fmax(length_us, requests / load->rates[m] * 1e6);
+    return (int64_t)fmin(length_us * (VERDICT_BATCHES + 1) / VERDICT_BATCHES, 1e17);
+}
+
+static int run_load(void *arg, const struct load *load, struct run_summary *ret, struct err *e)
+{
+    struct bench *b = arg;
+    int64_t length_us = choose_run_length(b, load);
+    if (length_us > b->budget_us)
+        return err_set(e, ERR_LIMIT,
+                       "the next run needs %.0f s, but %.0f s remain; raise --max-time",
+                       ceil((double)length_us / 1e6), floor((double)b->budget_us / 1e6));
+    struct schedule s;
+    schedule_init(&s, load, b->arrivals, length_us, b->seed++);
+    int rc = b->execute(b->arg, &s, e);
+    if (rc == 0) {
+        verdict_assess(&s, &b->sla, ret);
+        b->budget_us -= s.aborted && ret->sent ? s.requests[ret->sent - 1].due_us : s.length_us;
+        if (b->progress)
+            b->progress(b, ret);
+    }
+    schedule_free(&s);
+    /* Errors under load are a result. A server that has crashed would only look overloaded. */
+    for (unsigned m = 0; rc >= 0 && ret->failed && m < b->nmodels; m++)
+        if (load->rates[m] > 0)
+            rc = send_one_request(b, load->device, m, e);
+    return rc < 0 ? rc : 0;
+}
+
+static int add_peak(struct bench *b, const struct load *mix, double start_rate, struct err *e)
+{
+    b->peaks = xrealloc(b->peaks, (b->npeaks + 1) * sizeof *b->peaks);
+    struct peak *peak = &b->peaks[b->npeaks];
+    *peak = (struct peak){.mix = *mix};
+    const struct peak_search search = {start_rate, b->max_rate, b->precision, run_load, b};
+    int rc = start_rate > 0 ? peak_find(peak, &search, e) : 0;
+    b->npeaks += rc == 0;
+    return rc;
+}
+
+static int measure_alone(struct bench *b, unsigned device, unsigned model, struct err *e)
+{
+    struct load mix = {.device = device};
+    mix.rates[model] = 1;
+    int64_t idle_us = b->idle_latency_us[device][model];
+    /* Start at half of what one request at a time would achieve. */
+    return add_peak(b, &mix, idle_us > b->sla.latency_us ? 0 : 0.5e6 / (double)idle_us, e);
+}
+
+static bool is_mix_measured(const struct bench *b, const struct load *mix)
+{
+    for (size_t i = 0; i < b->npeaks; i++) {
+        double distance = b->peaks[i].mix.device != mix->device;
+        for (unsigned m = 0; m < b->nmodels; m++)
+            distance += fabs(b->peaks[i].mix.rates[m] - mix->rates[m]);
+        if (distance < SAME_MIX_TOLERANCE && load_model_count(&b->peaks[i].mix) > 1)
+            return true;
+    }
+    return false;
+}
+
+/* Leaves out the models that the device does not serve within the SLA even alone. */
+static int measure_mix(struct bench *b, unsigned device, const double *ratios, struct err *e)
+{
+    struct load mix = {.device = device};
+    double device_share = 0;
+    for (unsigned m = 0; m < b->nmodels; m++) {
+        const struct peak *alone = bench_peak_alone(b, device, m);
+        if (alone && alone->rate > 0) {
+            mix.rates[m] = ratios[m];
+            device_share += ratios[m] / alone->rate;
+        }
+    }
+    if (load_model_count(&mix) < 2)
+        return 0;
+    double total = load_total_rate(&mix);
+    for (unsigned m = 0; m < b->nmodels; m++)
+        mix.rates[m] /= total;
+    /* Start a little below the rate at which sharing breaks even. */
+    return is_mix_measured(b, &mix) ? 0 : add_peak(b, &mix, 0.75 * total / device_share, e);
+}
+
+/* Equal shares of the device's time; for two models, also 1:3 and 3:1. */
+static int measure_default_mixes(struct bench *b, unsigned device, struct err *e)
+{
+    static const double first_model_weights[] = {1, 1.0 / 3, 3};
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < (b->nmodels == 2 ? COUNTOF(first_model_weights) : 1); i++) {
+        double ratios[SERVING_MODELS_MAX] = {0};
+        for (unsigned m = 0; m < b->nmodels; m++) {
+            const struct peak *alone = bench_peak_alone(b, device, m);
+            ratios[m] = alone ? alone->rate : 0;
+        }
+        ratios[0] *= first_model_weights[i];
+        rc = measure_mix(b, device, ratios, e);
+    }
+    return rc;
+}
+
+static int measure_device(struct bench *b, unsigned device, struct err *e)
+{
+    int rc = 0;
+    for (unsigned m = 0; rc == 0 && m < b->nmodels; m++)
+        if (b->devices[device].batch[m])
+            rc = measure_alone(b, device, m, e);
+    for (unsigned i = 0; rc == 0 && i < b->nmixes; i++)
+        rc = measure_mix(b, device, b->mixes[i], e);
+    if (rc < 0 || b->nmixes)
+        return rc;
+    rc = measure_default_mixes(b, device, e);
+    return rc < 0 ? rc : measure_mix(b, device, b->demand, e);
+}
+
+int bench_measure(struct bench *b, struct err *e)
+{
+    int rc = 0;
+    for (unsigned d = 0; rc == 0 && d < b->ndevices; d++)
+        rc = measure_idle_latencies(b, d, e);
+    for (unsigned d = 0; rc == 0 && d < b->ndevices; d++)
+        rc = measure_device(b, d, e);
+    return rc;
+}
+
+void bench_free(struct bench *b)
+{
+    free(STEAL(b->peaks));
+    b->npeaks = 0;
+}

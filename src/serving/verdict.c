@@ -1,0 +1,169 @@
+#include "serving/verdict.h"
+
+#include <assert.h>
+#include <math.h>
+
+#include "base/alloc.h"
+
+#define SIGNIFICANCE 0.05
+/* One-sided 95% quantiles of Student's t, for the mean and the slope of the batches. */
+#define T_9_DEGREES 1.833
+#define T_8_DEGREES 1.860
+/* A growing backlog matters if it would use up the SLA within this many run lengths. */
+#define TREND_HORIZON 20
+/* Buckets per power of two: percentiles are rounded up by less than 1%. */
+#define SUB_BITS 7
+
+_Static_assert(VERDICT_BATCHES == 10, "the t quantiles depend on the number of batches");
+
+struct histogram {
+    uint32_t buckets[32 << SUB_BITS];
+    size_t count;
+};
+
+struct batch {
+    size_t requests, late, answered;
+    double latency_sum_us;
+};
+
+struct tally {
+    struct batch batches[SERVING_MODELS_MAX][VERDICT_BATCHES];
+    struct histogram latencies[SERVING_MODELS_MAX], lags;
+};
+
+static void histogram_add(struct histogram *h, int32_t value)
+{
+    assert(value >= 0);
+    int shift = value >> SUB_BITS ? 31 - __builtin_clz((unsigned)value) - SUB_BITS : 0;
+    h->buckets[(shift << SUB_BITS) + (value >> shift)]++;
+    h->count++;
+}
+
+/* The upper edge of the bucket that holds the nearest rank; 0 without samples. */
+static int64_t histogram_percentile(const struct histogram *h, double percentile)
+{
+    size_t rank = (size_t)ceil((double)h->count * percentile / 100), seen = 0;
+    int index = 0;
+    while ((seen += h->buckets[index]) < rank)
+        index++;
+    int shift = index >> SUB_BITS ? (index >> SUB_BITS) - 1 : 0;
+    return ((int64_t)(index - (shift << SUB_BITS) + 1) << shift) - 1;
+}
+
+double sla_allowed_share(const struct sla *sla)
+{
+    return 1 - sla->percentile / 100;
+}
+
+double binomial_cdf(size_t k, size_t n, double p)
+{
+    if (k >= n)
+        return 1;
+    double sum = 0, log_term = (double)n * log1p(-p), log_odds = log(p) - log1p(-p);
+    for (size_t i = 0; i <= k && sum < 1; i++) {
+        sum += exp(log_term);
+        log_term += log((double)(n - i) / (double)(i + 1)) + log_odds;
+    }
+    return fmin(sum, 1);
+}
+
+/* The binomial test assumes independent requests, but a queue delays them in bursts. The batch
+ * means account for that, and the binomial test for small samples, so both must agree. */
+static enum verdict test_late_share(const struct batch *batches, double allowed)
+{
+    size_t requests = 0, late = 0;
+    for (int b = 0; b < VERDICT_BATCHES; b++) {
+        requests += batches[b].requests;
+        late += batches[b].late;
+    }
+    if (!requests)
+        return VERDICT_INCONCLUSIVE;
+    double share = (double)late / (double)requests, squares = 0;
+    for (int b = 0; b < VERDICT_BATCHES; b++)
+        squares += pow((double)batches[b].late - share * (double)batches[b].requests, 2);
+    double margin =
+        T_9_DEGREES * sqrt(squares * VERDICT_BATCHES / (VERDICT_BATCHES - 1)) / (double)requests;
+    if (share + margin <= allowed && binomial_cdf(late, requests, allowed) <= SIGNIFICANCE)
+        return VERDICT_MET;
+    if (share - margin > allowed && binomial_cdf(late - 1, requests, allowed) >= 1 - SIGNIFICANCE)
+        return VERDICT_VIOLATED;
+    return VERDICT_INCONCLUSIVE;
+}
+
+/* A short run at slightly more than capacity meets the SLA only because it ends in time. Least
+ * squares on the batches' mean latencies reveals that. */
+static bool is_backlog_growing(const struct batch *batches, const struct sla *sla)
+{
+    double means[VERDICT_BATCHES], mean = 0, xx = 0, xy = 0, yy = 0;
+    for (int b = 0; b < VERDICT_BATCHES; b++) {
+        if (!batches[b].answered)
+            return false;
+        means[b] = batches[b].latency_sum_us / (double)batches[b].answered;
+        mean += means[b] / VERDICT_BATCHES;
+    }
+    for (int b = 0; b < VERDICT_BATCHES; b++) {
+        double x = b - (VERDICT_BATCHES - 1) / 2.0, y = means[b] - mean;
+        xx += x * x;
+        xy += x * y;
+        yy += y * y;
+    }
+    double slope = xy / xx;
+    double error = sqrt(fmax(yy - slope * xy, 0) / (VERDICT_BATCHES - 2) / xx);
+    double least_growth = (slope - T_8_DEGREES * error) * VERDICT_BATCHES * TREND_HORIZON;
+    return least_growth > 0 && mean + least_growth > (double)sla->latency_us;
+}
+
+static void count_requests(const struct schedule *s, const struct sla *sla, struct tally *t,
+                           struct run_summary *summary)
+{
+    for (size_t i = 0; i < s->count && s->requests[i].latency_us != REQUEST_UNSENT; i++) {
+        const struct request *r = &s->requests[i];
+        assert(r->latency_us != REQUEST_PENDING && r->due_us < s->length_us);
+        bool failed = r->latency_us == REQUEST_FAILED;
+        summary->sent++;
+        summary->failed += failed;
+        histogram_add(&t->lags, r->lag_us);
+        int64_t slice = r->due_us * (VERDICT_BATCHES + 1) / s->length_us;
+        if (slice == 0)
+            continue;
+        struct batch *batch = &t->batches[r->model][slice - 1];
+        bool late = failed || r->latency_us > sla->latency_us;
+        batch->requests++;
+        batch->late += late;
+        summary->late += late;
+        if (!failed) {
+            batch->answered++;
+            batch->latency_sum_us += r->latency_us;
+            histogram_add(&t->latencies[r->model], r->latency_us);
+        }
+    }
+}
+
+void verdict_assess(const struct schedule *s, const struct sla *sla, struct run_summary *ret)
+{
+    autofree struct tally *t = xcalloc(1, sizeof *t);
+    *ret = (struct run_summary){.load = s->load};
+    count_requests(s, sla, t, ret);
+    enum verdict worst = s->aborted ? VERDICT_VIOLATED : VERDICT_MET;
+    for (unsigned m = 0; m < SERVING_MODELS_MAX; m++) {
+        if (s->load.rates[m] <= 0)
+            continue;
+        enum verdict verdict = test_late_share(t->batches[m], sla_allowed_share(sla));
+        worst = verdict > worst ? verdict : worst;
+        ret->backlog_growing |= is_backlog_growing(t->batches[m], sla);
+        ret->latency_us[m] = histogram_percentile(&t->latencies[m], sla->percentile);
+    }
+    ret->lag_p99_us = histogram_percentile(&t->lags, 99);
+    ret->generator_saturated =
+        histogram_percentile(&t->lags, sla->percentile) > sla->latency_us / 4;
+    if ((worst == VERDICT_MET && ret->backlog_growing) ||
+        (worst == VERDICT_VIOLATED && ret->generator_saturated))
+        worst = VERDICT_INCONCLUSIVE;
+    ret->verdict = worst;
+}
+
+const char *verdict_name(enum verdict verdict)
+{
+    static const char *const names[] = {"met", "inconclusive", "violated"};
+    return names[verdict];
+}

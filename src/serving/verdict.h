@@ -1,0 +1,36 @@
+/* Decides whether a finished run shows, with 95% confidence, that an SLA is met or violated.
+ * docs/serve-bench.md states the tests. Pure; any thread. */
+#ifndef REITOS_SERVING_VERDICT_H
+#define REITOS_SERVING_VERDICT_H
+
+#include "serving/schedule.h"
+
+/* A run is cut into this many batches, after a warm-up of the length of one batch. */
+#define VERDICT_BATCHES 10
+
+struct sla {
+    int64_t latency_us;
+    double percentile; /* between 0 and 100, exclusive */
+};
+
+enum verdict { VERDICT_MET, VERDICT_INCONCLUSIVE, VERDICT_VIOLATED };
+
+struct run_summary {
+    struct load load;
+    enum verdict verdict;                   /* the worst of all models */
+    int64_t latency_us[SERVING_MODELS_MAX]; /* at the SLA's percentile, of successful requests */
+    size_t sent, failed;                    /* including the warm-up */
+    size_t late;                            /* failed or slower than the SLA; without the warm-up */
+    int64_t lag_p99_us;
+    bool backlog_growing;
+    bool generator_saturated; /* it fell behind its schedule, so the server is not to blame */
+};
+
+/* The share of requests that may be late. */
+double sla_allowed_share(const struct sla *sla);
+/* P(X <= k) for X ~ Binomial(n, p). */
+double binomial_cdf(size_t k, size_t n, double p);
+void verdict_assess(const struct schedule *s, const struct sla *sla, struct run_summary *ret);
+const char *verdict_name(enum verdict verdict);
+
+#endif
