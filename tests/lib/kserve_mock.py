@@ -1,0 +1,56 @@
+"""A mock of a KServe v2 server on loopback, which records requests and can be made to fail."""
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def log_message(self, *args):
+        pass
+
+    def reply(self, status, value):
+        body = json.dumps(value).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        if self.path == "/v2":
+            self.reply(200, {"extensions": self.server.extensions})
+        elif self.path.endswith("/missing"):
+            self.reply(404, {"error": "no such model"})
+        else:
+            self.reply(200, {"inputs": [{"name": "x", "datatype": "FP32", "shape": self.server.shape}]})
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        model = self.path.split("/")[3]
+        self.server.requests.append((model, self.headers, body))
+        status = self.server.status_for(model)
+        self.reply(status, {"outputs": []} if status == 200 else {"error": "out of memory"})
+
+
+class MockServer(ThreadingHTTPServer):
+    request_queue_size = 512
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.name = f"127.0.0.1:{self.server_port}"
+        self.extensions, self.shape, self.requests = [], [-1, 2], []
+        self.status_for = lambda model: 200
+
+    def url(self, model):
+        return f"http://{self.name}/v2/models/{model}"
+
+    def __enter__(self):
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
