@@ -1,0 +1,95 @@
+"""reitos.tune(): checks the arguments, and starts and stops everything that a search needs."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import math
+import numbers
+import os
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+from reitos.tuning.assignment import AdaptivePolicy, Policy
+from reitos.tuning.baselines import ShadhoPolicy, UnawarePolicy
+from reitos.tuning.devices import Workers, parse_workers, start_class
+from reitos.tuning.trial_server import TrialServer
+
+POLICIES: dict[str, type[Policy]] = {
+    "adaptive": AdaptivePolicy,
+    "shadho": ShadhoPolicy,
+    "unaware": UnawarePolicy,
+}
+
+
+def _check_limits(n_trials: Any, timeout: Any) -> None:
+    if n_trials is None and timeout is None:
+        raise ValueError("pass n_trials, timeout or both")
+    if n_trials is not None and (not isinstance(n_trials, numbers.Integral) or int(n_trials) < 0):
+        raise ValueError(f"n_trials must be a whole number that is not negative, not {n_trials!r}")
+    if timeout is not None and (not isinstance(timeout, numbers.Real) or not float(timeout) > 0):
+        raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
+
+
+def _check_catch(catch: type[Exception] | Iterable[type[Exception]]) -> tuple[type[Exception], ...]:
+    kinds = tuple(catch) if isinstance(catch, Iterable) else (catch,)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+        raise TypeError(f"catch must list exception classes, not {catch!r}")
+    return kinds
+
+
+def tune(
+    objective: Callable[..., Any],
+    n_trials: int | None = None,
+    *,
+    timeout: float | None = None,
+    spaces: Mapping[str, Sequence[Any]] | None = None,
+    workers: Workers = 1,
+    direction: str | None = None,
+    storage: str | os.PathLike[str] | None = None,
+    study: Any = None,
+    policy: str = "adaptive",
+    catch: type[Exception] | Iterable[type[Exception]] = (),
+    callbacks: Iterable[Callable[[Any, Any], object]] = (),
+    trial_timeout: float | None = None,
+    listen: str | None = None,
+    **sticky_options: Any,
+) -> Any:
+    """reitos.tune() documents the arguments."""
+    if importlib.util.find_spec("optuna") is None:
+        raise ImportError("reitos.tune() needs Optuna; run: pip install optuna")
+    from reitos.tuning.coordinator import Coordinator, Limits
+    from reitos.tuning.spaces import SearchSpaces
+    from reitos.tuning.storage import lock_study, open_study
+
+    if not callable(objective):
+        raise TypeError("objective must be a function that takes an Optuna trial")
+    _check_limits(n_trials, timeout)
+    if policy not in POLICIES:
+        raise ValueError(f"policy must be one of {', '.join(POLICIES)}, not {policy!r}")
+    if study is not None and (storage is not None or direction is not None):
+        raise ValueError("study= already has its storage and direction")
+    search_spaces = SearchSpaces(spaces)
+    classes = parse_workers(workers, {"timeout": trial_timeout, **sticky_options})
+    if listen is None and any(options.get("client") for options in classes.values()):
+        raise ValueError("with client=, pass listen=, an address of this host that the Dask workers can reach")
+    deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+    limits = Limits(math.inf if n_trials is None else n_trials, deadline, _check_catch(catch))
+
+    if study is None:
+        study = open_study(storage, direction)
+    with lock_study(study), contextlib.ExitStack() as resources:
+        devices = []
+        for name, options in classes.items():
+            devices.append(start_class(name, objective, options))
+            resources.callback(devices[-1].context.terminate)
+        slots = [device.slots for device in devices]
+        server = resources.enter_context(contextlib.closing(TrialServer(listen, sum(slots))))
+        assignment = POLICIES[policy](len(search_spaces.parameters), slots)
+        try:
+            Coordinator(study, search_spaces, devices, assignment, server, limits, list(callbacks)).run()
+        except BaseException as error:
+            error.study = study  # type: ignore[attr-defined]  # a study in memory would otherwise be lost
+            raise
+    return study
