@@ -5,6 +5,9 @@
 
 /* Lower rates need longer runs to collect enough requests, so the descent must end. */
 #define DESCENT_LIMIT 8
+/* Close to capacity, queues build up so slowly that a whole run can miss them, while the share of
+ * late requests can triple with 0.2% more load. The reported rate keeps this distance. */
+#define GUARD_BAND 0.005
 #define RAMP_STEPS 24
 #define BISECTION_STEPS 10
 #define CONFIRMATION_STEPS 8
@@ -113,7 +116,7 @@ int peak_find(struct peak *peak, const struct peak_search *search, struct err *e
     if (rc == 0 && met > 0)
         rc = bisect_verdicts(peak, search, VERDICT_MET, &met, &unmet, e);
     if (rc == 0 && met > 0)
-        rc = confirm_rate(peak, search, met, e);
+        rc = confirm_rate(peak, search, unmet > 0 ? met * (1 - GUARD_BAND) : met, e);
     return rc < 0 ? rc : find_upper_bound(peak, search, e);
 }
 

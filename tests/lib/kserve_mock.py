@@ -1,6 +1,7 @@
 """A mock of a KServe v2 server on loopback, which records requests and can be made to fail."""
 
 import json
+import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -43,6 +44,10 @@ class MockServer(ThreadingHTTPServer):
         self.name = f"127.0.0.1:{self.server_port}"
         self.extensions, self.shape, self.requests = [], [-1, 2], []
         self.status_for = lambda model: 200
+
+    def handle_error(self, request, address):
+        if not isinstance(sys.exc_info()[1], ConnectionError):  # an interrupted client hangs up
+            super().handle_error(request, address)
 
     def url(self, model):
         return f"http://{self.name}/v2/models/{model}"

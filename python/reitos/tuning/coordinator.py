@@ -6,7 +6,6 @@ crash, and gets its result in one write, so it is neither lost nor counted twice
 
 from __future__ import annotations
 
-import logging
 import queue
 import time
 from collections import deque
@@ -31,7 +30,7 @@ SECONDS_ATTRIBUTE = "reitos_seconds"
 ERROR_ATTRIBUTE = "reitos_error"
 ERROR_CHARACTERS_MAX = 2000
 
-logger = logging.getLogger("reitos.tune")
+logger = optuna.logging.get_logger("optuna.reitos")  # follows optuna.logging.set_verbosity()
 
 
 @dataclass(frozen=True)
@@ -155,6 +154,11 @@ class Coordinator:
             finished = self._study.tell(trial, state=TrialState.PRUNED)
         else:
             finished = self._fail(trial, error)
+        if finished.state != TrialState.FAIL:
+            outcome = finished.values if finished.state == TrialState.COMPLETE else "pruned"
+            logger.info(
+                "Trial %d on %s with parameters %s: %s", trial.number, device.name, trial.params, outcome
+            )
         self._finished += 1
         self._learn(finished, attempt.device, attempt.space)
         return finished

@@ -13,6 +13,7 @@ from reitos.tuning.remote_trial import prepare_objective
 
 CLASSES_MAX = 32
 DEFAULT_CLASS = "default"
+STICKY_OPTIONS = {"setup", "workers", "gpu", "client", "retries", "timeout", "setup_timeout"}
 
 Workers = int | Mapping[str, int | Mapping[str, Any]]
 
@@ -37,6 +38,8 @@ def parse_workers(workers: Workers, common: Mapping[str, Any]) -> dict[str, dict
                 'workers must be a number, or device classes such as {"gpu": {"gpu": 1}, "cpu": 4}'
             )
         parsed[name] = {**common, **(options if isinstance(options, Mapping) else {"workers": options})}
+        if unknown := sorted(set(parsed[name]) - STICKY_OPTIONS):
+            raise TypeError(f"tune() has no option {unknown[0]!r}; for a sampler or pruner, pass study=")
     return parsed
 
 
@@ -45,8 +48,6 @@ def start_class(name: str, objective: Callable[..., Any], options: Mapping[str, 
     setup = options.pop("setup", None)
     if setup is not None and not callable(setup):
         raise TypeError("setup must be a function that returns the state; pass it without calling it")
-    if "version" in options:
-        raise ValueError("reitos.tune() does not accept version=; load the data in setup=")
     hosts = len(options["client"].nthreads()) if options.get("client") else 1
     if not hosts:
         raise ValueError(f"the Dask cluster of {name!r} has no workers; call client.wait_for_workers() first")

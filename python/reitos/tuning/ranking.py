@@ -32,23 +32,26 @@ class Ranking:
             self._next_refresh = len(self._results) * REFRESH_GROWTH
             self._refresh()
 
-    def priorities(self) -> list[float]:
+    def _priorities(self) -> list[float]:
         """An optimistic estimate of the chance that a space's next trial is among the study's best tenth.
 
         It is the mean of the Beta posterior plus one standard deviation, so it is high both for a good space
         and for one that has had few trials.
         """
         losses = sorted(loss for loss, _ in self._results)
-        threshold = losses[int(len(losses) * TOP_SHARE)] if losses else math.inf
-        hits, counts = [1] * len(self.weights), [2] * len(self.weights)
+        places = int(len(losses) * TOP_SHARE) + 1
+        threshold = losses[places - 1]
+        # Trials that tie at the threshold share the remaining places, or a plateau would count as all the best.
+        tied_hit = (places - losses.index(threshold)) / losses.count(threshold) if threshold < math.inf else 0
+        hits, counts = [1.0] * len(self.weights), [2] * len(self.weights)
         for loss, space in self._results:
-            hits[space] += loss <= threshold and loss < math.inf
+            hits[space] += tied_hit if loss == threshold else loss < threshold
             counts[space] += 1
         means = [hit / count for hit, count in zip(hits, counts)]
         return [mean + math.sqrt(mean * (1 - mean) / (count + 1)) for mean, count in zip(means, counts)]
 
     def _refresh(self) -> None:
         by_complexity = _positions([complexity or math.inf for complexity in self.complexities])
-        by_priority = _positions(self.priorities())
+        by_priority = _positions(self._priorities())
         self.positions = _positions([-(a + 1) * (b + 1) for a, b in zip(by_complexity, by_priority)])
         self.weights = [max(math.exp(-RANK_DECAY * position), WEIGHT_MIN) for position in self.positions]

@@ -1,5 +1,6 @@
 /* reitos serve-bench: peak throughput and cost of served models within a latency SLA. */
 #include <errno.h>
+#include <signal.h>
 #include <stdio.h>
 #include <sys/resource.h>
 
@@ -17,12 +18,22 @@ struct session {
     struct serve_bench_options options;
     uv_loop_t loop;
     struct transport *transport;
+    uv_signal_t interrupt;
+    bool interrupted;
 };
 
 static int execute_schedule(void *arg, struct schedule *schedule, struct err *e)
 {
     struct session *s = arg;
     return loadgen_run(&s->loop, s->transport, &s->options.generator, schedule, e);
+}
+
+static void on_interrupt(uv_signal_t *handle, int number)
+{
+    struct session *s = handle->data;
+    (void)number;
+    s->interrupted = true;
+    err_set(&s->transport->broken, ERR_GONE, "interrupted");
 }
 
 static void print_progress(const struct bench *b, const struct run_summary *run)
@@ -122,10 +133,16 @@ static int measure_and_report(const struct cli *c, struct session *s, struct err
     b->execute = execute_schedule;
     b->progress = print_progress;
     b->arg = s;
+    uv_signal_init(&s->loop, &s->interrupt);
+    s->interrupt.data = s;
+    uv_signal_start_oneshot(&s->interrupt, on_interrupt, SIGINT);
     rc = bench_measure(b, e);
+    uv_close((uv_handle_t *)&s->interrupt, NULL);
     /* Completed peaks may have taken many minutes, so they are reported even after a failure. */
     int published = b->npeaks ? publish_report(c, b, rc == 0, e) : 0;
-    return published < 0 ? published : rc;
+    if (published < 0)
+        return published;
+    return s->interrupted ? 128 + SIGINT : rc;
 }
 
 static int run_serve_bench(struct cli *c, struct err *e)

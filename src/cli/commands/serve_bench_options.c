@@ -235,10 +235,10 @@ static int read_http_options(const struct cli *c, struct kserve_options *o, stru
 int serve_bench_options_read(const struct cli *c, struct serve_bench_options *ret, struct err *e)
 {
     struct bench *b = &ret->bench;
-    const char *servers[SERVING_DEVICES_MAX] = {0}, *arrivals = cli_value(c, "arrivals");
+    const char *arrivals = cli_value(c, "arrivals");
     b->arrivals = arrivals && !strcmp(arrivals, "uniform") ? ARRIVALS_UNIFORM : ARRIVALS_POISSON;
-    if (read_numbers(c, ret, e) < 0 || read_targets(c, ret, servers, e) < 0 ||
-        read_times(c, ret, e) < 0 || read_prices_and_demand(c, b, servers, e) < 0 ||
+    if (read_numbers(c, ret, e) < 0 || read_targets(c, ret, ret->servers, e) < 0 ||
+        read_times(c, ret, e) < 0 || read_prices_and_demand(c, b, ret->servers, e) < 0 ||
         read_mixes(c, b, e) < 0 || read_http_options(c, &ret->kserve, e) < 0)
         return ERR_INVALID;
     return read_named_values(c, "input", b->models, b->nmodels, ret->input_paths, e);

@@ -19,6 +19,7 @@ struct serve_bench_options {
     struct kserve_options kserve;
     struct serve_bench_target targets[SERVING_DEVICES_MAX * SERVING_MODELS_MAX];
     size_t ntargets;
+    const char *servers[SERVING_DEVICES_MAX]; /* the names of bench.devices */
     const char *input_paths[SERVING_MODELS_MAX];
     bool sticky; /* all targets are sticky contexts; otherwise all are URLs */
 };

@@ -3,9 +3,11 @@
 The statistics are tested in virtual time, in tests/unit/test_serving_bench.c."""
 
 import json
+import signal
 import socket
 import struct
 import subprocess
+import threading
 from xml.etree import ElementTree
 
 import pytest
@@ -83,6 +85,22 @@ def test_server_failure_keeps_the_finished_peaks(server):
     assert f"b on {server.name}: HTTP 500: out of memory" in done.stderr
     report = json.loads(done.stdout)
     assert not report["complete"] and [list(peak["models"]) for peak in report["peaks"]] == [["a"]]
+
+
+def test_interrupt_keeps_the_finished_peaks(server):
+    def interrupt_second_search(model):
+        if sum(r[0] == model == "b" for r in server.requests) > 5:
+            if first.acquire(blocking=False):
+                process.send_signal(signal.SIGINT)
+            process.wait(60)
+        return 200
+
+    first, server.status_for = threading.Lock(), interrupt_second_search
+    command = [BUILD / "reitos", "serve-bench", server.url("a"), server.url("b"), *QUICK, "-o", "json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        report = json.loads(process.communicate(timeout=60)[0])
+    assert process.returncode == 130
+    assert not report["complete"] and len(report["peaks"]) == 1
 
 
 def test_bad_arguments_send_no_load(server, tmp_path):

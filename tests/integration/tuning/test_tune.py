@@ -28,7 +28,8 @@ def test_study_with_spaces_classes_pruning_and_setup(tmp_path):
         seen = []
         options = dict(study=study, spaces={"kind": ["b", "a"]}, setup=lambda: "one",
                        workers={"one": 1, "two": {"setup": lambda: "two"}})
-        assert reitos.tune(objective, 20, callbacks=[lambda _, trial: seen.append(trial.number)], **options) is study
+        callbacks = [lambda _, trial: seen.append(trial.number)]
+        assert reitos.tune(objective, 20, callbacks=callbacks, **options) is study
         assert sorted(seen) == list(range(20)) == [trial.number for trial in study.trials]
         assert study.trials[0].params == {"kind": "b", "x": 0.75}
         assert {trial.params["kind"] for trial in study.trials} == {"a", "b"}
@@ -77,7 +78,7 @@ def test_failures(tmp_path):
                 raise optuna.TrialPruned
             return float("nan") if trial.number == 4 else 1 / (5 - trial.number)
 
-        study = fails(ZeroDivisionError, "1 / (5 - trial.number)", objective, 9, catch=KeyError, retries=1).study
+        study = fails(ZeroDivisionError, "1 / (5 - trial", objective, 9, catch=KeyError, retries=1).study
         assert states(study) == ["FAIL", "COMPLETE", "FAIL", "PRUNED", "FAIL", "FAIL"]
         assert "WorkerLostError" in study.trials[0].user_attrs["reitos_error"]
         assert open("attempts-1").read().split() == [str(study.trials[1].params["x"])] * 2
@@ -95,6 +96,7 @@ def test_failures(tmp_path):
         fails(ValueError, "n_trials must be", objective, -1)
         fails(ValueError, "spaces must map", objective, 1, spaces={"kernel": "rbf"})
         fails(ValueError, "workers must be", objective, 1, workers=0)
+        fails(TypeError, "pass study=", objective, 1, sampler=None)
         fails(OSError, "not a database", objective, 1, storage="script.py")
         """,
     )
@@ -130,7 +132,9 @@ CRASHING_STUDY = """
 def test_study_survives_a_killed_coordinator(tmp_path, crashes):
     def read_finished():
         with sqlite3.connect(tmp_path / "study.db") as database:
-            return {number for (number,) in database.execute("SELECT number FROM trials WHERE state = 'COMPLETE'")}
+            return {
+                number for (number,) in database.execute("SELECT number FROM trials WHERE state = 'COMPLETE'")
+            }
 
     def read_attempts():
         return [int(line.split()[0]) for line in (tmp_path / "attempts").read_text().splitlines()]
