@@ -176,6 +176,15 @@ int kserve_synthesize_body(const json_t *metadata, unsigned batch, bool binary,
     return buf_append(&ret->data, buf_str(&tensors), tensors.len) < 0 ? too_large(e) : 0;
 }
 
+static bool has_integer_shape(const json_t *input)
+{
+    const json_t *shape = json_object_get(input, "shape");
+    for (size_t i = 0; i < json_array_size(shape); i++)
+        if (!json_is_integer(json_array_get(shape, i)))
+            return false;
+    return json_is_array(shape);
+}
+
 int kserve_read_body(const char *text, size_t len, const json_t *metadata, unsigned batch,
                      struct kserve_body *ret, struct err *e)
 {
@@ -186,8 +195,14 @@ int kserve_read_body(const char *text, size_t len, const json_t *metadata, unsig
     int rc = text_decode(text, len, &storage, &utf8, e);
     if (rc < 0 || (rc = json_parse(utf8.data, utf8.len, &request, e)) < 0)
         return rc;
-    if (!json_array_size(json_object_get(request, "inputs")))
+    const json_t *inputs = json_object_get(request, "inputs");
+    if (!json_array_size(inputs))
         return err_set(e, ERR_PARSE, "expected a KServe v2 request, with a list named \"inputs\"");
+    /* A lenient server might accept "2" or 2.0, and the cost would be that of the wrong batch. */
+    for (size_t i = 0; i < json_array_size(inputs); i++)
+        if (!has_integer_shape(json_array_get(inputs, i)))
+            return err_set(e, ERR_PARSE, "input %zu: \"shape\" must list integers, as in [1, 3]",
+                           i + 1);
     json_int_t rows = first_dimension(request);
     if (first_dimension(metadata) == -1 && rows >= 1 && rows <= BATCH_MAX)
         ret->batch = (unsigned)rows;

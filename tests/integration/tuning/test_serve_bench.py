@@ -106,7 +106,9 @@ def test_interrupt_keeps_the_finished_peaks(server):
 def test_bad_arguments_send_no_load(server, tmp_path):
     url, broken = server.url("a"), tmp_path / "broken.json"
     broken.write_text('{"inputs":\n[}')
+    (tmp_path / "shape.json").write_text('{"inputs": [{"shape": ["2"]}]}')
     for args, message in [
+        ([url, *QUICK, "--input", tmp_path / "shape.json"], "must list integers"),
         (["--sla", "1s"], "specify a model URL"),
         ([url], "specify the latency limit"),
         ([url, "--sla", "100"], "is not a time"),
