@@ -8,12 +8,14 @@
 /* Close to capacity, queues build up so slowly that a whole run can miss them, while the share of
  * late requests can triple with 0.2% more load. The reported rate keeps this distance. */
 #define GUARD_BAND 0.005
+/* A smaller gap between two rates that met the SLA is luck near capacity, not a disturbance. */
+#define DISTURBANCE_MIN 0.05
 #define RAMP_STEPS 24
 #define BISECTION_STEPS 10
 #define CONFIRMATION_STEPS 8
 #define OVERLOAD_STEPS 4
 
-_Static_assert(RAMP_STEPS + 2 * BISECTION_STEPS + CONFIRMATION_STEPS + OVERLOAD_STEPS <=
+_Static_assert(RAMP_STEPS + 2 * BISECTION_STEPS + CONFIRMATION_STEPS + OVERLOAD_STEPS <
                    PEAK_RUNS_MAX,
                "every run is recorded");
 
@@ -109,6 +111,23 @@ static int find_upper_bound(struct peak *peak, const struct peak_search *search,
     return rc;
 }
 
+/* One disturbed run can end the bisection far too low. The search for the upper bound then meets
+ * the SLA at a higher rate, which deserves a confirmation of its own. */
+static int confirm_higher_rate(struct peak *peak, const struct peak_search *search,
+                               size_t first_run, struct err *e)
+{
+    double rate = 0;
+    for (size_t i = first_run; i < peak->nruns; i++)
+        if (peak->runs[i].verdict == VERDICT_MET)
+            rate = fmax(rate, load_total_rate(&peak->runs[i].load) * (1 - GUARD_BAND));
+    if (rate <= peak->rate * (1 + fmax(search->precision, DISTURBANCE_MIN)))
+        return 0;
+    int verdict = try_rate(peak, search, rate, e);
+    if (verdict == VERDICT_MET)
+        peak->rate = rate;
+    return verdict < 0 ? verdict : 0;
+}
+
 int peak_find(struct peak *peak, const struct peak_search *search, struct err *e)
 {
     double met = 0, unmet = 0;
@@ -117,7 +136,10 @@ int peak_find(struct peak *peak, const struct peak_search *search, struct err *e
         rc = bisect_verdicts(peak, search, VERDICT_MET, &met, &unmet, e);
     if (rc == 0 && met > 0)
         rc = confirm_rate(peak, search, unmet > 0 ? met * (1 - GUARD_BAND) : met, e);
-    return rc < 0 ? rc : find_upper_bound(peak, search, e);
+    size_t first_run = peak->nruns;
+    if (rc == 0)
+        rc = find_upper_bound(peak, search, e);
+    return rc < 0 ? rc : confirm_higher_rate(peak, search, first_run, e);
 }
 
 const struct run_summary *peak_confirming_run(const struct peak *peak)

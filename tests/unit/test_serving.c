@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/loop.h"
 #include "serving/kserve.h"
+#include "serving/peak.h"
 #include "serving/placement.h"
 #include "serving/sticky_client.h"
 
@@ -76,6 +77,32 @@ static void test_verdicts(void **state)
     assert_int_equal(assess(5, 100, 0, 0, 0).verdict, VERDICT_INCONCLUSIVE);
     struct run_summary lagging = assess(1000, 100, 7, 200000, 90000);
     assert_true(lagging.verdict == VERDICT_INCONCLUSIVE && lagging.generator_saturated);
+}
+
+/* Meets the SLA up to 190 requests/s, except in its second to fourth run. */
+static int run_with_disturbance(void *arg, const struct load *load, struct run_summary *ret,
+                                struct err *e)
+{
+    int run = ++*(int *)arg;
+    (void)e;
+    *ret = (struct run_summary){.load = *load, .verdict = VERDICT_MET};
+    if (load->rates[0] > 190)
+        ret->verdict = VERDICT_VIOLATED;
+    else if (run >= 2 && run <= 4)
+        ret->verdict = VERDICT_INCONCLUSIVE;
+    return 0;
+}
+
+static void test_search_recovers_from_disturbed_runs(void **state)
+{
+    int runs = 0;
+    const struct peak_search search = {50, 1000, 0.05, run_with_disturbance, &runs};
+    struct peak peak = {.mix.rates = {1}};
+    (void)state;
+    assert_int_equal(peak_find(&peak, &search, NULL), 0);
+    assert_in_range(peak.rate, 178, 190);
+    assert_in_range(peak.upper, 190, 200);
+    assert_non_null(peak_confirming_run(&peak));
 }
 
 /* Answers nothing until `hold` requests have arrived, and then everything. */
@@ -249,6 +276,7 @@ int main(void)
     const struct CMUnitTest tests[] = {cmocka_unit_test(test_arrivals_are_poisson),
                                        cmocka_unit_test(test_binomial_cdf),
                                        cmocka_unit_test(test_verdicts),
+                                       cmocka_unit_test(test_search_recovers_from_disturbed_runs),
                                        cmocka_unit_test(test_load_is_open_loop),
                                        cmocka_unit_test(test_load_is_bounded),
                                        cmocka_unit_test(test_placement_matches_exhaustive_search),
