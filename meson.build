@@ -72,6 +72,7 @@ subdir('src/cluster')
 subdir('src/daemon')
 subdir('src/sim')
 subdir('src/sticky')
+subdir('src/serving')
 subdir('src/cli')
 
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.

@@ -3,7 +3,7 @@
 # See docs/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
-names="gpu_sharing many_users pool large_model repeat repeat_peers compare impact sticky run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
+names="gpu_sharing many_users pool large_model repeat repeat_peers compare impact sticky tuning serving run_scaling state_scaling responsiveness dashboard servers state les sim live cluster crowd"
 case " $names " in *" ${1:-all} "*) names=$1 && shift ;; esac
 scripts/testenv.sh test tests/requirements.txt
 python=build/venv-test/bin/python
@@ -20,6 +20,15 @@ for name in $names; do
         scripts/les.sh
         build/venv/bin/python tests/bench/les.py "$@" || status=1
         continue
+        ;;
+    tuning)
+        scripts/testenv.sh tuning tests/tuning-requirements.txt
+        build/venv-tuning/bin/python tests/bench/tuning.py "$@" || status=1
+        continue
+        ;;
+    serving)
+        scripts/testenv.sh ml tests/ml-requirements.txt
+        scripts/testenv.sh tuning tests/tuning-requirements.txt
         ;;
     repeat_peers)
         scripts/testenv.sh repeat-peers tests/bench/requirements-repeat-peers.txt

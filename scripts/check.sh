@@ -91,6 +91,7 @@ stage_setup() {
     scripts/testenv.sh ml tests/ml-requirements.txt
     scripts/testenv.sh hub tests/hub-requirements.txt
     scripts/testenv.sh dask tests/dask-requirements.txt
+    scripts/testenv.sh tuning tests/tuning-requirements.txt
     tests/doubles/build.sh
     scripts/les.sh
     scripts/testenv.sh les tests/les-requirements.txt

@@ -72,3 +72,35 @@ def sticky(setup=None, **options):
     """
     from reitos.contexts import StickyContext
     return StickyContext(setup, **options)
+
+
+def tune(objective, n_trials=None, **options):
+    """Runs an Optuna objective on sticky workers and returns the Optuna study. See docs/tuning.md.
+
+        study = reitos.tune(objective, n_trials=200, spaces={"kernel": ["linear", "rbf"]},
+                            workers={"gpu": {"gpu": 1}, "cpu": 4}, storage="study.db")
+
+    n_trials: trials in the whole study, including those of earlier calls.
+    timeout, trial_timeout: seconds after which no trial starts, and after which one trial is killed.
+    spaces: categorical parameters whose values select a search space.
+    workers: a number, or device classes, each with a number or with arguments of sticky() (default 1).
+    setup: runs once per worker; the objective is then called as objective(state, trial).
+    direction, storage: "minimize" or "maximize", and an SQLite file that makes the study resumable.
+    study: an existing Optuna study, for another sampler, pruner or storage.
+    catch, callbacks: as for Study.optimize().
+    policy: "adaptive" (default), "shadho" or "unaware".
+    listen: this host's address, for workers on a Dask cluster.
+    """
+    from reitos.tuning.tune import tune
+    return tune(objective, n_trials, **options)
+
+
+def serve_bench(models, **options):
+    """Measures the peak throughput and cost of sticky contexts within a latency SLA. See docs/serve-bench.md.
+
+        reitos.serve_bench({"resnet": (context, classify, image)}, sla="100ms", price=0.35)
+
+    Each request calls classify(state, image). The options are those of `reitos serve-bench`.
+    """
+    from reitos.serving import serve_bench
+    return serve_bench(models, **options)

@@ -4,6 +4,7 @@ fs = import('fs')
 package_dir = private_dir / 'python/reitos'
 package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 package_files += files('resource_requests.py')
+package_files += files('serving.py')
 package_files += files('resource_reports.py', 'tables.py')
 package_files += files('__main__.py', 'daemon_client.py', 'jupyter_server.py', 'programs.py')
 foreach f : package_files
@@ -44,3 +45,4 @@ subdir('tasks')
 subdir('contexts')
 subdir('trace')
 subdir('doctor')
+subdir('tuning')

@@ -47,11 +47,12 @@ ALLOWED = {
     "daemon": f"base store wire device history node {GATEWAY} cluster",
     "sim": "base device sched",
     "sticky": "base",
+    "serving": "base wire sim sticky",
     "cli/core": "base wire device journal shimc",
     "cli/runner": "base wire history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
-                    "state compare trace impact pool broker cli/core cli/runner cli/proxy",
+                    "state compare trace impact pool serving broker cli/core cli/runner cli/proxy",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_dispatcher.c": "base sticky",
     "main_gpu_helper.c": "lease",

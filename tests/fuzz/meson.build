@@ -23,6 +23,7 @@ fuzz_targets = {
   'program': audit_program,
   'request': sched,
   'run_input': cli,
+  'serving': serving,
   'site_usage': broker,
   'state_image': state,
   'state_tree': state,

@@ -48,6 +48,8 @@ unit_tests = {
   'sched': sched,
   'sched_random': sched,
   'shimc': shimc,
+  'serving': serving,
+  'serving_bench': serving,
   'sim': sim,
   'site_usage': broker,
   'state_diff': state,

@@ -37,6 +37,7 @@ const struct cli_command *const cli_commands[] = {
     &cli_kernel_proxy,
     &cli_store,
     &cli_sim,
+    &cli_serve_bench,
     &cli_cluster,
     &cli_site,
     &cli_nodes,

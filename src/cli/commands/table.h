@@ -35,6 +35,7 @@ extern const struct cli_command cli_ps;
 extern const struct cli_command cli_replay;
 extern const struct cli_command cli_run;
 extern const struct cli_command cli_repeat;
+extern const struct cli_command cli_serve_bench;
 extern const struct cli_command cli_show;
 extern const struct cli_command cli_sim;
 extern const struct cli_command cli_status;
