@@ -6,8 +6,8 @@
 #include "base/alloc.h"
 #include "cli/commands/run_options.h"
 #include "cli/commands/table.h"
+#include "cli/core/installed.h"
 #include "cli/core/kern.h"
-#include "cli/runner/exchange.h"
 #include "cli/runner/recorder.h"
 #include "cli/runner/run_io.h"
 
@@ -46,7 +46,7 @@ static int exec_command(struct cli *c, struct err *e)
     paths_free(&paths);
     if (!request)
         return err_set(e, ERR_INVALID, "arguments must be valid UTF-8");
-    int rc = exchange_find_installed(c, "python/reitos/repeat/launch.py", &launcher, e);
+    int rc = installed_find("python/reitos/repeat/launch.py", &launcher, e);
     if (rc < 0)
         return rc;
     autofree char *text = json_text(request);

@@ -6,7 +6,6 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
-#include "cli/core/kern.h"
 #include "wire/nb.h"
 
 int exchange_open(struct exchange *x, struct err *e)
@@ -42,15 +41,4 @@ int exchange_read(struct exchange *x, json_t **ret, struct err *e)
         return err_errno(e, errno, "cannot rewind the memory file");
     int rc = fs_read_fd(x->fd, JSON_TEXT_MAX, &text, e);
     return rc < 0 ? rc : json_parse_lenient(text.data, text.len, ret, e);
-}
-
-int exchange_find_installed(const struct cli *c, const char *name, char **ret, struct err *e)
-{
-    struct paths paths;
-    paths_find(&paths, &c->conf);
-    autofree char *built = xasprintf("%s/%s", paths.dir, name);
-    autofree char *installed = xasprintf("%s/../lib/reitos/%s", paths.dir, name);
-    paths_free(&paths);
-    *ret = realpath(access(built, R_OK) == 0 ? built : installed, NULL);
-    return *ret ? 0 : err_set(e, ERR_UNAVAILABLE, "cannot find %s; reinstall REITOS", name);
 }

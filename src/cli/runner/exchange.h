@@ -19,9 +19,4 @@ int exchange_write(struct exchange *x, const json_t *request, struct err *e) WAR
 /* New reference in *ret. */
 int exchange_read(struct exchange *x, json_t **ret, struct err *e) WARN_UNUSED;
 
-/* The resolved path of a private file of this build or installation, such as
- * "python/reitos/repeat/launch.py". The caller frees *ret. ERR_UNAVAILABLE. */
-int exchange_find_installed(const struct cli *c, const char *name, char **ret,
-                            struct err *e) WARN_UNUSED;
-
 #endif

@@ -7,6 +7,7 @@
 #include "base/alloc.h"
 #include "base/number.h"
 #include "base/sys.h"
+#include "cli/core/installed.h"
 #include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/run_io.h"
@@ -152,7 +153,7 @@ int recorder_open(const struct cli *c, json_t *notebook, const char *out, struct
                           cli_given(c, "deterministic"), "complete", 0, "cells");
     int rc = check_options(c, out, e);
     if (rc < 0 || (rc = make_job(r, c, out, e)) < 0 || (rc = exchange_open(&r->exchange, e)) < 0 ||
-        (rc = exchange_find_installed(c, "python/reitos/repeat/launch.py", &r->launcher, e)) < 0) {
+        (rc = installed_find("python/reitos/repeat/launch.py", &r->launcher, e)) < 0) {
         recorder_free(r);
         return rc;
     }

@@ -11,6 +11,7 @@
 #include "base/crypto.h"
 #include "base/fs.h"
 #include "base/sys.h"
+#include "cli/core/installed.h"
 #include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
@@ -77,8 +78,8 @@ static int open_files(struct repeat *r, const struct cli *c, struct err *e)
 {
     int rc = exchange_open(&r->exchange, e);
     if (rc >= 0)
-        rc = exchange_find_installed(c, "python/reitos/repeat/launch.py", &r->launcher, e);
-    if (rc < 0 || (rc = exchange_find_installed(c, "libreitos-audit.so", &r->library, e)) < 0)
+        rc = installed_find("python/reitos/repeat/launch.py", &r->launcher, e);
+    if (rc < 0 || (rc = installed_find("libreitos-audit.so", &r->library, e)) < 0)
         return rc;
     if (strpbrk(r->library, " :"))
         return err_set(e, ERR_UNSUPPORTED,
