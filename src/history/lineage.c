@@ -259,7 +259,10 @@ void lineage_name(struct lineages *ls, const char *lineage, const char *kind, co
                   uint64_t number, lineage_cb cb, void *arg)
 {
     struct err e = {0};
-    if (valid_name(name, &e) < 0) {
+    if (number && (!strcmp(name, "head") || strchr(name, '~')))
+        err_set(&e, ERR_INVALID, "%.40s: head and ~ already refer to versions; choose another name",
+                name);
+    if (e.code || valid_name(name, &e) < 0) {
         cb(arg, &e, NULL);
         return;
     }

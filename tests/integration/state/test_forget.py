@@ -180,6 +180,7 @@ def test_report_warns_that_copies_of_a_string_are_not_found(nb):
 def test_version_is_erased(nb):
     run(nb, "a = 1", f"a = {hidden(SMALL)}", "a = 3", "b = 4")
     nb.run("%reitos tag two 2")
+    assert "choose another name" in cli(nb, "tag", nb.name, "head", rc=2)
     assert "no tag is called nope" in cli(nb, "tag", nb.name, "-d", "nope", rc=1)
     assert found(nb.d.data, SMALL)
     assert "a kernel is at version 4" in cli(nb, "forget", "4", nb.name, rc=1)
