@@ -21,12 +21,12 @@ struct kernel_memory {
 static void end_greedy(struct kernel *k, uint64_t used)
 {
     uint32_t mib = k->loan.need.memory;
+    unsigned long long used_mib = used >> 20;
     free(k->greed);
     k->greed =
-        xasprintf("out of memory: the kernel used %.1f GiB, including variables of earlier cells, "
-                  "but this cell requested mem=%uM. Request more, for example %%%%reitos mem=%uM%s",
-                  (double)used / (1 << 30), mib, 2 * mib,
-                  kernel_keeps_state(k) ? "; saved variables are kept" : "");
+        xasprintf("out of memory: the kernel used %llu MiB, including variables of earlier cells, "
+                  "but this cell requested mem=%uM. Request more, for example %%%%reitos mem=%lluM",
+                  used_mib, mib, 2 * (used_mib > 2ULL * mib ? used_mib : mib));
     kproc_sweep(k->pid, k->id, SIGKILL);
 }
 

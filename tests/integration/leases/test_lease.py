@@ -704,7 +704,7 @@ def test_memory_is_limited(notebooks):
     greedy = "data = []\nwhile len(data) < 100: data.append(b'x' * (16 << 20)); time.sleep(0.01)"
     r = a.c.execute("%%reitos mem=500M\nimport time\n" + greedy)
     assert r.reply["ename"] == "KernelDied" and "this cell requested mem=500M" in r.reply["evalue"]
-    assert "%%reitos mem=1000M; saved variables are kept" in r.reply["evalue"]
+    assert int(re.search(r"%%reitos mem=(\d+)M; saved variables are restored", r.reply["evalue"])[1]) >= 1000
     assert a.text("print(x, 'data' in globals())") == "5 False"
     shared = "import os, time\nkeep = b'x' * (300 << 20)\n" \
              "for _ in range(3):\n    if not os.fork(): time.sleep(1); os._exit(0)\n" \
