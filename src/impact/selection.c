@@ -79,8 +79,20 @@ static bool is_near(const char *wanted, const char *name, int pass)
     return pass == 1 ? conf_nearest(wanted, &name, 1) != NULL : strcasestr(name, wanted) != NULL;
 }
 
+static bool names_recorded_file(const struct recordings *all, const char *text)
+{
+    for (const struct recording *r = all->items; r < all->items + all->count; r++)
+        for (size_t i = 0; i < r->function_count; i++)
+            if (ends_with_components(r->functions[i].file, text, '/'))
+                return true;
+    return false;
+}
+
 int selection_explain(const struct recordings *all, const char *pattern, struct err *e)
 {
+    if (names_recorded_file(all, strncmp(pattern, "./", 2) ? pattern : pattern + 2))
+        return err_set(e, ERR_INVALID, "%.80s is a file; to select its functions, write '%.80s:*'",
+                       pattern, pattern);
     const char *wanted = last_component(last_component(pattern, ':'), '.');
     struct suggestions s = {0};
     size_t total = 0;

@@ -103,6 +103,16 @@ static int run_trace(struct cli *c, struct err *e)
     return error == ENOENT ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE;
 }
 
+/* Without "--", the command's own --out or --data would be taken from it silently. */
+static int parse_trace_option(struct cli *c, int argc, char **argv, struct err *e)
+{
+    if (c->noperands)
+        return err_set(e, ERR_INVALID,
+                       "%.40s follows the command; write reitos trace --out DIR -- COMMAND",
+                       argv[0]);
+    return cli_parse_option(c, argc, argv, 0, e);
+}
+
 static const struct cli_option options[] = {
     {"out", 0, "DIR", "folder for the trace (required)"},
     {"append", 0, NULL, "add to the trace in DIR, for example a client to its server's"},
@@ -123,4 +133,5 @@ const struct cli_command cli_trace = {
     .max = -1,
     .flags = CLI_NO_CONF,
     .run = run_trace,
+    .parse_option = parse_trace_option,
 };

@@ -57,7 +57,8 @@ def test_names_and_table(cli):
         "",
         "Affected: 3 of 5 functions, in 1 of 1 processes."]
     for name, hint in [("reprot", "job.py:report"), ("other.py:fit", "job.py:Model.fit"),
-                       ("LOAD", "job.py:load"), ("unused", "did not run")]:
+                       ("LOAD", "job.py:load"), ("unused", "did not run"),
+                       ("job.py", "'job.py:*'"), ("./job.py", "'./job.py:*'")]:
         assert hint in cli("impact", name, "--trace", "trace", rc=2).err
 
 
@@ -104,6 +105,13 @@ def test_diff_of_c_and_notebooks(cli):
     cli.write("program.c", PROGRAM)
     notebook.write_text(json.dumps(json.loads(notebook.read_text().replace("return 1", "return 2")), indent=1))
     assert cli.impact("--diff", "HEAD")["query"] == ["third"]
+
+
+def test_options_of_the_command_are_not_taken_from_it(cli):
+    command = "echo", "train.py", "--out", "model"
+    assert "--out follows the command" in cli("trace", "--out", "trace", *command, rc=2).err
+    assert not (cli.work / "model").exists()
+    assert cli("trace", "--out", "trace", "--", *command).out == "train.py --out model\n"
 
 
 def test_errors_name_the_cause(cli):
