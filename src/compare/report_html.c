@@ -25,7 +25,7 @@ static const char page_head[] =
     "table{border-collapse:collapse;width:100%}\n"
     "th,td{text-align:left;vertical-align:top;padding:.3em 1em .3em 0;border-bottom:1px solid "
     "#8884}\n"
-    "td{overflow-wrap:break-word}.short{white-space:nowrap}\n"
+    "td{overflow-wrap:break-word}td:last-child{overflow-wrap:anywhere}.short{white-space:nowrap}\n"
     ".code{font-family:ui-monospace,monospace;font-size:90%}\n"
     "svg{max-width:800px;font-size:12px}text{fill:currentColor}line{stroke:#8884}\n"
     ".different{fill:#d55e00}.close{fill:#0072b2}.identical{fill:#888}\n"

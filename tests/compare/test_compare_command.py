@@ -131,6 +131,16 @@ def test_html_report_has_a_bar_per_cell_and_no_markup_from_the_runs(cli):
     assert [bar["class"] for bar in bars] == ["identical", "identical", "different", "different"]
     assert float(bars[1]["height"]) < float(bars[2]["height"]) < float(bars[3]["height"])
     assert "script" not in dict(tags) and "'plain' vs '<script>\\x1b[31m'" in texts
+    assert any("td:last-child{overflow-wrap:anywhere}" in text for text in texts)  # wraps long values
+
+
+def test_data_frames_are_compared_by_block(cli):
+    cell = """import pandas as pd
+df = pd.DataFrame({"id": [1, 2, 3], "price": [1.0, 2.0, 3.0], "tax": [0.1, 0.2, tax]})"""
+    record(cli, "frame-a", ["tax = 0.3", cell])
+    record(cli, "frame-b", ["tax = 0.4", cell])
+    found = differences(compare(cli, "frame-a", "frame-b", "--ignore=tax")["first_divergence"])
+    assert {path: difference["index"] for path, difference in found.items()} == {"df._mgr": [1, 2]}
 
 
 def test_different_notebooks_are_compared_where_cells_match(cli):
