@@ -57,6 +57,14 @@ PAIRS = {
         "sorted(os.listdir('a'))",
         runs=[1, 2, 3],
     ),
+    "folder emptied by a library": pair(
+        "import os, shutil",
+        "getattr(shutil, 'rm' + 'tree')('a', True)\nos.makedirs('a/b')",
+        ("open('a/0', 'w').close(); open('a/1', 'w').close()", "open('a/0', 'w').close()"),
+        "sorted(os.listdir('a'))",
+        runs=[1, 2, 3],
+    ),
+    "nested output folder": pair("import os", "os.makedirs('a/b', exist_ok=True)", runs=[]),
     "date range": pair(
         "from datetime import datetime, timedelta",
         "(datetime.now() - timedelta(days=7)).year <= datetime.now().year",

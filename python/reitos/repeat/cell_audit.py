@@ -34,6 +34,7 @@ STARTUP_INPUTS = {
 TESTS_EXISTENCE = {
     "exists",
     "lexists",
+    "rmtree",
     "isfile",
     "isdir",
     "is_file",

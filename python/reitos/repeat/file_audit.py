@@ -166,8 +166,6 @@ class FileAudit:
                 content = self._host.file_token(path)
         if reads and (content in (UNKNOWN, "other") or (before == DIRECTORY and events.UPDATE in early)):
             self.volatile = f"{name} changed while the cell ran"
-        # Code that looks for a folder before creating it, as rmtree() does, may empty an existing one.
-        tests_existence |= events.STAT in early and status is not None and stat.S_ISDIR(status.st_mode)
         if reads:
             self.inputs[f"file:{name}"] = content
         elif not written or status is None or (tests_existence and early - {events.APPEND}):
@@ -183,6 +181,8 @@ class FileAudit:
             entry["appended_to"] = content if content != UNKNOWN else None
         elif not first.mode and events.STAT in early and not path.endswith(IMAGE_SUFFIXES):
             entry["if_absent"] = True
+            if token == DIRECTORY and kinds[0] == events.STAT:
+                entry["may_empty"] = True  # as in: if exists(folder): rmtree(folder)
         if token == DIRECTORY and {events.REPLACE, events.UPDATE}.intersection(kinds) and not first.mode:
             for child in map(str, Path(path).rglob("*")):  # a renamed folder
                 self._add_output(child, self._host.file_token(child), 0)

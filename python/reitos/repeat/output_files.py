@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from reitos.repeat.cache import Cache, Json
 from reitos.repeat.host import DIRECTORY, UNKNOWN, Host
@@ -37,6 +39,8 @@ class OutputFiles:
             path, token = self._host.absolute(name), entry["token"]
             current = self._host.token(f"file:{name}", pending)
             ours = path in pending or current in (self._written.get(name), record["inputs"].get(f"file:{name}"))
+            if entry.get("may_empty") and self._has_other_files(path, record, pending):
+                raise MustRun(f"folder {name} has files that the cell may delete")
             if "appended_to" in entry:
                 token = token if current == entry["appended_to"] else UNKNOWN
             elif current == token:
@@ -55,6 +59,12 @@ class OutputFiles:
             tokens[path] = tokens[os.path.realpath(path) if token else path] = token
         pending.update(tokens)
         return changes
+
+    def _has_other_files(self, folder: str, record: Json, pending: dict[str, str]) -> bool:
+        """Whether the folder contains, or is about to contain, anything that this cell does not write."""
+        own = set(map(self._host.absolute, record["files"]))
+        planned = (path for path, token in pending.items() if token and path.startswith(folder + "/"))
+        return any(str(path) not in own for path in itertools.chain(planned, Path(folder).rglob("*")))
 
     def restore(self, changes: FileChanges) -> None:
         for name, entry in sorted(changes.writes.items(), reverse=True):  # a folder after its content
