@@ -172,8 +172,8 @@ const struct cli_command cli_serve_bench = {
         "The search overloads the servers. Use only servers that you may load-test.",
     .examples =
         "reitos serve-bench http://127.0.0.1:8000/v2/models/resnet50 --sla 100ms\n"
-        "reitos serve-bench http://127.0.0.1:8000/v2/models/{resnet18,resnet50} --sla 750ms "
-        "--price 0.35 --demand 300 --out result",
+        "reitos serve-bench http://127.0.0.1:8000/v2/models/{resnet18,resnet50} --sla 750ms \\\n"
+        "    --price 0.35 --demand 300 --out result",
     .options = serve_bench_option_table,
     .max = -1,
     .flags = CLI_NO_CONF,
