@@ -3,6 +3,7 @@
 import html.parser
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import nbformat
@@ -239,3 +240,10 @@ def test_record_beside_a_daemon_and_compare_across_data_folders(cli, daemon_fact
     daemon = daemon_factory()
     record(cli, "served", CELLS, "--seed", "7", "--deterministic", "--data", daemon.data)
     assert compare(cli, "a", "served", "--data-b", daemon.data, rc=0)["verdict"] == "identical"
+
+
+@pytest.mark.extended
+def test_two_runs_start_together_on_a_new_data_folder():
+    with closing(Cli()) as fresh, ThreadPoolExecutor(2) as pool:
+        list(pool.map(lambda name: record(fresh, name, ["x = 1"]), "ab"))
+        assert compare(fresh, "a", "b", rc=0)["verdict"] == "identical"

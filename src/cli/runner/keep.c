@@ -18,6 +18,7 @@
 #include "history/statechan.h"
 
 #define STAND_BY_MS 50
+#define CREATION_WAIT_US 10000000
 
 struct keep {
     uv_loop_t *loop;
@@ -65,7 +66,14 @@ static int open_store(struct keep *k, const struct cli *c, struct err *e)
     rc = store_open(path, &o, &k->store, e);
     k->ours = rc >= 0;
     o.read_only = 1;
-    return rc == ERR_BUSY ? store_open(path, &o, &k->store, e) : rc;
+    if (rc != ERR_BUSY)
+        return rc;
+    /* The holder of the lock may still be creating the store. */
+    int64_t deadline_us = sys.mono_us() + CREATION_WAIT_US;
+    while ((rc = store_open(path, &o, &k->store, e)) == ERR_NOT_FOUND &&
+           sys.mono_us() < deadline_us)
+        uv_sleep(10);
+    return rc;
 }
 
 int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep **ret,
