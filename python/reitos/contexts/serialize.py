@@ -27,6 +27,7 @@ PROTOCOL = 5
 IMMUTABLE = {type(None), bool, int, float, complex, str, bytes, types.ModuleType}
 FUNCTIONS_CACHED = 32
 MISSING = object()
+MEMOIZED = type(functools.cache(abs))
 
 
 def find_in_main(qualified_name: str) -> Any:
@@ -59,12 +60,18 @@ def _reduce_code(code: types.CodeType, filename: str) -> tuple[Any, ...]:
     return load_code, (marshal.dumps(code), _source_lines(code))
 
 
+def memoize(function: Callable[..., Any], parameters: dict[str, Any]) -> Callable[..., Any]:
+    return functools.lru_cache(**parameters)(function)
+
+
 class _Pickler(cloudpickle.Pickler):
-    """Keeps the file names of functions, which cloudpickle may erase."""
+    """Unlike cloudpickle, keeps the file names of functions, and sends functools.cache wrappers by value."""
 
     def reducer_override(self, value: Any) -> Any:
         if type(value) is types.CodeType:
             return _reduce_code(value, value.co_filename)
+        if type(value) is MEMOIZED and not _is_importable(value):
+            return memoize, (value.__wrapped__, value.cache_parameters())
         return super().reducer_override(value)
 
 

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import dataclasses
+import functools
 import gc
 import itertools
 import multiprocessing
@@ -53,6 +54,18 @@ class NeedsTwoArguments(Exception):
 
 def throw(error):
     raise error
+
+
+@functools.lru_cache(maxsize=100)
+def fibonacci(n):
+    return n if n < 2 else fibonacci(n - 1) + fibonacci(n - 2)
+
+
+def check_memoized_functions_are_sent_by_value():
+    with reitos.sticky(lambda: fibonacci) as ctx:
+        assert ctx.submit(lambda state: state(20)).result() == 6765
+        assert ctx.submit(lambda state: state.cache_info()[1:]).result() == (21, 100, 21)
+        assert list(ctx.map(lambda _, n: fibonacci(n), [10, 11])) == [55, 89]
 
 
 def check_calls_share_one_build_per_worker():
