@@ -39,7 +39,8 @@ def parse_workers(workers: Workers, common: Mapping[str, Any]) -> dict[str, dict
             )
         parsed[name] = {**common, **(options if isinstance(options, Mapping) else {"workers": options})}
         if unknown := sorted(set(parsed[name]) - STICKY_OPTIONS):
-            raise TypeError(f"tune() has no option {unknown[0]!r}; for a sampler or pruner, pass study=")
+            hint = "pass workers=" if unknown[0] == "n_jobs" else "for a sampler or pruner, pass study="
+            raise TypeError(f"tune() has no option {unknown[0]!r}; {hint}")
     return parsed
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
+import inspect
 import math
 import numbers
 import os
@@ -39,6 +40,22 @@ def _check_catch(catch: type[Exception] | Iterable[type[Exception]]) -> tuple[ty
     return kinds
 
 
+def _check_signature(objective: Callable[..., Any], has_setup: bool) -> None:
+    """A mismatch would otherwise be stored as failed trials, which count toward n_trials."""
+    try:
+        signature = inspect.signature(objective, follow_wrapped=False)
+    except (TypeError, ValueError):  # some built-in functions have none
+        return
+    arguments = ("state", "trial") if has_setup else ("trial",)
+    try:
+        signature.bind(*arguments)
+    except TypeError:
+        raise TypeError(
+            f"{'with' if has_setup else 'without'} setup=, the objective must take "
+            f"({', '.join(arguments)}), but it takes {signature}"
+        ) from None
+
+
 def tune(
     objective: Callable[..., Any],
     n_trials: int | None = None,
@@ -51,7 +68,7 @@ def tune(
     study: Any = None,
     policy: str = "adaptive",
     catch: type[Exception] | Iterable[type[Exception]] = (),
-    callbacks: Iterable[Callable[[Any, Any], object]] = (),
+    callbacks: Iterable[Callable[[Any, Any], object]] | None = None,
     trial_timeout: float | None = None,
     listen: str | None = None,
     **sticky_options: Any,
@@ -59,6 +76,8 @@ def tune(
     """reitos.tune() documents the arguments."""
     if importlib.util.find_spec("optuna") is None:
         raise ImportError("reitos.tune() needs Optuna; run: pip install optuna")
+    import optuna
+
     from reitos.tuning.coordinator import Coordinator, Limits
     from reitos.tuning.spaces import SearchSpaces
     from reitos.tuning.storage import lock_study, open_study
@@ -68,10 +87,15 @@ def tune(
     _check_limits(n_trials, timeout)
     if policy not in POLICIES:
         raise ValueError(f"policy must be one of {', '.join(POLICIES)}, not {policy!r}")
+    if study is not None and not isinstance(study, optuna.Study):
+        raise TypeError(f"study must be the result of optuna.create_study(), not {study!r}")
     if study is not None and (storage is not None or direction is not None):
         raise ValueError("study= already has its storage and direction")
     search_spaces = SearchSpaces(spaces)
     classes = parse_workers(workers, {"timeout": trial_timeout, **sticky_options})
+    for options in classes.values():
+        _check_signature(objective, has_setup=options.get("setup") is not None)
+    callbacks = list(callbacks or ())
     if listen is None and any(options.get("client") for options in classes.values()):
         raise ValueError("with client=, pass listen=, an address of this host that the Dask workers can reach")
     deadline = time.monotonic() + (math.inf if timeout is None else timeout)
@@ -88,7 +112,7 @@ def tune(
         server = resources.enter_context(contextlib.closing(TrialServer(listen, sum(slots))))
         assignment = POLICIES[policy](len(search_spaces.parameters), slots)
         try:
-            Coordinator(study, search_spaces, devices, assignment, server, limits, list(callbacks)).run()
+            Coordinator(study, search_spaces, devices, assignment, server, limits, callbacks).run()
         except BaseException as error:
             error.study = study  # type: ignore[attr-defined]  # a study in memory would otherwise be lost
             raise

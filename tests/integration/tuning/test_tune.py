@@ -83,7 +83,7 @@ def test_failures(tmp_path):
         assert "WorkerLostError" in study.trials[0].user_attrs["reitos_error"]
         assert open("attempts-1").read().split() == [str(study.trials[1].params["x"])] * 2
 
-        study = fails(SetupError, "no-such-file", objective, 1, setup=lambda: open("no-such-file")).study
+        study = fails(SetupError, "no-such-file", lambda *_: 1, 1, setup=lambda: open("no-such-file")).study
         assert states(reitos.tune(lambda trial: 1, 1, study=study)) == ["COMPLETE"]
 
         lock = threading.Lock()
@@ -97,6 +97,12 @@ def test_failures(tmp_path):
         fails(ValueError, "spaces must map", objective, 1, spaces={"kernel": "rbf"})
         fails(ValueError, "workers must be", objective, 1, workers=0)
         fails(TypeError, "pass study=", objective, 1, sampler=None)
+        fails(TypeError, "pass workers=", objective, 1, n_jobs=2)
+        fails(TypeError, "optuna.create_study()", objective, 1, study="name")
+        fails(TypeError, "must take (state, trial)", objective, 1, setup=dict, storage="unused.db")
+        fails(TypeError, "must take (trial)", lambda state, trial: 1, 1, workers={"a": {"setup": dict}, "b": 1})
+        assert not os.path.exists("unused.db")
+        assert states(reitos.tune(lambda trial, extra=1: extra, 1, callbacks=None)) == ["COMPLETE"]
         fails(OSError, "not a database", objective, 1, storage="script.py")
         """,
     )
