@@ -71,9 +71,11 @@ def _format_options(options: Mapping[str, Any]) -> list[str]:
     for name, value in options.items():
         if name not in TIME_OPTIONS and name not in OTHER_OPTIONS:
             raise TypeError(f"serve_bench() got an unexpected keyword argument {name!r}")
+        if value is None:
+            continue
         if isinstance(value, Mapping):
             values = [f"{key}={format_value(item)}" for key, item in value.items()]
-        elif isinstance(value, list):
+        elif isinstance(value, list | tuple):
             values = list(map(format_value, value))
         else:
             unit = "s" if name in TIME_OPTIONS and isinstance(value, numbers.Real) else ""

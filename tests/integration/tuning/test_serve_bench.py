@@ -87,6 +87,12 @@ def test_server_failure_keeps_the_finished_peaks(server):
     assert not report["complete"] and [list(peak["models"]) for peak in report["peaks"]] == [["a"]]
 
 
+def test_text_report_says_that_it_is_incomplete(server):
+    server.status_for = lambda model: 500 if sum(r[0] == model == "b" for r in server.requests) > 5 else 200
+    assert "Incomplete" not in serve_bench(server.url("a"), *QUICK).stdout
+    assert "Incomplete" in serve_bench(server.url("a"), server.url("b"), *QUICK, status=1).stdout
+
+
 def test_interrupt_keeps_the_finished_peaks(server):
     def interrupt_second_search(model):
         if sum(r[0] == model == "b" for r in server.requests) > 5:
@@ -150,8 +156,8 @@ def test_sticky_contexts(tmp_path):
         options = dict(sla=600, timeout="20m", percentile=50, arrivals="uniform", duration=0.05, max_rate=200,
                        max_time=60)
         with reitos.sticky(list) as a, reitos.sticky(list) as b:
-            result = reitos.serve_bench({"a": (a, count, 1), "<b>": (b, count, 2)}, mix="1:1", price=0.72,
-                                        demand={"a": 300}, **options)
+            result = reitos.serve_bench({"a": (a, count, 1), "<b>": (b, count, 2)}, mix=("1:1",), price=0.72,
+                                        demand={"a": 300}, seed=None, **options)
             peaks = result.report["peaks"]
             assert [peak["rate"] for peak in peaks] == [200, 200, 200], result
             sent = sum(run["sent"] for peak in peaks for run in peak["runs"])
