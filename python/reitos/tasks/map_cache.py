@@ -27,6 +27,9 @@ class MapCache:
     def __init__(self, cache: TaskCache | str | os.PathLike[str], identity: object, inputs: Paths) -> None:
         if isinstance(inputs, (str, os.PathLike)):
             raise TypeError("inputs must be a list of paths")
+        inputs = list(inputs)
+        if missing := [path for path in inputs if not os.path.exists(path)]:
+            raise FileNotFoundError(f"inputs names a file that does not exist: {os.fspath(missing[0])}")
         try:
             # The caller has asked for reuse, so code that merely reads the clock does not prevent it.
             code = Fingerprint(identity, may_assign_globals=True, may_be_volatile=True).digest

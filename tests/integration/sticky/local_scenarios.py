@@ -415,6 +415,8 @@ def check_cache_depends_on_state_and_files():
     def run(setup=load_prefix):
         return map_with_cache(read, ["item"], setup, inputs=["prefix"])
 
+    with raises(FileNotFoundError, "prefix"):
+        run()
     for name, text, expected in (
         ("prefix", "a", None),
         ("item", "1", "a1"),
