@@ -7,7 +7,6 @@ The functions match the actions of `reitos pool`, return what it prints with `-o
 from __future__ import annotations
 
 import os
-import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -36,7 +35,7 @@ def compose(name: str | None = None, *, gpu: int = 0, nvme: int = 0, model: str 
     `model` is a part of the GPUs' model name, and `same` is "switch" or "zone". The composition ends after
     `ttl` (seconds, or text such as "2h") and, with `bind`, when this process exits.
     """
-    name = f"python-{secrets.token_hex(4)}" if name is None else name
+    name = f"python-{os.urandom(4).hex()}" if name is None else name
     result = call(broker, "compose", name=name, gpu=gpu, nvme=nvme, model=model, same=same,
                   devices=_device_ids(devices), ttl=ttl, bind=bind, dry_run=dry_run)
     return Composition(name, result, broker)

@@ -14,8 +14,8 @@ FASTER = {"close-the-page": ["-p", "pause=0.01"]}
 # not what `reitos run` wrote beside them
 EXAMPLES = sorted(p for p in (REPO / "examples").glob("*.ipynb") if not p.match("*.out.ipynb"))
 # gpu-sharing needs PyTorch and runs in tests/integration/gpu. tour kills its kernel; see test_tour.py.
-# compare runs in tests/compare; tuning and serve-bench in tests/integration/tuning.
-TESTED_ELSEWHERE = ("compare", "gpu-sharing", "tour", "tuning", "serve-bench")
+# compare runs in tests/compare, pools in tests/integration/pool, and the others in tests/integration/tuning.
+TESTED_ELSEWHERE = ("compare", "gpu-sharing", "pools", "tour", "tuning", "serve-bench")
 CPU_EXAMPLES = [p for p in EXAMPLES if p.stem not in TESTED_ELSEWHERE]
 QUICK = [p for p in CPU_EXAMPLES if p.stem not in ("digits", "repeat", "sticky")]
 
