@@ -785,7 +785,7 @@ def test_big_download(api):
 
 @pytest.mark.parametrize("size, clients", [(8 << 20, 1), pytest.param(30 << 20, 5, marks=pytest.mark.extended)])
 def test_client_that_leaves(api, size, clients):
-    (api.root / "big.bin").write_bytes(bytes(size))
+    (api.root / "big.bin").write_bytes(b"x" * size)  # NULs would be escaped, at six times the cost
     for _ in range(clients):
         with api.http.get(api.url + "files/big.bin", stream=True) as r:
             next(r.iter_content(1000))
