@@ -26,7 +26,18 @@ export async function startBrowser(daemon, path = 'lab') {
   });
   const page = context.pages()[0] ?? await context.newPage();
   const errors = [];
-  page.on('pageerror', error => errors.push(String(error)));
+  // Leaving a page aborts its requests, and JupyterLab does not catch all of those rejections.
+  let leaving = false;
+  let lastFailure = '';
+  page.on('request', request => {
+    leaving ||= request.isNavigationRequest() && request.frame() === page.mainFrame();
+  });
+  page.on('domcontentloaded', () => { leaving = false; });
+  page.on('requestfailed', request => { lastFailure = `${request.failure()?.errorText} ${request.url()}`; });
+  page.on('pageerror', error => {
+    if (!/Failed to fetch/.test(String(error))) errors.push(String(error));
+    else if (!leaving) errors.push(`${error} (${lastFailure})`);
+  });
   const consoleErrors = [];
   page.on('console', message => {
     if (message.type() === 'error') consoleErrors.push(`${message.text()} ${message.location().url}`);
