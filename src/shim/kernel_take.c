@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "base/sys.h"
 #include "shim/kernel_own.h"
 
 #define NUMBERS_MAX ((size_t)4096)
@@ -152,6 +153,16 @@ static void fail(struct kernel *k, struct last *l, const char *cause)
     k->taken = STEAL(l->request);
 }
 
+/* A node that has only just returned may have no copy of the journal, or one from before an earlier
+ * failover. Clients would then wait forever for positions beyond theirs, so the wall clock, in
+ * microseconds, is a lower bound that grows from one failover to the next. */
+static void skip_lost_positions(struct journal *journal)
+{
+    uint64_t head = journal_head(journal), lowest = (uint64_t)sys.wall_us();
+    if (head < lowest)
+        journal_skip(journal, lowest - head);
+}
+
 void kernel_take(struct kernel *k, const json_t *after)
 {
     autofree char *cause = xasprintf("its node %s is gone", json_get_str(after, "node", ""));
@@ -159,6 +170,8 @@ void kernel_take(struct kernel *k, const json_t *after)
     k->recent = xcalloc(RECENT, sizeof *k->recent);
     struct last l = read_last(k);
     journal_skip(k->journal, KERNEL_TAKE_GAP);
+    if (!left && json_object_get(after, "node"))
+        skip_lost_positions(k->journal);
     k->ready_once = k->shown = 1;
     k->restore = json_get_bool(after, "restore", 0);
     k->slept = k->renewed = left;
