@@ -184,7 +184,7 @@ stage_extended_thirdparty() {
 
 stage_extended_e2e() {
     cd tests/e2e
-    node --test --test-concurrency=1 extended/*.test.mjs
+    CHECK_EXTENDED=1 node --test --test-concurrency=1 cluster.test.mjs extended/*.test.mjs
 }
 
 stage_extended_pythons() {
