@@ -47,6 +47,9 @@ test('the page does not notice, and the next cell has everything', async () => {
   writeFileSync(join(nodes[0].root, 'second.ipynb'), notebook(
     'import os\nx = list(range(5))\nprint("at", os.environ["HOME"])', 'x.append(5)\nprint("sum", sum(x))'));
   await openNotebook(page, nodes[0], 'second.ipynb');
+  const listedTime = async () =>
+    (await api(nodes[0], 'GET', 'api/contents')).content.find(m => m.name === 'second.ipynb').last_modified;
+  const opened = await listedTime();
   await page.locator('.jp-CodeCell').first().click();
   await menu(page, 'Run', 'Run Selected Cell');
   await page.getByText(`at ${nodes[1].home}`).waitFor({ timeout: 30000 });
@@ -56,6 +59,10 @@ test('the page does not notice, and the next cell has everything', async () => {
       { headers: { authorization: `token ${nodes[0].token}` } });
     return reply.ok && (await reply.json()).head;
   });
+  // The next test needs a file that the lost node has changed since JupyterLab read it.
+  await api(nodes[0], 'GET', 'api/contents/second.ipynb');
+  assert.ok(readFileSync(join(nodes[0].root, 'second.ipynb'), 'utf8').includes(nodes[1].home));
+  await until('the first node recognizes the merge', async () => await listedTime() === opened);
   const seen = new Set();
   const watch = setInterval(async () => {
     seen.add(await page.locator('.jp-Notebook-ExecutionIndicator').first().getAttribute('data-status')
@@ -72,8 +79,7 @@ test('the page does not notice, and the next cell has everything', async () => {
   assert.deepEqual(browser.errors, []);
 });
 
-// Known defect: the first save after a failover sometimes reports a conflict; see docs/cluster.md.
-test('the first save after the failover has no conflict', { skip: !process.env.CHECK_EXTENDED }, async () => {
+test('the first save after the failover has no conflict', async () => {
   await menu(page, 'File', /^Save Notebook$/);
   await until('its output is saved', () =>
     readFileSync(join(nodes[0].root, 'second.ipynb'), 'utf8').includes('sum 15'));

@@ -42,6 +42,10 @@ struct contents *contents_new(struct gw *gw, struct err *e)
     c->loading = 2;
     pins_load(c->env.pins, loaded, c);
     trust_load(c->env.trust, loaded, c);
+    if (*gw->conf->nodes) {
+        pins_follow(c->env.pins);
+        trust_follow(c->env.trust);
+    }
     return c;
 }
 

@@ -296,9 +296,14 @@ static int needs_disk(const struct saving *s, const struct merge_hold *h)
 
 json_t *merge_save(const struct cenv *env, const char *path, struct merge_hold *h, json_t *nb)
 {
-    struct saving s = {.nb = nb, .pinned = pins_cells(env->pins, path), .kept = json_object()};
     struct pin pin;
+    struct stat st;
     struct err e;
+    int is_pinned =
+        fs_stat(env->root, path, &st, NULL) == 0 && pins_get(env->pins, path, &st, &pin);
+    struct saving s = {.nb = nb,
+                       .pinned = is_pinned ? pins_cells(env->pins, path) : json_object(),
+                       .kept = json_object()};
     /* Without the journal's or the file's outputs the client's are saved as they come. */
     if (advance_all(h, &e) < 0)
         log_warn("cannot read pending outputs before saving", "path", path, "reason", e.msg, NULL);

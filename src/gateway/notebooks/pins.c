@@ -1,5 +1,6 @@
 #include "gateway/notebooks/pins.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 #include <uv.h>
@@ -23,6 +24,10 @@ struct pins {
     uv_mutex_t mutex;
     struct entry *bucket[BUCKETS];
     struct meta *meta;
+    /* With pins_follow(): a mirror of the stored pins. It lags behind this node's own writes, so
+     * it is consulted only for a file that no local pin describes. */
+    struct pins *stored;
+    struct meta_watch *watch;
     void (*loaded)(void *);
     void *arg;
 };
@@ -42,10 +47,9 @@ static void entry_free(struct entry *en)
     free(en);
 }
 
-void pins_free(struct pins *p)
+static void drop_all(struct pins *p)
 {
-    if (!p)
-        return;
+    uv_mutex_lock(&p->mutex);
     for (size_t i = 0; i < BUCKETS; i++) {
         while (p->bucket[i]) {
             struct entry *en = p->bucket[i];
@@ -53,8 +57,24 @@ void pins_free(struct pins *p)
             entry_free(en);
         }
     }
+    uv_mutex_unlock(&p->mutex);
+}
+
+static void free_table(struct pins *p)
+{
+    drop_all(p);
     uv_mutex_destroy(&p->mutex);
     free(p);
+}
+
+void pins_free(struct pins *p)
+{
+    if (!p)
+        return;
+    meta_unwatch(p->watch);
+    if (p->stored)
+        free_table(p->stored);
+    free_table(p);
 }
 
 static struct entry **slot(struct pins *p, const char *path)
@@ -87,13 +107,39 @@ static struct entry *take(struct pins *p, const char *path)
     return en;
 }
 
+static int has_size_and_time(const struct entry *en, const struct stat *st)
+{
+    int64_t mtime = (int64_t)st->st_mtim.tv_sec * 1000000000 + st->st_mtim.tv_nsec;
+    return en && en->pin.real_mtime_ns == mtime && en->pin.size == (uint64_t)st->st_size;
+}
+
+/* Copies another node's pin of this file into `p`, whose mutex the caller holds. The inode is not
+ * compared, because file replication gives each node its own. */
+static int adopt_stored_pin(struct pins *p, const char *path, const struct stat *st)
+{
+    if (!p->stored)
+        return 0;
+    uv_mutex_lock(&p->stored->mutex);
+    const struct entry *en = *slot(p->stored, path);
+    int found = has_size_and_time(en, st);
+    if (found) {
+        struct pin pin = en->pin;
+        pin.inode = st->st_ino;
+        put(p, path, &pin, xstrdup(en->cells));
+    }
+    uv_mutex_unlock(&p->stored->mutex);
+    return found;
+}
+
 int pins_get(struct pins *p, const char *path, const struct stat *st, struct pin *ret)
 {
     uv_mutex_lock(&p->mutex);
     const struct entry *en = *slot(p, path);
-    int64_t mtime = (int64_t)st->st_mtim.tv_sec * 1000000000 + st->st_mtim.tv_nsec;
-    int holds = en && en->pin.real_mtime_ns == mtime && en->pin.size == (uint64_t)st->st_size &&
-                en->pin.inode == st->st_ino;
+    int holds = has_size_and_time(en, st) && en->pin.inode == st->st_ino;
+    if (!holds && adopt_stored_pin(p, path, st)) {
+        en = *slot(p, path);
+        holds = 1;
+    }
     if (holds)
         *ret = en->pin;
     uv_mutex_unlock(&p->mutex);
@@ -201,20 +247,26 @@ void pins_store(struct pins *p, const char *path)
     meta_put(p->meta, key, text, text ? strlen(text) : 0, META_ANY, on_stored, NULL);
 }
 
+static void apply_record(struct pins *p, const struct meta_kv *kv)
+{
+    const char *path = kv->key + strlen(PIN_KEY);
+    autojson json_t *v = NULL;
+    struct pin pin;
+    /* With an old or damaged record, the file counts as changed by another program. */
+    if (kv->value && json_parse(kv->value, kv->len, &v, NULL) == 0 && from_json(v, &pin) == 0)
+        pins_set(p, path, &pin, json_object_get(v, "cells"));
+    else
+        pins_drop(p, path);
+}
+
 static void on_loaded(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct pins *p = arg;
     if (rc < 0)
         log_warn("cannot read the client-visible hashes and timestamps of notebooks", "reason",
                  err_text(rc), NULL);
-    for (size_t i = 0; rc == 0 && i < n; i++) {
-        autojson json_t *v = NULL;
-        struct pin pin;
-        if (json_parse(kv[i].value, kv[i].len, &v, NULL) < 0 || from_json(v, &pin) < 0)
-            continue; /* an old or damaged record: the file then counts as changed outside */
-        const json_t *cells = json_object_get(v, "cells");
-        pins_set(p, kv[i].key + strlen(PIN_KEY), &pin, cells);
-    }
+    for (size_t i = 0; rc == 0 && i < n; i++)
+        apply_record(p, &kv[i]);
     p->loaded(p->arg);
 }
 
@@ -227,6 +279,22 @@ void pins_load(struct pins *p, void (*done)(void *), void *arg)
     p->loaded = done;
     p->arg = arg;
     meta_get(p->meta, PIN_KEY, 1, on_loaded, p);
+}
+
+static void on_records_changed(void *arg, int all, const struct meta_kv *kv, size_t n)
+{
+    struct pins *stored = arg;
+    if (all)
+        drop_all(stored);
+    for (size_t i = 0; i < n; i++)
+        apply_record(stored, &kv[i]);
+}
+
+void pins_follow(struct pins *p)
+{
+    assert(p->meta && !p->stored);
+    p->stored = pins_new(NULL);
+    p->watch = meta_watch(p->meta, PIN_KEY, on_records_changed, p->stored);
 }
 
 /* The pinned paths that are `path` or lie below it; NULL-terminated, heap. */

@@ -34,6 +34,9 @@ struct pins *pins_new(struct meta *meta); /* NULL meta: in memory only */
 void pins_free(struct pins *p);
 /* Reads the stored pins, then calls `done`. */
 void pins_load(struct pins *p, void (*done)(void *), void *arg);
+/* In a cluster: also honours the pins that other nodes store, because requests for a notebook
+ * follow its kernel from node to node. Loop thread; call once, before any other thread uses `p`. */
+void pins_follow(struct pins *p);
 
 /* 1 and a copy when the path has a pin that holds for `st`. */
 int pins_get(struct pins *p, const char *path, const struct stat *st, struct pin *ret);

@@ -1,5 +1,6 @@
 #include "gateway/notebooks/trust.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 #include <uv.h>
@@ -15,6 +16,7 @@
 struct trust {
     uv_mutex_t mutex; /* guards both trees */
     struct meta *meta;
+    struct meta_watch *watch;
     json_t *known;   /* set of hashes, oldest first (objects keep the order of insertion) */
     json_t *unsaved; /* hashes that trust_store() has to write */
     void (*loaded)(void *);
@@ -35,6 +37,7 @@ void trust_free(struct trust *t)
 {
     if (!t)
         return;
+    meta_unwatch(t->watch);
     json_decref(t->known);
     json_decref(t->unsaved);
     uv_mutex_destroy(&t->mutex);
@@ -89,15 +92,32 @@ void trust_store(struct trust *t)
     }
 }
 
+static void add_records(void *arg, int all, const struct meta_kv *kv, size_t n)
+{
+    struct trust *t = arg;
+    (void)all;
+    uv_mutex_lock(&t->mutex);
+    for (size_t i = 0; i < n; i++) {
+        const char *hash = kv[i].key + strlen(TRUST_KEY);
+        if (kv[i].value && !json_object_get(t->known, hash))
+            add(t, hash);
+    }
+    uv_mutex_unlock(&t->mutex);
+}
+
+void trust_follow(struct trust *t)
+{
+    assert(t->meta && !t->watch);
+    t->watch = meta_watch(t->meta, TRUST_KEY, add_records, t);
+}
+
 static void on_loaded(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct trust *t = arg;
     if (rc < 0)
         log_warn("trusted notebooks could not be read", "reason", err_text(rc), NULL);
-    uv_mutex_lock(&t->mutex);
-    for (size_t i = 0; rc == 0 && i < n; i++)
-        add(t, kv[i].key + strlen(TRUST_KEY));
-    uv_mutex_unlock(&t->mutex);
+    else
+        add_records(t, 1, kv, n);
     t->loaded(t->arg);
 }
 

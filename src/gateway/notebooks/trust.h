@@ -13,6 +13,8 @@ struct trust;
 struct trust *trust_new(struct meta *meta); /* NULL meta: in memory only */
 void trust_free(struct trust *t);
 void trust_load(struct trust *t, void (*done)(void *), void *arg); /* loop thread */
+/* In a cluster: also trusts what other nodes store from now on. Loop thread; call once. */
+void trust_follow(struct trust *t);
 /* Any thread. */
 int trust_has(struct trust *t, const char *hash);
 void trust_add(struct trust *t, const char *hash);
