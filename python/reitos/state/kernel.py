@@ -340,6 +340,9 @@ class Keeper:
                 self.tell("The kernel crashed before any of its state was saved. It starts empty.", True)
             return
         self.restored = self.load()
+        # Only a savepoint holds the source of a cell that the saved execution count does not include.
+        if len(self.shell.user_ns.get("_ih", ())) > self.shell.execution_count:
+            self.restored.savepoint_cell = self.shell.execution_count
         self.restored.lost = self.lost_cells()
         if self.slept is not None:
             self.restored.how = woken(self.slept)

@@ -31,6 +31,7 @@ class Restored:
     def __init__(self, version, report=None, notes=(), error=None):
         self.version, self.report, self.notes, self.error = version, report or {}, list(notes), error
         self.lost = None  # (first, last, source of the last) of cells that are not in it
+        self.savepoint_cell = None  # the cell that was running when the version was saved
         self.mapped = False  # large arrays have not been compared with their digests yet
         self.how = "The kernel crashed and was restored"
         self.left = ()  # names that are not made yet
@@ -74,6 +75,9 @@ class Restored:
         lines = [said, *self.notes]
         if self.lost:
             first, last, source = self.lost
+            if first == self.savepoint_cell:
+                lines.append(f"The variables are from a savepoint inside cell [{first}], so running that "
+                             "cell unchanged repeats its work up to there.")
             if first < last:
                 lines.append(f"Cells [{first}] to [{last}] were not saved. Run them again. The last one was:")
             else:

@@ -592,11 +592,16 @@ def test_savepoint(nb):
     assert Path(nb.d.root, "savepoint").read_text() == "5\n"
     r = nb.run("print(done)")
     assert r.text == "[0, 1, 2, 3]\n" and "Cell [2] was not saved" in nb.shown(r)
+    assert "from a savepoint inside cell [2]" in nb.shown(r)
     assert [v["status"] for v in nb.log()["versions"]].count("running") == 4
     nb.run("import threading\ndef g():\n    global e\n    try:\n        reitos.savepoint()\n"
            "    except RuntimeError as x:\n        e = str(x)\n"
            "t = threading.Thread(target=g); t.start(); t.join()")
     assert "main thread" in nb.text("print(e)")
+    nb.calm()
+    nb.run("done.clear(); os.kill(os.getpid(), 9)", status="error")
+    notice = nb.shown(nb.run("pass"))
+    assert "was not saved" in notice and "savepoint" not in notice
 
 
 def test_daemon_killed_while_cells_run(daemon_factory):
