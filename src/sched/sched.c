@@ -742,7 +742,7 @@ static int too_much(const struct sched_need *need, const struct sched_size *most
                              .cores = need->cores ? most->cores : 0,
                              .memory = need->memory ? most->memory : 0};
     return err_set(
-        e, ERR_INVALID, "no node can give %s; the largest has %s", need_text(need, wanted),
+        e, ERR_INVALID, "no node can provide %s; the largest has %s", need_text(need, wanted),
         *need_text(&all, has) ? has : "no devices (reitos doctor --gpu checks for GPUs)");
 }
 

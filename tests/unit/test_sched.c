@@ -216,7 +216,7 @@ static void test_too_much(void **state)
     (void)state;
     assert_int_equal(sched_submit(s, 0, k, &(struct sched_need){5, SCHED_WHOLE, 1, 0}, 0, &e),
                      ERR_INVALID);
-    assert_string_equal(e.msg, "no node can give gpu=5 cpu=1; the largest has gpu=4 cpu=16");
+    assert_string_equal(e.msg, "no node can provide gpu=5 cpu=1; the largest has gpu=4 cpu=16");
     assert_int_equal(sched_submit(s, 0, k, &(struct sched_need){1, SCHED_WHOLE, 17, 0}, 0, &e),
                      ERR_INVALID);
     assert_non_null(strstr(e.msg, "cpu=17"));

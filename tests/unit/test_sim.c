@@ -200,7 +200,7 @@ static void test_by_hand(void **state)
     struct sim_result r = run(&t, "replicated", 1, (struct sim_costs){.warm = SECOND});
     (void)state;
     assert_int_equal(r.refused, 1);
-    assert_string_equal(r.refusal.msg, "no node can give gpu=9; the largest has gpu=4");
+    assert_string_equal(r.refusal.msg, "no node can provide gpu=9; the largest has gpu=4");
     assert_int_equal(r.cells[0].began, SECOND);
     assert_int_equal(r.cells[0].ended, 1201 * SECOND);
     assert_int_equal(r.cells[1].submitted, 60 * SECOND);

@@ -55,11 +55,13 @@ static char *state_of(const json_t *loan)
 {
     const char *state = json_get_str(loan, "state", ""), *until = json_get_str(loan, "until", "");
     if (!strcmp(state, "waits"))
-        return xasprintf("waits, position %lld", (long long)json_get_int(loan, "before", 0) + 1);
+        return xasprintf("waiting, position %lld", (long long)json_get_int(loan, "before", 0) + 1);
     if (*json_get_str(loan, "reason", ""))
         return xasprintf("idle, cannot release: %s", json_get_str(loan, "reason", ""));
     if (!strcmp(state, "left")) /* its process is still there */
         return xstrdup("idle, on the GPU");
+    if (!strcmp(state, "runs"))
+        state = "running";
     return strlen(until) < 19 ? xstrdup(state)
                               : xasprintf("%s, held until %.8s UTC", state, until + 11);
 }
@@ -86,7 +88,7 @@ static void print_text(struct cli *c, const json_t *answer, const json_t *kernel
 {
     static const struct cli_column columns[] = {
         {"user", "USER", 0},       {"notebook", "NOTEBOOK", 0}, {"state", "STATE", 0},
-        {"need", "NEEDS", 0},      {"devices", "DEVICES", 0},   {"cores", "CORES", 0},
+        {"need", "REQUEST", 0},    {"devices", "DEVICES", 0},   {"cores", "CORES", 0},
         {"seconds", "SECONDS", 1},
     };
     const json_t *devices = json_object_get(answer, "devices");

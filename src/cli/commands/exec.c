@@ -1,18 +1,16 @@
 /* reitos exec: runs a command under the CUDA gate, in the same queue as notebook cells. */
 #include <ctype.h>
 #include <errno.h>
-#include <signal.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "cli/commands/exec_shim.h"
 #include "cli/core/ask.h"
+#include "cli/core/operand_command.h"
 #include "gate/visible.h"
 
 #define ASK_MS 5000
-#define EXIT_NOT_EXECUTABLE 126 /* as in a shell */
-#define EXIT_NOT_FOUND 127
 
 /* "exec:4711:python" */
 static char *job_name(const char *program)
@@ -70,14 +68,7 @@ static int run_exec(struct cli *c, struct err *e)
     rc = enter_gate(gate, c->operands[0], (unsigned)gpus, e);
     if (rc < 0)
         return rc;
-    autofree char **argv = xcalloc((size_t)c->noperands + 1, sizeof *argv);
-    memcpy(argv, c->operands, (size_t)c->noperands * sizeof *argv);
-    signal(SIGPIPE, SIG_DFL); /* ignored signals would be inherited */
-    signal(SIGXFSZ, SIG_DFL);
-    execvp(argv[0], argv);
-    int error = errno;
-    fprintf(stderr, "reitos exec: cannot run %s: %s\n", argv[0], strerror(error));
-    return error == ENOENT ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE;
+    return exec_operand_command(c);
 }
 
 static const struct cli_option options[] = {

@@ -329,6 +329,10 @@ static int run_log(struct cli *c, struct err *e)
     int r = cli_number(c, "lines", 0, &v->keep, e);
     if (r >= 0 && v->outputs && v->json)
         r = err_set(e, ERR_INVALID, "--outputs cannot be combined with -o json");
+    if (r >= 0 && versions_is_notebook(c->operands[0]))
+        r = err_set(e, ERR_INVALID,
+                    "--messages, --outputs and --follow need a kernel ID, not a notebook; "
+                    "reitos ps lists both");
     if (r >= 0)
         r = find_kernel(c->conf.data, c->operands[0], &dir, e);
     if (r >= 0) {

@@ -24,8 +24,9 @@ static char *free_text(const json_t *load)
 
 static json_t *row_of(const json_t *n)
 {
-    const json_t *load = json_object_get(n, "load");
     int up = json_get_bool(n, "up", 0);
+    /* The last report of a node that is down counts kernels that have failed over since. */
+    const json_t *load = up ? json_object_get(n, "load") : NULL;
     autofree char *room = free_text(load);
     return json_pack("{s:s,s:s,s:s,s:I,s:I,s:s,s:s,s:s,s:s}", "name", json_get_str(n, "name", ""),
                      "state",
@@ -34,7 +35,7 @@ static json_t *row_of(const json_t *n)
                                                           : "up",
                      "address", json_get_str(n, "address", ""), "kernels",
                      (json_int_t)json_get_int(load, "kernels", 0), "busy",
-                     (json_int_t)json_get_int(load, "busy", 0), "free", up ? room : "", "version",
+                     (json_int_t)json_get_int(load, "busy", 0), "free", room, "version",
                      json_get_str(n, "version", ""), "zone", json_get_str(n, "zone", ""), "reason",
                      json_get_str(n, "reason", ""));
 }

@@ -87,7 +87,7 @@ static int install_host(const json_t *join, const char *dir, const char *bind, s
     printf("This host is %s. Start:\n", name);
     if (json_object_get(join, "etcd"))
         printf("  etcd --config-file %s/etcd.yml\n", dir);
-    printf("  reitos broker --site %s\n", dir);
+    printf("  XDG_CONFIG_HOME=/etc reitos broker --site %s\n", dir);
     return 0;
 }
 

@@ -1,7 +1,6 @@
 /* `reitos trace`: replaces itself with a command that preloads libreitos-trace.so. */
 #include <errno.h>
 #include <limits.h>
-#include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,10 +10,8 @@
 #include "base/sys.h"
 #include "cli/commands/table.h"
 #include "cli/core/installed.h"
+#include "cli/core/operand_command.h"
 #include "trace/format.h"
-
-#define EXIT_NOT_EXECUTABLE 126
-#define EXIT_NOT_FOUND 127
 
 static bool holds_trace(const char *folder)
 {
@@ -93,14 +90,7 @@ static int run_trace(struct cli *c, struct err *e)
     int rc = set_environment(c, e);
     if (rc < 0)
         return rc;
-    autofree char **argv = xcalloc((size_t)c->noperands + 1, sizeof *argv);
-    memcpy(argv, c->operands, (size_t)c->noperands * sizeof *argv);
-    signal(SIGPIPE, SIG_DFL); /* ignored signals would be inherited */
-    signal(SIGXFSZ, SIG_DFL);
-    execvp(argv[0], argv);
-    int error = errno;
-    fprintf(stderr, "reitos trace: cannot run %s: %s\n", argv[0], strerror(error));
-    return error == ENOENT ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE;
+    return exec_operand_command(c);
 }
 
 /* Without "--", the command's own --out or --data would be taken from it silently. */

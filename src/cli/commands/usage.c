@@ -108,7 +108,7 @@ static void print_notes(const struct cli *c, const struct usage_query *q, const 
     if (t->unleased > 0)
         printf("%.2f of the device-hours were used without a lease.\n", t->unleased / HOUR);
     if (t->joules > 0)
-        printf("Energy: %.0f%% measured, the rest modelled from utilisation.\n",
+        printf("Energy: %.0f%% measured, the rest modelled from utilization.\n",
                100 * t->measured / t->joules);
     if (!q->carbon)
         printf("CO2e: unknown; set --carbon, for example --carbon DEU.\n");

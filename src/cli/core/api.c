@@ -15,7 +15,9 @@ int api_daemon(const struct cli *c, json_t **ret, struct err *e)
     autobuf struct buf text = BUF_INIT(INFO_MAX);
     int r = fs_read_path(path, INFO_MAX, &text, e);
     if (r == ERR_NOT_FOUND)
-        return err_set(e, ERR_UNAVAILABLE, "no daemon is running for %s; start one with reitos up",
+        return err_set(e, ERR_UNAVAILABLE,
+                       "no daemon is running for %s; start one with reitos up, or "
+                       "select a running one with --data",
                        c->conf.data);
     if (r >= 0)
         r = json_parse(buf_str(&text), text.len, ret, e);

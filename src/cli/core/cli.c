@@ -8,7 +8,7 @@
 #define NUMBER_MAX 1000000000
 
 const struct cli_option cli_globals[] = {
-    {"data", 0, "DIR", "data folder (default: as configured for reitosd)"},
+    {"data", 0, "DIR", "data folder (default: as configured)"},
     {"help", 'h', NULL, "show help for the command"},
     CLI_OPTIONS_END,
 };

@@ -55,7 +55,7 @@ def test_denials_reach_the_cell(gpu_lab):
     lab = gpu_lab(brokered=True, user_limit="gpu=0.5")
     a = lab.notebook()
     assert "user-limit" in a.run("%%reitos gpu=1\npass", "error").reply["evalue"]
-    assert "no node can give" in a.run("%%reitos gpu=2\npass", "error").reply["evalue"]
+    assert "no node can provide" in a.run("%%reitos gpu=2\npass", "error").reply["evalue"]
     for request in ("", "%%reitos cpu=1\n"):
         assert "error 46" in a.run(request + USE, "error").reply["evalue"]
     assert a.text(f"%%reitos gpu=0.5\n{USE}") == "mine"

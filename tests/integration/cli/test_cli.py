@@ -301,6 +301,7 @@ def test_ps_log_kill(cli):
     assert [m["seq"] for m in messages] == sorted(m["seq"] for m in messages)
     assert {"execute_request", "execute_input", "stream"} <= {m["msg_type"] for m in messages}
     assert len(cli("log", kid, "--messages", "-n", "3").out.splitlines()) == 3
+    assert "need a kernel ID" in cli("log", "a.ipynb", "--outputs", rc=2).err
     text = cli("log", kid, "--outputs").out
     assert "In [1]: print('one\\rtwo')\ntwo\n" in text and text.endswith("live\n")
     assert "In [1]" not in cli("log", kid, "--outputs", "-n", "1").out

@@ -95,7 +95,7 @@ def test_unlike_hosts_and_what_fits_none(cli):
         "1,0,100,1,500,4000,100\n2,1,100,1,500,4000,100\n3,2,100,4,1000,60000,100\n4,3,9,5,1000,0,0\n")
     p = cli("sim", "--trace", "work.csv", "--nodes", "nodes.csv", "--policy", "on-demand", "-o", "json")
     assert '"refused": 1' in p.out and '"started_1s": 1.0' in p.out
-    assert "1 of 4 cells were rejected with 2 hosts; first reason: no node can give gpu=5;" in p.err
+    assert "1 of 4 cells were rejected with 2 hosts; first reason: no node can provide gpu=5;" in p.err
 
 
 @pytest.mark.parametrize("args, said", [

@@ -114,7 +114,7 @@ def test_a_cell_has_what_it_needs_while_it_runs(notebooks):
 
 
 @pytest.mark.parametrize("line, why", [
-    ("cpu=999", "no node can give cpu=999; the largest has cpu="), ("gpu=3", "the largest has gpu=2"),
+    ("cpu=999", "no node can provide cpu=999; the largest has cpu="), ("gpu=3", "the largest has gpu=2"),
     ("cpu=-1", "cpu=-1: must be a whole number of cores"), ("tpu=1", "tpu=1: unknown resource"),
     ("gpu=1.5", "whole number"), ("mem=8X", "must be a size"), ("cpu=1e99", "whole number")])
 def test_what_cannot_be_is_an_error_at_once(notebooks, line, why):
