@@ -544,6 +544,9 @@ class Zygote:
 
     def prepare(self):
         """Imports everything. Ends in exec where a module of the preload list starts threads."""
+        import gc
+
+        gc.disable()  # imports create little garbage, and one collection below is enough
         import ipykernel.kernelapp
         import runpy  # noqa: F401 - as `python -m` does
 
@@ -560,13 +563,13 @@ class Zygote:
             if not self.load(name):
                 self.preload.remove(name)
         import ctypes
-        import gc
 
         self.libc = ctypes.CDLL(None, use_errno=True)
         self.stash.hide(sorted(set(sys.modules) - modules), filters)
         self.give_back("ipykernel.debugger", "debugger_class")
         self.stash.basis = fixed_library_variables(os.environ)
         os.set_inheritable(FD, False)
+        gc.enable()
         gc.collect()
         self.sys = Sys(self.stash.hidden)
         self.filling = fill_pools()
