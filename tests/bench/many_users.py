@@ -16,10 +16,19 @@ from figures import percentile
 from gpu_lab import GpuLab
 from jupyter_ws import Result
 
-GRANTS = 1000
-SETUP = "p = cu.put(b'data')"
-# The pause lets the kernel's own threads finish announcing the cell.
-TIMED_CALL = "time.sleep(0.005); t = time.perf_counter(); cu.get(p); print(1000 * (time.perf_counter() - t))"
+GRANTS = 2000
+SETUP = """import subprocess
+p = cu.put(b'data')
+relay = subprocess.Popen("cat | cat | cat", shell=True, bufsize=0,
+                         stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+def milliseconds(action):
+    time.sleep(0.005)  # lets the kernel's own threads finish announcing the cell
+    start = time.perf_counter(); action()
+    return 1000 * (time.perf_counter() - start)"""
+# The relay wakes four processes in turn, as a grant does, and so shows the machine's own latency.
+TIMED_CALLS = """print(milliseconds(lambda: cu.get(p)), milliseconds(lambda: cu.get(p)),
+      milliseconds(lambda: (relay.stdin.write(b"x"), relay.stdout.read(1))))"""
 TIMED_WORK = """cu.get(p); start = time.monotonic()
 while time.monotonic() < start + {seconds}: cu.get(p); time.sleep(0.01)
 print(start, time.monotonic())"""
@@ -33,13 +42,15 @@ def reconnect(notebook):
 
 
 def grant_milliseconds(notebooks):
-    """The first CUDA call of a cell, in a kernel whose memory is already on the GPU."""
+    """Returns samples of a cell's first CUDA call, of its second, and of the relay."""
     samples = []
     for notebook in notebooks:
         reconnect(notebook)
         notebook.run(SETUP)
-        samples += [float(notebook.text(TIMED_CALL)) for _ in range(-(-GRANTS // len(notebooks)))]
-    return samples
+        for _ in range(-(-GRANTS // len(notebooks))):
+            samples.append(tuple(map(float, notebook.text(TIMED_CALLS).split())))
+        notebook.run("relay.communicate(); del relay")
+    return zip(*samples, strict=True)
 
 
 def held_over_used(notebooks, seconds):
@@ -56,14 +67,18 @@ def measure(lab, prefixes, seconds):
     with ThreadPoolExecutor(4) as pool:
         daemons = [lab.add_daemon(uid=uid, under=under) for uid, under in prefixes]
         notebooks = list(pool.map(lambda daemon: lab.notebook(daemon=daemon), daemons))
-    grants, ratio = grant_milliseconds(notebooks), held_over_used(notebooks, seconds)
+    first_calls, second_calls, relays = grant_milliseconds(notebooks)
+    baseline = statistics.median(second_calls)
+    grants, ratio = [call - baseline for call in first_calls], held_over_used(notebooks, seconds)
     peak_kib = int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{lab.broker.process.pid}/status").read_text())[1])
     users = lab.broker.json("usage")["rows"]
     assert lab.cuda.peak_processes() == 1 and len(users) == len({uid for uid, _ in prefixes})
     print(f"{len(notebooks)} daemons of {len(users)} uids; load average {os.getloadavg()[0]:.1f}")
     print("| Figure | Measured | Target |\n|---|---|---|")
-    print(f"| Uncontended grant, median | {statistics.median(grants):.2f} ms | |")
-    figures = ((f"Uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms", 2),
+    for name, times in ("Call that needs no grant", second_calls), ("Relay of three `cat` processes", relays):
+        print(f"| {name} | median {statistics.median(times):.2f} ms, p99 {percentile(times, 99):.2f} ms | |")
+    print(f"| Added by an uncontended grant, median | {statistics.median(grants):.2f} ms | |")
+    figures = ((f"Added by an uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms", 2),
                ("Peak resident memory of the broker", peak_kib / 1024, " MiB", 20),
                (f"GPU time held / used, cells of {seconds:g} s", ratio, "", 1.05))
     for name, value, unit, target in figures:
