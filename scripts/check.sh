@@ -72,11 +72,11 @@ prebuild_sanitizer_tree() {
     trap 'exit 130' INT TERM
 }
 
-# run_fuzzers SECONDS
+# run_fuzzers SECONDS PROCESSES
 run_fuzzers() {
     build_sanitizer_tree
     names=$(basename -s .c tests/fuzz/fuzz_*.c | sed 's/^fuzz_//')
-    echo "$names" | xargs -n 1 -P "$(nproc)" scripts/fuzz.sh "${FUZZ_SECONDS:-$1}"
+    echo "$names" | xargs -n 1 -P "$2" scripts/fuzz.sh "${FUZZ_SECONDS:-$1}"
     echo "fuzz: $(echo "$names" | wc -l) passed, 0 failed"
 }
 
@@ -129,7 +129,7 @@ stage_sanitize() {
 }
 
 stage_fuzz() {
-    FUZZ_SEED=${FUZZ_SEED:-1} run_fuzzers 1
+    FUZZ_SEED=${FUZZ_SEED:-1} run_fuzzers 1 "$workers"
 }
 
 stage_serial() {
@@ -167,7 +167,7 @@ stage_extended_unit() {
 }
 
 stage_extended_fuzz() {
-    run_fuzzers 15
+    run_fuzzers 15 "$(nproc)"
 }
 
 stage_extended_integration() {
@@ -184,7 +184,7 @@ stage_extended_thirdparty() {
 
 stage_extended_e2e() {
     cd tests/e2e
-    CHECK_EXTENDED=1 node --test --test-concurrency=1 cluster.test.mjs extended/*.test.mjs
+    node --test --test-concurrency=1 extended/*.test.mjs
 }
 
 stage_extended_pythons() {

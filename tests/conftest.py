@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 sys.path.insert(0, str(Path(__file__).parent / "lib"))
+sys.dont_write_bytecode = False  # each worker of each stage would otherwise compile every test file again
 
 from cluster import Cluster  # noqa: E402
 from daemon import Daemon  # noqa: E402

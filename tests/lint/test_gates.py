@@ -145,6 +145,7 @@ def test_no_formatter(tree, tmp_path_factory):
     assert done.returncode == 1 and "clang-format-14 is missing" in done.stderr
 
 
+@pytest.mark.extended
 def test_all_names_the_gate(tree):
     write(tree, "src/base/up.c", '#include "sim/x.h"\n')
     status, output = gate(tree, "all.sh")

@@ -16,6 +16,7 @@ sys.path[:0] = [str(REPO / "tests/lib"), str(HERE)]
 
 from lib_state import python  # noqa: E402
 from standin import Daemon  # noqa: E402
+from variations import quick_and_extended  # noqa: E402
 from zygoteshim import ZYGOTE, Shim  # noqa: E402
 
 PYTHON = str(REPO / "build/venv/bin/python")
@@ -118,7 +119,7 @@ def said(messages):
 # ---- saving ----
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", quick_and_extended(KINDS, ["fork", "plain"]))
 def test_each_cell_is_saved(daemon, start, tmp_path, kind):
     k = start(kind)
     hello = daemon.hellos[0]

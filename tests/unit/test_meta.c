@@ -458,6 +458,8 @@ static void test_members_die(void **state)
 /* Without a majority nothing is written, and it is said; afterwards all goes on, also a watch. */
 static void test_majority_is_gone(void **state)
 {
+    if (!getenv("CHECK_EXTENDED"))
+        skip(); /* waits for several request timeouts */
     struct fixture *f = *state;
     struct seen s = {0};
     struct result r = {0}, get = {0};

@@ -39,6 +39,7 @@ def test_daemons_take_turns_and_outlive_the_broker(gpu_lab):
     assert not any(b".ipynb" in log.read_bytes() for log in Path(lab.broker.data, "usage").iterdir())
 
 
+@pytest.mark.extended
 def test_preempted_cell_resumes_after_a_broker_crash(gpu_lab):
     lab = gpu_lab(brokered=True, lend_policy="las", lend_long=1)
     finish = lab.occupy(lab.notebook(), "%%reitos gpu=1\n")

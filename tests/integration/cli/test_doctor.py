@@ -53,6 +53,7 @@ def test_no_gpu_or_no_driver(cli):
     assert checks["checkpoint"]["status"] == "skipped"
 
 
+@pytest.mark.extended
 def test_two_gpus_without_pytorch(cli):
     cuda = attach_gpus(cli, gpus=3, context_mib=5, queries_block=False, restore_ms=10)
     cli.env["CUDA_VISIBLE_DEVICES"] = "2,1"

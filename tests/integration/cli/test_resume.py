@@ -189,6 +189,7 @@ def test_plain_run_after_a_killed_one(cli, whole):
     assert outputs(cli, "plain.out.ipynb") == whole
 
 
+@pytest.mark.extended
 def test_beside_a_daemon(cli, whole):
     """It holds the store, and keeps the run's state."""
     d = Daemon(python=str(VENV / "bin/python"))

@@ -142,6 +142,7 @@ def test_nginx(daemon_factory, nginx):
     assert s.get(n.url + "api").status_code == 503
 
 
+@pytest.mark.extended
 def test_nginx_to_a_unix_socket(daemon_factory, nginx, tmp_path):
     path = tmp_path / "s"
     d = daemon_factory(listen=f"unix:{path}", base_url="/notebooks/", allow_host=SITE)
@@ -150,6 +151,7 @@ def test_nginx_to_a_unix_socket(daemon_factory, nginx, tmp_path):
     work(n.url, d.token, f"http://{SITE}", SITE)
 
 
+@pytest.mark.extended
 def test_nginx_that_does_not_keep_the_host(daemon_factory, nginx):
     """Pages have another origin than the Host header says: it must be allowed by name."""
     d = daemon_factory(base_url="/notebooks/", allow_origin=f"http://{SITE}")

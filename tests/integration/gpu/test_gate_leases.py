@@ -6,6 +6,7 @@ import sys
 
 import pytest
 from gpu_lab import await_notice
+from variations import quick_and_extended
 from waiting import wait_until
 
 
@@ -23,7 +24,7 @@ def test_queries_pass_and_use_waits(gpu_lab):
     assert {row["notebook"] for row in lab.json("usage", "--by", "notebook")["rows"]} == {a.name, b.name}
 
 
-@pytest.mark.parametrize("state", [True, False])
+@pytest.mark.parametrize("state", quick_and_extended([True, False], [True]))
 def test_explicit_requests_and_plain_cells_share_one_queue(gpu_lab, state):
     lab = gpu_lab(state=state)
     a, b = lab.notebook("cu.count()"), lab.notebook()
@@ -61,7 +62,7 @@ def test_child_processes_use_the_kernels_lease(gpu_lab):
     wait_until(lambda: not lab.states(), "the lease to end")
 
 
-@pytest.mark.parametrize("request_line", ["", "%%reitos gpu=1\n"])
+@pytest.mark.parametrize("request_line", quick_and_extended(["", "%%reitos gpu=1\n"], [""]))
 def test_las_preempts_a_long_gpu_cell(gpu_lab, request_line):
     lab = gpu_lab(lend_policy="las", lend_long=1)
     a, b = lab.notebook(), lab.notebook()
@@ -71,6 +72,7 @@ def test_las_preempts_a_long_gpu_cell(gpu_lab, request_line):
     assert lab.cuda.restores() >= 1
 
 
+@pytest.mark.extended
 def test_failed_preemption_leaves_the_cell_running(gpu_lab):
     lab = gpu_lab(lend_policy="las", lend_long=1, knobs={"checkpoint": "refuse"})
     a, b = lab.notebook(), lab.notebook()
@@ -103,6 +105,7 @@ def test_exec_joins_the_queue(gpu_lab):
     assert "from 1 to 1" in lab.start("exec", "--gpus", "2", "--", "true").communicate(timeout=60)[1]
 
 
+@pytest.mark.extended
 def test_suspended_job_leaves_the_queue(gpu_lab):
     lab = gpu_lab()
     finish = lab.occupy(lab.notebook())

@@ -6,6 +6,7 @@ import pytest
 from broker import BrokerClient
 from daemon import REPO
 from gpu_lab import GpuLab, await_notice
+from variations import quick_and_extended
 from waiting import wait_until
 
 HABITS = json.loads((REPO / "tests/data/ml-habits.json").read_text())
@@ -50,8 +51,9 @@ def run_together(notebooks, code):
     return {result.text for result in results}
 
 
-def test_eight_notebooks_take_turns(lab):
-    notebooks = [lab.notebook() for _ in range(8)]
+@pytest.mark.parametrize("count", quick_and_extended([3, 8], [3]))
+def test_notebooks_take_turns(lab, count):
+    notebooks = [lab.notebook() for _ in range(count)]
     run_together(notebooks, MODEL)
     run_together(notebooks, TRAIN)
     assert run_together(notebooks, CHECK) == {"cuda:0 cuda:0 True True\n"}

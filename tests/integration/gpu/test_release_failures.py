@@ -23,9 +23,9 @@ def holder(lab, *cells):
     pytest.param({"lock": "hang"}, "did not answer in time", marks=pytest.mark.extended),
     ({"checkpoint": "refuse"}, "release or change devices"),
     ({"nvml": {"used:0": 1 << 50}}, "release or change devices"),  # more than any host's memory
-    ({"checkpoint": "hang"}, "did not answer in time"),
+    pytest.param({"checkpoint": "hang"}, "did not answer in time", marks=pytest.mark.extended),
     ({"checkpoint": "fail"}, "GPU state was lost"),
-    ({"checkpoint": "crash"}, "crashed"),
+    pytest.param({"checkpoint": "crash"}, "crashed", marks=pytest.mark.extended),
 ], ids=str)
 def test_failed_checkpoint_falls_back_to_saved_state(gpu_lab, knobs, notice):
     lab = gpu_lab(knobs=knobs, gpu_checkpoint_timeout=3)
@@ -47,6 +47,7 @@ def kill_helper_during(lab, step):
     pytest.fail("no helper is running")
 
 
+@pytest.mark.extended
 def test_helper_killed_during_a_checkpoint(gpu_lab):
     lab = gpu_lab(knobs={"checkpoint": "hang"})
     (a, _), b = holder(lab), lab.notebook()
@@ -57,6 +58,7 @@ def test_helper_killed_during_a_checkpoint(gpu_lab):
     assert result.text == "42\n" and "release or change devices" in a.shown(result)
 
 
+@pytest.mark.extended
 def test_helper_killed_during_a_restore(gpu_lab):
     lab = gpu_lab(knobs={"restore": "hang"})
     a, pid = holder(lab)

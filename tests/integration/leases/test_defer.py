@@ -60,7 +60,8 @@ def test_interrupt_while_deferred(server):
 
 def test_what_is_wrong_is_told_at_once(server):
     a = Notebook(server, "a.ipynb")
-    for words, why in (("deferrable=6h cpu=999", "no node can provide cpu=999"), ("deferrable=8d", "at most 7d"),
+    for words, why in (("deferrable=6h cpu=999", "no node can provide cpu=999"),
+                       ("deferrable=8d", "at most 7d"),
                        ("deferrable=soon", "as deferrable=6h")):
         assert why in a.c.execute(f"%%reitos {words}\n1").reply["evalue"]
 

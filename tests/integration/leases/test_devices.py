@@ -152,6 +152,7 @@ def test_idle_process_on_a_gpu(start, tmp_path):
     assert b.text("print(x)") == "1" and b.pid() != pids[1]
 
 
+@pytest.mark.extended
 def test_idle_process_that_has_to_stay(start, tmp_path):
     """Another one goes."""
     a, b, path = two_on_gpus(start, tmp_path)
@@ -164,6 +165,7 @@ def test_idle_process_that_has_to_stay(start, tmp_path):
     assert c.collect(waits).text.strip() == str(GPUS)
 
 
+@pytest.mark.extended
 def test_idle_process_whose_kernel_is_busy(start, tmp_path):
     """It leaves when its cell is over, and meanwhile another one does."""
     a, b, path = two_on_gpus(start, tmp_path)

@@ -490,6 +490,7 @@ def resident(pid, what):
         return next(int(line.split()[1]) >> 10 for line in f if line.startswith(what))
 
 
+@pytest.mark.extended
 def test_memory_of_a_paused_cell(pair, tmp_path):
     """It is moved out while the machine is short of it; here that is always. What is in no file needs swap:
     unit/test_pageout.c."""

@@ -195,6 +195,7 @@ def test_comm_with_binary_buffers(kernel):
     assert back.buffers == [b[::-1] for b in blobs]
 
 
+@pytest.mark.extended
 def test_ten_megabytes_of_output(kernel):
     reply, text = kernel.run("print('x' * 10_000_000)")
     assert len(text) == 10_000_001
@@ -202,6 +203,7 @@ def test_ten_megabytes_of_output(kernel):
     assert text == "".join(f"{i}\n" for i in range(20000))
 
 
+@pytest.mark.extended
 def test_large_request(kernel):
     reply, text = kernel.run(f"s = {'y' * 5_000_000!r}; print(len(s))")
     assert text == "5000000\n"
@@ -248,6 +250,7 @@ def test_interrupt(shim, kernel):
     assert kernel.reply(later).content["status"] == "aborted"
 
 
+@pytest.mark.extended
 def test_interrupt_just_after_a_request_is_not_swallowed(shim, kernel):
     for _ in range(10):
         msg_id = kernel.execute("import time; time.sleep(10)")
@@ -256,6 +259,7 @@ def test_interrupt_just_after_a_request_is_not_swallowed(shim, kernel):
     assert kernel.run("print(1)")[1] == "1\n"
 
 
+@pytest.mark.extended
 def test_interrupt_while_restarting_applies_to_what_waits(shim, kernel):
     number = shim.client.ask("restart", k=kernel.id, wait_s=20)
     msg_id = kernel.execute("import time; time.sleep(20)")
@@ -305,6 +309,7 @@ def test_restart(shim, kernel):
     assert "restarting" not in [m.content["execution_state"] for m in own]
 
 
+@pytest.mark.extended
 def test_restart_of_a_kernel_that_does_not_listen(shim, kernel):
     kernel.run("import signal\n"
                "signal.signal(signal.SIGTERM, signal.SIG_IGN)\nsignal.pthread_sigmask("
@@ -368,6 +373,7 @@ def test_crash_without_restart(shim):
     assert k.run("print(1)")[1] == "1\n"
 
 
+@pytest.mark.extended
 def test_a_kernel_that_keeps_crashing_is_given_up(shim):
     k = shim.start(PYTHON)
     k.run("import os, pathlib\np = pathlib.Path(os.environ['HOME'] + '/ipython/profile_default/startup')\n"
@@ -457,6 +463,15 @@ def test_malformed_requests(shim):
         shim.client.call("dance")
     with pytest.raises(ShimError, match="NOT_FOUND"):
         shim.client.call("interrupt", k="nobody")
+
+
+def test_positions_increase_across_failovers_without_a_journal_replica(make_shim):
+    kid, positions = str(uuid.uuid4()), []
+    for lost_node in ("n0", "n1"):
+        shim = make_shim()
+        shim.start(PYTHON, kid=kid, after={"node": lost_node}).run("print(1)")
+        positions.append([m.seq for m in read_journal(shim.data / "kernels" / kid / "journal")])
+    assert min(positions[1]) > max(positions[0])
 
 
 def test_same_id_twice(shim, kernel):
@@ -570,6 +585,7 @@ def test_ends_at_once_without_kernels_and_clients(make_shim):
     shim.process.wait(5)
 
 
+@pytest.mark.extended
 def test_a_client_that_comes_while_it_ends_gets_a_new_shim(make_shim):
     shim = make_shim(grace=60)
     k = shim.start(PYTHON)
@@ -712,6 +728,7 @@ def test_fork_from_a_zygote(shim):
     shim.client.call("stop", k=k.id)
 
 
+@pytest.mark.extended
 def test_first_kernel_of_an_environment_ends_alone(shim):
     """Nothing was prepared: its zygote begins with it, and has to outlive it with all other kernels."""
     first = shim.start(PYTHON, zygote=ZYGOTE)
@@ -749,12 +766,14 @@ def test_spares(shim):
     assert first.run("print(2)")[1] == "2\n"
 
 
+@pytest.mark.extended
 def test_spare_with_an_environment_that_it_cannot_take(shim):
     prepared(shim, 1)
     k = shim.start(PYTHON, zygote=ZYGOTE, env={"PYTHONPATH": "/elsewhere", "LD_PRELOAD": ""})
     assert "/elsewhere" in k.run("import sys; print(sys.path)")[1]
 
 
+@pytest.mark.extended
 def test_spare_that_dies_is_replaced(shim):
     prepared(shim, 1)
     pids = [p for p, cmd in processes_of(str(shim.data)) if b"zygote.py" in cmd]
@@ -781,6 +800,7 @@ def test_zygote_that_is_killed(shim):
     assert shim.start(PYTHON, zygote=ZYGOTE).started["via"] == "spawn"
 
 
+@pytest.mark.extended
 def test_zygote_of_a_python_without_ipykernel(shim):
     which = {"python": "/usr/bin/python3", "preload": []}
     shim.client.call("prepare", zygote=which, spares=1, env={"PYTHONNOUSERSITE": "1",
@@ -792,6 +812,7 @@ def test_zygote_of_a_python_without_ipykernel(shim):
         shim.client.call("prepare", zygote={}, spares=1)
 
 
+@pytest.mark.extended
 def test_kernels_die_with_the_shim_however_they_were_started(make_shim):
     shim = make_shim()
     prepared(shim, 1)

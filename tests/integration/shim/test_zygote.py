@@ -452,6 +452,7 @@ def test_preload_absent_or_broken(own, tmp_path):
     assert s.fork(env=env).ready().json("import numpy\nprint(int(numpy.ones(3).sum()))") == 3
 
 
+@pytest.mark.extended
 def test_interpreter_options(own):
     s = own(BUNDLED, preload="-Xfrozen_modules=off,numpy")
     assert s.ready["preloaded"] == ["numpy"]
@@ -507,6 +508,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.extended
 def test_everything_dies_with_the_shim(tmp_path):
     helper = subprocess.Popen([sys.executable, "-c", HELPER, str(REPO / "tests/lib"), BUNDLED],
                               stdout=subprocess.PIPE, text=True)

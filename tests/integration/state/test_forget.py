@@ -107,6 +107,7 @@ def test_name_is_gone_from_disk(nb):
     assert "no version has a variable key" in nb.run("%reitos forget key", status="error").text
 
 
+@pytest.mark.extended
 def test_without_a_daemon(nb):
     run(nb, *SESSION)
     nb.server.stop_kernel(nb.kid)
@@ -194,6 +195,7 @@ def test_version_is_erased(nb):
     assert "no version 1" in nb.run("%reitos forget 1", status="error").text
 
 
+@pytest.mark.extended
 def test_which_notebook_is_meant(nb, tmp_path):
     """The one that the path leads to from the current folder, and no other of that name."""
     run(nb, "a = 1", "a = 2", "a = 3")
@@ -213,6 +215,7 @@ def test_which_notebook_is_meant(nb, tmp_path):
     assert "a kernel with saved versions" in cli(nb, "log", "no", rc=1)
 
 
+@pytest.mark.extended
 def test_next_version_is_not_blamed(nb):
     run(nb, "a = [1]", "a = [2]", "1 + 1", "len(a)")
     assert "version 2 is erased" in nb.text("%reitos forget 2")
@@ -239,6 +242,7 @@ def test_by_rest(nb):
     assert nb.text("print(a, b is a, len(text) > 0)") == "[1, 2, 3, 4] True True"
 
 
+@pytest.mark.extended
 def test_where_a_sleeping_kernel_stands(daemon_factory):
     """That it has no notebook and no process does not matter."""
     d = daemon_factory(python=PYTHON, sleep_after=1)
@@ -283,6 +287,7 @@ def test_deleted_notebook(nb):
     assert "x = 1" not in cli(nb, "log", nb.name)
 
 
+@pytest.mark.extended
 def test_where_a_kernel_stands_without_a_daemon(nb):
     run(nb, "x = [1]", "x.append(2)")
     nb.calm()

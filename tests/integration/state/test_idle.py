@@ -84,6 +84,7 @@ def test_sleeps_and_comes_back(daemon_factory):
     assert slept.text("print(len(a))") == "2"
 
 
+@pytest.mark.extended
 def test_sleeps_without_a_cell(nb):
     nb.sleeps()
     r = nb.run("a = 1")
@@ -148,7 +149,8 @@ REASONS = {
     "comm": ("from comm import create_comm; import builtins; builtins.c = create_comm(target_name='x')",
              "comms open", "builtins.c.close(); del builtins.c"),
 }
-VARIATIONS = {"orphan", "unix", "daemon thread", "timer", "keep"}
+VARIATIONS = {"orphan", "unix", "daemon thread", "timer", "keep",
+              "abstract", "listener", "task", "secret", "magic"}
 
 
 def test_sockets_of_the_cuda_driver_and_the_gate_allow_it(nb):
@@ -198,6 +200,7 @@ def test_what_prevents_it(nb, kind):
     assert "The kernel cannot sleep" not in nb.text("%reitos status")
 
 
+@pytest.mark.extended
 def test_modules_of_the_users_own(nb):
     """Their variables come back; their code is loaded anew, so it must be the same."""
     nb.run("import importlib; open('mod.py', 'w').write('n = 0\\ndef up():\\n    global n; n += 1'); None")

@@ -12,8 +12,10 @@ def resident_bytes(pid, field):
     return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) << 10
 
 
-@pytest.mark.parametrize("value", ["np.ones(192 << 17)", "[np.arange(1 << 13) for _ in range(192 << 4)]"],
-                         ids=["buffer", "records"])
+@pytest.mark.parametrize("value", [
+    "np.ones(192 << 17)",
+    pytest.param("[np.arange(1 << 13) for _ in range(192 << 4)]", marks=pytest.mark.extended),
+], ids=["buffer", "records"])
 def test_daemon_never_holds_a_whole_image(daemon_factory, value):
     nb = Notebook(daemon_factory())
     before = resident_bytes(nb.d.pid, "VmRSS")

@@ -107,6 +107,7 @@ def test_each_cell_is_a_version(nb):
     assert r.status_code == 400 and "no saved variables" in r.json()["message"]
 
 
+@pytest.mark.extended
 def test_what_a_cell_needs_is_no_code(nb):
     """The kernel gets an empty line for it."""
     assert nb.run("%%reitos cpu=1\necho $LINENO; nproc").text.split()[-1] == "1"
@@ -146,6 +147,7 @@ def test_replay_before_anything_else_needs_no_notice(nb):
     assert r.text == "5\n" and nb.shown(r) == ""
 
 
+@pytest.mark.extended
 def test_replay_stops_at_the_first_new_error(nb):
     marker = Path(nb.d.root, "marker")
     marker.write_text("")

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from daemon import BUILD, VENV
 from live_notebook import Notebook
+from variations import quick_and_extended
 from waiting import wait_until
 
 PYTHON = os.environ.get("REITOS_STATE_PYTHON", str(VENV / "bin/python"))  # another version's, say
@@ -68,7 +69,7 @@ print([b['a'] is a, p.v is a, type(p) is P, f(1), view.base is x, float(view.sum
 """
 
 
-@pytest.mark.parametrize("zygote", [True, False])
+@pytest.mark.parametrize("zygote", quick_and_extended([True, False], [True]))
 def test_killed_kernel_goes_on(daemon_factory, zygote):
     d = daemon_factory(python=PYTHON, zygote=zygote)
     plain, killed = Notebook(d, "plain.ipynb"), Notebook(d, "killed.ipynb")
@@ -170,6 +171,7 @@ def test_missing_is_named(nb):
     assert "crashed and was restored" not in nb.text("%reitos status")
 
 
+@pytest.mark.extended
 def test_slow_reducers_wait_until_the_kernel_is_idle(nb):
     with open(os.path.join(nb.d.root, "slow.py"), "w") as f:
         f.write("import time\nclass Index:\n    def __reduce__(self):\n        time.sleep(1.1)\n"
@@ -383,6 +385,7 @@ def test_checkout_takes_the_process_along(nb):
         assert nb.text(look) == seen, version
 
 
+@pytest.mark.extended
 def test_checkout_survives_both_ends(daemon_factory):
     """A process that follows begins at the version that was checked out, whoever else has ended."""
     d = daemon_factory(python=PYTHON)
@@ -540,6 +543,7 @@ def test_debug_after_a_restoration(nb):
     assert "Stack frames are not restored" in nb.text("%debug")
 
 
+@pytest.mark.extended
 def test_options_that_are_objects(nb):
     nb.run("import numpy as np, pandas as pd, matplotlib as mpl, sklearn\nfrom cycler import cycler\n"
            "mpl.rcParams['axes.prop_cycle'] = cycler(color=['r', 'g'])\n"
@@ -689,6 +693,7 @@ def test_all_killed_at_once(daemon_factory):
     assert r.text == "[1, 2]\n" and "lost = 1" in nb.shown(r)
 
 
+@pytest.mark.extended
 def test_killed_while_the_daemon_is_away(daemon_factory):
     """The kernel's process is replaced, and waits for the daemon with its state."""
     d = daemon_factory(python=PYTHON)
@@ -706,6 +711,7 @@ def test_killed_while_the_daemon_is_away(daemon_factory):
     assert n.text("print(a)") == "{'x': [1]}"
 
 
+@pytest.mark.extended
 def test_quota_is_said(daemon_factory):
     d = daemon_factory(python=PYTHON, state_quota=6)
     n = Notebook(d)

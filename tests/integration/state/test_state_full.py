@@ -117,6 +117,7 @@ def comes_back(d, begin, end, seconds):
     assert r.text == "400000 True\n", (r.text, r.reply)
 
 
+@pytest.mark.extended
 def test_daemon_without_descriptors(daemon_factory):
     d = daemon_factory(python=PYTHON)
     limit = resource.prlimit(d.pid, resource.RLIMIT_NOFILE)
@@ -137,6 +138,7 @@ def test_records_are_locked(daemon_factory):
         comes_back(d, lambda nb: other.execute("BEGIN IMMEDIATE"), lambda: other.execute("COMMIT"), 7)
 
 
+@pytest.mark.extended
 def test_file_size_limit(daemon_factory):
     """As from `ulimit -f`: an error like a full disk."""
     d = daemon_factory(python=PYTHON)
