@@ -458,8 +458,6 @@ static void test_members_die(void **state)
 /* Without a majority nothing is written, and it is said; afterwards all goes on, also a watch. */
 static void test_majority_is_gone(void **state)
 {
-    if (!getenv("CHECK_EXTENDED"))
-        skip(); /* waits for several request timeouts */
     struct fixture *f = *state;
     struct seen s = {0};
     struct result r = {0}, get = {0};
@@ -663,5 +661,7 @@ int main(void)
         ON(test_members_die, setup_etcd),
         ON(test_majority_is_gone, setup_etcd),
     };
-    return cmocka_run_group_tests(tests, NULL, stop_etcd);
+    /* The last test waits for several request timeouts. */
+    size_t count = COUNTOF(tests) - (getenv("CHECK_EXTENDED") ? 0 : 1);
+    return _cmocka_run_group_tests("tests", tests, count, NULL, stop_etcd);
 }
