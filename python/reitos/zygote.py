@@ -546,6 +546,7 @@ class Zygote:
         """Imports everything. Ends in exec where a module of the preload list starts threads."""
         import gc
 
+        del sys.modules["gc"]  # a plainly started kernel has not imported it
         gc.disable()  # imports create little garbage, and one collection below is enough
         import ipykernel.kernelapp
         import runpy  # noqa: F401 - as `python -m` does
