@@ -135,6 +135,7 @@ def test_html_report_has_a_bar_per_cell_and_no_markup_from_the_runs(cli):
     assert any("td:last-child{overflow-wrap:anywhere}" in text for text in texts)  # wraps long values
 
 
+@pytest.mark.extended
 def test_data_frames_are_compared_by_block(cli):
     cell = """import pandas as pd
 df = pd.DataFrame({"id": [1, 2, 3], "price": [1.0, 2.0, 3.0], "tax": [0.1, 0.2, tax]})"""

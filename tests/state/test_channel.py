@@ -317,6 +317,7 @@ def test_only_the_latest_saves_are_kept_for_an_absent_daemon(daemon, start):
     assert len(notes) == 20 and notes[-1] == "the state after [65] is not saved: the daemon was unreachable"
 
 
+@pytest.mark.extended
 def test_a_daemon_that_does_not_keep_up(daemon, start):
     """A save too many waits; nothing else is held up."""
     k = start()

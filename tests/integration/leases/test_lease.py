@@ -674,7 +674,7 @@ def test_command(notebooks, shared):
     nb.c.execute_async("%%reitos cpu=1\nimport time; time.sleep(60)")
     wait_for_loans(nb, 1)
     text = reitos(shared, "devices")
-    assert "SIMULATED" in text and re.search(r"test_command-0.ipynb +runs +cpu=1", text)
+    assert "SIMULATED" in text and re.search(r"test_command-0.ipynb +running +cpu=1", text)
     assert json.loads(reitos(shared, "devices", "-o", "json"))["loans"][0]["need"] == "cpu=1"
 
 

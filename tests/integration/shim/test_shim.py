@@ -164,6 +164,7 @@ def test_stop_on_error(kernel, tmp_path):
         assert kernel.run("print(3)")[1] == "3\n"
 
 
+@pytest.mark.extended
 def test_stop_on_error_false(kernel):
     ids = [kernel.execute(c, stop_on_error=False) for c in ("1/0", "print(1)")]
     kernel.reply(ids[1])
@@ -269,6 +270,7 @@ def test_interrupt_while_restarting_applies_to_what_waits(shim, kernel):
     assert kernel.run("print(1)")[1] == "1\n"
 
 
+@pytest.mark.extended
 def test_interrupt_of_an_idle_kernel_harms_nothing(shim, kernel):
     for _ in range(5):
         shim.client.call("interrupt", k=kernel.id)
@@ -347,6 +349,7 @@ def test_crash_by_signal_restarts(shim, kernel):
     assert restarting[0].seq > kernel.of(running, "status")[-1].seq
 
 
+@pytest.mark.extended
 def test_words_said_just_before_a_crash_are_kept(kernel):
     for i in range(3):
         msg_id = kernel.execute("import os, sys\nfor i in range(500): print(i)\n"
@@ -358,6 +361,7 @@ def test_words_said_just_before_a_crash_are_kept(kernel):
         assert error.seq > kernel.of(msg_id, "stream")[-1].seq
 
 
+@pytest.mark.extended
 def test_crash_without_restart(shim):
     k = shim.start(PYTHON, restart=False)
     msg_id = k.execute("import os; os._exit(9)")
@@ -421,6 +425,7 @@ def test_stop_takes_everything_along(shim, kernel):
     assert not [p for p in pids if alive(p)]
 
 
+@pytest.mark.extended
 def test_stop_of_a_frozen_and_of_a_busy_kernel(shim, kernel):
     other = shim.start(PYTHON)
     msg_id = other.execute("import time\ntry: print('in', flush=True); time.sleep(60)\n"
@@ -508,6 +513,7 @@ def test_output_while_nobody_is_there(shim, kernel):
     shim.client = again.client
 
 
+@pytest.mark.extended
 def test_client_that_is_killed_in_mid_frame(shim, kernel):
     other = Client(shim.data)
     other.sock.sendall(b"\x10\x27\x00\x00abc")
@@ -789,6 +795,7 @@ def test_spare_that_dies_is_replaced(shim):
     assert shim.start(PYTHON, zygote=ZYGOTE).started["via"] == "spare"
 
 
+@pytest.mark.extended
 def test_zygote_that_is_killed(shim):
     prepared(shim, 0)
     k = shim.start(PYTHON, zygote=ZYGOTE)

@@ -284,6 +284,7 @@ def test_exit_handlers_run_and_status_is_kept(shim, tmp_path):
     assert k.wait() == 7
 
 
+@pytest.mark.extended
 def test_kernel_ends_while_it_still_publishes(shim):
     """Between the moment when the thread that sends has closed its end, and its own end."""
     k = shim.fork().ready()
@@ -433,6 +434,7 @@ def test_malformed_requests(shim, request_):
     shim.fork().ready()
 
 
+@pytest.mark.extended
 def test_failed_import_of_ipykernel(own, tmp_path):
     subprocess.run([BUNDLED, "-m", "venv", "--without-pip", str(tmp_path / "e")], check=True)
     s = own(tmp_path / "e/bin/python")

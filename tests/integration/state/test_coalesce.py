@@ -142,6 +142,7 @@ def test_saves_at_once(nb, how):
     assert steps_done(nb) == "3.0"
 
 
+@pytest.mark.extended
 def test_daemon_shutdown_saves_cells_before_the_running_one(daemon_factory):
     nb = open_notebook(daemon_factory())
     train(nb)

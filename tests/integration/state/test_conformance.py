@@ -144,6 +144,14 @@ def play_at_once(daemon, number, stories):
 NOTEBOOKS = groups(STORIES)
 NUMBERS = {s.name: i for i, stories in enumerate(NOTEBOOKS) for s in stories}
 
+# A story that needs a notebook of its own costs four kernel starts. These represent them in the quick suite.
+QUICK_ALONE = {"inline_plot", "magics", "library_settings", "own_module", "results", "unsaveable", "time_zone",
+               "patched_module", "logging_setup", "process_settings"}
+
+
+def marks_of(story):
+    return [pytest.mark.extended] if story.alone and story.name not in QUICK_ALONE else []
+
 
 def number_of(item):
     params = item.callspec.params
@@ -198,7 +206,8 @@ def outcomes(request):
         d.close()
 
 
-@pytest.mark.parametrize("number", range(len(NOTEBOOKS)), ids=lambda i: NOTEBOOKS[i][0].name)
+@pytest.mark.parametrize("number", [pytest.param(i, id=stories[0].name, marks=marks_of(stories[0]))
+                                    for i, stories in enumerate(NOTEBOOKS)])
 def test_notebook(number, outcomes):
     """What belongs to no single story: files, the process, the next random numbers, who shares memory."""
     o = outcomes[number].result()
@@ -233,7 +242,7 @@ def difference(here, there):
     return "restored is {!r}, not {!r}".format(*lines[0]) if lines else "differs far inside"
 
 
-@pytest.mark.parametrize("story", [pytest.param(s, id=s.name) for s in STORIES])
+@pytest.mark.parametrize("story", [pytest.param(s, id=s.name, marks=marks_of(s)) for s in STORIES])
 def test_story(story, outcomes):
     compare(story, outcomes[NUMBERS[story.name]].result())
 

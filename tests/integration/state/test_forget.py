@@ -134,6 +134,7 @@ def test_sources(nb):
     assert not found(nb.d.data, SMALL)
 
 
+@pytest.mark.extended
 def test_archived_inputs_are_restored_and_erased(nb):
     cells = [f"key = '{SMALL}'", "a = 1  # " + "é" * 9000, "b = 2", "c = 3  # " + "x" * 9000, "d = 4"]
     show_inputs = "import json; print(json.dumps(In[1:6]))"
@@ -152,6 +153,7 @@ def test_archived_inputs_are_restored_and_erased(nb):
     assert "no errors" in cli(nb, "store", "verify")
 
 
+@pytest.mark.extended
 def test_names_that_share_objects(nb):
     run(nb, f"key = [{hidden(SMALL)}]; user = {{'key': key}}", "alone = 1")
     said = nb.run("%reitos forget key", status="error").text
@@ -226,6 +228,7 @@ def test_next_version_is_not_blamed(nb):
     assert nb.text("%reitos why a") == said
 
 
+@pytest.mark.extended
 def test_by_rest(nb):
     run(nb, *SESSION)
     path = f"reitos/api/versions?notebook={nb.name}"

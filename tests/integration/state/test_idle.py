@@ -91,6 +91,7 @@ def test_sleeps_without_a_cell(nb):
     assert not nb.shown(r) and r.reply["execution_count"] == 1
 
 
+@pytest.mark.extended
 def test_request_that_is_no_cell(nb):
     """Editors send some before the first cell."""
     nb.run("a = 1", silent=True)

@@ -243,6 +243,7 @@ def test_restoring_is_no_change(daemon_factory):
     nb.server.stop_kernel(nb.kid)
 
 
+@pytest.mark.extended
 def test_printing_changes_what_was_restored(daemon_factory):
     """Before it has been compared with what was saved."""
     d = daemon_factory(python=str(VENV / "bin/python"), env={"REITOS_STATE_LOOK": "0.05"})

@@ -214,6 +214,7 @@ def test_killed_daemon_misses_no_cell(daemon_factory):
     assert n.cells() == [(1, None, "ok", "x=5"), (2, 1, "ok", blocked), (3, 2, "ok", "touch last")]
 
 
+@pytest.mark.extended
 def test_python_without_extension(shared):
     n = Bash(shared, "plain.ipynb", "plain")
     n.run("x = [1]")

@@ -188,6 +188,7 @@ def test_slow_reducers_wait_until_the_kernel_is_idle(nb):
     assert nb.text("print(i.n, ok)") == "2 2"
 
 
+@pytest.mark.extended
 def test_why_is_the_cell_and_not_the_restoring(nb):
     """Some objects are saved in other words once they were restored."""
     nb.run("from matplotlib.figure import Figure\nfigure = Figure(); figure.subplots()")
@@ -404,6 +405,7 @@ def test_checkout_survives_both_ends(daemon_factory):
     assert nb.text("print(x)") == "[1]"
 
 
+@pytest.mark.extended
 def test_checkout_without_a_daemon(daemon_factory):
     """It ends after a checkout; what the next cell did is saved behind that version all the same."""
     d = daemon_factory(python=PYTHON)
@@ -652,6 +654,7 @@ def test_parent_of_kernels_killed(daemon_factory):
     assert other.text("print(z)") == "3"
 
 
+@pytest.mark.extended
 def test_grace_is_over(daemon_factory):
     """Without a daemon processes end after a while. The next one goes on with what was saved."""
     d = daemon_factory(python=PYTHON, grace=1)
@@ -711,7 +714,6 @@ def test_killed_while_the_daemon_is_away(daemon_factory):
     assert n.text("print(a)") == "{'x': [1]}"
 
 
-@pytest.mark.extended
 def test_quota_is_said(daemon_factory):
     d = daemon_factory(python=PYTHON, state_quota=6)
     n = Notebook(d)
@@ -840,6 +842,7 @@ def test_widget_is_moved_before_the_first_cell(nb):
     assert nb.text("print(w.value, seen)") == "7 [7]"
 
 
+@pytest.mark.extended
 def test_library_in_a_folder_of_its_own(daemon):
     """Installed with `pip install --target`: its variables are not the notebook's, and not saved."""
     nb = Notebook(daemon, "library.ipynb")

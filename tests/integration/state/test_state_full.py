@@ -80,6 +80,7 @@ def test_full_disk(small):
     assert r.text.strip() == HELD
 
 
+@pytest.mark.extended
 def test_quota(daemon_factory):
     d = daemon_factory(python=PYTHON, state_quota=12)
     nb = Notebook(d)
