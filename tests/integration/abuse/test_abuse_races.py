@@ -22,6 +22,16 @@ def children(pid):
     return below + [g for c in below if Path(f"/proc/{c}").exists() for g in children(c)]
 
 
+def has_only_idle_zygote_and_spare(shim):
+    """The processes are listed on every call, because the zygote forks through a short-lived child."""
+    try:
+        below = children(shim)
+        stats = [(task / "stat").read_text() for pid in below for task in Path(f"/proc/{pid}/task").iterdir()]
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return len(below) == 2 and all(stat.rpartition(")")[2].split()[0] == "S" for stat in stats)
+
+
 def has_steady_descriptors(pid):
     before = vitals(pid)[0]
     time.sleep(0.3)
@@ -183,9 +193,8 @@ def test_starts_stops_and_restarts_leave_nothing(daemon_factory):
     def lives(n):
         with ThreadPoolExecutor(3) as pool:
             list(pool.map(life, range(n)))
-        wait_until(lambda: len(children(shim)) == 2, "only the zygote and a spare to remain")
-        for pid in [*children(shim), shim]:
-            wait_until_blocked(pid)
+        wait_until(lambda: has_only_idle_zygote_and_spare(shim), "only the zygote and a spare to remain")
+        wait_until_blocked(shim)
         wait_until(lambda: has_steady_descriptors(shim), "the descriptors of the shim to settle")
     lives(10)
     before = [vitals(p) for p in (daemon.pid, shim)]

@@ -69,8 +69,8 @@ def test_host_that_reaches_nobody_takes_nothing(hosts):
     running = [BlockingCell(nb, after="n += 1; print(n)") for nb in books]
     deaf.silence()
     Cluster.until(lambda: Cluster.up(deaf.daemon) == 1)
-    said = api(deaf.daemon, "GET", "reitos/api/nodes")[1]["reason"]
-    assert "no firewall blocks" in said, said
+    # The hint appears with the first heartbeat that arrives after the timeout.
+    Cluster.until(lambda: "no firewall blocks" in api(deaf.daemon, "GET", "reitos/api/nodes")[1]["reason"])
     time.sleep(4)  # the length of the fault: more than RULES_SECOND_US
     for cell in running:
         assert cell.finish().text == "1\n"

@@ -2,6 +2,7 @@
 certificates."""
 
 import contextlib
+import fcntl
 import json
 import os
 import re
@@ -21,6 +22,17 @@ from test_cluster import api
 
 def reitos(*words):
     subprocess.run([str(BUILD / "reitos"), *map(str, words)], check=True, capture_output=True)
+
+
+def is_unlocked(path):
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    finally:
+        os.close(fd)
+    return True
 
 
 @pytest.fixture
@@ -124,6 +136,8 @@ def test_data_of_a_node_that_was_killed(host, node):
     first.lose()
     os.kill(host.pid, signal.SIGCONT)
     [folder] = first.folders()
+    # A killed process loses its command line before its last thread releases its locks.
+    Cluster.until(lambda: all(is_unlocked(folder / n) for n in (".", "run/reitosd.lock", "run/shim.lock")))
     second = node("second")
     assert second.folders() == [folder]
     assert nb.text("x.append(3); print(y)") == "[1, 2, 3]"
