@@ -28,16 +28,15 @@ static json_t *row_of(const json_t *n)
     /* The last report of a node that is down counts kernels that have failed over since. */
     const json_t *load = up ? json_object_get(n, "load") : NULL;
     autofree char *room = free_text(load);
-    return json_pack("{s:s,s:s,s:s,s:I,s:I,s:s,s:s,s:s,s:s}", "name", json_get_str(n, "name", ""),
+    return json_pack("{s:s,s:s,s:s,s:O*,s:O*,s:s,s:s,s:s,s:s}", "name", json_get_str(n, "name", ""),
                      "state",
                      !up                                  ? "down"
                      : json_get_bool(load, "draining", 0) ? "draining"
                                                           : "up",
                      "address", json_get_str(n, "address", ""), "kernels",
-                     (json_int_t)json_get_int(load, "kernels", 0), "busy",
-                     (json_int_t)json_get_int(load, "busy", 0), "free", room, "version",
-                     json_get_str(n, "version", ""), "zone", json_get_str(n, "zone", ""), "reason",
-                     json_get_str(n, "reason", ""));
+                     json_object_get(load, "kernels"), "busy", json_object_get(load, "busy"),
+                     "free", room, "version", json_get_str(n, "version", ""), "zone",
+                     json_get_str(n, "zone", ""), "reason", json_get_str(n, "reason", ""));
 }
 
 static int ask_nodes(const struct cli *c, json_t **ret, struct err *e)

@@ -275,6 +275,13 @@ def test_next_cell_answers_with_everything(cluster):
     nb.calm()
     assert nb.log()["head"] > count and node_of(c, nb) is not b
 
+    def kernel_counts():
+        table = subprocess.run([str(BUILD / "reitos"), "--data", a.data, "nodes"], env=a.env,
+                               capture_output=True, text=True, timeout=60, check=True).stdout
+        return sorted((row[1], row[3]) for row in map(str.split, table.splitlines()[1:]))
+
+    wait_until(lambda: kernel_counts() == [("down", "-"), ("up", "0"), ("up", "1")], "the list of nodes")
+
 
 def test_running_cell_is_reported_and_the_rest_waits_or_is_aborted(cluster):
     c = cluster(2)
