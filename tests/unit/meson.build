@@ -69,10 +69,13 @@ unit_tests = {
   'ws_frame': http,
   'zmq_uv': wire,
 }
+# These take longest, so they start first and the others fill the remaining cores.
+long_tests = ['lend', 'meta', 'sched_random', 'state_tree']
 foreach name, deps : unit_tests
   test(name, executable('test_' + name, 'test_' + name + '.c', dependencies: [deps, cmocka],
     c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"']), suite: 'unit',
-    depends: nvml_double, protocol: 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
+    depends: nvml_double, protocol: 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'],
+    priority: name in long_tests ? 1 : 0)
 endforeach
 # 10,000 random schedules: 400 in `make check`, the rest in `make check-all`.
 schedules = executable('test_schedules', 'test_schedules.c', dependencies: [node, history, cmocka], c_args: '-Wno-conversion')

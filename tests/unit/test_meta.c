@@ -661,7 +661,7 @@ int main(void)
         ON(test_members_die, setup_etcd),
         ON(test_majority_is_gone, setup_etcd),
     };
-    /* The last test waits for several request timeouts. */
-    size_t count = COUNTOF(tests) - (getenv("CHECK_EXTENDED") ? 0 : 1);
-    return _cmocka_run_group_tests("tests", tests, count, NULL, stop_etcd);
+    if (!getenv("CHECK_EXTENDED")) /* it waits for several request timeouts */
+        cmocka_set_skip_filter("test_majority_is_gone*");
+    return cmocka_run_group_tests(tests, NULL, stop_etcd);
 }
