@@ -200,7 +200,8 @@ class Site:
         """Leaves etcd running and the users enrolled."""
         self.admin("init", *(f"{host.name}={host.address}" for host in self.hosts))
         for host in self.hosts:
-            host.reitos("site", "join", f"reitos-site/{host.name}.join", "--dir", host.config)
+            joined = host.reitos("site", "join", f"reitos-site/{host.name}.join", "--dir", host.config)
+            assert f"XDG_CONFIG_HOME=/etc reitos broker --site {host.config}\n" in joined.stdout
             host.start_etcd()
         self.admin("enrol", *USERS)
 

@@ -1,5 +1,6 @@
 """`reitos doctor`, with the CUDA test doubles in place of a GPU."""
 
+import json
 import shutil
 import subprocess
 
@@ -23,7 +24,9 @@ def attach_gpus(cli, **knobs):
 
 
 def doctor(cli, *args, rc=0):
-    report = cli.json("doctor", "--size", 2, *args, rc=rc)
+    result = cli("doctor", "--size", 2, *args, "-o", "json", rc=rc)
+    assert "Debugger warning" not in result.err
+    report = json.loads(result.out)
     assert report["ok"] == (rc == 0)
     return {check["name"]: check for check in report["checks"]}
 

@@ -60,7 +60,6 @@ def test_notebooks_take_turns(lab, count):
     assert lab.cuda.used() > 64 << 20
 
 
-@pytest.mark.extended
 def test_turns_without_the_checkpoint_api(gpu_lab):
     """The models also exceed what is copied after each cell."""
     lab = gpu_lab(torch=True, knobs={"checkpoint_api": False}, env={"REITOS_DEVICE_MIB": "1"})

@@ -87,7 +87,6 @@ def test_lost_gpu_moves_the_kernel_to_another(gpu_lab):
     assert lab.cuda.processes(1) == [a.pid()]
 
 
-@pytest.mark.extended
 def test_kernel_that_cannot_release_is_reported_and_charged(gpu_lab):
     lab = gpu_lab(knobs={"checkpoint_api": False}, brokered=False)  # a broker hides the cause from others
     a, _ = holder(lab, "g = (i for i in range(3))")
