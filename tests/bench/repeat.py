@@ -67,7 +67,7 @@ def measure(command, epochs, cpu):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=60, help="approximate duration of a plain run")
     parser.add_argument("--cpu", action="store_true", help="measure the CPU time of all processes")
     args, _ = parser.parse_known_args()
@@ -82,13 +82,15 @@ def main():
         assert first[1] == second[1], "auditing changed the trained model"
         rounds.append(first[0] | second[0])
     times = {label: statistics.median(one[label] for one in rounds) for label in rounds[0]}
-    cost, speedup = times["repeat"] / times["run"] - 1, times["run"] / times["unchanged"]
+    costs = [one["repeat"] / one["run"] - 1 for one in rounds]  # paired, because the machine's speed drifts
+    cost, speedup = statistics.median(costs), times["run"] / times["unchanged"]
     fixed_cost = (times["repeat, outside training"] - times["run, outside training"]) / times["run"]
     print("| measurement | seconds |\n|---|---|")
     print(*(f"| {label} | {seconds:.2f} |" for label, seconds in times.items()), sep="\n")
     print(f"\n{epochs} epochs; medians of {args.rounds} rounds; initial load average {load:.1f}.\n"
-          f"Auditing costs {cost:.1%} (target {AUDIT_COST_MAX:.0%}); {fixed_cost:.1%} is outside the training "
-          f"loop.\nAn unchanged repeat is {speedup:.0f}x faster (target {SPEEDUP_MIN}x).")
+          f"Auditing costs {cost:.1%} (from {min(costs):.1%} to {max(costs):.1%}; target "
+          f"{AUDIT_COST_MAX:.0%}); {fixed_cost:.1%} is outside the training loop.\n"
+          f"An unchanged repeat is {speedup:.0f}x faster (target {SPEEDUP_MIN}x).")
     (BUILD / "bench-repeat.json").write_text(json.dumps({"epochs": epochs, "rounds": rounds}, indent=1) + "\n")
     return 0 if cost <= AUDIT_COST_MAX and speedup >= SPEEDUP_MIN else 1
 
