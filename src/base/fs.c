@@ -77,8 +77,10 @@ static int path_error(struct err *e, int errnum, const char *rel)
     case ENODEV:
         return err_set(e, ERR_INVALID, "%s: not a regular file", rel);
     case ENOSYS:
-        return err_set(e, ERR_UNSUPPORTED, "%s: openat2 is missing: Linux 5.6 or newer is needed",
-                       rel);
+        return err_set(
+            e, ERR_UNSUPPORTED,
+            "openat2 is unavailable: it needs Linux 5.6 or later, and must not be blocked "
+            "by seccomp (in a systemd unit, remove RestrictSUIDSGID)");
     default:
         return err_errno(e, errnum, "%s", rel);
     }

@@ -9,6 +9,7 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "base/loop.h"
+#include "base/service_notify.h"
 #include "cli/core/cli.h"
 
 #define DEFAULT_DATA "/var/lib/reitos-broker"
@@ -62,6 +63,9 @@ static int serve(const struct broker_conf *conf, struct err *e)
     int rc = broker_open(&loop, conf, &broker, e);
     if (rc == 0) {
         log_info("broker started", "socket", conf->socket, "data", conf->data, NULL);
+        struct err why = {0};
+        if (service_notify_ready(&why) < 0)
+            log_warn("cannot report readiness to systemd", "reason", why.msg, NULL);
         uv_run(&loop, UV_RUN_DEFAULT);
         broker_close(broker);
     }
