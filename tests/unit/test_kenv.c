@@ -25,7 +25,7 @@ static void environment(void **state)
     setenv("FROM_PARENT", "a=b", 1);
     setenv("BROKEN", "\xff\xfe", 1);
     autojson json_t *add =
-        parse("{\"X\": \"1\", \"FROM_CHILD\": \"gr\\u00fcn\", \"N\": 5, \"a=b\": "
+        parse("{\"X\": \"1\", \"FROM_CHILD\": \"gr\\u00fcn\", \"NOT_A_STRING\": 5, \"a=b\": "
               "\"no\", \"\": \"no\"}");
     autojson json_t *env = kenv_make(add, "42", "some-id");
     assert_string_equal(json_get_str(env, "FROM_PARENT", ""), "a=b");
@@ -34,7 +34,7 @@ static void environment(void **state)
     assert_string_equal(json_get_str(env, "REITOS_KERNEL_ID", ""), "some-id");
     assert_null(json_object_get(env, "REITOS_TOKEN"));
     assert_null(json_object_get(env, "BROKEN"));
-    assert_null(json_object_get(env, "N"));
+    assert_null(json_object_get(env, "NOT_A_STRING"));
     assert_null(json_object_get(env, "a=b"));
     assert_null(json_object_get(env, ""));
     char **v = kenv_array(env);
