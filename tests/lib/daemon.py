@@ -49,6 +49,13 @@ def free_port():
     return next(PORTS)
 
 
+def signal_processes(pids, number):
+    """Skips processes that have exited since they were listed, such as a zygote's short-lived children."""
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
 def flags(options):
     """{"cull_busy": True, "grace": 5, "zygote": False} as --cull-busy --grace 5 --no-zygote."""
     out = []

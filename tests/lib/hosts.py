@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 
 from cluster import Cluster
-from daemon import BUILD, Daemon
+from daemon import BUILD, Daemon, signal_processes
 
 numbers = itertools.count(os.getpid() % 200)
 
@@ -88,16 +88,14 @@ class Host:
         """The machine is gone at once, with everything on it."""
         self.etcd.kill()
         self.etcd.wait()
-        for pid in self.daemon.processes():
-            os.kill(pid, signal.SIGKILL)
+        signal_processes(self.daemon.processes(), signal.SIGKILL)
         self.daemon.process.wait()
 
     def close(self):
         if self.etcd:
             self.etcd.kill()
             self.etcd.wait()
-        for pid in self.daemon.processes():
-            os.kill(pid, signal.SIGKILL)
+        signal_processes(self.daemon.processes(), signal.SIGKILL)
         if self.daemon.process:
             self.daemon.process.wait()
         log = self.daemon.log

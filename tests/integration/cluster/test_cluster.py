@@ -18,7 +18,7 @@ import websocket
 from blocking_cell import BlockingCell
 from clock import Clock
 from cluster import Cluster
-from daemon import BUILD, REPO, free_port
+from daemon import BUILD, REPO, free_port, signal_processes
 from jupyter_ws import Server
 from live_notebook import Notebook
 from waiting import wait_until
@@ -209,10 +209,11 @@ def test_all_processes_of_a_node_are_told_to_end(cluster, last):
         nb.run("n = 7; f = lambda: n")
         nb.calm()
 
-    programs = {pid: os.path.basename(os.readlink(f"/proc/{pid}/exe")) for pid in b.processes()}
-    for pid in sorted(programs, key=lambda pid: programs[pid] == last):
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGTERM)
+    programs = {}
+    for pid in b.processes():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            programs[pid] = os.path.basename(os.readlink(f"/proc/{pid}/exe"))
+    signal_processes(sorted(programs, key=lambda pid: programs[pid] == last), signal.SIGTERM)
     for nb in books:
         assert nb.text("print(f())") == "7"
     assert b.process.wait(30) == 0
@@ -310,13 +311,11 @@ def test_silent_node_comes_back(cluster):
     nb.calm()
     old = nb.pid()
     frozen = [p for p in b.processes() if p != old]
-    for pid in frozen:
-        os.kill(pid, signal.SIGSTOP)
+    signal_processes(frozen, signal.SIGSTOP)
     try:
         assert nb.text("x.append(2)\nprint(x)") == "[1, 2]"
     finally:
-        for pid in frozen:
-            os.kill(pid, signal.SIGCONT)
+        signal_processes(frozen, signal.SIGCONT)
     c.until(lambda: not os.path.exists(f"/proc/{old}"))
     for d in c.nodes:
         c.until(lambda d=d: len([k for k in api(d, "GET", "api/kernels") if k["id"] == nb.kid]) == 1)
@@ -427,11 +426,9 @@ def test_kernel_without_versions_is_taken_over_once(cluster):
         c.until(lambda d=d: set(kids) <= {k["id"] for k in api(d, "GET", "api/kernels")})
     slow = [p for d in (a, other) for p in d.processes() if p != d.pid]
     b.lose()
-    for pid in slow:
-        os.kill(pid, signal.SIGSTOP)
+    signal_processes(slow, signal.SIGSTOP)
     time.sleep(5)  # the length of the fault: more than RULES_SECOND_US
-    for pid in slow:
-        os.kill(pid, signal.SIGCONT)
+    signal_processes(slow, signal.SIGCONT)
     c.until(lambda: all(kid in runs_at(a) + runs_at(other) for kid in kids))
     time.sleep(1)
     for kid in kids:

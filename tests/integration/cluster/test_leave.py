@@ -1,14 +1,13 @@
 """Nodes that are told to end: kernels go to others, and nothing of them is left, whatever the others do."""
 
 import contextlib
-import os
 import signal
 import time
 
 import pytest
 from clock import Clock
 from cluster import Cluster
-from daemon import Daemon
+from daemon import Daemon, signal_processes
 from live_notebook import Notebook
 from test_cluster import notebook_at, read_until
 from waiting import wait_until
@@ -145,9 +144,7 @@ def test_parent_of_kernels_that_does_not_answer(alone):
     """What does not end is ended: the shim stands still, and so do its kernels."""
     nb = Notebook(alone, "a.ipynb")
     nb.run("import subprocess; p = subprocess.Popen(['sleep', '1000'], start_new_session=True)")
-    for pid in alone.processes():
-        if pid != alone.pid:
-            os.kill(pid, signal.SIGSTOP)
+    signal_processes(set(alone.processes()) - {alone.pid}, signal.SIGSTOP)
     alone.process.send_signal(signal.SIGTERM)
     ended(alone)
     assert "killing their processes" in alone.log
