@@ -17,8 +17,8 @@ int number_decimal(const char *text, size_t len, int64_t unit, int64_t max, int6
     int64_t n = 0;
     size_t i = 0;
     for (; i < len && is_digit(text[i]); i++) {
-        n = 10 * n + (text[i] - '0');
-        if (n > max / unit)
+        if (__builtin_mul_overflow(n, 10, &n) || __builtin_add_overflow(n, text[i] - '0', &n) ||
+            n > max / unit)
             return ERR_INVALID;
     }
     if (i == 0)
@@ -32,9 +32,8 @@ int number_decimal(const char *text, size_t len, int64_t unit, int64_t max, int6
                 part = 10 * part + (text[i] - '0');
                 scale *= 10;
             }
-        if (i == first)
+        if (i == first || __builtin_add_overflow(n, part * unit / scale, &n))
             return ERR_INVALID;
-        n += part * unit / scale;
     }
     if (i < len || n > max)
         return ERR_INVALID;

@@ -37,6 +37,7 @@ unit_tests = {
   'nb_widgets': wire,
   'nbresume': cli,
   'node': node,
+  'number': base,
   'origin': gateway,
   'pageout': shim,
   'pages': state,
