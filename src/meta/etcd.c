@@ -1,10 +1,10 @@
 /* Control records in etcd, over the JSON gateway of its version 3 interface. Bytes are base64
  * there, and 64-bit numbers text.
  *
- * A request that got no answer goes to the next member, until OP_MS have passed. Whether a write
- * has happened is not known then; since every attempt carries the same conditions, at most one of
- * them does. When a later attempt finds its conditions broken, it reads the keys in the same step:
- * if they are what was to be written, it was an earlier attempt that did it.
+ * A request that got no answer goes to the next member, until the operation times out. Whether a
+ * write has happened is not known then; since every attempt carries the same conditions, at most
+ * one of them does. When a later attempt finds its conditions broken, it reads the keys in the same
+ * step: if they are what was to be written, it was an earlier attempt that did it.
  */
 #include "meta/etcd_own.h"
 
@@ -194,7 +194,7 @@ static void begin_more(struct etcd *m)
             return;
         if (!op->running && may_begin(op)) {
             op->running = 1;
-            op->until_us = sys.mono_us() + OP_MS * 1000LL;
+            op->until_us = sys.mono_us() + m->operation_timeout_ms * 1000LL;
             m->running++;
             attempt(op);
         }
@@ -648,6 +648,7 @@ int etcd_open(uv_loop_t *loop, const char *rest, struct meta **ret, struct err *
     autofree char *text = xstrdup(rest);
     m->base = (struct meta){.driver = &driver, .loop = loop};
     m->http = httpc_open(loop);
+    m->operation_timeout_ms = OP_MS;
     list_init(&m->ops);
     int rc = parse(m, text, e);
     if (rc < 0)

@@ -26,7 +26,8 @@ struct etcd {
     int64_t *silent_us; /* of each: when it was waited for in vain */
     int took_ms[2];     /* reads, writes: what they take, of late */
     size_t nmembers, at;
-    char *prefix; /* of all keys, ends in "/" */
+    int operation_timeout_ms; /* across all attempts */
+    char *prefix;             /* of all keys, ends in "/" */
     char *tls_files[3];
     struct list ops; /* in the order of their calls */
     size_t running;

@@ -5,11 +5,13 @@
 
 #include <arpa/inet.h>
 #include <signal.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -17,6 +19,7 @@
 #include "base/fs.h"
 
 #define ETCD_MEMBERS_MAX 3
+#define PORT_RANGE_SIZE 200
 
 struct etcd_members {
     char dir[64], hosts[128];
@@ -24,16 +27,40 @@ struct etcd_members {
     pid_t pid[ETCD_MEMBERS_MAX];
 };
 
+static bool is_port_free(int port)
+{
+    struct sockaddr_in a = {.sin_family = AF_INET,
+                            .sin_port = htons((uint16_t)port),
+                            .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    bool is_free = bind(fd, (struct sockaddr *)&a, sizeof a) == 0;
+    close(fd);
+    return is_free;
+}
+
+/* Returns the first port of a range that stays reserved until the process exits. It follows
+ * own_ports() in tests/lib/daemon.py. An ephemeral port could be taken before etcd binds it. */
+static int reserve_port_range(void)
+{
+    int lock = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    for (int first = 12000; first < 32000; first += PORT_RANGE_SIZE) {
+        struct sockaddr_un a = {.sun_family = AF_UNIX};
+        int length = snprintf(a.sun_path + 1, sizeof a.sun_path - 1, "reitos-test-ports-%d", first);
+        if (bind(lock, (struct sockaddr *)&a, (socklen_t)(sizeof a.sun_family + 1 + length)) == 0)
+            return first;
+    }
+    abort();
+}
+
 static int free_port(void)
 {
-    struct sockaddr_in a = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    socklen_t len = sizeof a;
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (bind(fd, (struct sockaddr *)&a, sizeof a) < 0 ||
-        getsockname(fd, (struct sockaddr *)&a, &len) < 0)
-        abort();
-    close(fd);
-    return ntohs(a.sin_port);
+    static int first, next;
+    if (!first)
+        first = next = reserve_port_range();
+    for (; next < first + PORT_RANGE_SIZE; next++)
+        if (is_port_free(next))
+            return next++;
+    abort();
 }
 
 static void etcd_member_start(struct etcd_members *c, int i)
@@ -51,7 +78,7 @@ static void etcd_member_start(struct etcd_members *c, int i)
     c->pid[i] = fork();
     if (c->pid[i] == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
-        if (!freopen(log, "ae", stderr) || !freopen("/dev/null", "we", stdout))
+        if (!freopen(log, "a", stderr) || !freopen("/dev/null", "w", stdout))
             _exit(126);
         execlp("etcd", "etcd", "--name", name, "--data-dir", data, "--listen-client-urls", client,
                "--advertise-client-urls", client, "--listen-peer-urls", peer,
@@ -86,6 +113,19 @@ static void etcd_members_start(struct etcd_members *c, int n)
     }
     for (int i = 0; i < n; i++)
         etcd_member_start(c, i);
+}
+
+static void etcd_members_print_logs(const struct etcd_members *c)
+{
+    for (int i = 0; i < c->n; i++) {
+        autofree char *path = xasprintf("%s/%d.log", c->dir, i);
+        FILE *log = fopen(path, "re");
+        if (!log)
+            abort();
+        for (char line[1024]; fgets(line, sizeof line, log);)
+            fprintf(stderr, "m%d: %s", i, line);
+        fclose(log);
+    }
 }
 
 static void etcd_members_stop(struct etcd_members *c)

@@ -17,6 +17,7 @@
 #include "base/fs.h"
 #include "base/loop.h"
 #include "etcd_members.h"
+#include "meta/etcd_own.h"
 #include "meta/meta.h"
 
 struct fixture {
@@ -68,6 +69,29 @@ static int setup(void **state)
     return 0;
 }
 
+/* An election has no upper bound on a loaded machine, and no test here is about its duration. */
+static void allow_slow_elections(struct meta *m)
+{
+    ((struct etcd *)m)->operation_timeout_ms = 60000;
+}
+
+/* The cluster serves with two members, so a missing third would go unnoticed until one is killed.
+ */
+static void wait_for_member(uv_loop_t *loop, int index)
+{
+    autofree char *url = xasprintf("etcd://127.0.0.1:%d/ready", etcd.client[index]);
+    struct meta *m;
+    struct result r = {0};
+    assert_int_equal(meta_open(loop, url, &m, NULL), 0);
+    allow_slow_elections(m);
+    meta_get(m, "x", 0, note, &r);
+    meta_close(m); /* waits for the read */
+    if (r.rc != 0)
+        etcd_members_print_logs(&etcd);
+    assert_int_equal(r.calls, 1);
+    assert_int_equal(r.rc, 0);
+}
+
 /* Each test has a prefix of its own. */
 static int setup_etcd(void **state)
 {
@@ -77,12 +101,9 @@ static int setup_etcd(void **state)
         etcd_members_start(&etcd, 3);
     snprintf(f->url, sizeof f->url, "etcd://%s/test%d", etcd.hosts, ++tests);
     *state = open_at(f);
-    struct result r = {.rc = ERR_UNAVAILABLE};
-    while (r.rc == ERR_UNAVAILABLE) { /* it begins to serve */
-        meta_get(f->m, "x", 0, note, &r);
-        uv_run(&f->loop, UV_RUN_DEFAULT);
-    }
-    assert_int_equal(r.rc, 0);
+    allow_slow_elections(f->m);
+    for (int i = 0; i < etcd.n; i++)
+        wait_for_member(&f->loop, i);
     return 0;
 }
 
@@ -394,6 +415,8 @@ static void add_one(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct adder *a = arg;
     char text[24];
+    if (rc != 0)
+        etcd_members_print_logs(&etcd);
     assert_int_equal(rc, 0);
     snprintf(text, sizeof text, "%ld", n ? strtol(kv->value, NULL, 10) + 1 : 1);
     meta_put(a->m, "sum", text, strlen(text), n ? kv->revision : 0, on_added, a);
@@ -449,6 +472,7 @@ static void test_members_die(void **state)
         run(f);
         assert_int_equal(a.left, 0);
         etcd_member_start(&etcd, i);
+        wait_for_member(&f->loop, i);
     }
     meta_get(f->m, "sum", 0, note, &r);
     run(f);
@@ -461,6 +485,7 @@ static void test_majority_is_gone(void **state)
     struct fixture *f = *state;
     struct seen s = {0};
     struct result r = {0}, get = {0};
+    reopen(f); /* with the default timeout */
     struct meta_watch *w = meta_watch(f->m, "k", see, &s);
     meta_put(f->m, "k", "1", 1, 0, NULL, NULL);
     run_until(f, &s, 1);
@@ -557,6 +582,7 @@ static void test_slow_members(void **state)
     snprintf(f->url, sizeof f->url, "etcd://127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d/slow", port[0],
              port[1], port[2]);
     assert_int_equal(meta_open(&f->loop, f->url, &f->m, NULL), 0);
+    allow_slow_elections(f->m);
     struct adder a = {f->m, 12, 0};
     read_again(&a);
     run(f);
