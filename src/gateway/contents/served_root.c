@@ -26,6 +26,9 @@ int served_root_open(const struct conf *conf, struct fs_root *ret, struct err *e
         fs_root_close(&root);
         return err_set(e, ERR_CONFIG, "symlink-targets: %s", why.msg);
     }
+    struct stat st;
+    if (fs_stat(&root, "", &st, &why) < 0) /* kernels still work, so this is not fatal */
+        log_warn("files cannot be opened or saved", "reason", why.msg, NULL);
     root.recovery_dir = xasprintf("%s/recovery", conf->data);
     report_recovery_copies(root.recovery_dir);
     *ret = root;

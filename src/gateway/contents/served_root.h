@@ -6,7 +6,8 @@
 #include "base/fs.h"
 
 /* Applies --root and --symlink-targets, and logs the recovery copies that interrupted saves left
- * in the data folder. The caller closes *ret with fs_root_close(). ERR_CONFIG. */
+ * in the data folder. Warns if files cannot be opened. The caller closes *ret with fs_root_close().
+ * ERR_CONFIG. */
 int served_root_open(const struct conf *conf, struct fs_root *ret, struct err *e) WARN_UNUSED;
 
 #endif

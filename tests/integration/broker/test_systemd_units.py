@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import socket
+import sys
 
 import pytest
 from broker import Broker
@@ -21,6 +22,11 @@ def settings(unit):
 def test_unit_permits_openat2(unit):
     """systemd's seccomp filter blocks openat2 for RestrictSUIDSGID, which DynamicUser implies."""
     assert not {"RestrictSUIDSGID", "DynamicUser", "SystemCallFilter"} & settings(unit).keys()
+
+
+def test_daemon_warns_if_openat2_is_blocked(daemon_factory):
+    daemon = daemon_factory(under=[sys.executable, REPO / "tests/lib/forbid.py", "--openat2"])
+    assert re.search("files cannot be opened or saved.*openat2.*RestrictSUIDSGID", daemon.log)
 
 
 @pytest.mark.parametrize("unit", DAEMON_UNITS)
