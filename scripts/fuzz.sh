@@ -2,6 +2,7 @@
 # Runs one built fuzz target:  scripts/fuzz.sh SECONDS NAME  (NAME as in tests/fuzz/fuzz_NAME.c)
 set -eu
 cd "$(dirname "$0")/.."
+[ $# = 2 ] || { echo "Usage: scripts/fuzz.sh SECONDS NAME" >&2 && exit 2; }
 seconds=$1 name=$2
 results=build-asan/fuzz/$name
 mkdir -p "$results/corpus"
