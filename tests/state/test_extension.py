@@ -18,6 +18,12 @@ print(state.why, getattr(state.modules.get("reitos._state"), "__file__", None))
 CALL = "import sys, sysconfig; sys.path.insert(0, sys.argv[1]); import extension; "
 
 
+@pytest.fixture(autouse=True)
+def cache_below_home(monkeypatch):
+    """These tests choose the cache folder through HOME, which XDG_CACHE_HOME would override."""
+    monkeypatch.delenv("XDG_CACHE_HOME", raising=False)
+
+
 @pytest.fixture
 def package(tmp_path):
     without = shutil.ignore_patterns("_state.*")
