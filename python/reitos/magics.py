@@ -103,7 +103,7 @@ class Commands:
         if self.keeper is None and words[0] not in ("help", "status", "need", "hold", "devices", "usage"):
             raise UsageError(f"no state is kept in this kernel: {self.why}")
         if self.keeper is not None and words[0] not in ("help", "need", "hold", "devices", "usage"):
-            self.keeper.flush_large_saves()
+            self.keeper.saver.flush_large_saves()
         try:
             command(*words[1:])
         except TypeError as e:
@@ -154,10 +154,11 @@ class Commands:
             print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         for why in k.idle.reasons():
             print(f"  The kernel cannot sleep: {why}")
-        if k.restored is not None:
-            for said in k.restored.later(k.shell.user_ns) if k.restored.past else [k.restored.text()]:
+        restored = k.recovery.restored
+        if restored is not None:
+            for said in restored.later(k.shell.user_ns) if restored.past else [restored.text()]:
                 print(said)
-            if k.restored.mapped:
+            if restored.mapped:
                 print("  Verifying the checksums of large arrays.")
 
     # ---- versions ----
@@ -271,8 +272,7 @@ class Commands:
         yes, names = options(words, "--yes", False)
         if not names:
             raise UsageError("%reitos recompute NAME...; %reitos status lists what is missing")
-        while self.keeper.notices:  # in a later cell, they would report the variables as still missing
-            self.keeper.show(*self.keeper.notices.pop(0))
+        self.keeper.notices.show_pending()  # in a later cell, they would report the variables as still missing
         try:
             plan = recompute.plan(names, self.ask)
             if yes:

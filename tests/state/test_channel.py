@@ -348,7 +348,7 @@ def cpu_seconds(pid):
 def test_big_arrays_are_under_way_one_at_a_time(daemon, start, tmp_path):
     k = start()
     daemon.policy = lambda save: None
-    k.run("import reitos.state.kernel as kernel\nkernel.keeper.limit = 100 << 20\ndel kernel")
+    k.run("import reitos.state.kernel as kernel\nkernel.keeper.queue.limit = 100 << 20\ndel kernel")
     daemon.answer(daemon.saved(1)[0])
     k.run("import numpy\na = numpy.arange(200 << 17)")
     save = daemon.saved(2)[1]
@@ -399,7 +399,7 @@ def test_crash_and_restore(daemon, start, kind):
                  "print(r == random.random(), _2)") == "True 5\n"
     assert "notes" in daemon.saved(3)[2]["record"]
     assert said(k.messages("1")[0]) == []
-    k.run("import reitos.state.kernel as kernel\nr = kernel.keeper.restored\n"
+    k.run("import reitos.state.kernel as kernel\nr = kernel.keeper.recovery.restored\n"
           "assert r.report['g'][0] == 'missing' and r.report['a'] == ('exact', None)")
 
 

@@ -53,7 +53,7 @@ def find_keeper() -> Any:
 def wait_until_durable(keeper: Any) -> bool:
     """The process that stores versions may be replaced meanwhile, as when a concurrent run exits."""
     for _ in range(round(RECONNECT_SECONDS / RECONNECT_PAUSE_SECONDS)):
-        if keeper.durable(keeper.seq, SAVE_SECONDS):
+        if keeper.queue.wait_until_durable(keeper.queue.seq, SAVE_SECONDS):
             return True
         if keeper.link.channel is not None:  # connected, so the save itself has timed out
             break
@@ -84,7 +84,7 @@ class Session:
 
     def _wait_for_version(self, keeper: Any) -> int | None:
         """The version that holds the current variables, or None if the cell was not saved."""
-        if wait_until_durable(keeper) and not keeper.off and keeper.complaint is None:
+        if wait_until_durable(keeper) and not keeper.off and keeper.queue.complaint is None:
             return keeper.version or 0
         self._unsaved_cells.append(str(self._cells))
         return None

@@ -47,8 +47,8 @@ class StaleCells:
     def fetch_versions(self) -> list[dict[str, Any]]:
         """Returns the current version and its ancestors, oldest first."""
         number = self.keeper.ask("log", limit=0)[0]["head"]
-        if self.keeper.off or self.keeper.complaint:
-            raise Refusal(f"cannot find stale cells: {self.keeper.complaint or 'saving is off'}")
+        if self.keeper.off or self.keeper.queue.complaint:
+            raise Refusal(f"cannot find stale cells: {self.keeper.queue.complaint or 'saving is off'}")
         line: dict[int, dict[str, Any]] = {}
         while number:
             if number not in self.versions:
@@ -147,9 +147,10 @@ class StaleCells:
 
     def answer(self, content: dict[str, Any]) -> dict[str, Any]:
         """Returns the content of the reply. Never waits for a large save, which would delay the next cell."""
-        if self.keeper.due is not None and not self.keeper.deferred and self.keeper.on_loop():
-            self.keeper.save_due(self.keeper.defer)
-        if self.keeper.deferred or self.keeper.writing_large():
+        saver = self.keeper.saver
+        if saver.due is not None and not saver.deferred and self.keeper.on_loop():
+            saver.save_due(saver.defer)
+        if saver.deferred or saver.writing_large():
             return {"status": "ok", "pending": True, "stale": [], "run": []}
         try:
             cells = self.check(content.get("cells"))

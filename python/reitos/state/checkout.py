@@ -3,7 +3,7 @@ stay where they are, and so do those that cannot be saved and were there already
 
 import re
 
-from reitos.state.record import Savepoint, moment
+from reitos.state.record import moment
 from reitos.state.restored import missing_of, shown
 
 DURABLE_S = 30  # for what has changed since the last version
@@ -35,9 +35,9 @@ def settled(keeper):
     its own. None: it cannot be saved now."""
     if keeper.off or keeper.changes.whole or not keeper.link.welcomed:
         return None
-    with keeper.running():
-        keeper.compare(cell=Savepoint(keeper.source, keeper.began, keeper.count, keeper.shell))
-    if keeper.waiting and not keeper.durable(keeper.seq, DURABLE_S):
+    with keeper.cells.unfinished():
+        keeper.background.compare(cell=keeper.cells.savepoint_record())
+    if keeper.queue.waiting and not keeper.queue.wait_until_durable(keeper.queue.seq, DURABLE_S):
         return None
     return None if keeper.changes.whole else keeper.version
 
@@ -45,11 +45,11 @@ def settled(keeper):
 def checkout(keeper, version):
     """The count of cells and In[] go on. Returns (names that are missing, names that are gone, sentences)."""
     notes, made, ns = [], {}, keeper.shell.user_ns
-    keeper.need_all()
-    here, names = settled(keeper), keeper.names()
+    keeper.recovery.load_all()
+    here, names = settled(keeper), keeper.saver.variables()
     answer, report = keeper.load_version(version, here=here, names=names, notes=notes, into=made,
                                          changes=keeper.changes)
-    held = keeper.held.at(answer["started"]) & missing_of(report).keys()
+    held = keeper.saver.held.at(answer["started"]) & missing_of(report).keys()
     stay = {*answer["same"], *held, *made}
     gone = [n for n in names if n in ns and n not in stay]
     for name in gone:

@@ -104,7 +104,7 @@ class Idle:
 
     async def answer(self, content):
         try:
-            if self.keeper.flush_large_saves():
+            if self.keeper.saver.flush_large_saves():
                 return {"reason": "", "saving": True}
             reasons = self.reasons(content.get("wanted", False))
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
@@ -112,12 +112,12 @@ class Idle:
             if not reasons and self.context is not None:
                 self.compare()
                 reasons = list(self.unsaved())
-            if self.keeper.waiting:
+            if self.keeper.queue.waiting:
                 return {"reason": "", "saving": True}
         except BlockingIOError:
             reasons = ["a request arrived"]
         except Exception as e:
-            self.keeper.log_error("cannot determine whether the kernel may sleep")
+            self.keeper.notices.log_error("cannot determine whether the kernel may sleep")
             reasons = [f"{type(e).__name__}: {e}"]
         if reasons:
             device_memory.reset_limits()
@@ -134,11 +134,11 @@ class Idle:
         why = device_memory.lift_limits()
         if why:
             said = f"Other kernels are waiting for this kernel's GPU, but it cannot be released: {why}."
-            if (said, False) not in self.keeper.notices:
-                self.keeper.tell(said)
+            if (said, False) not in self.keeper.notices.pending:
+                self.keeper.notices.tell(said)
             return [why]
         self.context = None
-        self.keeper.context.run(self.keeper.compare, True)
+        self.keeper.saver.context.run(self.keeper.background.compare, True)
         return list(self.unsaved())
 
     # ---- is all of it saved? ----
@@ -148,8 +148,8 @@ class Idle:
 
     def compare(self):
         """Nothing ran since the last cell, but its threads and callbacks may have."""
-        if self.keeper.last is not None:
-            self.context.run(self.keeper.compare, True)
+        if self.keeper.saver.last is not None:
+            self.context.run(self.keeper.background.compare, True)
         self.context = None
 
     # ---- what prevents it ----
@@ -175,9 +175,9 @@ class Idle:
             yield "the daemon is unreachable"
         if keeper.mark.memory is None:
             yield "the kernel's runtime directory is not writable"
-        if keeper.complaint:
-            yield f"the last save failed: {keeper.complaint}"
-        if keeper.last is None and (keeper.silent or None in keeper.ran):
+        if keeper.queue.complaint:
+            yield f"the last save failed: {keeper.queue.complaint}"
+        if keeper.saver.last is None and (keeper.cells.silent or None in keeper.saver.ran):
             yield "code ran outside a cell and is not saved yet; run any cell to save it"
         for name, why in list(keeper.status()["missing"].items())[:SHOWN_MAX]:
             yield f"{name} is not saved: {why}"

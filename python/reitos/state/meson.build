@@ -1,6 +1,8 @@
 state_files = files(
   '__init__.py',
   'ambient.py',
+  'background_check.py',
+  'cell_events.py',
   'cell_files.py',
   'changes.py',
   'channel.py',
@@ -13,6 +15,7 @@ state_files = files(
   'idle.py',
   'input_history.py',
   'kernel.py',
+  'kernel_hooks.py',
   'late.py',
   'link.py',
   'load.py',
@@ -20,12 +23,16 @@ state_files = files(
   'mentions.py',
   'modules.py',
   'names.py',
+  'notices.py',
   'patches.py',
   'recompute.py',
   'record.py',
+  'recovery.py',
   'restored.py',
   'resume.py',
   'save.py',
+  'save_queue.py',
+  'saver.py',
   'status_file.py',
 )
 foreach f : state_files

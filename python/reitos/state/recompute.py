@@ -274,7 +274,7 @@ def run(plan, keeper):
     shell = keeper.shell
     # Then the notebook's names are those of its newest version, and the cells may have the very objects that
     # nobody has changed since.
-    share = bool(OWN.fullmatch(keeper.source))
+    share = bool(OWN.fullmatch(keeper.cells.source))
     ns = shell.user_ns
     check(plan, shell)
     sizes = {n["name"]: n["bytes"] for n in keeper.ask("show", version="head")[0]["names"]}
@@ -293,7 +293,7 @@ def run(plan, keeper):
     for name in plan.names:
         if verdicts.setdefault(name, "unknown") != "equal":
             ns[name] = there[name]
-    keeper.recomputed(plan.names, [c.count for c in plan.cells], verdicts)
+    keeper.recovery.on_recomputed(plan.names, [c.count for c in plan.cells], verdicts)
     return verdicts
 
 

@@ -10,4 +10,4 @@ def resume(version):
         raise RuntimeError("no state is kept in this kernel: see its stderr.log")
     answer, _ = keeper.load_version(version, keeper.shell, changes=keeper.changes)
     keeper.stand_at(answer["version"])
-    keeper.count = keeper.shell.execution_count
+    keeper.cells.count = keeper.shell.execution_count

@@ -45,15 +45,15 @@ class StatusFile:
             finally:
                 os.close(fd)
         except OSError as error:
-            keeper.log(f"cannot create the status file: {error}")
+            keeper.notices.log(f"cannot create the status file: {error}")
 
     def record_restore(self) -> None:
         """Records the outcome of a restore. Waking from sleep with nothing lost is not a recovery."""
-        keeper, restored = self._keeper, self._keeper.restored
+        keeper, restored = self._keeper, self._keeper.recovery.restored
         if restored is None:
             return
         self._unrestored = _abridge(restored.missing())
-        if keeper.slept is None or restored.error or restored.lost:
+        if keeper.recovery.slept is None or restored.error or restored.lost:
             self._recovery = {"id": keeper.process, "version": restored.version,
                               "error": restored.error and restored.error[:MAX_CHARACTERS],
                               "lost_cells": restored.lost and restored.lost[:2]}
@@ -70,8 +70,8 @@ class StatusFile:
         self._unrestored = {name: why for name, why in self._unrestored.items()
                             if name not in keeper.shell.user_ns}
         status = {"version": keeper.version, "off": keeper.off,
-                  "capturing": keeper.due is not None or keeper.deferred,
-                  "failure": keeper.complaint and keeper.complaint[:MAX_CHARACTERS],
+                  "capturing": keeper.saver.due is not None or keeper.saver.deferred,
+                  "failure": keeper.queue.complaint and keeper.queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._recovery}
         data = json.dumps(status, ensure_ascii=False).encode("utf-8", "replace")[:FILE_BYTES - 1] + b"\0"
         self._memory[:len(data)] = data

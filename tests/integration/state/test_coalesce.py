@@ -11,7 +11,7 @@ from daemon import BUILD, Daemon
 from live_notebook import Notebook
 from waiting import wait_until
 
-POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.coalescer"
+POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer"
 
 
 def configure(**settings):

@@ -121,7 +121,7 @@ def play(daemon, number, stories):
 
 UNVERIFIED = """
 from reitos.state.kernel import keeper
-print([name for name, (how, _) in keeper.restored.report.items() if how == "unverified"])
+print([name for name, (how, _) in keeper.recovery.restored.report.items() if how == "unverified"])
 del keeper
 """
 

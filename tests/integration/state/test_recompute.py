@@ -167,7 +167,7 @@ def test_names_of_a_cell(nb):
 def test_cost_of_an_empty_cell(nb):
     """Watching a cell runs no Python code per variable."""
     cells(nb, "names = {f'v{i}': i for i in range(1000)}; globals().update(names)")
-    lines = nb.text("import sys\nfrom reitos.state import kernel\nw, events = kernel.keeper.watch, []\n"
+    lines = nb.text("import sys\nfrom reitos.state import kernel\nw, events = kernel.keeper.cells.watch, []\n"
                     "def trace(frame, event, arg): events.append(event); return trace\n"
                     "def watch(): sys.settrace(trace); w.begin(w.info); w.end(None); sys.settrace(None)\n"
                     "watch(); print(len(events))")

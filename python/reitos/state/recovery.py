@@ -1,0 +1,196 @@
+"""Restores the saved state into a process that replaces one that crashed or slept, and reports the result."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING, Any
+
+from reitos import _state, state
+from reitos.state import ambient, tensors
+from reitos.state.channel import Closed, close_all, read_json
+from reitos.state.idle import woken
+from reitos.state.late import OBJECTS_MIN, Late
+from reitos.state.link import Refusal
+from reitos.state.record import text_of
+from reitos.state.restored import Restored, shown
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+SLICE_PAUSE_S = 0.005  # for requests and threads, between slices of lazy loading
+ERROR_PAUSE_S = 300
+
+
+class Recovery:
+    """`pending`: the state has yet to be restored. `restored` is the report; None if nothing was restored."""
+
+    def __init__(self, keeper: Keeper, pending: bool) -> None:
+        self._keeper, self._shell, self._changes = keeper, keeper.shell, keeper.changes
+        self.pending = pending
+        self.slept = os.environ.pop("REITOS_SLEPT", None)  # see idle.woken(); None after a crash
+        self.restored: Any = None
+        self._image: list[int] | None = None  # descriptors of the image and of its packs
+        self._looked: list[str] | None = None  # variables that the image's save compared; None for all
+        self._read_error: str | None = None  # why the daemon could not read the version
+        self._damaged: dict[str, str] | None = None  # mapped arrays that failed verification, once known
+        self._lazy_objects_min = int(os.environ.pop("REITOS_STATE_LATE", OBJECTS_MIN))
+
+    # ---- messages from the daemon ----
+
+    def on_welcome(self, message: dict[str, Any], files: list[int]) -> None:
+        """Removes the descriptors that it keeps from `files`."""
+        self._read_error = message.get("failed")
+        if len(files) > 1 and self.pending:
+            record = read_json(files.pop(0))
+            self._image = files[:]
+            files.clear()
+            self._looked = None if message.get("covered") else record.get("looked")
+
+    def on_checked(self, message: dict[str, Any]) -> None:
+        self._damaged = message.get("damaged", {})
+        self._report_damage()
+
+    def on_saved(self) -> None:
+        if self.restored is not None:
+            self.restored.past = True
+
+    def on_checkout(self) -> None:
+        if self.restored is not None:
+            self.restored.past, self.restored.report = True, {}
+
+    def _report_damage(self) -> None:
+        if self.restored is None or self._damaged is None:
+            return
+        self.restored.mapped = False
+        for name, why in self._damaged.items():
+            self.restored.report[name] = "damaged", why
+            self._keeper.notices.tell(f"{name} is DAMAGED on disk and was restored with wrong values: {why}. "
+                                      "Recompute it or check out an earlier version.", True)
+
+    # ---- restoring ----
+
+    def restore(self) -> None:
+        keeper, shell = self._keeper, self._shell
+        self.pending = False
+        if self._image is None and keeper.version is None and keeper.link.welcomed and not self._read_error:
+            if self.slept is None:
+                keeper.notices.tell("The kernel crashed before any of its state was saved. It starts empty.",
+                                    True)
+            return
+        restored = self.restored = self._load()
+        # Only a savepoint holds the source of a cell that the saved execution count does not include.
+        if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
+            restored.savepoint_cell = shell.execution_count
+        restored.lost = keeper.cells.adopt_lost_cells()
+        if self.slept is not None:
+            restored.how = woken(self.slept)
+        if ambient.excluded:
+            restored.notes.append("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
+        keeper.notices.tell(restored.text(), bool(restored.error))
+        if restored.error:
+            keeper.queue.notes.append(f"the state before could not be restored: {restored.error}")
+        elif missing := restored.missing():
+            keeper.queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
+        self._report_damage()
+
+    def _load(self) -> Any:
+        keeper, version = self._keeper, self._keeper.version
+        image, self._image = self._image, None
+        if image is None:
+            why = self._read_error or "the daemon sent no state"
+            return Restored(version, error=why if keeper.link.welcomed else "the daemon does not answer")
+        notes: list[str] = []
+        try:
+            late = self._load_lazily(image, notes)
+            report = late.report if late else state.load(image[0], self._shell.user_ns, self._shell, notes,
+                                                         packs=image[1:], changes=self._changes)
+            restored = Restored(version, report, notes)
+            restored.mapped = len(image) > 1
+            if late:
+                restored.left, late.made = late.left, self._on_loaded
+            if self._looked is not None:
+                restored.doubt(self._looked)
+            return restored
+        except BaseException as error:
+            keeper.notices.log_error("the state is not restored")
+            return Restored(version, error=text_of(error))
+        finally:
+            close_all(image)
+
+    # ---- lazy loading of a large state (late.py) ----
+
+    def _load_lazily(self, image: list[int], notes: list[str]) -> Any:
+        """Returns a Late that has started, or None if the state is small."""
+        held = _state.late(image[0], self._shell.user_ns, tuple(image[1:]), self._changes.buffers,
+                           self._lazy_objects_min)
+        if held is None:
+            return None
+        late = Late(held, self._shell, self._changes)
+        try:
+            late.begin(notes)
+        except BaseException:
+            late.close()
+            raise
+        return late
+
+    def load_slice(self) -> None:
+        """Loads some variables if the kernel is idle, and schedules the next slice."""
+        keeper, late = self._keeper, self._changes.late
+        if late is None:
+            return
+        pause = SLICE_PAUSE_S
+        if not keeper.cells.busy and keeper.saver.due is None:
+            with keeper.cells.shielded():
+                try:
+                    late.some()
+                except BaseException:
+                    keeper.notices.log_error("cannot load part of the restored state")
+                    pause = ERROR_PAUSE_S
+        keeper.loop.call_later(pause, self.load_slice)
+
+    def load_all(self) -> None:
+        """For code that may read any variable."""
+        if self._changes.late is not None:
+            self._changes.late.all()
+
+    def _on_loaded(self, name: str, value: Any, why: str | None) -> None:
+        keeper, notes = self._keeper, tensors.take_notes()
+        if why is None:
+            keeper.cells.watch.restored(name, value)
+        elif shown(name):
+            why = why.removeprefix(f"{name}: ")
+            notes.append(f"{name} is missing: {why}. Run `%reitos recompute {name}` to rebuild it.")
+            keeper.queue.notes.append(f"missing since the process was restored: {name}")
+        for text in notes:
+            if keeper.cells.busy:
+                keeper.notices.show(text, False)
+            else:
+                keeper.notices.tell(text)
+
+    # ---- variables that are missing ----
+
+    def on_recomputed(self, names: list[str], cells: list[int], verdicts: dict[str, str]) -> None:
+        for name in names:
+            if self.restored is not None and name in self.restored.report:
+                self.restored.report[name] = "recomputed-" + verdicts[name], None
+            self._keeper.queue.notes.append(f"{name} was recomputed ({verdicts[name]}) by the cells {cells}")
+
+    def explain_name_error(self, name: str | None) -> None:
+        """The variable may be in the state of an earlier run of this notebook's kernel."""
+        keeper, late = self._keeper, self._changes.late
+        if late is not None and name in late.left:
+            late.all()  # it was accessed in a way that lazy loading does not foresee
+            keeper.notices.show(f"{name} had not been loaded yet and is available now: run the cell again.",
+                                True)
+            return
+        if keeper.saver.writing_large():
+            return  # the hint is not worth the wait
+        with contextlib.suppress(Refusal, Closed):
+            log = keeper.ask("log", limit=1)[0]
+            version = max((v for branch, v in log["branches"].items() if branch != log["branch"]), default=None)
+            if version is None:
+                return
+            if any(entry["name"] == name for entry in keeper.ask("show", version=version)[0]["names"]):
+                keeper.notices.show(f"{name} is in version {version} of this notebook, from another run of its "
+                                    f"kernel: run `%reitos checkout {version}` to restore that state.", False)

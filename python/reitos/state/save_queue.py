@@ -1,0 +1,206 @@
+"""Saves that were captured and are not durable yet, and the daemon's answers to them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from reitos.state.channel import Closed, Descriptor, sealed_json
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+CAPACITY_WAIT_S = 30  # for a daemon that does not keep up
+WAITING_MAX = 64  # saves
+MEMORY_SHARE = 0.05  # of the memory limit, for the images of waiting saves
+FAILURES_MAX = 100
+NOTES_MAX = 20  # sentences in a record
+
+
+class Save:
+    """A version that the daemon has not confirmed. It owns the descriptors of its record and image.
+
+    base: the save that it is a delta of; 0 for the restored state, None if it is complete.
+    covered: all variables were compared.
+    """
+
+    def __init__(self, seq: int, base: int | None, covered: bool, cell: Any, notes: list[str], record: int,
+                 image: int) -> None:
+        self.seq, self.base, self.covered, self.cell, self.notes = seq, base, covered, cell, notes
+        self.files = Descriptor(record), Descriptor(image)
+        self.bytes = os.fstat(image).st_size
+
+    def close(self) -> None:
+        for file in self.files:
+            file.close()
+
+
+def memory_limit() -> int:
+    """Bytes that this process may use: the machine's, or its control group's if that is less."""
+    with Path("/proc/meminfo").open() as f:
+        found = [int(line.split()[1]) * 1024 for line in f if line.startswith("MemTotal:")]
+    with Path("/proc/self/cgroup").open() as f:
+        groups = [line.rstrip("\n").split(":", 2) for line in f]
+    for number, names, path in groups:
+        if number == "0":
+            file = f"/sys/fs/cgroup{path}/memory.max"
+        elif "memory" in names.split(","):
+            file = f"/sys/fs/cgroup/memory{path}/memory.limit_in_bytes"
+        else:
+            continue
+        with contextlib.suppress(OSError, ValueError):
+            found.append(int(Path(file).read_text()))
+    return min(found)
+
+
+class SaveQueue:
+    """Sends saves in order, again after a reconnection, and records which version is durable."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        self._keeper = keeper
+        self._link: Any = keeper.link
+        self.seq = 0  # of the last save
+        self.waiting: dict[int, Save] = {}  # by seq, oldest first
+        self.limit: float | None = None  # bytes of waiting images
+        self.version: int | None = None  # the last durable one
+        self.durable_cell: int | None = None  # the last cell whose changes are all durable
+        self.alone = False  # no other node had a replica of the version when it was saved
+        self.checked_out = 0  # seq of the last checkout, until a later save is durable
+        self.failures: list[tuple[int, str]] = []  # (execution count, reason)
+        self.complaint: str | None = None  # why saves fail; the user has been told
+        self.notes: list[str] = []  # for the next record
+
+    def take_notes(self) -> list[str]:
+        notes, self.notes = self.notes, []
+        return notes
+
+    def add(self, cell: Any, notes: list[str], record: dict[str, Any], image: int, whole: bool,
+            covered: bool) -> Save:
+        """Takes ownership of `image`."""
+        sealed = sealed_json(record)
+        base, self.seq = None if whole else self.seq, self.seq + 1
+        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image)
+        self._transmit(save)
+        self._link.reach()
+        return save
+
+    def _transmit(self, save: Save) -> None:
+        if not self._link.welcomed:
+            return  # it is sent after the next welcome
+        if not all(file.ours() for file in save.files):
+            self.drop(save.seq, "its file descriptor was closed by the notebook")
+            return
+        message = {"op": "save", "seq": save.seq, "covered": save.covered}
+        if save.base is not None:
+            message["base"] = save.base
+        self.send(message, [file.fd for file in save.files])
+
+    def send(self, message: dict[str, Any], files: list[int] | None = None) -> None:
+        """Sends a message if the daemon is connected."""
+        if self._link.welcomed:
+            try:
+                self._link.channel.send(message, files or ())
+            except (Closed, OSError) as error:
+                self._link.lose(str(error))
+
+    def move_to(self, version: int) -> None:
+        """After a checkout: the next save is a delta of `version`."""
+        self.seq += 1
+        self.version, self.checked_out, self.durable_cell = version, self.seq, None
+        self.send({"op": "at", "version": version, "seq": self.seq})
+
+    def wait_until_durable(self, seq: int, seconds: float) -> bool:
+        """Returns whether the save is durable or has failed."""
+        deadline = time.monotonic() + seconds
+        while seq in self.waiting:
+            if not self._link.reach() or not self._link.channel.wait(deadline - time.monotonic()):
+                return False
+            self._link.take_in()
+        return True
+
+    def wait_for_capacity(self, extra: int = 0) -> bool:
+        """Waits until one more save fits, or drops the oldest while there is no daemon.
+
+        extra: bytes allowed beyond the limit, so that a small or final save need not wait for a large one.
+        """
+        deadline, link = time.monotonic() + CAPACITY_WAIT_S, self._link
+        if self.limit is None:
+            self.limit = memory_limit() * MEMORY_SHARE
+        while self.waiting and (len(self.waiting) >= WAITING_MAX or self._bytes() >= self.limit + extra):
+            if not link.welcomed:
+                self.drop(next(iter(self.waiting)), "the daemon was unreachable")
+                continue
+            try:
+                if link.stalled or not link.channel.wait(deadline - time.monotonic()):
+                    link.stalled = True
+                    return False
+            except Closed as error:
+                link.lose(str(error))
+                continue
+            link.take_in()
+        return True
+
+    def _bytes(self) -> int:
+        return sum(save.bytes for save in self.waiting.values())
+
+    def drop(self, seq: int, why: str) -> None:
+        """A save has failed, and so have those based on it. The next one is complete."""
+        newer_notes = self.take_notes()
+        save = self.waiting.get(seq)
+        while save is not None:
+            self.waiting.pop(save.seq).close()
+            self.notes += save.notes
+            self.record_failure(save.cell, why)
+            save = next((other for other in self.waiting.values() if other.base == save.seq), None)
+        self.notes += newer_notes
+        self._keeper.changes.forget()
+
+    def record_failure(self, cell: Any, why: str) -> None:
+        self._keeper.saver.on_failure()
+        if self.complaint != why:
+            self._keeper.notices.tell(f"State not saved after [{cell.count}]: {why}.", True)
+        self.complaint = why
+        self.failures = [*self.failures[1 - FAILURES_MAX:], (cell.count, why)]
+        self.notes = [*self.notes[1 - NOTES_MAX:], f"the state after [{cell.count}] is not saved: {why}"]
+
+    def close_files(self) -> None:
+        for save in self.waiting.values():
+            save.close()
+
+    # ---- messages from the daemon ----
+
+    def on_welcome(self, message: dict[str, Any]) -> None:
+        received = message.get("seq") or 0
+        if received < self.checked_out:  # a new daemon, which has not heard of the checkout
+            self._link.channel.send({"op": "at", "version": self.version, "seq": self.checked_out})
+        else:
+            self.version = message.get("head")
+            if received != self.checked_out:
+                self.checked_out = 0
+        for save in list(self.waiting.values()):
+            if save.seq <= received:
+                self._finish(save.seq)
+            else:
+                self._transmit(save)
+
+    def on_saved(self, message: dict[str, Any]) -> None:
+        self.version, self.complaint, self.checked_out = message.get("version"), None, 0
+        self.alone = message.get("alone", False)
+        self._finish(message["seq"])
+
+    def on_refused(self) -> None:
+        self.close_files()
+        self.waiting.clear()
+        self.complaint = self._link.refused
+        self._keeper.notices.tell(f"State is not saved any more: {self.complaint}.", True)
+
+    def _finish(self, seq: int) -> None:
+        save = self.waiting.pop(seq)
+        save.close()
+        if not save.cell.coalesced:
+            self.durable_cell = save.cell.count - (not save.cell.done)
+            self._keeper.cells.on_durable(self.durable_cell)
+            self._keeper.saver.coalescer.note_durable(seq)

@@ -1,0 +1,249 @@
+"""Captures the state after a cell or at a savepoint, and decides when a capture can wait (coalesce.py)."""
+
+from __future__ import annotations
+
+import contextvars
+import os
+import threading
+import time
+import types
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING, Any
+
+from reitos import gate, state
+from reitos.state import ambient, device_memory
+from reitos.state.channel import memory_file, seal
+from reitos.state.checkout import Held
+from reitos.state.coalesce import Coalescer, SaveTooLarge
+from reitos.state.effects import compiled
+from reitos.state.mentions import MAY_LOOK, Looks
+from reitos.state.record import text_of
+from reitos.state.save_queue import WAITING_MAX
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+REPLY_S = 0.1  # for ipykernel's threads to send a cell's output and reply
+DEFER_POLL_S = 0.02  # between checks whether a deferred save must be captured
+
+
+class Saver:
+    """Runs on the kernel's loop, or in a cell of the main thread."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        self._keeper, self._shell, self._link = keeper, keeper.shell, keeper.link
+        self._changes, self._queue = keeper.changes, keeper.queue
+        self.due: Any = None  # the record.Cell that has ended and is not captured yet
+        self.last: Any = None  # the last one that was captured
+        self.ran: list[str | None] = []  # sources that ran since the last capture; None: unknown code
+        self.covered = True  # all variables were compared since the last cell
+        self.context = contextvars.copy_context()  # of the last cell; it holds NumPy's options
+        self.held = Held()
+        self.coalescer = Coalescer()
+        self.deferred = False  # completed cells have large changes that are not captured yet
+        self.stopping = False  # a shutdown was requested
+        self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
+        self._gpu_epoch: int | None = None  # gate.epoch() before the first cell that is not captured yet
+        self._last_looked: list[str] | None = None  # `looked` of the last record with state
+
+    # ---- events ----
+
+    def on_welcome(self, message: dict[str, Any]) -> None:
+        self.coalescer.enabled = self._may_coalesce and message.get("coalesce", False)
+        if self.deferred and self.coalescer.enabled:
+            self._queue.send({"op": "deferred", "active": True})
+
+    def on_checkout(self) -> None:
+        self.covered, self._last_looked = False, []
+        self.ran.clear()
+
+    def on_failure(self) -> None:
+        if self.due is None:
+            self._set_deferred(False)
+
+    def before_request(self, can_share_save: bool) -> None:
+        """Saves what the previous cell left, or coalesces it with the cell that is about to run."""
+        device_memory.reset_limits()
+        if self.due is not None:
+            self.save_due(self._coalesce if can_share_save else None)
+        if not self.deferred:
+            self._gpu_epoch = gate.epoch()
+
+    # ---- capturing ----
+
+    def save_due(self, postpone: Callable[[Any], None] | None = None) -> None:
+        """postpone(cell) is called instead of a large save that may be deferred."""
+        keeper = self._keeper
+        cell, self.due = self.due, None
+        gate.request_restore(False)
+        if cell is None or self._link.refused or not self._link.mine():
+            gate.set_save_pending(False)
+            return
+        with keeper.cells.shielded():
+            try:
+                self._let_reply_go()
+                awaits_gpu = self._awaits_gpu()
+                if not (postpone and (awaits_gpu or self._may_defer())):
+                    self.save(cell)
+                elif awaits_gpu or self.deferred or not self.save(cell, self.coalescer.large_bytes):
+                    self._set_deferred(True)
+                    postpone(cell)
+                    return
+                device_memory.refresh_mirrors()
+            except BaseException as error:  # a reducer of the notebook may raise anything
+                keeper.notices.log_error(f"cell [{cell.count}] is not saved")
+                self._queue.record_failure(cell, text_of(error))
+            finally:
+                gate.set_save_pending(self.due is not None)
+                keeper.status_file.publish()
+
+    def _let_reply_go(self) -> None:
+        """ipykernel's threads send the reply and the output, and would wait for the GIL while we encode.
+
+        In ipykernel 7 the reply passes through their loop three times.
+        """
+        app, sent = self._keeper.app, threading.Event()
+        app.iopub_thread.schedule(sent.set)
+        thread = getattr(app, "shell_channel_thread", None)
+        if thread is not None:
+            passed = threading.Event()
+
+            def pass_through(times: int) -> None:
+                if times:
+                    thread.io_loop.add_callback(pass_through, times - 1)
+                else:
+                    passed.set()
+
+            pass_through(4)
+            passed.wait(REPLY_S)
+        sent.wait(REPLY_S)
+
+    def _code_since_last_save(self) -> types.CodeType | None:
+        """What may have changed the state, as one code object; None if that is unknown.
+
+        Printing a value may run code of the notebook. The background check finds what that changes, except in
+        variables that were restored and never compared.
+        """
+        if None in self.ran:
+            return None
+        try:
+            source = "\n".join(map(self._keeper.cells.watch.transformed, self.ran))
+            looks = MAY_LOOK.search(source) and False not in self._changes.foreign.values()
+            return compiled(source, Looks(self._shell.user_ns)) if looks else compiled(source)
+        except (SyntaxError, ValueError, TypeError, RecursionError):  # of an input transformer, too
+            return None
+
+    def variables(self) -> dict[str, Any]:
+        found, late = state.collect(self._shell.user_ns, self._shell), self._changes.late
+        return found if late is None else late.among(found)
+
+    def captured(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        """The variables and the state of the process."""
+        return self.variables(), ambient.capture(self._shell)
+
+    def save(self, cell: Any, max_bytes: int | None = None) -> bool:
+        """Returns False, having done nothing, if `max_bytes` or more have changed."""
+        if not self._queue.wait_for_capacity(self.coalescer.size if max_bytes or self.stopping else 0):
+            self._queue.record_failure(cell, "the daemon does not keep up")
+            return True
+        image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
+        try:
+            cell.names = self._keeper.cells.watch.fields()
+            looked = self._changes.save(*self.captured(), image, self._code_since_last_save(),
+                                        None if whole else max_bytes)
+            self.send(cell, image, whole, looked, started)
+        except SaveTooLarge:
+            os.close(image)
+            return False
+        except BaseException:
+            os.close(image)
+            self._changes.forget()
+            raise
+        self.ran.clear()
+        self.last, self.context = cell, contextvars.copy_context()
+        self._keeper.background.restart()
+        return True
+
+    def send(self, cell: Any, image: int, whole: bool, looked: Collection[str] | None, started: float) -> None:
+        """Takes ownership of `image`. whole: it is no delta. looked: the variables compared; None for all."""
+        seal(image)
+        self.held.saw(self._changes.report, self._shell.user_ns, cell)
+        self._keeper.status_file.record_capture()
+        notes = self._queue.take_notes()
+        record = {**cell.record(notes), **cell.names}
+        if looked is not None:
+            record["looked"] = sorted({*looked, *self._not_loaded()})
+        if self._changes.again:
+            record["restored"] = sorted(self._changes.again)
+        if self.coalescer.cells:
+            record["includes"] = self.coalescer.cells
+        self.covered, self._last_looked = looked is None, record.get("looked")
+        save = self._queue.add(cell, notes, record, image, whole, self.covered)
+        self.coalescer.note_captured(save.seq, save.bytes, started)
+        self._set_deferred(False)
+
+    def _not_loaded(self) -> list[str]:
+        """Restored variables that cannot have changed, because they are not loaded yet."""
+        late = self._changes.late
+        return [name for name in late.left if late.report[name][0] == "exact"] if late else []
+
+    # ---- deferring and coalescing ----
+
+    def _may_defer(self) -> bool:
+        if self.deferred:
+            self._link.take_in()  # the daemon may have asked for a flush, or reported a failure
+        return self.coalescer.may_defer() and self._can_coalesce() and not gate.wanted()
+
+    def _can_coalesce(self) -> bool:
+        return (self.coalescer.enabled and self._link.welcomed and not self._changes.whole
+                and len(self._queue.waiting) < WAITING_MAX and not self.stopping)
+
+    def _awaits_gpu(self) -> bool:
+        """Whether the save is deferred because it would block the kernel in the GPU queue."""
+        return gate.work_is_stranded(self._gpu_epoch) and self._can_coalesce()
+
+    def _set_deferred(self, deferred: bool) -> None:
+        if deferred != self.deferred:
+            self.deferred = deferred
+            self._keeper.mark.set_deferred(deferred)
+            self._queue.send({"op": "deferred", "active": deferred})
+
+    def defer(self, cell: Any) -> None:
+        """Saves the cell unless another one starts within a moment, or before its GPU is back."""
+        loop = self._keeper.loop
+
+        def poll() -> None:
+            if self.due is not cell:
+                return
+            queued = gate.restore_requested() and gate.released()
+            if queued or time.monotonic() < deadline and self._may_defer():
+                loop.call_later(DEFER_POLL_S, poll)
+            else:
+                self.save_due()
+
+        deadline = time.monotonic() + self.coalescer.idle_delay
+        self.due, self.context = cell, contextvars.copy_context()
+        gate.request_restore(self._awaits_gpu())
+        loop.call_soon(poll)
+
+    def _coalesce(self, cell: Any) -> None:
+        """Logs the cell and leaves its changes to the next save."""
+        cell.coalesced, cell.names = True, self._keeper.cells.watch.fields()
+        record = {**cell.record(["no saved state: coalesced with a later cell"]), **cell.names,
+                  "coalesced": True}
+        if self._last_looked is not None:  # a crash restores the last state with this record
+            record["looked"] = self._last_looked
+        self._queue.add(cell, [], record, memory_file("state"), False, self.covered)
+        self.coalescer.cells.append(cell.count)
+
+    def writing_large(self) -> bool:
+        return self.coalescer.seq in self._queue.waiting
+
+    def flush_large_saves(self) -> bool:
+        """Captures a deferred save now. Returns whether a large save is still being written."""
+        if self.deferred and self._keeper.on_loop():
+            if self.due is not None:
+                self.context.copy().run(self.save_due)
+            elif not self._keeper.off:
+                self._keeper.savepoint(0)
+        return self.writing_large()
