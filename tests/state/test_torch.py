@@ -90,6 +90,27 @@ def test_backward_through_a_lost_graph_raises(run):
     assert len(errors) == 3 and all("Run the forward pass again" in error for error in errors)
 
 
+def test_gradients_of_named_inputs_through_a_lost_graph_raise(run):
+    run("w = torch.ones(3, requires_grad=True); hidden = w * w; save(w=w, hidden=hidden, out=hidden.sum())")
+    for _ in range(2):  # the second time, `derived` is itself restored
+        errors, unaffected = run("""
+            from torch.autograd import grad
+            from torch.autograd.graph import get_gradient_edge
+            load(); w, hidden, out = ns['w'], ns['hidden'], ns['out']
+            derived, errors = ns.get('derived', out * 2 + w.sum()), []
+            for use in (lambda: grad(out, w), lambda: grad(out, [w], allow_unused=True),
+                        lambda: grad(out, w, materialize_grads=True), lambda: out.backward(inputs=[w]),
+                        lambda: grad(derived, w), lambda: derived.backward(inputs=w),
+                        lambda: grad(out, hidden, allow_unused=True), lambda: grad(hidden @ w, [hidden, w]),
+                        lambda: grad(get_gradient_edge(derived), w, torch.tensor(1.))):
+                try: errors.append(repr(use()))
+                except RuntimeError as e: errors.append(str(e))
+            result = errors, [w.grad, grad((w * 3).sum(), w)[0].tolist(), grad(hidden @ hidden, hidden)[0].tolist()]
+            assert not save(derived=derived)""")
+        assert all("Run the forward pass again" in error for error in errors), errors
+        assert unaffected == [None, [3, 3, 3], [2, 2, 2]]
+
+
 def test_saving_leaves_a_graph_usable_and_runs_no_forward_pass(run):
     assert run("""
         from torch.utils.checkpoint import checkpoint

@@ -40,6 +40,8 @@ r = s.to_dense().to_sparse_csr(); g = torch.sparse_coo_tensor(i, v, (2, 3), requ
 case("quantized", "q = torch.quantize_per_tensor(torch.tensor([-1., 0, 1, 2]), 0.1, 10, torch.quint8); q2 = torch.quantize_per_channel(torch.ones(2, 2), torch.tensor([.1, .2]), torch.tensor([0, 1]), 0, torch.qint8)",
      "result = [repr(q), repr(q2)]")
 case("meta", "m = torch.empty(3, 4, device='meta')", "result = [str(m.device), list(m.shape), str(m.dtype)]")
+case("meta_parameters", "net = torch.nn.Linear(3, 4, device='meta', dtype=torch.half); net.bias.requires_grad = False; net.weight.tag = 1; tied = [net.weight]; v = net.weight.detach()[1:, ::2]",
+     "result = [repr([*net.parameters(), v]), tied[0] is net.weight, net.weight.tag, v.stride(), v.storage_offset(), list(net.to_empty(device='cpu').weight.shape)]")
 case("names_of_dimensions", "import warnings; warnings.simplefilter('ignore')\nd = torch.zeros(2, 3)\nif hasattr(d, 'refine_names'): d = d.refine_names('a', 'b')",
      "result = getattr(d, 'names', None)")
 

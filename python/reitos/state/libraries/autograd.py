@@ -1,7 +1,8 @@
 """Tensors that have an autograd graph. The value is saved; the graph is not.
 
 A restored tensor gets a placeholder graph that raises in backward(). Detaching it instead would make later
-gradients silently incomplete.
+gradients silently incomplete. The autograd engine skips nodes that do not lead to the requested inputs, so
+calls that name their inputs are checked before it runs.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import gc
 import sys
 import types
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from reitos.state.names import user_names
@@ -21,12 +22,14 @@ LIVE, FREED = "live", "freed"  # stored in images: whether backward() could stil
 MAX_NODES = 32  # inspected per tensor; backward() frees every node, so the nearest ones suffice
 MAX_OBJECTS = 200_000  # visited to find the variables that contain a tensor
 MAX_NAMES = 5  # listed in the notice
-BACKWARD_ERROR = ("Cannot run backward() through this tensor: the kernel was restored, and autograd graphs are "
+ENGINE_ARGUMENTS = "tensors", "grad_tensors", "keep_graph", "create_graph", "inputs"
+BACKWARD_ERROR = ("Cannot differentiate through this tensor: the kernel was restored, and autograd graphs are "
                   "not saved. Run the forward pass again, or call detach() to use the value as a constant.")
 
 # Both are keyed by id(), because tensors compare elementwise.
 saved_live: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 restored_live: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()  # not yet reported
+lost_nodes: weakref.WeakSet[Any] = weakref.WeakSet()  # placeholder graphs that are still in use
 
 
 @functools.lru_cache(1024)
@@ -68,6 +71,7 @@ def graph_status(tensor: Any) -> str | None:
 def lost_graph_function() -> Any:
     def forward(context: Any, tensor: Any, _anchor: Any) -> Any:
         context.mark_dirty(tensor)  # attaches the node in place, so identity and subclass are preserved
+        lost_nodes.add(context)
         return tensor
 
     def backward(_context: Any, _gradient: Any) -> None:
@@ -78,9 +82,46 @@ def lost_graph_function() -> Any:
     return type(base)("LostGraph", (base,), methods)
 
 
+def node_of(value: Any) -> Any:
+    """The graph node of a tensor or a GradientEdge; None for a leaf tensor."""
+    return value.grad_fn if isinstance(value, sys.modules["torch"].Tensor) else getattr(value, "node", None)
+
+
+def crosses_lost_graph(outputs: Iterable[Any], inputs: Sequence[Any]) -> bool:
+    """Whether the gradients of `inputs` may depend on a graph that was not restored."""
+    # The gradient of a restored tensor itself is complete, but it may lead to any other input.
+    seen = {None, node_of(inputs[0])} if len(inputs) == 1 else {None}
+    pending = [node_of(output) for output in outputs]
+    while pending:
+        node = pending.pop()
+        if node in seen:
+            continue
+        if type(node).__name__ == "LostGraphBackward":
+            return True
+        seen.add(node)
+        pending += [child for child, _ in node.next_functions]
+    return False
+
+
+@functools.cache
+def install_engine_check() -> None:
+    """autograd.grad() and backward() both call this engine, however they were imported."""
+    variable = sys.modules["torch"].autograd.Variable
+    base: Any = type(variable._execution_engine)
+
+    def run_backward(engine: Any, *args: Any, **kwargs: Any) -> Any:
+        given = dict(zip(ENGINE_ARGUMENTS, args, strict=False), **kwargs)
+        if lost_nodes and given.get("inputs") and crosses_lost_graph(given["tensors"], given["inputs"]):
+            raise RuntimeError(BACKWARD_ERROR)
+        return base.run_backward(engine, *args, **kwargs)
+
+    variable._execution_engine = type("CheckedEngine", (base,), {"run_backward": run_backward})()
+
+
 def attach_lost_graph(tensor: Any, status: str) -> None:
     torch = sys.modules["torch"]
     assert not tensor.requires_grad
+    install_engine_check()
     with torch.inference_mode(False), torch.enable_grad():
         lost_graph_function().apply(tensor, torch.empty(0, device="cpu", requires_grad=True))
     if status == LIVE:

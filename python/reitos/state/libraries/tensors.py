@@ -72,11 +72,13 @@ class Tensors:
             graph = autograd.graph_status(v)
             if graph == autograd.LIVE:
                 autograd.saved_live[id(v)] = v
-            if v.layout is not self.torch.strided or v.is_quantized or v.is_nested or v.is_meta:
+            if v.layout is not self.torch.strided or v.is_quantized or v.is_nested:
                 return self.unusual(v, graph)
             tp = type(v)
             if tp not in self.plain and slots_of(tp):
                 raise Unsaveable(f"tensor of {tp.__qualname__}, which has slots")
+            if device_of(storage_of(v)) == "meta" and not v.is_meta:
+                raise Unsaveable(f"{tp.__name__} without data")
             cls = tp if tp is not self.torch.Tensor else None
             return make("tensor", (*self.window(v, graph), cls), self.state(v, graph))
 
@@ -112,7 +114,7 @@ class Tensors:
     def unusual(self, v, graph):
         """Sparse, quantized, nested: made of others, as torch itself says."""
         if type(v) is not self.torch.Tensor:
-            raise Unsaveable(f"{type(v).__name__} with a sparse, quantized, nested or meta layout")
+            raise Unsaveable(f"{type(v).__name__} with a sparse, quantized or nested layout")
         function, args = (v.detach() if graph else v)._reduce_ex_internal(4)
         args = tuple(map(self.part, args))
         state = self.state(v, graph) or {}
@@ -157,7 +159,7 @@ class Tensors:
     def memory(self, s, device):
         """An array of its bytes; None if there are none."""
         found = self.memories.get(s._cdata)
-        if found is None and s.nbytes():
+        if found is None and s.nbytes() and device != "meta":
             at = s if device is None else self.copier.mirror(s, device)
             rewritten = device is not None or self.foreign(at)  # its bytes are compared, no pages watched
             found = self.memories[s._cdata] = self.array(at.data_ptr(), at.nbytes(), at, rewritten)
@@ -196,6 +198,8 @@ class Tensors:
 def make_storage(memory, device, shared, pinned=None):
     import torch
     if memory is None:
+        if device == "meta":
+            return torch.UntypedStorage(0, device=device)  # it grows with the tensors that use it
         empty = torch.UntypedStorage(0)
         return empty if device is None else device_memory.place(empty, device)
     made = storage_of(torch.frombuffer(memory, dtype=torch.uint8) if type(memory) is bytearray
