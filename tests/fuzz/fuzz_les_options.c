@@ -19,9 +19,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (int i = 0; rest && *rest && i < WORDS_MAX; i++)
         words[i] = strsep(&rest, "\n");
     struct arguments arguments;
+    const struct les_case *problem = NULL;
     struct les_config config;
     if (arguments_parse(words, &arguments, &e) == 0 && arguments.case_name &&
-        les_config_parse(arguments.case_name, arguments.settings, &config, &e) == 0) {
+        les_find_case(arguments.case_name, &problem, &e) == 0 &&
+        les_config_parse(problem, arguments.settings, &config, &e) == 0) {
         char formatted[LES_CONFIG_TEXT];
         les_config_format(&config, formatted);
         assert(config.dim == 2 || config.dim == 3);

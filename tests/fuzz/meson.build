@@ -41,10 +41,12 @@ endforeach
 
 les_source = '../../workloads/les/src'
 les_parsers = []
-foreach name : ['cli/arguments', 'model/config', 'model/case', 'model/thermo', 'cases/bomex',
-    'cases/density_current', 'cases/isentropic_vortex', 'cases/mountain_wave', 'cases/rising_bubble',
-    'cases/taylor_green']
+foreach name : ['cli/arguments', 'model/config', 'model/case', 'model/case_file', 'model/sounding',
+    'model/thermo', 'cases/bomex', 'cases/density_current', 'cases/isentropic_vortex',
+    'cases/mountain_wave', 'cases/rising_bubble', 'cases/taylor_green']
   les_parsers += les_source / name + '.c'
 endforeach
-executable('fuzz_les_options', 'fuzz_les_options.c', les_parsers, include_directories: les_source,
-  dependencies: [base, cc.find_library('m')], link_args: ['-fsanitize=fuzzer'])
+foreach name : ['fuzz_les_case', 'fuzz_les_options']
+  executable(name, name + '.c', les_parsers, include_directories: les_source,
+    dependencies: [base, cc.find_library('m')], link_args: ['-fsanitize=fuzzer'])
+endforeach

@@ -1,13 +1,16 @@
 """Runs reitos-les and its Python binding."""
 
+import contextlib
 import json
 import os
+import re
 import subprocess
 import textwrap
 
 from cli import REPO
 
 SOLVER = REPO / "build/reitos-les"
+CASES = REPO / "workloads/les/cases"
 # Tests share the CPU, so waiting threads and ranks yield it.
 ENV = {
     **os.environ,
@@ -19,6 +22,9 @@ ENV = {
     "OMPI_MCA_pml": "ob1",
     "OMPI_MCA_osc": "sm",
     "HWLOC_COMPONENTS": "-gl,-opencl",
+    # Compiling the kernels takes PoCL seconds for each dimension and kind of air, so tests share them.
+    "POCL_CACHE_DIR": str(REPO / "build/les/pocl-cache"),
+    "POCL_MAX_PTHREAD_COUNT": "1",
     "PYTHONPATH": str(REPO / "build/les/python"),
 }
 
@@ -47,23 +53,46 @@ def mpirun(ranks):
     ]
 
 
-def run(*command, status=0):
+def run(*command, status=0, env=None, cwd=None):
     done = subprocess.run(
-        list(map(str, command)), env=ENV, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900
+        list(map(str, command)),
+        env={**ENV, **(env or {})},
+        cwd=cwd,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=900,
     )
     assert done.returncode == status, done.stdout + done.stderr
     return done
 
 
-def solve(words, *more, launcher=()):
-    return json.loads(run(*launcher, SOLVER, *words.split(), *more, "-o", "json").stdout)
+def solve(words, *more, launcher=(), **options):
+    return json.loads(run(*launcher, SOLVER, *words.split(), *more, "-o", "json", **options).stdout)
 
 
-def solver_error(words, *more, status=1, launcher=()):
-    return run(*launcher, SOLVER, *words.split(), *more, status=status).stderr
+def solver_error(words, *more, status=1, launcher=(), env=None):
+    return run(*launcher, SOLVER, *words.split(), *more, status=status, env=env).stderr
 
 
-def run_python(code, *arguments):
+@contextlib.contextmanager
+def endless_run(words, folder):
+    command = [SOLVER, *words.split(), "--out", folder, "--until", "1e9", "--checkpoint-every", "10"]
+    with subprocess.Popen(command, env=ENV, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def checkpoint_times(process):
+    return (
+        float(match[1]) for line in process.stderr if (match := re.match(r"checkpoint .* t = (\S+) s", line))
+    )
+
+
+def run_python(code, *arguments, env=None):
     """Run code in an environment with NumPy, xarray and the binding."""
     prelude = "import sys\nimport numpy as np\nfrom reitos_les import Simulation\n"
-    return run(REPO / "build/venv-les/bin/python", "-c", prelude + textwrap.dedent(code), *arguments).stdout
+    python = REPO / "build/venv-les/bin/python"
+    return run(python, "-c", prelude + textwrap.dedent(code), *arguments, env=env).stdout

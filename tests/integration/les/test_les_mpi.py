@@ -6,7 +6,7 @@ import os
 import pytest
 
 import hosts
-from les_runner import mpirun, solve, solver_error
+from les_runner import CASES, mpirun, solve, solver_error
 
 pytestmark = pytest.mark.serial  # a rank that waits for the CPU stalls all others
 
@@ -34,6 +34,16 @@ def test_one_two_and_four_ranks_agree(case, tmp_path):
         assert (tmp_path / f"{ranks}/output.nc").read_bytes() == (tmp_path / "1/output.nc").read_bytes()
 
 
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("ranks, elements", [(2, "3x4"), pytest.param(3, "2x2x3", marks=pytest.mark.extended)])
+def test_devices_exchange_halos_of_a_case_file(ranks, elements, tmp_path):
+    words = f"run {CASES}/bomex-3d.case --elements {elements} --until 5 --out"
+    expected = solve(words, tmp_path / "cpu")
+    result = solve(words, tmp_path / "devices", "--kernels", "opencl", launcher=mpirun(ranks))
+    assert (result["ranks"], result["sha256"]) == (ranks, expected["sha256"])
+    assert (tmp_path / "devices/output.nc").read_bytes() == (tmp_path / "cpu/output.nc").read_bytes()
+
+
 @pytest.mark.extended
 def test_checkpoint_resumes_on_another_number_of_ranks(tmp_path):
     words = "run rising-bubble --elements 5x5 --out"
@@ -48,6 +58,8 @@ def test_checkpoint_resumes_on_another_number_of_ranks(tmp_path):
 def test_errors_stop_all_ranks(tmp_path):
     words = "run density-current --elements 12x4 --viscosity 0 --flux central -q --out"
     assert solver_error(words, tmp_path) in solver_error(words, tmp_path, launcher=mpirun(2))
+    on_devices = solver_error(words, tmp_path, "--kernels", "opencl", launcher=mpirun(2))
+    assert solver_error(words, tmp_path) in on_devices
     assert "another configuration" in solver_error("run bomex --out", tmp_path, launcher=mpirun(2))
     assert "impossible grid" in solver_error(
         "run bomex --elements 1x1 --out", tmp_path, status=2, launcher=mpirun(2)

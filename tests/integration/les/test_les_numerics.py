@@ -24,8 +24,9 @@ VORTEX_ERRORS = {
         *(pytest.param(*grid, marks=pytest.mark.extended) for grid in [(2, 3), (2, 4), (3, 2), (3, 3)]),
     ],
 )
-def test_vortex_error(flux, dim, level):
-    result = solve(f"verify isentropic-vortex --flux {flux} --level {level} --dim {dim}")
+@pytest.mark.parametrize("kernels", ["auto", "opencl"])
+def test_vortex_error(flux, dim, level, kernels):
+    result = solve(f"verify isentropic-vortex --flux {flux} --level {level} --dim {dim} --kernels {kernels}")
     thickness = 0.1 if dim == 3 else 1
     assert result["error"] == pytest.approx(VORTEX_ERRORS[flux][level - 1] * thickness**0.5, rel=1e-8)
     assert abs(result["mass_drift"]) <= 1e-12 and abs(result["energy_drift"]) <= 1e-12
@@ -115,6 +116,50 @@ def test_three_dimensions_reproduce_a_two_dimensional_flow():
             deep.advance(10)
             assert abs(flat.field("w")).max() > 0.01
             np.testing.assert_allclose(deep.field("w")[:, 2], flat.field("w"), atol=1e-9)
+    """)
+
+
+def test_filter_time_makes_dissipation_independent_of_the_time_step():
+    run_python("""
+        def energy_after(dt, **options):
+            run = Simulation("taylor-green", elements=(2, 2, 2), dt=dt, **options)
+            run.run(0.01)
+            return run.diagnostics()["kinetic_energy"], run.sha256()
+
+        assert energy_after(2.5e-4, filter_time=2.5e-4) == energy_after(2.5e-4)
+        per_step, timed = (abs(energy_after(5e-4, **options)[0] / energy_after(1.25e-4, **options)[0] - 1)
+                           for options in [dict(filter=8), dict(filter=8, filter_time=2e-3)])
+        assert timed < 1e-3 and per_step > 10 * timed, (timed, per_step)
+    """)
+
+
+def test_limiter_keeps_water_positive_and_conserves():
+    run_python("""
+        options = dict(elements=(5, 5), air="moist")
+        free, limited = (Simulation("rising-bubble", limiter=name, **options) for name in ("none", "water"))
+        initial = limited.diagnostics()["water_path"]
+        for run in free, limited:
+            run.run(100)
+        assert free.state()[..., -1].min() < -1e-6 and limited.state()[..., -1].min() == 0
+        assert abs(limited.diagnostics()["water_path"] / initial - 1) < 1e-3
+
+        # One step of negligible length shows the limiter alone, on elements with a positive total.
+        for case, more in ("rising-bubble", {}), ("mountain-wave", dict(height=2000)):
+            run = Simulation(case, limiter="water", dt=1e-12, filter=0, **options, **more)
+            state = run.state()
+            water = state[..., 0] * np.random.default_rng(1).uniform(-1e-6, 5e-6, state.shape[:2])
+            water[0] = abs(water[0])
+            state[..., -2] += 2.3747e6 * (water - state[..., -1])
+            state[..., -1] = water
+            run.restore(state, 0)
+            before, temperature = run.diagnostics(), run.field("temperature")
+            run.advance(1)
+            after = run.diagnostics()
+            assert run.state()[..., -1].min() == 0
+            np.testing.assert_allclose(run.state()[0, :, -1], water[0], rtol=1e-9)
+            np.testing.assert_allclose(after["water_path"], before["water_path"], rtol=1e-12)
+            assert abs(after["energy_drift"] - before["energy_drift"]) < 1e-14
+            assert abs(run.field("temperature") - temperature).max() < 2e-4  # 3e-3 without the latent energy
     """)
 
 

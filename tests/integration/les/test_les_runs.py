@@ -1,33 +1,18 @@
 """Output, restarts and errors of reitos-les and its binding."""
 
-import contextlib
 import os
 import random
 import re
 import signal
 import subprocess
+import tarfile
+from pathlib import Path
 
 import pytest
 
-from les_runner import ENV, SOLVER, run_python, solve, solver_error
+from les_runner import checkpoint_times, endless_run, run_python, solve, solver_error
 
 SMALL = "run density-current --elements 12x4 --viscosity 1000"
-
-
-@contextlib.contextmanager
-def endless_run(words, folder):
-    command = [SOLVER, *words.split(), "--out", folder, "--until", "1e9", "--checkpoint-every", "10"]
-    with subprocess.Popen(command, env=ENV, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def checkpoint_times(process):
-    return (
-        float(match[1]) for line in process.stderr if (match := re.match(r"checkpoint .* t = (\S+) s", line))
-    )
 
 
 @pytest.mark.timeout(900)
@@ -94,6 +79,9 @@ def test_xarray_reads_what_the_binding_computes(tmp_path):
         ("bomex --dt 0,1", "dt must be a number"),
         ("bomex --until=-1", "until must be a number"),
         ("bomex --air dry", "needs moist air"),
+        ("taylor-green --limiter water", "needs moist air"),
+        ("taylor-green --seed 1", "only to bomex and case files"),
+        ("bomex --filter-time=-1", "filter-time must be a number"),
         ("bomex --height 5", "only to mountain-wave"),
         ("bomex --flux upwind", "rusanov, central, roe, hllc"),
         ("bomex --fluxx roe", "unknown option"),
@@ -108,9 +96,34 @@ def test_bad_input_is_explained_and_writes_nothing(words, message, tmp_path):
 def test_checkpoint_of_another_configuration_is_refused_and_kept(tmp_path):
     first = solve(SMALL, "--until", 10, "--out", tmp_path)
     assert "flux=rusanov, but this run has flux=roe" in solver_error(SMALL, "--flux", "roe", "--out", tmp_path)
+    solve(SMALL, "--air", "moist", "--until", 0, "--out", tmp_path / "moist")
+    assert "the default, but this run has limiter=water" in solver_error(
+        SMALL, "--limiter", "water", "--air", "moist", "--out", tmp_path / "moist"
+    )
     assert "already at t = 10 s" in solver_error(SMALL, "--until", 5, "--out", tmp_path)
     again = solve(SMALL, "--until", 10, "--out", tmp_path)
     assert (again["first_step"], again["sha256"]) == (first["steps"], first["sha256"])
+
+
+def test_run_written_before_profiles_existed_resumes(tmp_path):
+    """Commit ec243ac wrote this folder, with these options and --until 10. Do not regenerate it."""
+    words = "run bomex --elements 2x3 --output-every 10 --until 20 --out"
+    with tarfile.open(Path(__file__).with_name("bomex-ec243ac.tar.xz")) as archive:
+        archive.extractall(tmp_path)
+    resumed, fresh = solve(words, tmp_path / "bomex.les"), solve(words, tmp_path / "fresh")
+    assert 0 < resumed["first_step"] < resumed["steps"] == fresh["steps"]
+    # The initial state depends on the last bit of the machine's math library, hence the tolerance.
+    run_python(
+        """
+        import xarray
+        old, new = map(xarray.open_dataset, sys.argv[1:])
+        assert np.allclose(old.time, [0, 10, 20]) and "w_variance" not in old
+        for name in "u", "w", "temperature", "total_water", "water_path":
+            np.testing.assert_allclose(old[name], new[name], rtol=1e-9, atol=1e-9)
+    """,
+        tmp_path / "bomex.les/output.nc",
+        tmp_path / "fresh/output.nc",
+    )
 
 
 @pytest.mark.parametrize(

@@ -47,8 +47,9 @@ static double exner_at(double height)
     return exner;
 }
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
+    (void)config;
     double exner = exner_at(height);
     return (struct les_air){
         .pressure = THETA_PRESSURE * pow(exner, 1 / KAPPA),
@@ -58,26 +59,18 @@ static struct les_air background(double height)
     };
 }
 
-/* SplitMix64 as a counter-based generator: uniform in [-1, 1), whichever rank owns the node. */
-static double noise_at(int seed, uint64_t counter)
-{
-    uint64_t x = (((uint64_t)seed << 32) + counter + 1) * 0x9e3779b97f4a7c15;
-    x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9;
-    x = (x ^ (x >> 27)) * 0x94d049bb133111eb;
-    return (double)((x ^ (x >> 31)) >> 11) * 0x1p-52 - 1;
-}
-
 static void perturb(const struct les_config *config, const struct les_point *point,
                     struct les_air *air)
 {
     if (point->height > 400)
         return;
-    air->temperature += 0.3 * noise_at(config->seed, 2 * point->id);
-    air->humidity *= 1 + 0.005 * noise_at(config->seed, 2 * point->id + 1);
+    air->temperature += 0.3 * les_noise(config->seed, 2 * point->id);
+    air->humidity *= 1 + 0.005 * les_noise(config->seed, 2 * point->id + 1);
 }
 
-static struct les_forcing forcing(const struct les_point *point)
+static struct les_forcing forcing(const struct les_config *config, const struct les_point *point)
 {
+    (void)config;
     double z = point->height, water = interpolate(moistening, z);
     return (struct les_forcing){
         .sponge = 0.75 * les_sponge_ramp(z, 2400, TOP),
@@ -86,7 +79,7 @@ static struct les_forcing forcing(const struct les_point *point)
                    (VAPOR_ENTHALPY - DRY_ENTHALPY) * water,
         .moistening = water,
         .subsidence = interpolate(subsidence, z),
-        .geostrophic_wind = -10 + 1.8e-3 * z,
+        .geostrophic_wind = {-10 + 1.8e-3 * z},
     };
 }
 
@@ -102,6 +95,8 @@ const struct les_case les_bomex = {
                  .filter_order = 64},
     .size = {6400, 6400, TOP},
     .walls = {false, false, true},
+    .has_noise = true,
+    .has_subsidence = true,
     .duration = 21600,
     .time_unit = 10,
     .wind_bound = 10,

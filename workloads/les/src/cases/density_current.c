@@ -6,8 +6,9 @@
 #define THETA 300.0
 #define SURFACE_PRESSURE 1e5
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
+    (void)config;
     return les_adiabatic_air(THETA, SURFACE_PRESSURE, height);
 }
 

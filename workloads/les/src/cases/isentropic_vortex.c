@@ -9,9 +9,9 @@
 #define TRANSLATION 150.0
 #define DURATION (WIDTH / 10 / TRANSLATION)
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
-    (void)height;
+    (void)config, (void)height;
     return (struct les_air){.pressure = 1e5,
                             .temperature = 300,
                             .velocity = {TRANSLATION * M_SQRT1_2, TRANSLATION * M_SQRT1_2}};
@@ -19,7 +19,7 @@ static struct les_air background(double height)
 
 static struct les_air exact(const struct les_point *point, double time)
 {
-    struct les_air air = background(0);
+    struct les_air air = background(NULL, 0);
     double x = remainder(point->position[0] - WIDTH / 2 - air.velocity[0] * time, WIDTH) / RADIUS;
     double y = remainder(point->position[1] - WIDTH / 2 - air.velocity[1] * time, WIDTH) / RADIUS;
     double swirl = SWIRL * exp(-(x * x + y * y) / 2);

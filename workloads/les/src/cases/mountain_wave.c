@@ -8,8 +8,9 @@
 #define HALF_WIDTH 10e3
 #define TEMPERATURE 250.0
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
+    (void)config;
     return (struct les_air){.pressure = 1e5 * exp(-GRAVITY * height / (R_DRY * TEMPERATURE)),
                             .temperature = TEMPERATURE,
                             .velocity = {20}};
@@ -23,8 +24,9 @@ static double terrain(const struct les_config *config, double x)
 
 /* The top sponge is two wavelengths deep, to limit reflection. The lateral one absorbs waves that
  * would re-enter the periodic domain. */
-static struct les_forcing forcing(const struct les_point *point)
+static struct les_forcing forcing(const struct les_config *config, const struct les_point *point)
 {
+    (void)config;
     double top = les_sponge_ramp(point->height, 16e3, TOP);
     double side = les_sponge_ramp(fabs(point->position[0] - WIDTH / 2), 80e3, WIDTH / 2);
     return (struct les_forcing){.sponge = fmax(0.02 * top, 0.002 * side)};

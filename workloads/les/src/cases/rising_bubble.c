@@ -7,8 +7,9 @@
 #define SURFACE_PRESSURE 101325.0
 #define RADIUS 2000.0
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
+    (void)config;
     return les_adiabatic_air(THETA, SURFACE_PRESSURE, height);
 }
 

@@ -7,9 +7,9 @@
 #define PRESSURE 101325.0
 #define SPEED 100.0
 
-static struct les_air background(double height)
+static struct les_air background(const struct les_config *config, double height)
 {
-    (void)height;
+    (void)config, (void)height;
     return (struct les_air){.pressure = PRESSURE, .temperature = PRESSURE / (R_DRY * DENSITY)};
 }
 

@@ -8,7 +8,7 @@
 
 static const char usage[] =
     "Usage: reitos-les list\n"
-    "       reitos-les run CASE [OPTION...]\n"
+    "       reitos-les run CASE|FILE [OPTION...]\n"
     "       reitos-les verify isentropic-vortex [--level N] [--dim 2|3] [OPTION...]\n"
     "\n"
     "Running (times are simulated seconds; repeat a command to resume it):\n"
@@ -17,7 +17,7 @@ static const char usage[] =
     "  --output-every TIME      default: a tenth of the duration of the case\n"
     "  --checkpoint-every TIME  default: at each output\n"
     "  --threads N              OpenMP threads per rank (default: 1)\n"
-    "  --kernels NAME           auto, scalar, simd128, avx2 or avx512\n"
+    "  --kernels NAME           auto, scalar, simd128, avx2, avx512, opencl or cuda\n"
     "  -o text|json             format of the result\n"
     "  -q, --quiet              print no progress\n"
     "\n"
@@ -28,11 +28,13 @@ static const char usage[] =
     "  --viscosity NU           constant viscosity and diffusivity, m2/s\n"
     "  --air dry|moist\n"
     "  --filter ORDER           exponential filter; 0 disables it\n"
+    "  --filter-time TIME       time in which it acts once; 0: every step\n"
+    "  --limiter none|water     keep total water from becoming negative\n"
     "  --scheme NAME            lsrk54 or lsrk144\n"
     "  --dt TIME, --cfl NUMBER  time step, or Courant number summed over the axes\n"
     "  --init NAME              density-current: theta, exner or temperature\n"
     "  --height METERS          mountain-wave: height of the ridge\n"
-    "  --seed N                 bomex: seed of the initial noise\n";
+    "  --seed N                 bomex and case files: seed of the initial noise\n";
 
 static void print_report(json_t *report, bool as_json)
 {

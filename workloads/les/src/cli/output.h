@@ -7,12 +7,12 @@
 
 #define OUTPUT_FILE "output.nc"
 
-/* The caller sets and owns the first five members, and zeroes the rest. */
+/* The caller sets and owns the first four members, and zeroes the rest. */
 struct output {
     struct les *les;
     const struct les_comm *comm;
     const char *folder, *configuration;
-    double *scratch; /* on rank 0, as large as a field */
+    double *scratch; /* on rank 0, for a field or all profiles */
     bool is_open;
     int file, status; /* NetCDF ID and first error */
     size_t records;

@@ -2,9 +2,11 @@
 #include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 #include <time.h>
 
+#include "cli/case_text.h"
 #include "cli/checkpoint.h"
 #include "cli/commands.h"
 #include "cli/output.h"
@@ -18,11 +20,12 @@
 struct run {
     const struct arguments *arguments;
     const struct les_comm *comm;
+    char *case_text; /* NULL for a built-in case */
     struct les *les;
     const struct les_info *info;
     struct checkpoint checkpoint;
     struct output output;
-    char configuration[LES_CONFIG_TEXT], default_folder[64];
+    char configuration[LES_CONFIG_TEXT], default_folder[256];
     int64_t first_step, last_step, saved_step;
     double saved_at, reported_at, stepping_seconds;
 };
@@ -64,6 +67,8 @@ static void report_progress(struct run *run, const char *event)
 
 static int save_checkpoint(struct run *run, struct err *e)
 {
+    if (les_fetch(run->les, e) < 0)
+        return e->code;
     les_get_state(run->les, run->checkpoint.state);
     int r = run->comm->rank == 0 ? checkpoint_save(&run->checkpoint, run->info->step, e) : 0;
     if (les_comm_agree(run->comm, r, e) < 0)
@@ -98,14 +103,23 @@ static int restore_checkpoint(struct run *run, struct err *e)
     return les_set_state(run->les, c->state, run->saved_step, e);
 }
 
+/* A case file gives its name without its folder and extension. */
+static void name_default_folder(struct run *run)
+{
+    const char *name =
+        run->case_text ? basename(run->arguments->case_name) : les_config(run->les)->problem->name;
+    const char *extension = strrchr(name, '.');
+    int length = (int)(extension ? (size_t)(extension - name) : strlen(name));
+    snprintf(run->default_folder, sizeof run->default_folder, "%.*s.les", MIN(length, 250), name);
+}
+
 static int start_run(struct run *run, struct err *e)
 {
     const struct arguments *a = run->arguments;
     run->info = les_info(run->les);
     run->last_step = les_step_at(run->les, a->until < 0 ? run->info->duration : a->until);
     les_config_format(les_config(run->les), run->configuration);
-    snprintf(run->default_folder, sizeof run->default_folder, "%s.les",
-             les_config(run->les)->problem->name);
+    name_default_folder(run);
     run->checkpoint = (struct checkpoint){
         .folder = a->folder ? a->folder : run->default_folder,
         .configuration = run->configuration,
@@ -118,7 +132,6 @@ static int start_run(struct run *run, struct err *e)
         .comm = run->comm,
         .folder = run->checkpoint.folder,
         .configuration = run->configuration,
-        .scratch = run->checkpoint.state,
     };
     if (output_open(&run->output, e) < 0)
         return e->code;
@@ -198,6 +211,11 @@ static int summarize_run(struct run *run, json_t *report, struct err *e)
     json_object_set_new(report, "steps", json_integer(run->info->step));
     json_object_set_new(report, "first_step", json_integer(run->first_step));
     json_object_set_new(report, "kernels", json_string(run->info->kernels));
+    if (run->info->device) {
+        json_object_set_new(report, "device", json_string(run->info->device));
+        json_object_set_new(report, "launches", json_integer(run->info->launches));
+        json_object_set_new(report, "bytes_copied", json_integer(run->info->bytes_copied));
+    }
     json_object_set_new(report, "ranks", json_integer(run->comm->size));
     json_object_set_new(report, "stepping_seconds", json_real(run->stepping_seconds));
     for (int i = 0; i < LES_DIAGNOSTICS; i++)
@@ -211,7 +229,9 @@ int command_run(const struct arguments *a, const struct les_comm *comm, json_t *
                 struct err *e)
 {
     struct run run = {.arguments = a, .comm = comm};
-    int r = les_create(a->case_name, a->settings, comm, &run.les, e);
+    int r = case_text_read(a->case_name, comm, &run.case_text, e);
+    if (r == 0)
+        r = les_create_from_text(a->case_name, run.case_text, a->settings, comm, &run.les, e);
     if (r == 0)
         r = start_run(&run, e);
     if (r == 0)
@@ -222,5 +242,6 @@ int command_run(const struct arguments *a, const struct les_comm *comm, json_t *
     checkpoint_close(&run.checkpoint);
     free(run.checkpoint.state);
     les_free(run.les);
+    free(run.case_text);
     return r;
 }

@@ -14,7 +14,7 @@ int command_verify(const struct arguments *a, const struct les_comm *comm, json_
         return err_set(e, ERR_INVALID, "cannot verify \"%s\": only %s has an exact solution",
                        a->case_name, vortex->name);
     int per_side = 5 << (a->level - 1);
-    double sound_speed = sqrt(CP_DRY / CV_DRY * R_DRY * vortex->background(0).temperature);
+    double sound_speed = sqrt(CP_DRY / CV_DRY * R_DRY * vortex->background(NULL, 0).temperature);
     double longest_step = vortex->size[0] / per_side / sound_speed / (DEGREE * DEGREE);
     int steps = (int)ceil(vortex->duration / longest_step);
 
@@ -29,6 +29,8 @@ int command_verify(const struct arguments *a, const struct les_comm *comm, json_
     int r = les_create(vortex->name, complete.settings, comm, &les, e);
     if (r == 0)
         r = les_advance(les, steps, e);
+    if (r == 0)
+        r = les_fetch(les, e);
     if (r == 0) {
         double values[LES_DIAGNOSTICS];
         les_get_diagnostics(les, values);

@@ -4,47 +4,7 @@
 #define LES_KERNELS_FACES_H
 
 #include "kernels/neighbor.h"
-#include "kernels/riemann.h"
-
-INLINE void rotate_vector(vec cosine, vec sine, vec vector[DIM])
-{
-    vec along = cosine * vector[0] + sine * vector[UP];
-    vector[UP] = cosine * vector[UP] - sine * vector[0];
-    vector[0] = along;
-}
-
-/* Solves the Riemann problem in the frame of a face that follows the terrain. */
-INLINE void sloping_flux(int kind, const struct flow *l, const struct flow *r, vec slope,
-                         vec background_pressure, vec flux[VARIABLES])
-{
-    vec area = vec_sqrt(1 + slope * slope), cosine = 1 / area, sine = slope * cosine;
-    struct flow sides[2] = {*l, *r};
-    UNROLLED (i, 2) {
-        rotate_vector(cosine, sine, sides[i].state + MOMENTUM);
-        rotate_vector(cosine, sine, sides[i].specific);
-    }
-    numerical_flux(kind, &sides[0], &sides[1], UP, flux);
-    flux[MOMENTUM + UP] -= background_pressure;
-    rotate_vector(cosine, -sine, flux + MOMENTUM);
-    UNROLLED (v, VARIABLES)
-        flux[v] *= area;
-}
-
-INLINE void surface_flux(const struct les_surface *surface, const struct flow *f,
-                         vec flux[VARIABLES])
-{
-    vec speed_squared = vec_of(1e-12); /* keeps the direction finite in calm air */
-    UNROLLED (d, UP)
-        speed_squared += f->specific[d] * f->specific[d];
-    vec drag = surface->friction_velocity * surface->friction_velocity * f->state[DENSITY] /
-               vec_sqrt(speed_squared);
-    UNROLLED (d, UP)
-        flux[MOMENTUM + d] = -drag * f->specific[d];
-    flux[ENERGY] = vec_of(surface->energy_flux);
-#if MOIST
-    flux[DENSITY] = flux[WATER] = vec_of(surface->water_flux);
-#endif
-}
+#include "pointwise/sources.h"
 
 INLINE void add_face_diffusion(const struct les_storage *s, int block, int face, int i,
                                const struct flow *f, vec flux[VARIABLES])
@@ -60,8 +20,8 @@ INLINE void add_face_diffusion(const struct les_storage *s, int block, int face,
     vec other[VARIABLES], at_wall[VARIABLES] = {0};
     gather_lanes(across, face_fields(&s->diffusion, 0, face ^ 1, i), FACES * FACE_NODES * VARIABLES,
                  own, VARIABLES, other);
-    if (face == 2 * UP && s->config->problem->surface.friction_velocity > 0)
-        surface_flux(&s->config->problem->surface, f, at_wall);
+    if (face == 2 * UP && s->physics.has_surface_flux)
+        surface_flux(&s->physics.surface, f, at_wall);
     mask wall = wall_lanes(across);
     UNROLLED (v, VARIABLES)
         flux[v] += vec_select(wall, at_wall[v], 0.5 * (own[v] + other[v]));
@@ -81,10 +41,10 @@ INLINE void compute_face(const struct les_storage *s, int block, int axis, int s
             prefetch_fields(other[NODES].state, FLOW_FIELDS);
         vec flux[VARIABLES];
         if (axis == UP && s->metric.data) {
-            sloping_flux(s->config->flux, l, r, node_metric(s, block, node)[METRIC_SLOPE],
+            sloping_flux(s->physics.flux, l, r, node_metric(s, block, node)[METRIC_SLOPE],
                          background, flux);
         } else {
-            numerical_flux(s->config->flux, l, r, axis, flux);
+            numerical_flux(s->physics.flux, l, r, axis, flux);
             flux[MOMENTUM + axis] -= background;
             if (s->metric.data)
                 UNROLLED (v, VARIABLES)

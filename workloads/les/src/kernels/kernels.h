@@ -14,7 +14,6 @@
 #define CACHE_LINE 64
 #define LANES_MAX 8
 #define VARIABLES_MAX 6
-#define SLOT_WALL (-1)
 
 /* Indexed as [block][node][field][lane]. */
 struct les_array {
@@ -35,25 +34,9 @@ struct les_neighbors {
     bool has_wall;
 };
 
-/* Fields of `flow`, counted from the end of the conserved variables. Only moist air has condensate.
- */
-enum { FLOW_PRESSURE, FLOW_SOUND_SPEED, FLOW_CONDENSATE };
-enum { HYDRO_GEOPOTENTIAL, HYDRO_PRESSURE, HYDRO_DENSITY, HYDRO_FIELDS };
-/* Derivatives of height along the vertical and horizontal grid lines. */
-enum { METRIC_STRETCH, METRIC_SLOPE, METRIC_FIELDS };
-enum {
-    FORCE_SPONGE,
-    FORCE_WIND,
-    FORCE_HEATING,
-    FORCE_MOISTENING,
-    FORCE_SUBSIDENCE,
-    FORCE_GEOSTROPHIC,
-    FORCE_FIELDS
-};
-
 /* The solver owns all arrays. Those that a configuration does not need have no data. */
 struct les_storage {
-    const struct les_config *config;
+    struct les_physics physics;
     struct les_array flow;      /* conserved and derived variables; includes ghost blocks */
     struct les_array diffusion; /* diffusive flux at face nodes; includes ghost blocks */
     struct les_array face_flux; /* numerical flux, in the direction of the axis */
@@ -61,9 +44,6 @@ struct les_storage {
     struct les_array hydrostatic, metric, forcing;
     struct les_array background;     /* conserved variables, for the filter */
     struct les_neighbors *neighbors; /* [block][face] */
-    struct les_derivative derivative[3];
-    double mixing_length_squared;
-    double filter[POINTS][POINTS];
     double saturation[SATURATION_ENTRIES];
 };
 
@@ -75,6 +55,9 @@ struct les_kernels {
     void (*faces)(const struct les_storage *s, int block);
     void (*update)(const struct les_storage *s, int block, double seconds);
     void (*filter)(const struct les_storage *s, int block);
+    void (*limit_water)(const struct les_storage *s, int block); /* NULL for dry air */
+    /* Overwrites the tendency, which is unused between steps, with the upward diffusive flux. */
+    void (*subgrid_flux)(const struct les_storage *s, int block);
     /* Recomputes derived variables. Returns whether density and pressure are positive and finite.
      */
     bool (*derive)(const struct les_storage *s, int block);

@@ -3,34 +3,8 @@
 #define LES_KERNELS_LAYOUT_H
 
 #include "kernels/kernels.h"
-#include "kernels/vector.h"
+#include "pointwise/flow.h"
 
-#ifndef DIM
-#define DIM 3
-#define MOIST 1
-#endif
-
-enum {
-    UP = DIM - 1,
-    FACES = 2 * DIM,
-    FACE_NODES = DIM == 2 ? POINTS : POINTS * POINTS,
-    NODES = FACE_NODES * POINTS
-};
-/* Conserved variables. */
-enum { DENSITY, MOMENTUM, ENERGY = MOMENTUM + DIM, WATER, VARIABLES = WATER + MOIST };
-/* Quantities per mass, after the DIM velocity components. Enthalpy includes kinetic and potential
- * energy. The gradient of virtual static energy measures stratification. */
-enum { ENTHALPY = DIM, HUMIDITY, STATIC_ENERGY = HUMIDITY + MOIST, SPECIFICS };
-
-struct flow {
-    vec state[VARIABLES];
-    vec pressure, sound_speed;
-#if MOIST
-    vec condensate;
-#endif
-    vec specific[SPECIFICS];
-};
-enum { FLOW_FIELDS = sizeof(struct flow) / sizeof(vec) };
 _Static_assert(offsetof(struct flow, sound_speed) == (VARIABLES + FLOW_SOUND_SPEED) * sizeof(vec),
                "struct flow must match the FLOW_ constants");
 

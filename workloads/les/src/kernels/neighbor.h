@@ -3,6 +3,7 @@
 #define LES_KERNELS_NEIGHBOR_H
 
 #include "kernels/layout.h"
+#include "pointwise/terrain.h"
 
 INLINE mask wall_lanes(const struct les_neighbors *across)
 {
@@ -30,13 +31,6 @@ INLINE void gather_lanes(const struct les_neighbors *across, const vec *first, s
             LANE(value, lane) = source[lane][field * LANES];
         out[field] = value;
     }
-}
-
-INLINE void reflect_at_slope(mask wall, vec slope, vec vector[DIM])
-{
-    vec normal = 2 * (vector[UP] - slope * vector[0]) / (1 + slope * slope);
-    vector[0] = vec_select(wall, vector[0] + slope * normal, vector[0]);
-    vector[UP] = vec_select(wall, vector[UP] - normal, vector[UP]);
 }
 
 static inline void gather_flow(const struct les_storage *s, int block, int face, int node,

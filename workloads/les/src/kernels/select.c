@@ -17,7 +17,8 @@ const struct les_kernels *les_select_kernels(const struct les_config *config)
 {
     int variant = 2 * (config->dim - 2) + config->moist;
     bool automatic = config->isa == ISA_AUTO;
-    if (config->isa == ISA_SCALAR)
+    /* Beside a device, the host only initializes and samples the state. */
+    if (config->isa == ISA_SCALAR || les_uses_device(config))
         return scalar_variants[variant];
 #ifdef __x86_64__
     if ((automatic || config->isa == ISA_AVX512) && __builtin_cpu_supports("avx512dq"))

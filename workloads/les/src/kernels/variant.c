@@ -1,6 +1,5 @@
 /* Compiled once for each instruction set, dimension and kind of air; see meson.build. */
 #include "kernels/faces.h"
-#include "kernels/state.h"
 #include "kernels/update.h"
 #include "kernels/volume.h"
 
@@ -15,5 +14,9 @@ const struct les_kernels VARIANT = {
     .faces = compute_faces,
     .update = update_block,
     .filter = filter_block,
+#if MOIST
+    .limit_water = limit_block,
+#endif
+    .subgrid_flux = store_subgrid_flux,
     .derive = derive_block,
 };

@@ -2,6 +2,7 @@
 #ifndef LES_KERNELS_VECTOR_H
 #define LES_KERNELS_VECTOR_H
 
+#include <math.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -11,6 +12,10 @@
 #if LANES == 8
 #include <immintrin.h>
 #endif
+
+/* Address spaces, which only devices distinguish. */
+#define GLOBAL
+#define CONSTANT const
 
 #define INLINE static inline __attribute__((always_inline))
 /* A loop over a few components, unrolled so that indexes become constants. */

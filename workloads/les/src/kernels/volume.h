@@ -5,9 +5,9 @@
 #ifndef LES_KERNELS_VOLUME_H
 #define LES_KERNELS_VOLUME_H
 
-#include "kernels/closure.h"
 #include "kernels/neighbor.h"
-#include "kernels/riemann.h"
+#include "pointwise/closure.h"
+#include "pointwise/sources.h"
 
 INLINE void differentiate_line(const struct les_derivative *d, const vec in[POINTS],
                                vec out[POINTS])
@@ -25,10 +25,10 @@ INLINE void differentiate_line(const struct les_derivative *d, const vec in[POIN
 INLINE void compute_gradients(const struct les_storage *s, int block, int axis,
                               vec gradient[NODES][DIM][SPECIFICS])
 {
-    const struct les_derivative derivative = s->derivative[axis];
+    const struct les_derivative derivative = s->physics.derivative[axis];
     const struct flow *flow = block_flow(s, block);
     const struct les_neighbors *across = &s->neighbors[block * FACES + 2 * axis];
-    bool stratified = s->config->closure != CLOSURE_NONE && s->config->problem->gravity > 0;
+    bool stratified = s->physics.closure != CLOSURE_NONE && s->physics.gravity > 0;
     int stride = les_stride(axis), count = axis == UP && stratified ? SPECIFICS : STATIC_ENERGY;
     for (int line = 0; line < FACE_NODES; line++) {
         int first = les_face_node(2 * axis, line);
@@ -62,15 +62,6 @@ INLINE void compute_gradients(const struct les_storage *s, int block, int axis,
     }
 }
 
-INLINE void transform_flux(const vec *metric, vec flux[DIM][VARIABLES])
-{
-    UNROLLED (v, VARIABLES) {
-        flux[UP][v] -= metric[METRIC_SLOPE] * flux[0][v];
-        UNROLLED (d, UP)
-            flux[d][v] *= metric[METRIC_STRETCH];
-    }
-}
-
 /* Also publishes the values on the faces, for the second pass. */
 INLINE void compute_diffusion(const struct les_storage *s, int block,
                               vec gradient[NODES][DIM][SPECIFICS], vec flux[NODES][DIM][VARIABLES])
@@ -81,7 +72,7 @@ INLINE void compute_diffusion(const struct les_storage *s, int block,
         prefetch_fields(node_fields(&s->tendency, VARIABLES, block, node), VARIABLES);
         prefetch_fields(node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node), HYDRO_FIELDS);
         prefetch_fields(face_fields(&s->diffusion, block, 0, node), VARIABLES);
-        diffusive_flux(s, &block_flow(s, block)[node], gradient[node], flux[node]);
+        diffusive_flux(&s->physics, &block_flow(s, block)[node], gradient[node], flux[node]);
         if (s->metric.data)
             transform_flux(node_metric(s, block, node), flux[node]);
     }
@@ -92,40 +83,17 @@ INLINE void compute_diffusion(const struct les_storage *s, int block,
                     flux[les_face_node(face, i)][face / 2][v];
 }
 
-INLINE void add_forcing(const struct les_storage *s, const vec *forcing, const struct flow *f,
-                        const vec *vertical_gradient, vec source[VARIABLES])
-{
-    vec density = f->state[DENSITY];
-    UNROLLED (d, DIM) {
-        vec excess = d == 0 ? f->specific[0] - forcing[FORCE_WIND] : f->specific[d];
-        vec drag = forcing[FORCE_SPONGE] * density * excess;
-        source[MOMENTUM + d] -= drag;
-        source[ENERGY] -= drag * f->specific[d];
-    }
-    if (DIM == 3) {
-        vec rotation = s->config->problem->coriolis * density;
-        source[MOMENTUM] += rotation * f->specific[1];
-        source[MOMENTUM + 1] -= rotation * (f->specific[0] - forcing[FORCE_GEOSTROPHIC]);
-    }
-    UNROLLED (k, 1 + MOIST) { /* energy, then water */
-        source[ENERGY + k] += density * forcing[FORCE_HEATING + k];
-        if (s->diffusion.data)
-            source[ENERGY + k] -=
-                density * forcing[FORCE_SUBSIDENCE] * vertical_gradient[ENTHALPY + k];
-    }
-}
-
 INLINE void start_tendency(const struct les_storage *s, int block, double decay,
                            vec gradient[NODES][DIM][SPECIFICS])
 {
-    double gravity = s->config->problem->gravity;
+    double gravity = s->physics.gravity;
     for (int node = 0; node < NODES; node++) {
         const struct flow *f = &block_flow(s, block)[node];
         const vec *hydrostatic = node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node);
         vec *tendency = node_fields(&s->tendency, VARIABLES, block, node), source[VARIABLES] = {0};
         source[MOMENTUM + UP] = gravity * (hydrostatic[HYDRO_DENSITY] - f->state[DENSITY]);
         if (s->forcing.data)
-            add_forcing(s, node_fields(&s->forcing, FORCE_FIELDS, block, node), f,
+            add_forcing(&s->physics, node_fields(&s->forcing, FORCE_FIELDS, block, node), f,
                         gradient[node][UP], source);
         if (s->metric.data)
             UNROLLED (v, VARIABLES)
@@ -166,7 +134,7 @@ INLINE void add_inviscid_flux(const struct les_storage *s, int block,
 INLINE void subtract_divergence(const struct les_storage *s, int block, int axis,
                                 vec flux[NODES][DIM][VARIABLES])
 {
-    const struct les_derivative derivative = s->derivative[axis];
+    const struct les_derivative derivative = s->physics.derivative[axis];
     int stride = les_stride(axis);
     for (int line = 0; line < FACE_NODES; line++) {
         int first = les_face_node(2 * axis, line);
@@ -191,6 +159,28 @@ static inline void integrate_volume(const struct les_storage *s, int block, doub
     add_inviscid_flux(s, block, flux);
     UNROLLED (axis, DIM)
         subtract_divergence(s, block, axis, flux);
+}
+
+/* For output. Walls report the flux that the second pass prescribes there. */
+static inline void store_subgrid_flux(const struct les_storage *s, int block)
+{
+    vec gradient[NODES][DIM][SPECIFICS];
+    for (int axis = 0; axis < DIM; axis++)
+        compute_gradients(s, block, axis, gradient);
+    for (int node = 0; node < NODES; node++) {
+        const struct flow *f = &block_flow(s, block)[node];
+        vec flux[DIM][VARIABLES], at_wall[VARIABLES] = {0};
+        diffusive_flux(&s->physics, f, gradient[node], flux);
+        int level = node / FACE_NODES;
+        mask wall = {0};
+        if (level == 0 || level == DEGREE)
+            wall = wall_lanes(&s->neighbors[block * FACES + 2 * UP + (level > 0)]);
+        if (level == 0 && s->physics.has_surface_flux)
+            surface_flux(&s->physics.surface, f, at_wall);
+        UNROLLED (v, VARIABLES)
+            node_fields(&s->tendency, VARIABLES, block, node)[v] =
+                vec_select(wall, at_wall[v], flux[UP][v]);
+    }
 }
 
 #endif

@@ -19,6 +19,15 @@ static double legendre(int degree, double x)
     return value;
 }
 
+double les_lagrange_value(int j, double x)
+{
+    double value = 1;
+    for (int i = 0; i < POINTS; i++)
+        if (i != j)
+            value *= (x - les_points[i]) / (les_points[j] - les_points[i]);
+    return value;
+}
+
 double les_lagrange_slope(int i, int j)
 {
     if (i == j)
@@ -42,13 +51,13 @@ struct les_derivative les_weak_derivative(double element_size)
     return result;
 }
 
-void les_filter_matrix(int order, double removed[POINTS][POINTS])
+void les_filter_matrix(int order, double strength, double removed[POINTS][POINTS])
 {
     for (int i = 0; i < POINTS; i++) {
         for (int j = 0; j < POINTS; j++) {
             removed[i][j] = 0;
             for (int mode = 1; mode <= DEGREE; mode++) {
-                double damping = 1 - pow(DBL_EPSILON, pow((double)mode / DEGREE, order));
+                double damping = 1 - pow(DBL_EPSILON, strength * pow((double)mode / DEGREE, order));
                 /* Lobatto quadrature is inexact for the square of the highest mode. */
                 double norm = 2.0 / (mode == DEGREE ? DEGREE : 2 * mode + 1);
                 removed[i][j] += damping * legendre(mode, les_points[i]) *

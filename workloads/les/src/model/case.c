@@ -19,3 +19,12 @@ double les_sponge_ramp(double position, double start, double end)
     double ramp = sin(M_PI_2 * fmax(0, (position - start) / (end - start)));
     return ramp * ramp;
 }
+
+/* SplitMix64 as a counter-based generator. */
+double les_noise(int seed, uint64_t counter)
+{
+    uint64_t x = (((uint64_t)seed << 32) + counter + 1) * 0x9e3779b97f4a7c15;
+    x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9;
+    x = (x ^ (x >> 27)) * 0x94d049bb133111eb;
+    return (double)((x ^ (x >> 31)) >> 11) * 0x1p-52 - 1;
+}

@@ -14,17 +14,11 @@ struct les_point {
 };
 
 struct les_forcing {
-    double sponge;           /* rate of relaxation to the background wind, 1/s */
-    double heating;          /* W/kg */
-    double moistening;       /* 1/s */
-    double subsidence;       /* vertical velocity, m/s */
-    double geostrophic_wind; /* along x, m/s */
-};
-
-struct les_surface {
-    double friction_velocity; /* m/s; 0: free slip without fluxes */
-    double energy_flux;       /* W/m2 */
-    double water_flux;        /* kg/(m2 s) */
+    double sponge;              /* rate of relaxation to the background wind, 1/s */
+    double heating;             /* W/kg */
+    double moistening;          /* 1/s */
+    double subsidence;          /* vertical velocity, m/s */
+    double geostrophic_wind[2]; /* along x and y, m/s */
 };
 
 struct les_case {
@@ -32,22 +26,22 @@ struct les_case {
     struct les_config defaults;
     double size[3]; /* x, y, z; two-dimensional runs omit y */
     bool walls[3];  /* otherwise periodic */
-    bool needs_3d;
+    bool needs_3d, has_noise, has_subsidence;
     double duration;
     double time_unit;  /* the automatic time step divides this */
     double wind_bound; /* speed that the flow may gain, for choosing the time step */
     double gravity, coriolis, smagorinsky;
-    double theta_pressure; /* reference pressure of potential temperature */
-    struct les_surface surface;
+    double theta_pressure;      /* reference pressure of potential temperature */
+    struct les_surface surface; /* all zero: free slip */
 
     /* The background must be in hydrostatic balance. */
-    struct les_air (*background)(double height);
+    struct les_air (*background)(const struct les_config *config, double height);
     /* The remaining functions are optional. `perturb` turns the background into the initial state.
      */
     void (*perturb)(const struct les_config *config, const struct les_point *point,
                     struct les_air *air);
     struct les_air (*exact)(const struct les_point *point, double time);
-    struct les_forcing (*forcing)(const struct les_point *point);
+    struct les_forcing (*forcing)(const struct les_config *config, const struct les_point *point);
     double (*terrain)(const struct les_config *config, double x);
 };
 
@@ -66,5 +60,7 @@ static inline int les_case_axis(int dim, int axis)
 struct les_air les_adiabatic_air(double theta, double surface_pressure, double height);
 /* Rises as sin^2 from 0 at `start` to 1 at `end`. */
 double les_sponge_ramp(double position, double start, double end);
+/* Uniform in [-1, 1), and the same on whichever rank owns the node. */
+double les_noise(int seed, uint64_t counter);
 
 #endif

@@ -17,8 +17,10 @@
 static const char *const fluxes[] = {"rusanov", "central", "roe", "hllc", NULL};
 static const char *const closures[] = {"none", "smagorinsky", "vreman", NULL};
 static const char *const schemes[] = {"lsrk54", "lsrk144", NULL};
-static const char *const isas[] = {"auto", "scalar", "simd128", "avx2", "avx512", NULL};
+static const char *const isas[] = {"auto",   "scalar", "simd128", "avx2",
+                                   "avx512", "opencl", "cuda",    NULL};
 static const char *const perturbations[] = {"theta", "exner", "temperature", NULL};
+static const char *const limiters[] = {"none", "water", NULL};
 static const char *const airs[] = {"dry", "moist", NULL};
 
 int les_parse_number(const char *name, const char *text, double min, double max, double *ret,
@@ -80,7 +82,7 @@ static int parse_elements(const char *text, struct les_config *config, struct er
         text);
 }
 
-static int apply_setting(struct les_config *c, const char *name, const char *text, struct err *e)
+int les_config_set(struct les_config *c, const char *name, const char *text, struct err *e)
 {
     const struct {
         const char *name;
@@ -96,17 +98,21 @@ static int apply_setting(struct les_config *c, const char *name, const char *tex
         {"kernels", .choices = isas, .integer = &c->isa},
         {"air", .choices = airs, .integer = &c->moist},
         {"filter", .integer = &c->filter_order, .max = 256},
+        {"filter-time", .number = &c->filter_time, .max = 1e9},
+        {"limiter", .choices = limiters, .integer = &c->limit_water},
         {"threads", .integer = &c->threads, .min = 1, .max = 1024},
         {"viscosity", .number = &c->viscosity, .max = 1e6},
         {"dt", .number = &c->dt, .min = 1e-12, .max = 1e6},
         {"cfl", .number = &c->cfl, .min = 1e-3, .max = 1e3},
-        {"seed", .integer = &c->seed, .max = INT_MAX, .only_for = &les_bomex},
+        {"seed", .integer = &c->seed, .max = INT_MAX},
         {"init", .choices = perturbations, .integer = &c->perturbation,
          .only_for = &les_density_current},
         {"height", .number = &c->mountain_height, .max = 5000, .only_for = &les_mountain_wave},
     };
     if (strcmp(name, "elements") == 0)
         return parse_elements(text, c, e);
+    if (strcmp(name, "seed") == 0 && !c->problem->has_noise)
+        return err_set(e, ERR_INVALID, "seed applies only to bomex and case files");
     for (size_t i = 0; i < sizeof options / sizeof *options; i++) {
         if (strcmp(name, options[i].name) != 0)
             continue;
@@ -121,7 +127,7 @@ static int apply_setting(struct les_config *c, const char *name, const char *tex
         return les_parse_integer(name, text, (int)options[i].min, (int)options[i].max,
                                  options[i].integer, e);
     }
-    return err_set(e, ERR_INVALID, "unknown option \"%s\"; see reitos-les --help", name);
+    return err_set(e, ERR_NOT_FOUND, "unknown option \"%s\"", name);
 }
 
 static int check_consistency(const struct les_config *c, struct err *e)
@@ -137,25 +143,36 @@ static int check_consistency(const struct les_config *c, struct err *e)
                        c->problem->name);
     if (c->problem->defaults.moist && !c->moist)
         return err_set(e, ERR_INVALID, "%s needs moist air", c->problem->name);
+    if (c->limit_water && !c->moist)
+        return err_set(e, ERR_INVALID, "the water limiter needs moist air");
     if (c->dt > 0 && c->cfl > 0)
         return err_set(e, ERR_INVALID, "set either dt or cfl, not both");
     return 0;
 }
 
-int les_config_parse(const char *case_name, const char *const *settings, struct les_config *ret,
-                     struct err *e)
+int les_find_case(const char *name, const struct les_case **ret, struct err *e)
 {
     const char *names[LES_CASES + 1] = {0};
     for (int i = 0; i < LES_CASES; i++)
         names[i] = les_cases[i]->name;
-    int index = 0, r = parse_choice("case", case_name, names, &index, e);
-    if (r < 0)
-        return r;
-    struct les_config config = les_cases[index]->defaults;
-    config.problem = les_cases[index];
+    int index = 0, r = parse_choice("case", name, names, &index, e);
+    if (r == 0)
+        *ret = les_cases[index];
+    return r;
+}
+
+int les_config_parse(const struct les_case *problem, const char *const *settings,
+                     struct les_config *ret, struct err *e)
+{
+    struct les_config config = problem->defaults;
+    config.problem = problem;
     config.threads = 1;
+    int r = 0;
     for (; r == 0 && *settings; settings += 2)
-        r = apply_setting(&config, settings[0], settings[1], e);
+        r = les_config_set(&config, settings[0], settings[1], e);
+    if (r == ERR_NOT_FOUND)
+        return err_set(e, ERR_INVALID, "unknown option \"%s\"; see reitos-les --help",
+                       settings[-2]);
     if (r == 0)
         r = check_consistency(&config, e);
     if (r < 0)
@@ -178,18 +195,32 @@ void les_config_format(const struct les_config *c, char text[LES_CONFIG_TEXT])
         c->problem->name, c->elements[0], c->elements[1], third, airs[c->moist], fluxes[c->flux],
         closures[c->closure], schemes[c->scheme], perturbations[c->perturbation], c->filter_order,
         c->seed, c->viscosity, c->mountain_height, c->dt);
+    /* These lines are omitted by default, so that earlier checkpoints still match. */
+    if (c->filter_order && c->filter_time > 0)
+        length += snprintf(text + length, LES_CONFIG_TEXT - length, "filter-time=%.17g\n",
+                           c->filter_time);
+    if (c->limit_water)
+        length += snprintf(text + length, LES_CONFIG_TEXT - length, "limiter=water\n");
     assert(length < LES_CONFIG_TEXT);
+}
+
+static const char *line_or_default(const char *line)
+{
+    return *line ? line : "the default";
 }
 
 int les_config_compare(const char *saved, const char *current, struct err *e)
 {
     while (*saved || *current) {
         size_t n = strcspn(saved, "\n"), m = strcspn(current, "\n");
-        if (n != m || memcmp(saved, current, n) != 0)
+        if (n != m || memcmp(saved, current, n) != 0) {
+            saved = line_or_default(saved);
+            current = line_or_default(current);
             return err_set(e, ERR_CONFLICT,
                            "written for another configuration (%.*s, but this run has %.*s); use "
                            "the original options or another --out folder",
-                           (int)n, saved, (int)m, current);
+                           (int)strcspn(saved, "\n"), saved, (int)strcspn(current, "\n"), current);
+        }
         saved += n + (saved[n] != 0);
         current += m + (current[m] != 0);
     }

@@ -7,6 +7,16 @@ double les_gas_constant(double total_water, double condensate)
     return R_DRY + (R_VAPOR - R_DRY) * total_water - R_VAPOR * condensate;
 }
 
+double les_vapor_enthalpy(double temperature)
+{
+    return L_VAPORIZATION + CP_VAPOR * (temperature - T_TRIPLE);
+}
+
+double les_dry_enthalpy(double temperature)
+{
+    return CP_DRY * (temperature - T_TRIPLE) + R_DRY * T_TRIPLE;
+}
+
 /* Clausius-Clapeyron with constant heat capacities, over a mixture of liquid and ice. */
 void les_tabulate_saturation(double table[SATURATION_ENTRIES])
 {

@@ -17,6 +17,7 @@ const struct les_quantity les_fields[LES_FIELDS + 1] = {
     [FIELD_TOTAL_WATER] = {"total_water", "kg kg-1", "total water mass fraction"},
     [FIELD_CONDENSATE] = {"condensate", "kg kg-1", "liquid and ice mass fraction"},
     [FIELD_HEIGHT] = {"height", "m", "height including terrain"},
+    [FIELD_THETA_L] = {"theta_l", "K", "liquid water potential temperature"},
 };
 
 const struct les_quantity les_diagnostics[LES_DIAGNOSTICS + 1] = {
@@ -51,9 +52,53 @@ static struct les_geometry sample_geometry(const struct sample *at)
 static double theta_anomaly(const struct sample *at, double temperature, double pressure)
 {
     const struct les_case *problem = at->les->config.problem;
-    struct les_air background = problem->background(sample_geometry(at).point.height);
+    struct les_air background =
+        problem->background(&at->les->config, sample_geometry(at).point.height);
     return temperature * pow(problem->theta_pressure / pressure, KAPPA) -
            background.temperature * pow(problem->theta_pressure / background.pressure, KAPPA);
+}
+
+static double exner(const struct sample *at, double pressure)
+{
+    return pow(pressure / at->les->config.problem->theta_pressure, KAPPA);
+}
+
+/* Converts the solver's diffusive fluxes of conserved variables to kinematic fluxes. Diffusing
+ * water carries momentum and enthalpy, and stress does work; neither is a flux of u or of heat. */
+static double subgrid_flux(const struct sample *at, int field, double temperature, double pressure)
+{
+    const struct les *les = at->les;
+    const struct les_array *flux = &les->storage.tendency;
+    if (!les->storage.physics.has_diffusion)
+        return 0;
+    int dim = les->info.dim;
+    double density = flow_value(at, 0), water = *les_at(flux, at->slot, at->node, 0),
+           stress[3] = {0};
+    double geopotential =
+        *les_at(&les->storage.hydrostatic, at->slot, at->node, HYDRO_GEOPOTENTIAL);
+    double heat = *les_at(flux, at->slot, at->node, dim + 1) -
+                  water * (les_vapor_enthalpy(temperature) + geopotential);
+    bool at_ground =
+        at->element % les->config.elements[dim - 1] == 0 && at->node < les->mesh.face_nodes;
+    for (int d = 0; d < dim; d++) {
+        double velocity = flow_value(at, 1 + d) / density;
+        stress[d] = *les_at(flux, at->slot, at->node, 1 + d);
+        if (!at_ground) { /* the prescribed surface fluxes include neither */
+            stress[d] -= water * velocity;
+            heat -= stress[d] * velocity;
+        }
+    }
+    switch (field) {
+    case SUBGRID_U:
+        return stress[0] / density;
+    case SUBGRID_V:
+        return dim == 3 ? stress[1] / density : 0;
+    case SUBGRID_THETA_L:
+        return heat / (density * CP_DRY * exner(at, pressure));
+    default:
+        assert(field == SUBGRID_WATER);
+        return water / density;
+    }
 }
 
 static double field_value(const struct sample *at, int field)
@@ -82,9 +127,14 @@ static double field_value(const struct sample *at, int field)
         return water;
     case FIELD_CONDENSATE:
         return condensate;
-    default:
-        assert(field == FIELD_HEIGHT);
+    case FIELD_HEIGHT:
         return sample_geometry(at).point.height;
+    case FIELD_THETA_L:
+        return (temperature - L_VAPORIZATION / CP_DRY * condensate) / exner(at, pressure);
+    case FIELD_THETA_V:
+        return pressure / (density * R_DRY * exner(at, pressure));
+    default:
+        return subgrid_flux(at, field, temperature, pressure);
     }
 }
 
@@ -117,6 +167,7 @@ static double squared_error(const struct sample *at, int variables)
 static void sample_nodes(struct les *les, sample_fn value, int which)
 {
     const struct les_mesh *mesh = &les->mesh;
+    assert(les->residence != ON_DEVICE);
 #pragma omp parallel for schedule(static) num_threads(les->config.threads)
     for (int i = 0; i < mesh->count; i++) {
         struct sample at = {les, mesh->first + i, les_mesh_slot(mesh, mesh->first + i), 0};
@@ -193,6 +244,27 @@ void les_get_coordinates(const struct les *les, int axis, double *lines)
     assert(axis >= 0 && axis < les->info.dim);
     for (int i = 0; i < les->info.lines[axis]; i++)
         lines[i] = les_mesh_coordinate(&les->mesh, axis, i);
+}
+
+void les_get_weights(const struct les *les, int axis, double *weights)
+{
+    assert(axis >= 0 && axis < les->info.dim);
+    int last = les->info.lines[axis] - 1;
+    double half = les->config.size[axis] / les->config.elements[axis] / 2;
+    for (int i = 0; i <= last; i++) {
+        bool shared = i % DEGREE == 0 && i > 0 && i < last;
+        weights[i] = (shared ? 2 : 1) * half * les_weights[i % DEGREE];
+    }
+}
+
+void les_compute_subgrid_fluxes(struct les *les)
+{
+    if (!les->storage.physics.has_diffusion)
+        return;
+    les_halo_exchange(&les->halo, &les->storage.flow, HALO_ELEMENT_NODES);
+#pragma omp parallel for schedule(static) num_threads(les->config.threads)
+    for (int block = 0; block < les->mesh.blocks; block++)
+        les->kernels->subgrid_flux(&les->storage, block);
 }
 
 void les_get_field(struct les *les, enum les_field field, double *grid)

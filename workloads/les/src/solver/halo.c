@@ -117,12 +117,15 @@ static void copy_faces(struct les_halo *halo, const struct les_array *array,
     }
 }
 
-void les_halo_exchange(struct les_halo *halo, const struct les_array *array,
-                       enum les_halo_layout layout)
+int les_halo_shared_face(const struct les_halo *halo, int ghost)
 {
-    if (halo->count == 0 || !array->data)
-        return;
-    int peers = 0, per_face = halo->mesh->face_nodes * array->fields;
+    assert(ghost >= 0 && ghost < halo->count);
+    return halo->faces[ghost].slot * halo->mesh->faces + halo->faces[ghost].face;
+}
+
+void les_halo_exchange_packed(struct les_halo *halo, int fields)
+{
+    int peers = 0, per_face = halo->mesh->face_nodes * fields;
     for (int start = 0, end = 0; start < halo->count; start = end, peers++) {
         int peer = halo->faces[start].peer;
         while (end < halo->count && halo->faces[end].peer == peer)
@@ -132,7 +135,15 @@ void les_halo_exchange(struct les_halo *halo, const struct les_array *array,
         halo->sends[peers] = (struct les_message){peer, count, halo->outgoing + offset};
         halo->receives[peers] = (struct les_message){peer, count, halo->incoming + offset};
     }
-    copy_faces(halo, array, layout, false);
     halo->comm->exchange(peers, halo->sends, halo->receives);
+}
+
+void les_halo_exchange(struct les_halo *halo, const struct les_array *array,
+                       enum les_halo_layout layout)
+{
+    if (halo->count == 0 || !array->data)
+        return;
+    copy_faces(halo, array, layout, false);
+    les_halo_exchange_packed(halo, array->fields);
     copy_faces(halo, array, layout, true);
 }

@@ -26,4 +26,9 @@ void les_halo_free(struct les_halo *halo);
 void les_halo_exchange(struct les_halo *halo, const struct les_array *array,
                        enum les_halo_layout layout);
 
+/* For arrays on a device. Sends `outgoing` and fills `incoming`, both [ghost][face node][field]. */
+void les_halo_exchange_packed(struct les_halo *halo, int fields);
+/* The rank's own side of a ghost's face, as slot * faces + face. */
+int les_halo_shared_face(const struct les_halo *halo, int ghost);
+
 #endif

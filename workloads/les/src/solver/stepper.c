@@ -2,6 +2,7 @@
  */
 #include <math.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "solver/internal.h"
 
@@ -79,6 +80,8 @@ int les_choose_time_step(struct les *les, struct err *e)
     if (c->dt == 0)
         c->dt = c->problem->time_unit / ceil(c->problem->time_unit / (cfl * unit));
     les->info.dt = c->dt;
+    les_filter_matrix(c->filter_order, c->filter_time > 0 ? c->dt / c->filter_time : 1,
+                      les->storage.physics.filter);
     return 0;
 }
 
@@ -162,19 +165,50 @@ static void run_stage(struct les *les, const struct scheme *scheme, int stage)
         les->kernels->update(s, block, scheme->b[stage] * les->info.dt);
         if (stage == scheme->stages - 1 && les->config.filter_order)
             les->kernels->filter(s, block);
+        if (stage == scheme->stages - 1 && les->config.limit_water)
+            les->kernels->limit_water(s, block);
         derive_and_check(les, block, stage);
     }
+}
+
+static void run_on_host(struct les *les, const struct scheme *scheme, int steps)
+{
+    for (int i = 0; i < steps; i++) {
+        les->info.step++;
+#pragma omp parallel num_threads(les->config.threads)
+        for (int stage = 0; stage < scheme->stages; stage++)
+            run_stage(les, scheme, stage);
+    }
+}
+
+/* Queues all steps before it waits, unless halos must be exchanged. */
+static int run_on_device(struct les *les, const struct scheme *scheme, int steps, struct err *e)
+{
+    if (les->residence == ON_HOST)
+        les_device_upload(les->device);
+    les->residence = ON_DEVICE;
+    for (int i = 0; i < steps; i++)
+        for (int stage = 0; stage < scheme->stages; stage++)
+            les_device_run_stage(les->device, scheme->a[stage], scheme->b[stage] * les->info.dt,
+                                 stage == scheme->stages - 1, i * STAGES_MAX + stage);
+    int stage = 0, node = 0;
+    if (isinf(les->failure.stage) && les_device_find_failure(les->device, &stage, &node))
+        les->failure = (struct les_failure){(double)(les->info.step + 1) * STAGES_MAX + stage,
+                                            (double)les->mesh.first * les->mesh.nodes + node};
+    les->info.step += steps;
+    return les_comm_agree(les->comm, les_device_check(les->device, e), e);
 }
 
 int les_advance(struct les *les, int64_t steps, struct err *e)
 {
     const struct scheme *scheme = &schemes[les->config.scheme];
-    for (int64_t done = 1; done <= steps; done++) {
-        les->info.step++;
-#pragma omp parallel num_threads(les->config.threads)
-        for (int stage = 0; stage < scheme->stages; stage++)
-            run_stage(les, scheme, stage);
-        if ((done == steps || done % STEPS_PER_FAILURE_CHECK == 0) && report_failure(les, e) < 0)
+    for (; steps > 0; steps -= STEPS_PER_FAILURE_CHECK) {
+        int batch = (int)MIN(steps, STEPS_PER_FAILURE_CHECK);
+        if (!les->device)
+            run_on_host(les, scheme, batch);
+        else if (run_on_device(les, scheme, batch, e) < 0)
+            return e->code;
+        if (report_failure(les, e) < 0)
             return err_wrap(e, "the solution diverged (try a smaller cfl, a closure or a filter)");
     }
     return 0;

@@ -1,14 +1,14 @@
 /* The equation of state, with saturation adjustment for moist air. */
-#ifndef LES_KERNELS_STATE_H
-#define LES_KERNELS_STATE_H
+#ifndef LES_POINTWISE_STATE_H
+#define LES_POINTWISE_STATE_H
 
-#include "kernels/layout.h"
+#include "pointwise/flow.h"
 
 #if MOIST
 #define NEWTON_ITERATIONS 5
 
 /* Returns the saturation vapor density, and its derivative with respect to temperature. */
-INLINE vec saturation_density(const double *table, vec temperature, vec *slope)
+INLINE vec saturation_density(GLOBAL const double *table, vec temperature, vec *slope)
 {
     vec position = vec_clamp((temperature - SATURATION_T_MIN) * SATURATION_PER_KELVIN, 0,
                              SATURATION_ENTRIES - 2);
@@ -24,7 +24,7 @@ INLINE vec saturation_density(const double *table, vec temperature, vec *slope)
 }
 
 /* Sets the pressure, sound speed and condensate from the specific internal energy. */
-INLINE void adjust_saturation(const double *table, vec internal, vec volume, struct flow *f)
+INLINE void adjust_saturation(GLOBAL const double *table, vec internal, vec volume, struct flow *f)
 {
     vec water = f->specific[HUMIDITY], condensate = {0}, slope;
     vec cv = CV_DRY + (CV_VAPOR - CV_DRY) * water;
@@ -53,33 +53,29 @@ INLINE void adjust_saturation(const double *table, vec internal, vec volume, str
 }
 #endif
 
-static inline bool derive_block(const struct les_storage *s, int block)
+/* Fills in everything after f->state. Returns whether density and pressure are positive and finite.
+ */
+INLINE mask derive_node(GLOBAL const double *saturation, vec geopotential, struct flow *f)
 {
-    struct flow *f = block_flow(s, block);
-    mask valid = vec_of(0) == 0;
-    for (int node = 0; node < NODES; node++, f++) {
-        vec geopotential =
-            node_fields(&s->hydrostatic, HYDRO_FIELDS, block, node)[HYDRO_GEOPOTENTIAL];
-        vec volume = 1 / f->state[DENSITY], energy = f->state[ENERGY] * volume;
-        vec internal = energy - geopotential;
-        UNROLLED (d, DIM) {
-            f->specific[d] = f->state[MOMENTUM + d] * volume;
-            internal -= 0.5 * f->specific[d] * f->specific[d];
-        }
-#if MOIST
-        f->specific[HUMIDITY] = f->state[WATER] * volume;
-        adjust_saturation(s->saturation, internal, volume, f);
-        vec flow_work = f->pressure * volume;
-#else
-        vec flow_work = R_DRY * T_TRIPLE + R_DRY / CV_DRY * internal;
-        f->pressure = f->state[DENSITY] * flow_work;
-        f->sound_speed = vec_sqrt(CP_DRY / CV_DRY * flow_work);
-#endif
-        f->specific[ENTHALPY] = energy + flow_work;
-        f->specific[STATIC_ENERGY] = 1 / KAPPA * flow_work + geopotential;
-        valid &= (f->state[DENSITY] > 0) & (f->pressure > 0) & (f->pressure < __builtin_inf());
+    vec volume = 1 / f->state[DENSITY], energy = f->state[ENERGY] * volume;
+    vec internal = energy - geopotential;
+    UNROLLED (d, DIM) {
+        f->specific[d] = f->state[MOMENTUM + d] * volume;
+        internal -= 0.5 * f->specific[d] * f->specific[d];
     }
-    return !mask_any(valid == 0);
+#if MOIST
+    f->specific[HUMIDITY] = f->state[WATER] * volume;
+    adjust_saturation(saturation, internal, volume, f);
+    vec flow_work = f->pressure * volume;
+#else
+    (void)saturation;
+    vec flow_work = R_DRY * T_TRIPLE + R_DRY / CV_DRY * internal;
+    f->pressure = f->state[DENSITY] * flow_work;
+    f->sound_speed = vec_sqrt(CP_DRY / CV_DRY * flow_work);
+#endif
+    f->specific[ENTHALPY] = energy + flow_work;
+    f->specific[STATIC_ENERGY] = 1 / KAPPA * flow_work + geopotential;
+    return (f->state[DENSITY] > 0) & (f->pressure > 0) & (f->pressure < HUGE_VAL);
 }
 
 #endif

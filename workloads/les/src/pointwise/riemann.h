@@ -1,9 +1,9 @@
 /* Inviscid fluxes along a coordinate axis. `l` is the state on the low side of a face and `r` on
  * the high side. The variants of Roe and HLLC are those of ClimateMachine. */
-#ifndef LES_KERNELS_RIEMANN_H
-#define LES_KERNELS_RIEMANN_H
+#ifndef LES_POINTWISE_RIEMANN_H
+#define LES_POINTWISE_RIEMANN_H
 
-#include "kernels/layout.h"
+#include "pointwise/flow.h"
 
 INLINE void euler_flux(const struct flow *f, int axis, vec flux[VARIABLES])
 {

@@ -1,9 +1,9 @@
 /* Subgrid closures and diffusive fluxes. gradient[d][k] is the derivative of specific quantity k
  * along axis d. */
-#ifndef LES_KERNELS_CLOSURE_H
-#define LES_KERNELS_CLOSURE_H
+#ifndef LES_POINTWISE_CLOSURE_H
+#define LES_POINTWISE_CLOSURE_H
 
-#include "kernels/layout.h"
+#include "pointwise/flow.h"
 
 #define INVERSE_PRANDTL 3.0
 #define GRADIENT_FLOOR 1e-30 /* avoids 0 / 0 in air at rest */
@@ -38,16 +38,16 @@ INLINE vec vreman_rate(vec gradient[DIM][SPECIFICS])
 }
 
 /* Stable stratification reduces only the vertical viscosity. */
-INLINE void eddy_viscosity(const struct les_storage *s, const struct flow *f,
+INLINE void eddy_viscosity(CONSTANT struct les_physics *p, const struct flow *f,
                            vec gradient[DIM][SPECIFICS], vec *horizontal, vec *vertical)
 {
     vec strain = strain_squared(gradient);
-    if (s->config->closure == CLOSURE_VREMAN)
-        *horizontal = s->mixing_length_squared * vreman_rate(gradient);
+    if (p->closure == CLOSURE_VREMAN)
+        *horizontal = p->mixing_length_squared * vreman_rate(gradient);
     else
-        *horizontal = s->mixing_length_squared * vec_sqrt(strain) + 1e-5;
+        *horizontal = p->mixing_length_squared * vec_sqrt(strain) + 1e-5;
     *vertical = *horizontal;
-    double gravity = s->config->problem->gravity;
+    double gravity = p->gravity;
     if (gravity > 0) {
         vec richardson = gravity * KAPPA * gradient[UP][STATIC_ENERGY] * f->state[DENSITY] /
                          (f->pressure * strain);
@@ -55,17 +55,17 @@ INLINE void eddy_viscosity(const struct les_storage *s, const struct flow *f,
     }
 }
 
-INLINE void diffusive_flux(const struct les_storage *s, const struct flow *f,
+INLINE void diffusive_flux(CONSTANT struct les_physics *p, const struct flow *f,
                            vec gradient[DIM][SPECIFICS], vec flux[DIM][VARIABLES])
 {
     vec horizontal = {0}, vertical = {0};
-    if (s->config->closure != CLOSURE_NONE)
-        eddy_viscosity(s, f, gradient, &horizontal, &vertical);
-    double constant = s->config->viscosity;
+    if (p->closure != CLOSURE_NONE)
+        eddy_viscosity(p, f, gradient, &horizontal, &vertical);
+    double base = p->viscosity;
     UNROLLED (d, DIM) {
         vec eddy = d == UP ? vertical : horizontal;
-        vec viscosity = -f->state[DENSITY] * (constant + eddy);
-        vec diffusivity = -f->state[DENSITY] * (constant + INVERSE_PRANDTL * eddy);
+        vec viscosity = -f->state[DENSITY] * (base + eddy);
+        vec diffusivity = -f->state[DENSITY] * (base + INVERSE_PRANDTL * eddy);
         vec energy = diffusivity * gradient[d][ENTHALPY];
         UNROLLED (k, DIM) {
             flux[d][MOMENTUM + k] = viscosity * (gradient[d][k] + gradient[k][d]);
