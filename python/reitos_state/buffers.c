@@ -104,7 +104,22 @@ static size_t count_changed(const struct buffer *b)
 
 bool buffer_differs(const struct buffer *b)
 {
-    return !b->saved || memchr(b->changed, 1, b->pieces) != NULL;
+    return !b->saved || b->unread || memchr(b->changed, 1, b->pieces) != NULL;
+}
+
+size_t buffer_changed_bytes(const struct buffer *b)
+{
+    return (b->unread ? b->pieces : count_changed(b)) * STATE_PIECE;
+}
+
+void buffer_compare_window(struct buffer *b, size_t first, const char *data, size_t len)
+{
+    size_t i = first;
+    for (size_t at = 0; at < len; at += STATE_PIECE, i++)
+        if (differ(&b->digests[i], data + at, piece_len(b, i)))
+            b->changed[i] = 1;
+    if (i == b->pieces)
+        b->unread = false;
 }
 
 /* Watching costs a fault for each page that is written, hashing a look at every byte. */
@@ -121,12 +136,14 @@ static void choose(struct buffers *t, struct buffer *b, bool foreign)
     }
 }
 
-static void look(struct buffers *t, struct buffer *b, bool foreign)
+/* Memory that is being watched is private, whatever its owner now suggests: Tensor.numpy() makes a
+ * storage look borrowed. Only pinning lets a write escape the watch. */
+static void look(struct buffers *t, struct buffer *b, bool foreign, bool pinned)
 {
     if (b->digests) {
         compare(b);
-    } else if (foreign || !t->pages || pages_written(t->pages, b->p, b->len, mark, b, NULL) < 0) {
-        memset(b->changed, 1, b->pieces); /* mapped anew, or its owner has changed */
+    } else if (pinned || !t->pages || pages_written(t->pages, b->p, b->len, mark, b, NULL) < 0) {
+        memset(b->changed, 1, b->pieces); /* mapped anew, or pinned since the last look */
         watch(t, b, foreign);
         return;
     } else {
@@ -146,11 +163,11 @@ void buffers_begin(struct buffers *t)
 
 size_t buffers_changed_bytes(const struct buffers *t)
 {
-    size_t pieces = 0;
+    size_t bytes = 0;
     for (size_t i = 0; i < t->n; i++)
         if (t->list[i].used)
-            pieces += count_changed(&t->list[i]);
-    return pieces * STATE_PIECE;
+            bytes += buffer_changed_bytes(&t->list[i]);
+    return bytes;
 }
 
 static void drop(struct buffers *t, size_t i)
@@ -171,7 +188,7 @@ struct buffer *buffers_find(struct buffers *t, const void *key, size_t len)
  * it would miss that. */
 static struct buffer *add(struct buffers *t, const void *key, const char *p, size_t len)
 {
-    for (size_t i = t->n; i-- > 0;)
+    for (size_t i = t->n; p && i-- > 0;)
         if (!t->list[i].digests && p < t->list[i].p + t->list[i].len && t->list[i].p < p + len)
             drop(t, i);
     if (t->n == t->cap) {
@@ -190,16 +207,50 @@ struct buffer *buffers_look(struct buffers *t, const void *key, const void *p, s
                             bool foreign)
 {
     struct buffer *b = buffers_find(t, key, len);
-    foreign = foreign || pinned_overlaps(&t->pinned, p, len);
+    bool pinned = pinned_overlaps(&t->pinned, p, len);
+    foreign = foreign || pinned;
     if (b) {
         b->p = p;
-        look(t, b, foreign);
+        b->unread = false; /* the key may have been a device buffer's */
+        look(t, b, foreign, pinned);
     } else {
         b = add(t, key, p, len);
         watch(t, b, foreign);
     }
     b->used = true;
     return b;
+}
+
+struct buffer *buffers_look_device(struct buffers *t, const void *key, size_t len, uint64_t stamp)
+{
+    struct buffer *b = buffers_find(t, key, len);
+    if (b && b->p) /* host memory that had this key is gone */
+        drop(t, (size_t)(b - t->list));
+    if (!(b = buffers_find(t, key, len))) {
+        b = add(t, key, NULL, len);
+        b->digests = xcalloc(b->pieces, sizeof *b->digests);
+    }
+    b->unread |= stamp == 0 || stamp != b->stamp;
+    b->stamp = stamp;
+    b->used = true;
+    return b;
+}
+
+void buffers_move_to_device(struct buffers *t, const void *p, size_t len, const void *key,
+                            uint64_t stamp)
+{
+    struct buffer *b = buffers_find(t, key, len);
+    if (b)
+        drop(t, (size_t)(b - t->list));
+    if (!(b = buffers_find(t, p, len)))
+        return;
+    b->p = p;
+    look(t, b, true, false); /* the entry may be of memory that was at this address before */
+    if (!b->digests)
+        take_digests(b);
+    b->key = key;
+    b->p = NULL;
+    b->stamp = stamp;
 }
 
 void buffers_restored(struct buffers *t, const void *key, const void *p, size_t len, PyObject *name,

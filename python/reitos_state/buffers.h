@@ -29,7 +29,7 @@ struct digest digest_of(const void *p, size_t len);
 
 struct buffer {
     const void *key; /* what it is known by: p, or the object whose bytes are made anew each time */
-    const char *p;
+    const char *p;   /* NULL: it is on a device (device_buffer.h) */
     size_t len, pieces;
     uint8_t *changed;         /* by piece: since it was saved */
     struct digest *digests;   /* by piece; NULL: its pages are watched */
@@ -38,6 +38,8 @@ struct buffer {
     uint32_t index;           /* which of its buffers */
     uint8_t restless, calm;   /* looks in a row that found much changed, or little */
     bool saved;               /* it is in the last state; else all pieces are changed */
+    uint64_t stamp;           /* on a device: of the contents that `digests` describe */
+    bool unread;              /* on a device: `digests` are out of date */
     bool used;                /* in the image that is being written */
 };
 
@@ -53,7 +55,16 @@ void buffers_begin(struct buffers *t); /* of an image */
 struct buffer *buffers_look(struct buffers *t, const void *key, const void *p, size_t len,
                             bool foreign);
 struct buffer *buffers_find(struct buffers *t, const void *key, size_t len);
+/* As buffers_look(), for a buffer on a device. Equal stamps, other than 0, imply equal contents.
+ * After a new stamp it counts as changed until all windows have been compared, in order. */
+struct buffer *buffers_look_device(struct buffers *t, const void *key, size_t len, uint64_t stamp);
+/* `data` holds the `len` bytes of a device buffer that start at piece `first`. */
+void buffer_compare_window(struct buffer *b, size_t first, const char *data, size_t len);
+/* The restored buffer at `p`, if there is one, continues as the device buffer `key`. */
+void buffers_move_to_device(struct buffers *t, const void *p, size_t len, const void *key,
+                            uint64_t stamp);
 bool buffer_differs(const struct buffer *b);
+size_t buffer_changed_bytes(const struct buffer *b); /* an upper bound, in whole pieces */
 /* Bytes that the current image has to copy, rounded up to whole pieces. */
 size_t buffers_changed_bytes(const struct buffers *t);
 /* A state was written. Buffers of names that are gone, or were written without them, are forgotten:

@@ -72,7 +72,7 @@ int enc_buffer(struct enc *e, const void *key, const void *p, size_t len, bool f
         e->buffers = list;
         e->buffers_cap = cap;
     }
-    e->buffers[e->nbuffers] = (struct region){key, p, len, foreign};
+    e->buffers[e->nbuffers] = (struct region){key, p, len, foreign, NULL};
     *ret = e->cur->buffers.n;
     return u32s_add(&e->cur->buffers, e->nbuffers++);
 }

@@ -63,7 +63,8 @@ struct region {      /* memory out of line */
     const void *key; /* buffers.h */
     const char *p;
     size_t len;
-    bool foreign; /* others may write to it */
+    bool foreign;     /* others may write to it */
+    PyObject *source; /* borrowed; NULL unless it is on a device (device_buffer.h) */
 };
 
 struct overwritten { /* what a segment within another knows by itself; back when that one goes on */
@@ -110,6 +111,7 @@ struct enc {
     PyObject *met;             /* set, or NULL: names left out whose values turned up; then the rest
                                   is of no use */
     struct buffers *known;     /* NULL: all buffers are written whole */
+    PyObject *streaming;       /* borrowed (buffer_stream.h); NULL: buffers go into the image */
     PyObject *slow;            /* dict {address: (weak reference, or type, and seconds)} of
                                   objects whose reducers took long; NULL: none is noted */
     bool patient;              /* they are written all the same, within limits */
@@ -172,6 +174,14 @@ int enc_reserve_memory(struct enc *e, PyObject *v);
 /* Writes what was encoded into fd. With `known`, `names` and `info` are dicts of all names and of
  * those that were written. */
 int enc_image(struct enc *e, int fd, PyObject *names, PyObject *info);
+
+int enc_write_at(int fd, const void *p, size_t n, uint64_t at);
+struct slice enc_text(PyObject *s); /* borrowed UTF-8; empty for NULL */
+
+/* enc_buffers.c: writes all buffers from *at, which advances. Fills `entries`, which point into
+ * `runs`; both have one element per buffer. */
+int enc_write_buffers(const struct enc *e, int fd, struct state_buffer *entries, struct buf *runs,
+                      uint64_t *at);
 
 /* enc_info.c: looks which buffers have changed, and tells of each name that was written, as the
  * dict {name: (digest, root, imports, inner, changed, codes)}: whether its value lies with it and

@@ -2,6 +2,7 @@
 #include "enc.h"
 #include "np.h"
 
+#include "device_buffer.h"
 #include "mapping.h"
 
 struct extent { /* where an array's elements are */
@@ -91,6 +92,24 @@ static int put_owner(struct enc *e, PyObject *v, const struct extent *x)
             return -1;
     }
     return enc_memo(e, v, true, NULL) < 0 ? -1 : enc_value(e, a->descr);
+}
+
+/* A placeholder array is saved as if it held the bytes of its source. */
+static int put_device_array(struct enc *e, PyObject *v, PyObject *source)
+{
+    struct np_array *a = (struct np_array *)v;
+    PyObject *size = PyObject_GetAttrString(source, "size");
+    Py_ssize_t len = size ? PyLong_AsSsize_t(size) : -1, stride = 1;
+    struct np_array shape = {.nd = 1, .dims = &len, .strides = &stride, .flags = NP_WRITEABLE};
+    uint32_t buffer;
+    Py_XDECREF(size);
+    if (PyErr_Occurred() || put_shape(e, &shape, SOP_ARRAY, STATE_ARR_BUFFER) < 0 ||
+        enc_keep(e, v) < 0 || enc_buffer(e, source, NULL, (size_t)len, true, &buffer) < 0)
+        return -1;
+    e->buffers[e->nbuffers - 1].source = source;
+    if (out_number(&e->cur->out, buffer) < 0 || enc_memo(e, v, true, NULL) < 0)
+        return -1;
+    return enc_value(e, a->descr);
 }
 
 /* ---- views ---- */
@@ -260,6 +279,8 @@ int enc_array(struct enc *e, PyObject *v)
     }
     if (!a->base)
         return e->tensors && x.kind == 'b' ? enc_first(e, v, &x) : put_owner(e, v, &x);
+    if (device_buffer_source(a->base))
+        return put_device_array(e, v, device_buffer_source(a->base));
     PyObject *base = base_of(e, a);
     if (!base)
         return -1;

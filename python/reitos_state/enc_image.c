@@ -6,7 +6,7 @@
 
 #include "base/alloc.h"
 
-static int write_at(int fd, const void *p, size_t n, uint64_t at)
+int enc_write_at(int fd, const void *p, size_t n, uint64_t at)
 {
     const char *c = p;
     while (n > 0) {
@@ -24,7 +24,7 @@ static int write_at(int fd, const void *p, size_t n, uint64_t at)
     return 0;
 }
 
-static struct slice text(PyObject *s)
+struct slice enc_text(PyObject *s)
 {
     Py_ssize_t n = 0;
     const char *p = s ? PyUnicode_AsUTF8AndSize(s, &n) : "";
@@ -53,15 +53,15 @@ static void table_segs(const struct enc *e, struct state_seg *list)
         const struct seg *s = &e->segs[i];
         if (s->same) {
             *list++ = (struct state_seg){.kind = STATE_SEG_KEPT,
-                                         .name = text(s->name),
+                                         .name = enc_text(s->name),
                                          .offset = STATE_HEAD,
                                          .order = s->order,
                                          .opener = STATE_NO_OPENER};
             continue;
         }
         *list++ = (struct state_seg){.kind = s->kind,
-                                     .name = text(s->name),
-                                     .type = text(s->type),
+                                     .name = enc_text(s->name),
+                                     .type = enc_text(s->type),
                                      .offset = at,
                                      .len = s->out.len,
                                      .objects = s->objects,
@@ -79,9 +79,9 @@ static void table_segs(const struct enc *e, struct state_seg *list)
         const char *type = kept ? "" : Py_TYPE(n->value)->tp_name;
         if (without_segment(n))
             *list++ = (struct state_seg){.kind = kept ? STATE_SEG_KEPT : STATE_SEG_MISSING,
-                                         .name = text(n->name),
+                                         .name = enc_text(n->name),
                                          .type = {type, strlen(type)},
-                                         .reason = text(n->reason),
+                                         .reason = enc_text(n->reason),
                                          .offset = STATE_HEAD,
                                          .order = n->order,
                                          .opener = STATE_NO_OPENER};
@@ -94,8 +94,8 @@ static int table_libs(PyObject *libs, struct state_lib **ret, uint32_t *ret_n)
     struct state_lib *list = xcalloc(n + 1, sizeof *list);
     for (uint32_t i = 0; i < n; i++) {
         PyObject *pair = PyList_GET_ITEM(libs, i);
-        list[i].name = text(PyTuple_GET_ITEM(pair, 0));
-        list[i].version = text(PyTuple_GET_ITEM(pair, 1));
+        list[i].name = enc_text(PyTuple_GET_ITEM(pair, 0));
+        list[i].version = enc_text(PyTuple_GET_ITEM(pair, 1));
     }
     *ret = list;
     *ret_n = n;
@@ -118,7 +118,8 @@ static int write_toc(struct enc *e, int fd, PyObject *libs, const struct state_b
     }
     *ret_len = at + toc.len;
     state_head_write(head, *ret_len, at, toc.len);
-    return write_at(fd, toc.data, toc.len, at) < 0 ? -1 : write_at(fd, head, sizeof head, 0);
+    return enc_write_at(fd, toc.data, toc.len, at) < 0 ? -1
+                                                       : enc_write_at(fd, head, sizeof head, 0);
 }
 
 static int write_segments(const struct enc *e, int fd, uint64_t *at)
@@ -127,38 +128,10 @@ static int write_segments(const struct enc *e, int fd, uint64_t *at)
         const struct out *o = &e->segs[i].out;
         if (e->segs[i].same)
             continue;
-        if (write_at(fd, o->p, o->len, *at) < 0)
+        if (enc_write_at(fd, o->p, o->len, *at) < 0)
             return -1;
         *at += o->len;
     }
-    return 0;
-}
-
-/* A buffer that the last state has, too: the pieces that differ, and which ones they are. */
-static int write_changed(const struct buffer *b, int fd, struct state_buffer *to, struct buf *runs,
-                         uint64_t *at)
-{
-    struct state_run before = {0};
-    for (size_t i = 0, end; i < b->pieces; i = end) {
-        for (end = i + 1; end < b->pieces && b->changed[end] == b->changed[i];)
-            end++;
-        if (!b->changed[i])
-            continue;
-        size_t from = i * STATE_PIECE, to_byte = end * STATE_PIECE;
-        size_t n = (to_byte < b->len ? to_byte : b->len) - from;
-        if (state_edit_add(runs, &before, (struct state_run){i, end - i}) < 0) {
-            PyErr_NoMemory();
-            return -1;
-        }
-        if (write_at(fd, b->p + from, n, *at) < 0)
-            return -1;
-        *at += n;
-    }
-    bool ambient = b->name == Py_None;
-    to->edit = (struct state_edit){.name = ambient ? (struct slice){"", 0} : text(b->name),
-                                   .ambient = ambient,
-                                   .index = b->index,
-                                   .runs = {buf_str(runs), runs->len}};
     return 0;
 }
 
@@ -166,26 +139,6 @@ struct laid { /* buffers in the image */
     struct state_buffer *list;
     struct buf *runs; /* of each */
 };
-
-static int write_buffers(const struct enc *e, int fd, struct laid *l, uint64_t *at)
-{
-    for (uint32_t i = 0; i < e->nbuffers; i++) {
-        const struct region *r = &e->buffers[i];
-        struct buffer *b = e->known ? buffers_find(e->known, r->key, r->len) : NULL;
-        *at = (*at + STATE_PAGE - 1) / STATE_PAGE * STATE_PAGE;
-        l->list[i] = (struct state_buffer){.offset = *at, .len = r->len};
-        l->runs[i] = (struct buf)BUF_INIT(BUF_DEFAULT_MAX);
-        if (b && b->saved) {
-            if (write_changed(b, fd, &l->list[i], &l->runs[i], at) < 0)
-                return -1;
-            continue;
-        }
-        if (write_at(fd, r->p, r->len, *at) < 0)
-            return -1;
-        *at += r->len;
-    }
-    return 0;
-}
 
 /* From here on the image is the last state. */
 static int remember(const struct enc *e, PyObject *names, PyObject *info)
@@ -209,7 +162,7 @@ static int remember(const struct enc *e, PyObject *names, PyObject *info)
 static int write_parts(struct enc *e, int fd, PyObject *libs, struct laid *l)
 {
     uint64_t at = STATE_HEAD, len = 0;
-    if (write_segments(e, fd, &at) < 0 || write_buffers(e, fd, l, &at) < 0 ||
+    if (write_segments(e, fd, &at) < 0 || enc_write_buffers(e, fd, l->list, l->runs, &at) < 0 ||
         write_toc(e, fd, libs, l->list, at, &len) < 0)
         return -1;
     if (ftruncate(fd, (off_t)len) < 0) { /* the file may have been longer */
@@ -226,6 +179,8 @@ int enc_image(struct enc *e, int fd, PyObject *names, PyObject *info)
         return -1;
     struct laid l = {xcalloc(e->nbuffers + 1, sizeof *l.list),
                      xcalloc(e->nbuffers + 1, sizeof *l.runs)};
+    for (uint32_t i = 0; i < e->nbuffers; i++)
+        l.runs[i] = (struct buf)BUF_INIT(BUF_DEFAULT_MAX);
     int rc = write_parts(e, fd, libs, &l);
     for (uint32_t i = 0; i < e->nbuffers; i++)
         buf_free(&l.runs[i]);

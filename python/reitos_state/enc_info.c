@@ -2,6 +2,7 @@
 #include "enc.h"
 
 #include "base/alloc.h"
+#include "device_buffer.h"
 
 /* Names of the imports; `inner`: only of those whose inner objects are meant. */
 static PyObject *imports_of(const struct enc *e, const struct seg *s, bool inner)
@@ -38,14 +39,25 @@ static bool same(PyObject *a, PyObject *b) /* names; None is the ambient state's
     return a == b || (a != Py_None && b != Py_None && PyUnicode_Compare(a, b) == 0);
 }
 
+/* Only a background check needs to know now whether a device buffer has changed. A save finds out
+ * while it writes. */
+static struct buffer *look_at(struct enc *e, const struct region *r)
+{
+    if (!r->source)
+        return buffers_look(e->known, r->key, r->p, r->len, r->foreign);
+    struct buffer *b = device_buffer_look(e->known, r->source, r->len);
+    return b && e->patient && device_buffer_compare(b, r->source, e->stop_fd) < 0 ? NULL : b;
+}
+
 static int add_seg(struct enc *e, const struct seg *s, PyObject *info)
 {
     PyObject *name = s->kind == STATE_SEG_AMBIENT ? Py_None : s->name;
     struct digest d = digest_of(s->out.p, s->out.len);
     int changed = 0, root = s->out.p[0] != SOP_XREF;
     for (uint32_t i = 0; i < s->buffers.n; i++) {
-        const struct region *r = &e->buffers[s->buffers.p[i]];
-        struct buffer *b = buffers_look(e->known, r->key, r->p, r->len, r->foreign);
+        struct buffer *b = look_at(e, &e->buffers[s->buffers.p[i]]);
+        if (!b)
+            return -1;
         changed |= buffer_differs(b) || b->index != i || !same(b->name, name);
     }
     return add(info, name, PyBytes_FromStringAndSize((char *)&d, sizeof d), root,

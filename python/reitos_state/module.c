@@ -4,6 +4,7 @@
 #include <sys/stat.h>
 
 #include "dec.h"
+#include "device_buffer.h"
 #include "effects.h"
 #include "enc.h"
 #include "late.h"
@@ -152,6 +153,7 @@ static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *o
                     .live = globals,
                     .builtins = PyEval_GetBuiltins(),
                     .met = w->met,
+                    .streaming = given(options, "streaming"),
                     .slow = given(options, "slow"),
                     .patient = given(options, "patient") == Py_True,
                     .stop_fd = stop ? (int)PyLong_AsLong(stop) : -1};
@@ -600,6 +602,12 @@ static PyMethodDef methods[] = {
     {"memory", state_memory, METH_VARARGS,
      "memory(address, length, owner, foreign, numpy.dtype('u1')): an array that shows memory of\n"
      "`owner`. foreign: others than this process's code may write to it."},
+    {"device_array", state_device_array, METH_VARARGS,
+     "device_array(source, numpy.dtype('u1')): a placeholder for its bytes (device_buffer.h)."},
+    {"moved_to_device", state_moved_to_device, METH_VARARGS,
+     "moved_to_device(buffers, address, length, source, stamp): a restored buffer was copied."},
+    {"owner_if_stale", state_owner_if_stale, METH_VARARGS,
+     "owner_if_stale(buffers, source): its variable, if it may differ from the last state."},
     {"memory_file", state_memory_file, METH_O,
      "memory_file(name): descriptor of one that can be sealed"},
     {"effects", state_effects, METH_O,

@@ -9,5 +9,6 @@ history_lib = static_library('history',
   'statechan.c',
   'statecheck.c',
   'statejob.c',
+  'upload.c',
   dependencies: history_deps)
 history = declare_dependency(link_with: history_lib, dependencies: history_deps)

@@ -48,10 +48,11 @@ struct conn {
     struct list jobs; /* the first one is at work */
     size_t njobs;
     int working;
-    char *failure;       /* of the last save; NULL when it was published */
-    int alone;           /* no other node has the last version */
-    int64_t deferred_us; /* since when the kernel has had a deferred save; 0: it has none */
-    int flushing;        /* it has been asked to capture that save */
+    char *failure;         /* of the last save; NULL when it was published */
+    int alone;             /* no other node has the last version */
+    int64_t deferred_us;   /* since when the kernel has had a deferred save; 0: it has none */
+    struct upload *upload; /* for the next save; NULL: none */
+    int flushing;          /* it has been asked to capture that save */
 };
 
 static void close_poll(uv_handle_t *h)
@@ -87,6 +88,7 @@ static void conn_close(struct conn *c)
         c->fd = -1;
         c->poll = NULL;
     }
+    upload_free(STEAL(c->upload));
     if (list_empty(&c->jobs) && !c->sc->ending)
         conn_free(c);
 }
@@ -279,9 +281,9 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     const char *failed = j && j->e.code < 0 ? j->e.msg : NULL;
     uint64_t at = head_version(c->head);
     json_t *m = json_pack(
-        "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head), "head",
-        at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed", failed,
-        "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce);
+        "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
+        "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
+        failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
@@ -476,6 +478,8 @@ static void next_job(struct conn *c)
     if (c->working || list_empty(&c->jobs) || must_wait(c))
         return;
     struct statejob *j = container_of(c->jobs.next, struct statejob, link);
+    if (j->upload && !upload_has_ended(j->upload))
+        return;
     c->working = 1;
     if (j->kind != STATEJOB_HELLO && !c->head)
         without_head(c, j);
@@ -524,6 +528,25 @@ static int on_hello(struct conn *c, const json_t *m)
     return 0;
 }
 
+static void on_upload_ended(void *arg, const struct err *failed)
+{
+    struct conn *c = arg;
+    if (failed) /* also tells a kernel that gave up waiting that the daemon is back */
+        reply(c, json_pack("{s:s,s:s}", "op", "stream_failed", "reason", failed->msg), NULL, 0);
+    next_job(c);
+}
+
+/* It starts at once, beside earlier jobs, because the kernel is blocked until it ends. */
+static int on_stream(struct conn *c, int *fds, size_t nfds)
+{
+    if (!c->kernel || nfds != 1)
+        return -1;
+    upload_free(c->upload);
+    c->upload =
+        upload_start(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]), on_upload_ended, c);
+    return 0;
+}
+
 static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
 {
     int64_t seq = json_get_int(m, "seq", 0);
@@ -537,6 +560,9 @@ static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
     j->record_fd = fds[0];
     j->image_fd = fds[1];
     fds[0] = fds[1] = -1;
+    if (json_get_bool(m, "streamed", 0))
+        j->upload = STEAL(c->upload);
+    upload_free(STEAL(c->upload)); /* of a save that was abandoned */
     push_job(c, j);
     return 0;
 }
@@ -550,6 +576,7 @@ static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const 
     struct statejob *j = statejob_new(c->sc->conf.store, c, kind);
     j->seq = (uint64_t)n;
     j->question = json_incref(m);
+    upload_free(STEAL(c->upload)); /* an abandoned one must not delay erasing a variable */
     push_job(c, j);
     return 0;
 }
@@ -564,6 +591,8 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
         return on_hello(c, m);
     if (!strcmp(op, "save"))
         return on_save(c, m, fds, nfds);
+    if (!strcmp(op, "stream"))
+        return on_stream(c, fds, nfds);
     if (!strcmp(op, "ask"))
         return on_request(c, m, STATEJOB_ASK, "id");
     if (!strcmp(op, "at"))
@@ -721,6 +750,7 @@ void statechan_free(struct statechan *sc)
     }
     while (!list_empty(&sc->conns) || sc->checks > 0)
         uv_run(sc->conf.loop, UV_RUN_ONCE);
+    loop_drain(sc->conf.loop); /* cancelled uploads still use the store */
     free(sc->packet);
     free(sc);
 }

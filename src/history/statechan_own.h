@@ -5,6 +5,7 @@
 #include "base/json.h"
 #include "base/list.h"
 #include "history/stateask.h"
+#include "history/upload.h"
 #include "store/store.h"
 
 #define STATECHAN_PACKET_MAX ((size_t)64 << 10)
@@ -24,9 +25,10 @@ struct statejob {
     int covered;
     int64_t due_us;         /* of a save: when its first cell was reported, monotonic */
     int coalesced;          /* a save's result: it is only a log entry */
-    size_t bytes;           /* a save's result: the size of its image */
+    size_t bytes;           /* a save's result: the size of its image and stream */
     struct chunk_id before; /* the version of that one */
     struct chunk_id body;   /* a save's result; what a restore reads */
+    struct upload *upload;  /* of a save: its streamed buffers; NULL: none */
     struct store_batch *batch;
     struct err e; /* code 0: it went well */
 };

@@ -37,6 +37,7 @@ void statejob_free(struct statejob *j)
         close(j->image_fd);
     stateask_unmap(&j->image);
     json_decref(j->question);
+    upload_free(j->upload);
     store_end(j->batch);
     free(j);
 }
@@ -97,7 +98,7 @@ static int check_segment(struct store_batch *b, const struct state_image *img, u
 }
 
 static int put_image(struct store_batch *b, const struct mapped *m, const struct chunk_id *base,
-                     struct chunk_id *ret, struct err *e)
+                     const struct state_stream *stream, struct chunk_id *ret, struct err *e)
 {
     struct state_image *img = NULL;
     int rc = state_image_open(m->p, m->len, &img, e);
@@ -106,13 +107,13 @@ static int put_image(struct store_batch *b, const struct mapped *m, const struct
     for (uint32_t i = 0; i < state_image_segs(img) && rc == 0; i++)
         rc = check_segment(b, img, i, e);
     if (rc == 0)
-        rc = state_tree_put(b, img, base, ret, e);
+        rc = state_tree_put_streamed(b, img, base, stream, ret, e);
     state_image_close(img);
     return rc;
 }
 
-static int put_state(struct statejob *j, const struct chunk_id *base, struct chunk_id *ret,
-                     struct err *e)
+static int put_state(struct statejob *j, const struct chunk_id *base,
+                     const struct state_stream *stream, struct chunk_id *ret, struct err *e)
 {
     struct mapped image = {0};
     if (j->coalesced) {
@@ -124,9 +125,9 @@ static int put_state(struct statejob *j, const struct chunk_id *base, struct chu
     int rc = map_sealed(j->image_fd, SIZE_MAX / 2, &image, e);
     if (rc < 0)
         return rc;
-    j->bytes = image.len;
+    j->bytes = image.len + (stream ? state_stream_bytes(stream) : 0);
     store_stream_from(j->batch, image.p, image.len);
-    rc = put_image(j->batch, &image, base, ret, e);
+    rc = put_image(j->batch, &image, base, stream, ret, e);
     store_stream_from(j->batch, NULL, 0);
     unmap(&image);
     return rc;
@@ -137,15 +138,19 @@ static int save(struct statejob *j, struct err *e)
     autojson json_t *record = NULL;
     struct version base = {0};
     struct chunk_id tree;
+    const struct state_stream *stream = NULL;
     int rc = read_record(j->record_fd, &record, e);
     if (rc >= 0 && j->base >= 0)
         rc = version_get(j->store, &j->before, &base, e);
     version_free(&base);
+    if (rc >= 0 && j->upload)
+        rc = upload_take(j->upload, &j->batch, &stream, e);
     if (rc < 0)
         return rc;
     j->coalesced = json_get_bool(record, "coalesced", 0);
-    j->batch = store_begin(j->store);
-    rc = put_state(j, j->base >= 0 ? &base.tree : NULL, &tree, e);
+    if (!j->batch)
+        j->batch = store_begin(j->store);
+    rc = put_state(j, j->base >= 0 ? &base.tree : NULL, stream, &tree, e);
     if (rc == 0)
         rc = version_put(j->batch, record, &tree, &j->body, e);
     if (rc == 0)

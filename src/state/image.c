@@ -14,10 +14,12 @@ struct state_image {
     struct state_lib *libs;
     uint32_t *numbers; /* imports and buffers of all segments */
     uint32_t nsegs, nbuffers, nlibs;
-    bool differs; /* it is not whole */
+    bool differs;  /* it is a delta */
+    bool streamed; /* some of its buffers are */
 };
 
 enum { BUFFER_WHOLE, BUFFER_EDITED, BUFFER_EDITED_AMBIENT, BUFFER_ELSEWHERE };
+#define BUFFER_STREAMED 4u /* added to one of the first three */
 
 struct toc {
     const uint8_t *p, *end;
@@ -172,6 +174,11 @@ static void read_buffers(struct toc *t, struct state_image *img, uint64_t end)
         b->offset = number(t);
         b->there = b->len = number(t);
         uint64_t how = number(t);
+        b->streamed = how >= BUFFER_STREAMED && how < BUFFER_STREAMED + BUFFER_ELSEWHERE;
+        if (b->streamed) {
+            how -= BUFFER_STREAMED;
+            img->streamed = true;
+        }
         if (how == BUFFER_EDITED || how == BUFFER_EDITED_AMBIENT) {
             b->edit.ambient = how == BUFFER_EDITED_AMBIENT;
             read_edit(t, b);
@@ -181,9 +188,10 @@ static void read_buffers(struct toc *t, struct state_image *img, uint64_t end)
             b->there = 0;
             t->bad |= !extents_ok(b, end);
         }
+        bool in_image = how != BUFFER_ELSEWHERE && !b->streamed;
         if (how > BUFFER_ELSEWHERE ||
-            (how != BUFFER_ELSEWHERE && (b->offset < STATE_HEAD || b->offset % STATE_PAGE ||
-                                         !in_range(b->offset, b->there, end))))
+            (in_image && (b->offset < STATE_HEAD || b->offset % STATE_PAGE ||
+                          !in_range(b->offset, b->there, end))))
             t->bad = true;
     }
 }
@@ -282,7 +290,12 @@ const uint8_t *state_image_bytes(const struct state_image *img)
 
 bool state_image_whole(const struct state_image *img)
 {
-    return !img->differs;
+    return !img->differs && !img->streamed;
+}
+
+bool state_image_is_delta(const struct state_image *img)
+{
+    return img->differs;
 }
 
 /* ---- records ---- */
@@ -403,11 +416,10 @@ static int put_buffer(struct buf *out, const struct state_buffer *b)
     const struct state_edit *edit = &b->edit;
     int rc = put(out, b->offset);
     rc = rc < 0 ? rc : put(out, b->len);
-    rc = rc < 0 ? rc
-                : put(out, b->extents.data    ? BUFFER_ELSEWHERE
-                           : !edit->name.data ? BUFFER_WHOLE
-                           : edit->ambient    ? BUFFER_EDITED_AMBIENT
-                                              : BUFFER_EDITED);
+    unsigned how = b->extents.data ? BUFFER_ELSEWHERE : BUFFER_WHOLE;
+    if (how == BUFFER_WHOLE && edit->name.data)
+        how = edit->ambient ? BUFFER_EDITED_AMBIENT : BUFFER_EDITED;
+    rc = rc < 0 ? rc : put(out, b->streamed ? how + BUFFER_STREAMED : how);
     if (rc == 0 && b->extents.data)
         return put_text(out, b->extents);
     if (rc < 0 || !edit->name.data)

@@ -62,7 +62,8 @@ struct state_buffer {
     uint64_t offset, len;
     struct state_edit edit;
     struct slice extents; /* data NULL: the buffer lies in the image; state_extent_next() */
-    uint64_t there;       /* bytes of it in the image; set when it is read */
+    uint64_t there;       /* bytes of it in the image, or in the stream; set when it is read */
+    bool streamed;        /* its bytes are in a stream (state/stream.h), from piece `offset` on */
 };
 
 struct state_lib { /* a library that by-reference objects come from */
@@ -94,8 +95,10 @@ const struct state_buffer *state_image_buffer(const struct state_image *img, uin
 uint32_t state_image_libs(const struct state_image *img);
 const struct state_lib *state_image_lib(const struct state_image *img, uint32_t i);
 const uint8_t *state_image_bytes(const struct state_image *img);
-/* False: it tells only what differs from another, its base. */
+/* False: it is a delta, or some of its buffers were streamed. */
 bool state_image_whole(const struct state_image *img);
+/* True: it tells only what differs from another, its base. */
+bool state_image_is_delta(const struct state_image *img);
 
 /* Walks the records of segment i: each well-formed, references to what exists, an array's bytes
  * within its buffer, nothing after the last. ERR_PARSE. */

@@ -1,5 +1,5 @@
-state_lib = static_library('state', 'forget.c', 'forget_inputs.c', 'image.c', 'pages.c', 'rec.c', 'tree.c',
-  'tree_bytes.c', 'tree_check.c', 'tree_diff.c', 'tree_link.c',
+state_lib = static_library('state', 'forget.c', 'forget_inputs.c', 'image.c', 'pages.c', 'rec.c', 'stream.c',
+  'tree.c', 'tree_bytes.c', 'tree_check.c', 'tree_diff.c', 'tree_link.c',
   'tree_names.c', 'tree_page.c', 'tree_write.c', 'version.c', dependencies: store)
 state = declare_dependency(link_with: state_lib, dependencies: store)
 # What the Python extension compiles in: it is loaded into kernels and links no other library.

@@ -21,6 +21,8 @@ struct put {
     uint32_t *order;     /* segments in the namespace's order */
     struct user *owners; /* of each buffer */
     struct tree *base;   /* NULL: the image is whole */
+    const struct state_stream *stream;
+    uint64_t streamed; /* bytes of it that buffers have used */
     /* the page that is being filled */
     struct buf text;
     uint32_t names;
@@ -122,17 +124,37 @@ static const struct tree_buffer *buffer_before(const struct put *p, const struct
     return &n->buffers[b->edit.index];
 }
 
+/* `was`: NULL for a whole buffer. */
+static int put_streamed(struct put *p, const struct state_buffer *b, const struct tree_buffer *was,
+                        struct chunk_id *ret, struct err *e)
+{
+    const struct chunk_id *ids = NULL;
+    if (b->there > 0) {
+        /* Buffers that overlap could make a small stream an unbounded tree. */
+        if (p->stream && b->there <= state_stream_bytes(p->stream) - p->streamed)
+            ids = state_stream_pieces(p->stream, b->offset, b->there);
+        if (!ids)
+            return err_set(e, ERR_CONFLICT, "its transfer to the daemon was interrupted");
+        p->streamed += b->there;
+    }
+    if (was)
+        return tree_replace_pieces(p->b, &was->id, b->len, b->edit.runs, ids, ret, e);
+    return tree_link_pieces(p->b, ids, store_pieces(b->len), ret, e);
+}
+
 static int put_bytes(struct put *p, const struct state_buffer *b, struct chunk_id *ret,
                      struct err *e)
 {
-    const uint8_t *data = state_image_bytes(p->img) + b->offset;
     if (b->extents.data)
         return err_set(e, ERR_INVALID, "an image whose buffers lie elsewhere");
-    if (!b->edit.name.data)
-        return tree_put_buffer(p->b, data, b->len, ret, e);
-    const struct tree_buffer *was = buffer_before(p, b);
-    if (!was)
+    const struct tree_buffer *was = b->edit.name.data ? buffer_before(p, b) : NULL;
+    if (b->edit.name.data && !was)
         return err_set(e, ERR_CONFLICT, "a buffer's base is missing");
+    if (b->streamed)
+        return put_streamed(p, b, was, ret, e);
+    const uint8_t *data = state_image_bytes(p->img) + b->offset;
+    if (!was)
+        return tree_put_buffer(p->b, data, b->len, ret, e);
     return tree_edit_buffer(p->b, &was->id, b->len, b->edit.runs, data, ret, e);
 }
 
@@ -412,13 +434,15 @@ static int check_bytes(const struct state_image *img, struct err *e)
     }
     for (uint32_t i = 0; i < buffers; i++) {
         const struct state_buffer *b = state_image_buffer(img, i);
-        end = b->offset + b->there > end ? b->offset + b->there : end;
+        if (!b->streamed && b->offset + b->there > end)
+            end = b->offset + b->there;
     }
     bool ok = end <= STATE_TREE_BYTES_MAX;
     for (uint32_t i = 0; i < segs && ok; i++)
         ok = add(&sum, state_image_seg(img, i)->len, end);
     for (uint32_t i = 0; i < buffers && ok; i++)
-        ok = add(&sum, state_image_buffer(img, i)->there, end);
+        if (!state_image_buffer(img, i)->streamed)
+            ok = add(&sum, state_image_buffer(img, i)->there, end);
     return ok ? 0 : err_set(e, ERR_INVALID, "parts of the image overlap");
 }
 
@@ -458,7 +482,7 @@ static int put_image(struct put *p, struct chunk_id *ret, struct err *e)
 static int load_base(struct put *p, const struct chunk_id *base, struct err *e)
 {
     struct err why = {0};
-    if (state_image_whole(p->img))
+    if (!state_image_is_delta(p->img))
         return 0;
     if (!base || tree_load(store_of(p->b), base, &p->base, &why) < 0)
         return err_set(e, ERR_CONFLICT, "the base version is missing: %s", why.msg);
@@ -469,7 +493,18 @@ static int load_base(struct put *p, const struct chunk_id *base, struct err *e)
 int state_tree_put(struct store_batch *b, const struct state_image *img,
                    const struct chunk_id *base, struct chunk_id *ret, struct err *e)
 {
-    struct put p = {.b = b, .img = img, .text = BUF_INIT(STORE_CHUNK_MAX), .counts = json_array()};
+    return state_tree_put_streamed(b, img, base, NULL, ret, e);
+}
+
+int state_tree_put_streamed(struct store_batch *b, const struct state_image *img,
+                            const struct chunk_id *base, const struct state_stream *stream,
+                            struct chunk_id *ret, struct err *e)
+{
+    struct put p = {.b = b,
+                    .img = img,
+                    .stream = stream,
+                    .text = BUF_INIT(STORE_CHUNK_MAX),
+                    .counts = json_array()};
     int r = load_base(&p, base, e);
     if (r == 0)
         r = put_image(&p, ret, e);

@@ -22,6 +22,7 @@
 #define REITOS_STATE_TREE_H
 
 #include "state/image.h"
+#include "state/stream.h"
 #include "store/store.h"
 
 #define STATE_TREE_FORMAT 1
@@ -35,6 +36,12 @@
  * be read, or lacks what the image takes from it. */
 int state_tree_put(struct store_batch *b, const struct state_image *img,
                    const struct chunk_id *base, struct chunk_id *ret, struct err *e) WARN_UNUSED;
+
+/* The same for an image whose streamed buffers are in `stream` (may be NULL), which has ended and
+ * was stored by this batch. ERR_CONFLICT also if the stream lacks them. */
+int state_tree_put_streamed(struct store_batch *b, const struct state_image *img,
+                            const struct chunk_id *base, const struct state_stream *stream,
+                            struct chunk_id *ret, struct err *e) WARN_UNUSED;
 
 /* The tree of a state without names. */
 int state_tree_put_empty(struct store_batch *b, struct chunk_id *ret, struct err *e) WARN_UNUSED;

@@ -98,17 +98,25 @@ int tree_put_records(struct store_batch *b, enum tree_cut how, const void *data,
     return r;
 }
 
+int tree_link_pieces(struct store_batch *b, const struct chunk_id *ids, size_t n,
+                     struct chunk_id *ret, struct err *e)
+{
+    assert(n > 0);
+    autofree struct chunk_id *level = xcalloc(n, sizeof *level);
+    memcpy(level, ids, n * sizeof *level);
+    int r = put_lists(b, level, n, ends_by_count, e);
+    if (r == 0)
+        *ret = level[0];
+    return r;
+}
+
 int tree_put_buffer(struct store_batch *b, const void *data, size_t len, struct chunk_id *ret,
                     struct err *e)
 {
     size_t n = store_pieces(len);
     autofree struct chunk_id *ids = xcalloc(n, sizeof *ids);
     int r = store_put_pieces(b, data, len, ids, e);
-    if (r == 0)
-        r = put_lists(b, ids, n, ends_by_count, e);
-    if (r == 0)
-        *ret = ids[0];
-    return r;
+    return r < 0 ? r : tree_link_pieces(b, ids, n, ret, e);
 }
 
 /* ---- back ---- */
@@ -397,6 +405,14 @@ static int edit_node(struct edit *x, const struct chunk_id *was, uint64_t from, 
     return r;
 }
 
+int tree_replace_pieces(struct store_batch *b, const struct chunk_id *was, uint64_t len,
+                        struct slice runs, const struct chunk_id *ids, struct chunk_id *ret,
+                        struct err *e)
+{
+    struct edit x = {.b = b, .runs = runs, .ids = ids};
+    return edit_node(&x, was, 0, len, ret, e);
+}
+
 int tree_edit_buffer(struct store_batch *b, const struct chunk_id *was, uint64_t len,
                      struct slice runs, const void *data, struct chunk_id *ret, struct err *e)
 {
@@ -414,6 +430,5 @@ int tree_edit_buffer(struct store_batch *b, const struct chunk_id *was, uint64_t
         n += run.n;
         p += bytes;
     }
-    struct edit x = {.b = b, .runs = runs, .ids = ids};
-    return edit_node(&x, was, 0, len, ret, e);
+    return tree_replace_pieces(b, was, len, runs, ids, ret, e);
 }

@@ -30,6 +30,13 @@ int tree_edit_buffer(struct store_batch *b, const struct chunk_id *was, uint64_t
                      struct slice runs, const void *data, struct chunk_id *ret,
                      struct err *e) WARN_UNUSED;
 
+/* The same two for pieces that are already stored; `ids` lists them in order. */
+int tree_link_pieces(struct store_batch *b, const struct chunk_id *ids, size_t n,
+                     struct chunk_id *ret, struct err *e) WARN_UNUSED;
+int tree_replace_pieces(struct store_batch *b, const struct chunk_id *was, uint64_t len,
+                        struct slice runs, const struct chunk_id *ids, struct chunk_id *ret,
+                        struct err *e) WARN_UNUSED;
+
 /* A chunk, checked against its name. */
 int tree_get(struct store *s, const struct chunk_id *id, struct chunk *ret,
              struct err *e) WARN_UNUSED;

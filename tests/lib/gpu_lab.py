@@ -54,7 +54,7 @@ class GpuLab:
         self.folder, self.notebooks, self.numbers = folder, [], itertools.count()
         self.cuda = CudaDouble(folder, gpus=gpus, memory_mib=128, **(knobs or {}))
         (folder / "cu.py").write_text(CLIENT)
-        env = {"REITOS_DEVICE_SECONDS": "600", **(env or {})}  # independent of the machine's load
+        env = env or {}
         self.broker, self.daemons = None, []
         if brokered:
             policy = {name: options.pop(name) for name in BROKER_OPTIONS & options.keys()}

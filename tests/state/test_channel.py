@@ -348,7 +348,7 @@ def cpu_seconds(pid):
 def test_big_arrays_are_under_way_one_at_a_time(daemon, start, tmp_path):
     k = start()
     daemon.policy = lambda save: None
-    k.run("import reitos.state.kernel as kernel\nkernel.keeper.queue.limit = 100 << 20\ndel kernel")
+    k.run("import reitos.state.kernel as kernel\nkernel.keeper.queue.capacity = 100 << 20\ndel kernel")
     daemon.answer(daemon.saved(1)[0])
     k.run("import numpy\na = numpy.arange(200 << 17)")
     save = daemon.saved(2)[1]

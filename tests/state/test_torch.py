@@ -66,6 +66,14 @@ def test_only_changed_pieces_are_written(tmp_path):
     assert all(n < 200_000 for n in sizes), sizes
 
 
+def test_sharing_memory_with_numpy_writes_nothing(tmp_path):
+    """These calls make a storage look borrowed. Without the doubles, as above."""
+    done = python("-c", f"import runpy; print(runpy.run_path('{HERE}/torch_process.py')['shared_with_numpy']())",
+                  interpreter=ML_PYTHON, cwd=tmp_path)
+    *read_only, written = json.loads(done.stdout)
+    assert read_only == [0] * 6 and written in (1, 2)  # its page may span two pieces
+
+
 def test_torch_is_not_loaded_for_others():
     done = python("-c", "import sys, reitos.state.kernel; from reitos.state import ambient; ambient.capture()\n"
                   "print('torch' in sys.modules)", interpreter=ML_PYTHON)
@@ -250,27 +258,37 @@ def test_device_budgets(run):
     assert missing.keys() == {"x", "v"} and "REITOS_DEVICE_MIB" in missing["x"]
     missing = run("os.environ['REITOS_DEVICE_SECONDS'] = '0'", SAVE_ON_GPU)
     assert missing.keys() == {"x", "v", "small"} and "REITOS_DEVICE_SECONDS" in missing["x"]
-    missing = run("state.host_memory.available = lambda: 1 << 20", SAVE_ON_GPU)
+    missing = run("os.environ['REITOS_DEVICE_MIB'] = 'lots'", SAVE_ON_GPU)
+    assert "REITOS_DEVICE_MIB is 'lots'; set it to a number" in missing["x"]
+
+
+def test_only_mirrors_need_host_memory(run):
+    short = "state.host_memory.available = lambda: 1 << 20"
+    assert run(short, SAVE_ON_GPU) == {}
+    missing = run(short, "os.environ['REITOS_DEVICE_SECONDS'] = '600'", SAVE_ON_GPU)
     assert missing.keys() == {"x", "v"} and "free host memory" in missing["x"]
 
 
-def test_device_that_others_wait_for(run):
-    """The limits of each save do not hold, but the host's memory does."""
-    too_much, limited, fits, all_saved, limited_again = run("""
-        os.environ['REITOS_DEVICE_MIB'] = '8'
-        ns['x'], result = torch.ones(3_000_000).cuda(), []
-        for free in 10 << 20, 1 << 30:
-            state.host_memory.available = lambda: free
-            result += state.device_memory.lift_limits(), save()
-        state.device_memory.reset_limits()
-        result.append(save())""")
-    assert "free host memory allows saving only" in too_much
-    assert limited == limited_again and "REITOS_DEVICE_MIB" in limited["x"]
-    assert fits is None and all_saved == {}
+@pytest.mark.parametrize("limit", ["REITOS_DEVICE_MIB", "REITOS_DEVICE_SECONDS"])
+def test_limits_are_lifted_for_a_device_that_others_wait_for(run, limit):
+    limited, lifted, limited_again = run(f"""
+        os.environ['{limit}'] = '0'
+        result = [save(x=torch.ones(3_000_000).cuda())]
+        state.device_memory.lift_limits(); result.append(save())
+        state.device_memory.reset_limits(); result.append(save())""")
+    assert limited == limited_again and limit in limited["x"] and lifted == {}
 
 
-@pytest.mark.extended
-def test_device_memory_is_compared(run):
-    """What is copied each time is not written each time, but once more after it was restored."""
+def test_device_buffers_are_read_in_any_mode(run):
+    assert run("""
+        x = torch.arange(5_000_001, dtype=torch.int32).cuda()  # more than one window
+        torch.set_default_device('cuda')
+        with torch.inference_mode(): result = [save(x=x)]
+        result.append(save())""") == [{}, {}]
+    assert run("load(); result = torch.equal(ns['x'].cpu(), torch.arange(5_000_001, device='cpu'))")
+
+
+def test_only_changed_pieces_of_device_memory_are_written(run):
+    """Also in the first save after a restore."""
     read, edited, restored, edited_again = run("result = pieces('cuda')")
-    assert max(read, edited, edited_again) < 200_000 < restored
+    assert max(read, restored) < 32768 < min(edited, edited_again) and max(edited, edited_again) < 200_000

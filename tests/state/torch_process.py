@@ -63,6 +63,23 @@ def pieces(device):
     return sizes[1:]
 
 
+def shared_with_numpy():
+    """Pieces in the image after each way of sharing memory, and after a write through the last one."""
+    scope = {"torch": torch, "np": __import__("numpy")}
+    counts = []
+    for statement in ("x.numpy().sum()", "a = x.numpy()", "np.asarray(x[5:]).sum()", "a = np.from_dlpack(x)[:0]",
+                      "t = torch.from_numpy(own); own = own", "t = torch.from_numpy(own); del own",
+                      "x.numpy()[500_000] = 2"):
+        names, changes = {"x": torch.ones(1 << 20), "own": scope["np"].ones(1 << 20)}, Changes(ns)
+        for code in "", statement:
+            exec(code, scope, names)
+            with tempfile.TemporaryFile() as f:
+                changes.save(names, {}, f.fileno())
+                size = os.fstat(f.fileno()).st_size
+        counts.append(size // 32768)
+    return counts
+
+
 def answer(script):
     try:
         exec(script, globals())

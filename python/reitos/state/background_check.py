@@ -15,6 +15,7 @@ from reitos import gate
 from reitos.state import device_memory
 from reitos.state.channel import memory_file
 from reitos.state.record import Background
+from reitos.state.streaming import StreamError
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -58,10 +59,16 @@ class BackgroundCheck:
             with keeper.cells.shielded():
                 try:
                     gate.set_save_pending(True)  # a release in mid-comparison would make it queue
-                    keeper.saver.context.run(self.compare)
+                    with device_memory.queueing(False):
+                        keeper.saver.context.run(self.compare)
                     self._delay = min(BACKOFF * self._delay, DELAY_MAX_S)
                 except BlockingIOError:
                     pass  # a request has arrived; the next check starts over
+                except (device_memory.GpuReleased, StreamError) as error:
+                    self._delay = min(BACKOFF * self._delay, DELAY_MAX_S)
+                    if isinstance(error, StreamError):
+                        keeper.changes.forget()
+                        keeper.queue.record_failure(keeper.saver.last, str(error))
                 except BaseException:
                     keeper.notices.log_error("cannot check variables for changes")
                     keeper.changes.forget()

@@ -11,7 +11,7 @@ import functools
 import re
 import types
 
-from reitos.state import modules
+from reitos.state import device_memory, modules
 from reitos.state.coalesce import SaveTooLarge
 from reitos.state.mentions import mentions
 from reitos.state.save import own_modules
@@ -82,6 +82,7 @@ class Changes:
         self.buffers = _state.buffers(watch)
         self.slow = {}     # objects whose reducers took long: save() leaves them to look(), or to lineage
         self.again = set()  # names that the last image has in other words, though nothing has changed them
+        self.streaming = None  # streaming.Streaming; None: images hold all buffers
         self.late = None   # late.Late, while values of the restored state are still to be made
         self.forget()
 
@@ -201,6 +202,8 @@ class Changes:
 
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient}
+        if self.streaming is not None:
+            options["streaming"] = self.streaming
         if stop is not None:
             options["stop"] = stop
         return _state.encode(names, fd, options), info, more
@@ -217,7 +220,8 @@ class Changes:
             return True
 
         touched = mentions([code]) if code is not None and not self.whole else None
-        only = None if touched is None else self.begin(names, touched)
+        on_devices = device_memory.prepare(self.buffers)
+        only = None if touched is None else self.begin(names, touched | on_devices)
         used = self.closed(touched, names) if self.foreign and touched is not None else None
         for left in reversed(range(ROUNDS)):
             names = self.made(names, only)
@@ -243,6 +247,7 @@ class Changes:
         changed: then `fd` has an image. `process`: the ambient state counts, too, as None; cells that are not
         saved change it. BlockingIOError: the descriptor `stop` became readable."""
         changed, reworded = set(), set()
+        device_memory.prepare(self.buffers)
 
         def check(info):
             reworded.update(self.reworded(info))

@@ -19,7 +19,7 @@ LINE_MAGIC = re.compile(r"(?<!%)%reitos\b")
 
 
 class SaveTooLarge(Exception):
-    """The save was abandoned before it copied anything."""
+    """The save was abandoned. The next one includes its changes."""
 
 
 @dataclass
@@ -30,6 +30,7 @@ class Coalescer:
     large_bytes: int = 128 << 20
     cooldown_factor: float = 20.0  # large saves take about 5% of the time
     cooldown_max: float = 60.0  # bounds the completed work that a crash can lose
+    blocking_factor: float = 10.0  # overrides that bound, so that cells get 90% of the time
     idle_delay: float = 0.25
 
     enabled: bool = False
@@ -49,7 +50,8 @@ class Coalescer:
         self.cells, self.urgent = [], False
         if size >= self.large_bytes:
             self.seq, self.size, self.started = seq, size, started
-            self.cooldown_end = self.clock() + self.cooldown_max
+            blocked = self.clock() - started
+            self.cooldown_end = self.clock() + max(self.cooldown_max, self.blocking_factor * blocked)
 
     def note_durable(self, seq: int) -> None:
         if seq == self.seq:

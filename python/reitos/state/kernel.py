@@ -121,6 +121,7 @@ class Keeper:
         if self.off:
             raise RuntimeError("saving is off; run `%reitos on` to enable it")
         queue, cells = self.queue, self.cells
+        queue.catch_up()
         seq, failures = queue.seq + 1, queue.failures
         self.saver.ran.append(cells.source)
         with cells.unfinished(), cells.shielded():

@@ -34,6 +34,7 @@ state_files = files(
   'save_queue.py',
   'saver.py',
   'status_file.py',
+  'streaming.py',
 )
 foreach f : state_files
   fs.copyfile(f)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from reitos.state.channel import Closed, Descriptor, sealed_json
+from reitos.state.link import WELCOME_S
+from reitos.state.streaming import UNREACHABLE
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -25,10 +28,12 @@ class Save:
 
     base: the save that it is a delta of; 0 for the restored state, None if it is complete.
     covered: all variables were compared.
+    streamed: the image refers to a stream, so it is of use only on the connection that carried that.
     """
 
     def __init__(self, seq: int, base: int | None, covered: bool, cell: Any, notes: list[str], record: int,
-                 image: int) -> None:
+                 image: int, streamed: bool) -> None:
+        self.streamed = streamed
         self.seq, self.base, self.covered, self.cell, self.notes = seq, base, covered, cell, notes
         self.files = Descriptor(record), Descriptor(image)
         self.bytes = os.fstat(image).st_size
@@ -64,7 +69,6 @@ class SaveQueue:
         self._link: Any = keeper.link
         self.seq = 0  # of the last save
         self.waiting: dict[int, Save] = {}  # by seq, oldest first
-        self.limit: float | None = None  # bytes of waiting images
         self.version: int | None = None  # the last durable one
         self.durable_cell: int | None = None  # the last cell whose changes are all durable
         self.alone = False  # no other node had a replica of the version when it was saved
@@ -73,16 +77,21 @@ class SaveQueue:
         self.complaint: str | None = None  # why saves fail; the user has been told
         self.notes: list[str] = []  # for the next record
 
+    @functools.cached_property
+    def capacity(self) -> float:
+        """Bytes of waiting images."""
+        return memory_limit() * MEMORY_SHARE
+
     def take_notes(self) -> list[str]:
         notes, self.notes = self.notes, []
         return notes
 
     def add(self, cell: Any, notes: list[str], record: dict[str, Any], image: int, whole: bool,
-            covered: bool) -> Save:
+            covered: bool, streamed: bool = False) -> Save:
         """Takes ownership of `image`."""
         sealed = sealed_json(record)
         base, self.seq = None if whole else self.seq, self.seq + 1
-        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image)
+        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image, streamed)
         self._transmit(save)
         self._link.reach()
         return save
@@ -93,7 +102,7 @@ class SaveQueue:
         if not all(file.ours() for file in save.files):
             self.drop(save.seq, "its file descriptor was closed by the notebook")
             return
-        message = {"op": "save", "seq": save.seq, "covered": save.covered}
+        message = {"op": "save", "seq": save.seq, "covered": save.covered, "streamed": save.streamed}
         if save.base is not None:
             message["base"] = save.base
         self.send(message, [file.fd for file in save.files])
@@ -112,6 +121,13 @@ class SaveQueue:
         self.version, self.checked_out, self.durable_cell = version, self.seq, None
         self.send({"op": "at", "version": version, "seq": self.seq})
 
+    def catch_up(self) -> None:
+        """For a running cell, during which the loop neither reads the daemon's answers nor reconnects."""
+        link = self._link
+        link.take_in()
+        if link.channel is None and link.reach() and link.channel.wait(WELCOME_S):
+            link.take_in()
+
     def wait_until_durable(self, seq: int, seconds: float) -> bool:
         """Returns whether the save is durable or has failed."""
         deadline = time.monotonic() + seconds
@@ -127,11 +143,10 @@ class SaveQueue:
         extra: bytes allowed beyond the limit, so that a small or final save need not wait for a large one.
         """
         deadline, link = time.monotonic() + CAPACITY_WAIT_S, self._link
-        if self.limit is None:
-            self.limit = memory_limit() * MEMORY_SHARE
-        while self.waiting and (len(self.waiting) >= WAITING_MAX or self._bytes() >= self.limit + extra):
+        while self.waiting and (len(self.waiting) >= WAITING_MAX
+                                or self.waiting_bytes() >= self.capacity + extra):
             if not link.welcomed:
-                self.drop(next(iter(self.waiting)), "the daemon was unreachable")
+                self.drop(next(iter(self.waiting)), UNREACHABLE)
                 continue
             try:
                 if link.stalled or not link.channel.wait(deadline - time.monotonic()):
@@ -143,7 +158,7 @@ class SaveQueue:
             link.take_in()
         return True
 
-    def _bytes(self) -> int:
+    def waiting_bytes(self) -> int:
         return sum(save.bytes for save in self.waiting.values())
 
     def drop(self, seq: int, why: str) -> None:
@@ -183,8 +198,12 @@ class SaveQueue:
         for save in list(self.waiting.values()):
             if save.seq <= received:
                 self._finish(save.seq)
-            else:
+            elif save.streamed:
+                self.drop(save.seq, UNREACHABLE)
+            elif save.seq in self.waiting:  # not dropped with its base
                 self._transmit(save)
+        if self.complaint:
+            self._keeper.background.restart()  # it saves what was lost
 
     def on_saved(self, message: dict[str, Any]) -> None:
         self.version, self.complaint, self.checked_out = message.get("version"), None, 0

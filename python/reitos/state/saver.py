@@ -19,6 +19,7 @@ from reitos.state.effects import compiled
 from reitos.state.mentions import MAY_LOOK, Looks
 from reitos.state.record import text_of
 from reitos.state.save_queue import WAITING_MAX
+from reitos.state.streaming import STALLED, StreamError, Streaming
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -40,16 +41,19 @@ class Saver:
         self.context = contextvars.copy_context()  # of the last cell; it holds NumPy's options
         self.held = Held()
         self.coalescer = Coalescer()
+        self.streaming = self._changes.streaming = Streaming(keeper.link, keeper.queue)
         self.deferred = False  # completed cells have large changes that are not captured yet
         self.stopping = False  # a shutdown was requested
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self._gpu_epoch: int | None = None  # gate.epoch() before the first cell that is not captured yet
+        self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
         self._last_looked: list[str] | None = None  # `looked` of the last record with state
 
     # ---- events ----
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self.coalescer.enabled = self._may_coalesce and message.get("coalesce", False)
+        self.streaming.supported = message.get("stream", False)
         if self.deferred and self.coalescer.enabled:
             self._queue.send({"op": "deferred", "active": True})
 
@@ -82,10 +86,9 @@ class Saver:
         with keeper.cells.shielded():
             try:
                 self._let_reply_go()
-                awaits_gpu = self._awaits_gpu()
-                if not (postpone and (awaits_gpu or self._may_defer())):
+                if not postpone:
                     self.save(cell)
-                elif awaits_gpu or self.deferred or not self.save(cell, self.coalescer.large_bytes):
+                elif not self._save_unless_deferrable(cell):
                     self._set_deferred(True)
                     postpone(cell)
                     return
@@ -96,6 +99,15 @@ class Saver:
             finally:
                 gate.set_save_pending(self.due is not None)
                 keeper.status_file.publish()
+
+    def _save_unless_deferrable(self, cell: Any) -> bool:
+        if gate.work_is_stranded(self._gpu_epoch) and self._can_coalesce():
+            return False
+        may_defer = self._may_defer()
+        if may_defer and self.deferred:
+            return False
+        with device_memory.queueing(not self.coalescer.enabled or self.stopping):
+            return self.save(cell, self.coalescer.large_bytes if may_defer else None)
 
     def _let_reply_go(self) -> None:
         """ipykernel's threads send the reply and the output, and would wait for the GIL while we encode.
@@ -142,19 +154,25 @@ class Saver:
         return self.variables(), ambient.capture(self._shell)
 
     def save(self, cell: Any, max_bytes: int | None = None) -> bool:
-        """Returns False, having done nothing, if `max_bytes` or more have changed."""
+        """Returns False, having done nothing, if `max_bytes` or more have changed or on GpuReleased."""
         if not self._queue.wait_for_capacity(self.coalescer.size if max_bytes or self.stopping else 0):
-            self._queue.record_failure(cell, "the daemon does not keep up")
+            self._queue.record_failure(cell, STALLED)
             return True
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
+        self._needs_gpu = False
         try:
             cell.names = self._keeper.cells.watch.fields()
             looked = self._changes.save(*self.captured(), image, self._code_since_last_save(),
                                         None if whole else max_bytes)
             self.send(cell, image, whole, looked, started)
-        except SaveTooLarge:
+        except SaveTooLarge as error:
             os.close(image)
+            self._needs_gpu = isinstance(error, device_memory.GpuReleased)
             return False
+        except StreamError as error:
+            os.close(image)
+            self._changes.forget()
+            self._queue.record_failure(cell, str(error))  # the background check tries again
         except BaseException:
             os.close(image)
             self._changes.forget()
@@ -178,8 +196,8 @@ class Saver:
         if self.coalescer.cells:
             record["includes"] = self.coalescer.cells
         self.covered, self._last_looked = looked is None, record.get("looked")
-        save = self._queue.add(cell, notes, record, image, whole, self.covered)
-        self.coalescer.note_captured(save.seq, save.bytes, started)
+        save = self._queue.add(cell, notes, record, image, whole, self.covered, self.streaming.streamed)
+        self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
         self._set_deferred(False)
 
     def _not_loaded(self) -> list[str]:
@@ -200,7 +218,7 @@ class Saver:
 
     def _awaits_gpu(self) -> bool:
         """Whether the save is deferred because it would block the kernel in the GPU queue."""
-        return gate.work_is_stranded(self._gpu_epoch) and self._can_coalesce()
+        return self._needs_gpu or gate.work_is_stranded(self._gpu_epoch) and self._can_coalesce()
 
     def _set_deferred(self, deferred: bool) -> None:
         if deferred != self.deferred:
@@ -228,6 +246,9 @@ class Saver:
 
     def _coalesce(self, cell: Any) -> None:
         """Logs the cell and leaves its changes to the next save."""
+        if self._changes.whole:  # there is no state that its log entry could refer to
+            self._queue.record_failure(cell, "the save is waiting for the GPU")
+            return
         cell.coalesced, cell.names = True, self._keeper.cells.watch.fields()
         record = {**cell.record(["no saved state: coalesced with a later cell"]), **cell.names,
                   "coalesced": True}

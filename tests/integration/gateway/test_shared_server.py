@@ -63,7 +63,7 @@ class Host:
         policy.write_text(
             re.search(r"```ini\n(.*?)```", (REPO / "docs/multi-user.md").read_text(), re.DOTALL)[1]
         )
-        env = {name: value for name, value in self.cuda.env.items() if value} | {"REITOS_DEVICE_SECONDS": "600"}
+        env = {name: value for name, value in self.cuda.env.items() if value}
         self.broker = own(Broker(env=env, under=accounts.as_root, config=policy)).start()
         env |= {"REITOS_BROKER": self.broker.socket, "REITOS_SPARES": "0", "REITOS_PRELOAD": "torch"}
         config = documented_config("multi-user.md", ML_PYTHON) + f"c.Spawner.environment.update({env})\n"

@@ -259,7 +259,7 @@ def test_pytorch_on_a_host_without_gpus_of_its_own(lab, tmp_path):
     cuda, fabric = CudaDouble(tmp_path, gpus=1, memory_mib=128), lab.fabric(gpus=1, drives=0)
     connect_driver(fabric, cuda, built_in=0)
     notebook = open_notebook(lab, lab.broker(fabric, env=cuda.env), python=ML_PYTHON,
-                             env={**cuda.env, "REITOS_DEVICE_SECONDS": "600"})
+                             env=cuda.env)
     use = "t = torch.ones(2).cuda(); print(t.device)"
 
     def run(code):

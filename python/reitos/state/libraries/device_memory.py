@@ -1,29 +1,44 @@
-"""Host copies ("mirrors") of PyTorch storages that live on a GPU, and their return to it.
+"""Reads PyTorch storages that live on a GPU, and returns them to it.
 
-A save reads mirrors, never the device. A mirror is refreshed only if the process has submitted GPU work
-since the last copy, so a kernel whose GPU is released can still save. Each save copies within limits:
+A large storage is a DeviceBuffer: a save reads it one window at a time and keeps only hashes. A small one is
+part of its variable's records, so it keeps a host copy ("mirror"). Either is read again only if the process
+has submitted GPU work since, so a kernel whose GPU is released can still save.
 
-    REITOS_DEVICE_MIB=4096    total size of the mirrors
-    REITOS_DEVICE_SECONDS=2   time spent copying
+Two optional limits apply to each save. lift_limits() suspends them when the process must exit to release its
+GPU.
 
-lift_limits() replaces them with the free host memory when the process must exit to release its GPU.
+    REITOS_DEVICE_MIB        total size of the storages
+    REITOS_DEVICE_SECONDS    time spent copying. All storages are then mirrored, because the time must be
+                             known before the image is written.
 """
 
 from __future__ import annotations
 
+import contextlib
+import functools
+import itertools
+import math
 import os
 import sys
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
 from reitos import gate
 from reitos.pool import cuda as pool_cuda
 from reitos.state import host_memory
+from reitos.state.coalesce import SaveTooLarge
 from reitos.state.errors import Unsaveable
 
 STEP = 64 << 20  # bytes copied between checks of the time limit
+BUFFER_MIN = 1 << 20  # as STATE_BUFFER_MIN
+WINDOW = 16 << 20  # as DEVICE_WINDOW_PIECES
 LIMITS = "REITOS_DEVICE_"  # occurs in the reason for every variable that exceeds a limit
+
+
+class GpuReleased(SaveTooLarge):
+    """The save was abandoned, because it would have to queue for the GPU."""
 
 
 @dataclass
@@ -34,9 +49,66 @@ class Mirror:
     failure: str = ""  # why the last copy was abandoned
 
 
-mirrors: dict[int, Mirror] = {}  # by the storage's _cdata, which the weak reference keeps unique
+class DeviceBuffer:
+    """A large storage as the encoder sees it (reitos_state/device_buffer.h). It does not keep the storage."""
+
+    _stamps = itertools.count(1)
+
+    def __init__(self, storage: Any) -> None:
+        self.source, self.size = weak_reference(storage), storage.nbytes()
+        self.stamp = 0  # equal stamps, other than 0, imply equal contents
+        self.restored_from: tuple[Any, int] | None = None  # a host storage, and the stamp of its contents
+        self._seen: tuple[int, int] | None = None
+
+    def storage(self) -> Any:
+        """None once it has been freed."""
+        return sys.modules["torch"].UntypedStorage._new_with_weak_ptr(self.source.cdata)
+
+    def update_stamp(self, storage: Any) -> None:
+        seen = stamp_of(storage)
+        if seen != self._seen:
+            self.stamp, self._seen = 0 if seen is None else next(self._stamps), seen
+
+    def read(self, offset: int, length: int) -> Any:
+        """An array that is valid until the next read of any storage."""
+        if gate.released() and not may_queue:
+            raise GpuReleased
+        torch, storage = sys.modules["torch"], self.storage()
+        with gate.copying_state(), torch._C.DisableTorchFunction(), torch.inference_mode(False):
+            if offset == 0 and storage.device.type == "cuda":
+                torch.cuda.synchronize(storage.device)
+            window = as_bytes(staging_storage())[:length]
+            return window.copy_(as_bytes(storage)[offset:offset + length]).numpy()
+
+
+# Both are keyed by the storage's _cdata, which the weak reference keeps unique.
+mirrors: dict[int, Mirror] = {}
+buffers: dict[int, DeviceBuffer] = {}
 notes: set[str] = set()  # why storages were restored to the host
-lifted_limit: int | None = None  # bytes; None: the usual limits apply
+lifted_limit: float | None = None  # bytes; None: the usual limits apply
+may_queue = True
+
+
+@contextlib.contextmanager
+def queueing(allowed: bool) -> Iterator[None]:
+    """Unless `allowed`, a save raises GpuReleased instead of waiting to read a DeviceBuffer."""
+    global may_queue
+    before, may_queue = may_queue, allowed
+    try:
+        yield
+    finally:
+        may_queue = before
+
+
+@functools.cache
+def staging_storage() -> Any:
+    """Not pinned: under the gate, pinned memory would disable page tracking for the whole process."""
+    return sys.modules["torch"].UntypedStorage(WINDOW, device="cpu")
+
+
+def weak_reference(storage: Any) -> Any:
+    from torch.multiprocessing.reductions import StorageWeakRef
+    return StorageWeakRef(storage)
 
 
 def as_bytes(storage: Any) -> Any:
@@ -51,52 +123,86 @@ def stamp_of(storage: Any) -> tuple[int, int] | None:
 
 
 def add_mirror(storage: Any, copy: Any) -> Mirror:
-    from torch.multiprocessing.reductions import StorageWeakRef
-    mirror = mirrors[storage._cdata] = Mirror(StorageWeakRef(storage), copy)
+    mirror = mirrors[storage._cdata] = Mirror(weak_reference(storage), copy)
     return mirror
 
 
-def allocated_bytes() -> int:
-    cuda = sys.modules["torch"].cuda
-    return sum(map(cuda.memory_allocated, range(cuda.device_count()))) if cuda.is_initialized() else 0
-
-
-def lift_limits() -> str | None:
-    """Lets saves copy all device memory. Returns the reason if the host cannot hold it."""
+def lift_limits() -> None:
+    """Lets saves copy all device memory."""
     global lifted_limit
-    free = host_memory.available() // 2  # once as a mirror and once in the image
-    needed = allocated_bytes()
-    if needed > free:
-        return f"its tensors take {needed >> 20} MiB, and free host memory allows saving only {free >> 20} MiB"
-    lifted_limit = free
-    return None
+    lifted_limit = math.inf
 
 
 def reset_limits() -> None:
     global lifted_limit
-    if lifted_limit is not None:
-        mirrors.clear()
     lifted_limit = None
+
+
+def limit(name: str, unit: int = 1) -> float:
+    setting = os.environ.get(name)
+    if not setting or lifted_limit is not None:
+        return math.inf
+    try:
+        return float(setting) * unit
+    except ValueError:
+        raise Unsaveable(f"{name} is {setting[:20]!r}; set it to a number") from None
+
+
+def is_streamed(storage: Any) -> bool:
+    """Whether it is saved as a DeviceBuffer, which is restored through a NumPy array."""
+    timed = bool(os.environ.get("REITOS_DEVICE_SECONDS")) and lifted_limit is None
+    return storage.nbytes() >= BUFFER_MIN and not timed and "numpy" in sys.modules
+
+
+def prepare(table: Any) -> set[str]:
+    """Call before each save with its table of buffers. Returns variables that the save must include.
+
+    These have device buffers that GPU work may have changed. The next save might come too late to read them,
+    because the GPU can be released in between.
+    """
+    from reitos import _state
+    stale = set()
+    for key, buffer in list(buffers.items()):
+        if (storage := buffer.storage()) is None:
+            del buffers[key]
+            continue
+        if buffer.restored_from is not None:
+            (host, stamp), buffer.restored_from = buffer.restored_from, None
+            _state.moved_to_device(table, host.data_ptr(), buffer.size, buffer, stamp)
+        buffer.update_stamp(storage)
+        if buffer.stamp and not gate.released():
+            stale.add(_state.owner_if_stale(table, buffer))
+    return stale - {None}
 
 
 class Copier:
     """The copy budget of one save."""
 
     def __init__(self) -> None:
-        self.bytes_left = int(os.environ.get("REITOS_DEVICE_MIB", 4096)) << 20
-        self.seconds_left = float(os.environ.get("REITOS_DEVICE_SECONDS", 2))
+        self.bytes_used, self.seconds_used = 0, 0.0
         self.host_bytes_left: int | None = None  # read at the first allocation
-        if lifted_limit is not None:
-            self.bytes_left, self.seconds_left = lifted_limit, float("inf")
         for key in [key for key, mirror in mirrors.items() if mirror.source.expired()]:
             del mirrors[key]
+
+    def charge(self, size: int, device: str) -> None:
+        if self.bytes_used + size > limit("REITOS_DEVICE_MIB", 1 << 20):
+            raise Unsaveable(f"{size >> 20} MiB on {device} exceed what is left of REITOS_DEVICE_MIB")
+        self.bytes_used += size
+
+    def buffer(self, storage: Any, device: str) -> DeviceBuffer:
+        """For a storage that is_streamed(). Raises Unsaveable."""
+        self.charge(storage.nbytes(), device)
+        mirrors.pop(storage._cdata, None)
+        buffer = buffers.get(storage._cdata)
+        if buffer is None or buffer.size != storage.nbytes():
+            buffer = buffers[storage._cdata] = DeviceBuffer(storage)
+        buffer.update_stamp(storage)
+        return buffer
 
     def mirror(self, storage: Any, device: str) -> Any:
         """The storage's contents on the host, at a stable address. Raises Unsaveable."""
         size = storage.nbytes()
-        if size > self.bytes_left:
-            raise Unsaveable(f"{size >> 20} MiB on {device} exceed what is left of REITOS_DEVICE_MIB")
-        self.bytes_left -= size
+        self.charge(size, device)
         mirror = mirrors.get(storage._cdata)
         if mirror is None or mirror.copy.nbytes() != size:
             mirror = add_mirror(storage, self.allocate(size, device))
@@ -127,11 +233,11 @@ class Copier:
             sys.modules["torch"].cuda.synchronize(storage.device)
         source, target = as_bytes(storage), as_bytes(copy)
         for offset in range(0, storage.nbytes(), STEP):
-            if self.seconds_left <= 0:
+            if self.seconds_used >= limit("REITOS_DEVICE_SECONDS"):
                 return False
             started = time.monotonic()
             target[offset:offset + STEP].copy_(source[offset:offset + STEP])
-            self.seconds_left -= time.monotonic() - started
+            self.seconds_used += time.monotonic() - started
         return True
 
 
@@ -170,7 +276,11 @@ def place(host: Any, device: str) -> Any:
             return host
         if host.nbytes():
             as_bytes(storage).copy_(as_bytes(host))
-            if (stamp := stamp_of(storage)) is not None:
+            if is_streamed(storage):
+                buffer = buffers[storage._cdata] = DeviceBuffer(storage)
+                buffer.update_stamp(storage)
+                buffer.restored_from = host, buffer.stamp
+            elif (stamp := stamp_of(storage)) is not None:
                 add_mirror(storage, host).stamp = stamp
     return storage
 

@@ -2,7 +2,7 @@
 
 A tensor is a window onto a storage, and storages share memory with NumPy arrays. So each storage is saved as
 an array of bytes, once, and large ones are watched, compared and mapped as other arrays are. What is on a
-device is copied to the host first (device_memory.py).
+device is read through device_memory.py.
 
 A tensor with an autograd graph is saved by value (autograd.py).
 """
@@ -158,12 +158,19 @@ class Tensors:
 
     def memory(self, s, device):
         """An array of its bytes; None if there are none."""
-        found = self.memories.get(s._cdata)
-        if found is None and s.nbytes() and device != "meta":
-            at = s if device is None else self.copier.mirror(s, device)
-            rewritten = device is not None or self.foreign(at)  # its bytes are compared, no pages watched
-            found = self.memories[s._cdata] = self.array(at.data_ptr(), at.nbytes(), at, rewritten)
-        return found
+        if s._cdata not in self.memories and s.nbytes() and device != "meta":
+            self.memories[s._cdata] = self.host_array(s) if device is None else self.device_array(s, device)
+        return self.memories.get(s._cdata)
+
+    def host_array(self, s):
+        return self.array(s.data_ptr(), s.nbytes(), s, self.foreign(s))
+
+    def device_array(self, s, device):
+        from reitos import _state
+        if device_memory.is_streamed(s):
+            return _state.device_array(self.copier.buffer(s, device), sys.modules["numpy"].dtype("u1"))
+        mirror = self.copier.mirror(s, device)
+        return self.array(mirror.data_ptr(), mirror.nbytes(), mirror, True)  # rewritten, so it is hashed
 
     def foreign(self, s):
         """May others than this process's code write to it?"""

@@ -1,0 +1,34 @@
+/* Large buffers in the memory of a GPU, which are read one window at a time.
+ *
+ * A source is a reitos.state.device_memory.DeviceBuffer: it has `size`, `stamp` (buffers.h) and
+ * read(offset, length). In the object graph it appears as a placeholder array, which is saved as an
+ * array of all its bytes.
+ *
+ * The GIL is held, but reading runs Python code. Errors are -1 or NULL with a Python exception.
+ */
+#ifndef REITOS_STATE_DEVICE_BUFFER_H
+#define REITOS_STATE_DEVICE_BUFFER_H
+
+#include "buffers.h"
+
+#define DEVICE_WINDOW_PIECES ((size_t)512) /* 16 MiB */
+
+/* The source of a placeholder array with this base, borrowed; NULL for any other base. */
+PyObject *device_buffer_source(PyObject *base);
+
+/* Reads the window at piece `first` of a source of `len` bytes. The caller releases the view before
+ * it reads another window. */
+int device_buffer_read(PyObject *source, size_t len, size_t first, Py_buffer *ret);
+
+/* As buffers_look(), without reading the device. */
+struct buffer *device_buffer_look(struct buffers *t, PyObject *source, size_t len);
+/* Reads until it is known whether `b` differs from the last state. Raises BlockingIOError once
+ * `stop_fd` (-1: none) is readable. */
+int device_buffer_compare(struct buffer *b, PyObject *source, int stop_fd);
+
+/* Functions of reitos._state. */
+PyObject *state_device_array(PyObject *self, PyObject *args);
+PyObject *state_moved_to_device(PyObject *self, PyObject *args);
+PyObject *state_owner_if_stale(PyObject *self, PyObject *args);
+
+#endif

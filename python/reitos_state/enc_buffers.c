@@ -1,0 +1,128 @@
+/* Writes the large buffers of an image: whole or as their changed pieces, each either into the
+ * image or to the daemon's stream. */
+#include "enc.h"
+
+#include "buffer_stream.h"
+#include "device_buffer.h"
+
+struct writer {
+    int fd;
+    uint64_t at; /* the end of the image so far */
+    struct buffer_stream stream;
+};
+
+struct output { /* of one buffer */
+    struct writer *writer;
+    struct buffer *known; /* NULL: it has no entry in the table */
+    struct buf *runs;     /* NULL: it is written whole */
+    struct state_run last_run;
+    bool streamed;
+};
+
+static int emit(const struct output *o, const char *data, size_t len)
+{
+    struct writer *w = o->writer;
+    if (o->streamed)
+        return buffer_stream_send(&w->stream, data, len);
+    if (enc_write_at(w->fd, data, len, w->at) < 0)
+        return -1;
+    w->at += len;
+    w->stream.inline_left -= len;
+    return 0;
+}
+
+/* `data` holds the `len` bytes of the buffer that start at piece `first`. */
+static int write_window(struct output *o, size_t first, const char *data, size_t len)
+{
+    if (!o->runs)
+        return emit(o, data, len);
+    const uint8_t *changed = o->known->changed + first;
+    size_t pieces = (len + STATE_PIECE - 1) / STATE_PIECE;
+    for (size_t i = 0, end; i < pieces; i = end) {
+        for (end = i + 1; end < pieces && changed[end] == changed[i];)
+            end++;
+        if (!changed[i])
+            continue;
+        if (state_edit_add(o->runs, &o->last_run, (struct state_run){first + i, end - i}) < 0) {
+            PyErr_NoMemory();
+            return -1;
+        }
+        size_t from = i * STATE_PIECE, to = end == pieces ? len : end * STATE_PIECE;
+        if (emit(o, data + from, to - from) < 0)
+            return -1;
+    }
+    return 0;
+}
+
+/* Compares and writes in one pass, so the device is read only once. */
+static int write_from_device(struct output *o, const struct region *r)
+{
+    struct buffer *b = o->known;
+    if (b && !buffer_differs(b))
+        return 0;
+    for (size_t first = 0; first * STATE_PIECE < r->len; first += DEVICE_WINDOW_PIECES) {
+        Py_buffer view;
+        if (device_buffer_read(r->source, r->len, first, &view) < 0)
+            return -1;
+        if (b)
+            buffer_compare_window(b, first, view.buf, (size_t)view.len);
+        int rc = write_window(o, first, view.buf, (size_t)view.len);
+        PyBuffer_Release(&view);
+        if (rc < 0)
+            return -1;
+    }
+    return 0;
+}
+
+static struct buffer *find_known(const struct enc *e, const struct region *r)
+{
+    return e->known ? buffers_find(e->known, r->key, r->len) : NULL;
+}
+
+static size_t bytes_at_most(const struct buffer *known, const struct region *r)
+{
+    return known ? buffer_changed_bytes(known) : r->len;
+}
+
+static int write_buffer(const struct enc *e, struct writer *w, const struct region *r,
+                        struct state_buffer *entry, struct buf *runs)
+{
+    struct buffer *b = find_known(e, r);
+    struct output o = {.writer = w,
+                       .known = b,
+                       .runs = b && b->saved ? runs : NULL,
+                       .streamed = bytes_at_most(b, r) > w->stream.inline_left};
+    w->at = (w->at + STATE_PAGE - 1) / STATE_PAGE * STATE_PAGE;
+    *entry = (struct state_buffer){
+        .offset = o.streamed ? w->stream.pieces : w->at, .len = r->len, .streamed = o.streamed};
+    if ((r->source ? write_from_device(&o, r) : write_window(&o, 0, r->p, r->len)) < 0)
+        return -1;
+    if (!o.runs)
+        return 0;
+    bool ambient = b->name == Py_None;
+    entry->edit = (struct state_edit){.name = enc_text(ambient ? NULL : b->name),
+                                      .ambient = ambient,
+                                      .index = b->index,
+                                      .runs = {buf_str(runs), runs->len}};
+    return 0;
+}
+
+int enc_write_buffers(const struct enc *e, int fd, struct state_buffer *entries, struct buf *runs,
+                      uint64_t *at)
+{
+    struct writer w = {.fd = fd, .at = *at};
+    uint64_t total = 0;
+    for (uint32_t i = 0; i < e->nbuffers; i++)
+        total += bytes_at_most(find_known(e, &e->buffers[i]), &e->buffers[i]);
+    int rc = buffer_stream_open(&w.stream, e->streaming, total);
+    /* Host memory goes first and without a break: reading a device lets other threads run. */
+    for (int on_device = 0; on_device <= 1; on_device++)
+        for (uint32_t i = 0; i < e->nbuffers && rc == 0; i++)
+            if ((e->buffers[i].source != NULL) == on_device)
+                rc = write_buffer(e, &w, &e->buffers[i], &entries[i], &runs[i]);
+    if (rc == 0)
+        rc = buffer_stream_finish(&w.stream);
+    buffer_stream_close(&w.stream);
+    *at = w.at;
+    return rc;
+}

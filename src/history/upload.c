@@ -1,0 +1,125 @@
+#include "history/upload.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <poll.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/loop.h"
+#include "base/sys.h"
+
+#define TURN_MS 100
+/* Generous, because a kernel may have to queue for its GPU in mid-stream. */
+#define SILENCE_US ((int64_t)600 * 1000000)
+
+struct upload {
+    uv_loop_t *loop;
+    upload_ended_fn ended;
+    void *arg;
+    bool running, cancelled; /* the loop's */
+    /* While it is running, the rest belongs to the current turn. */
+    int fd;
+    struct store_batch *batch;
+    struct state_stream *stream;
+    int64_t received_us; /* when data last arrived */
+    int result;          /* 0: more to come; 1: complete; or the code of `error` */
+    struct err error;
+};
+
+static int receive(struct upload *u, struct err *e)
+{
+    size_t space;
+    void *to = state_stream_space(u->stream, &space);
+    ssize_t n = recv(u->fd, to, space, MSG_DONTWAIT);
+    if (n > 0) {
+        int r = state_stream_advance(u->stream, (size_t)n, e);
+        u->received_us = sys.mono_us();
+        return r;
+    }
+    if (n == 0)
+        return err_set(e, ERR_PROTOCOL, "the kernel abandoned the save");
+    if (errno != EAGAIN && errno != EINTR)
+        return err_errno(e, errno, "receiving a save");
+    if (sys.mono_us() - u->received_us > SILENCE_US)
+        return err_set(e, ERR_TIMEOUT, "the kernel stopped sending the save");
+    if (poll(&(struct pollfd){.fd = u->fd, .events = POLLIN}, 1, TURN_MS) < 0 && errno != EINTR)
+        return err_errno(e, errno, "receiving a save");
+    return 0;
+}
+
+static void take_turn(void *arg)
+{
+    struct upload *u = arg;
+    int64_t end_us = sys.mono_us() + (int64_t)TURN_MS * 1000;
+    do
+        u->result = receive(u, &u->error);
+    while (u->result == 0 && sys.mono_us() < end_us);
+    if (u->result >= 0)
+        return;
+    store_drop(u->batch);
+    store_end(STEAL(u->batch));
+    /* The kernel may be gone, and needs no reason then. */
+    IGNORE_RESULT(send(u->fd, u->error.msg, strlen(u->error.msg), MSG_DONTWAIT | MSG_NOSIGNAL));
+}
+
+static void on_turn_done(void *arg)
+{
+    struct upload *u = arg;
+    if (u->result == 0 && !u->cancelled) {
+        loop_work(u->loop, take_turn, on_turn_done, u);
+        return;
+    }
+    u->running = false;
+    close(STEAL_FD(u->fd));
+    if (u->cancelled)
+        upload_free(u);
+    else
+        u->ended(u->arg, u->result < 0 ? &u->error : NULL);
+}
+
+struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, upload_ended_fn ended,
+                            void *arg)
+{
+    struct upload *u = xmalloc(sizeof *u);
+    *u = (struct upload){.loop = loop,
+                         .ended = ended,
+                         .arg = arg,
+                         .running = true,
+                         .fd = fd,
+                         .batch = store_begin(store),
+                         .received_us = sys.mono_us()};
+    u->stream = state_stream_new(u->batch);
+    loop_work(loop, take_turn, on_turn_done, u);
+    return u;
+}
+
+void upload_free(struct upload *u)
+{
+    if (!u)
+        return;
+    u->cancelled = true;
+    if (u->running)
+        return;
+    state_stream_free(u->stream);
+    store_end(u->batch);
+    free(u);
+}
+
+bool upload_has_ended(const struct upload *u)
+{
+    return !u->running;
+}
+
+int upload_take(struct upload *u, struct store_batch **ret_batch,
+                const struct state_stream **ret_stream, struct err *e)
+{
+    assert(!u->running && u->result != 0);
+    if (u->result < 0)
+        return err_set(e, u->result, "%s", u->error.msg);
+    *ret_batch = STEAL(u->batch);
+    *ret_stream = u->stream;
+    return 0;
+}

@@ -1,0 +1,31 @@
+/* Receives a kernel's buffer stream (state/stream.h) from a socket into a batch of the store.
+ *
+ * The thread pool reads and stores it in short turns, so a slow or stopped kernel does not keep a
+ * thread from other work. If the upload fails, the reason is written to the socket and its data is
+ * dropped. Loop thread only, except as noted.
+ */
+#ifndef REITOS_HISTORY_UPLOAD_H
+#define REITOS_HISTORY_UPLOAD_H
+
+#include <stdbool.h>
+#include <uv.h>
+
+#include "state/stream.h"
+
+struct upload;
+
+/* Takes ownership of `fd`. `ended` is called once, from the loop, unless the upload is freed
+ * first; `failed` is NULL on success. */
+typedef void (*upload_ended_fn)(void *arg, const struct err *failed);
+struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, upload_ended_fn ended,
+                            void *arg);
+/* NULL-safe. Cancels a running upload; loop_drain() waits for that. */
+void upload_free(struct upload *u);
+
+bool upload_has_ended(const struct upload *u);
+/* After the end, on any thread. Hands over the batch that holds the pieces, and lends the stream
+ * until the upload is freed. Returns the upload's error if it failed. */
+int upload_take(struct upload *u, struct store_batch **ret_batch,
+                const struct state_stream **ret_stream, struct err *e) WARN_UNUSED;
+
+#endif
