@@ -4,7 +4,7 @@ fs = import('fs')
 package_dir = private_dir / 'python/reitos'
 package_files = files('__init__.py', 'extension.py', 'gate.py', 'magics.py', 'zygote.py')
 package_files += files('resource_requests.py')
-package_files += files('serving.py')
+package_files += files('reimport.py', 'serving.py')
 package_files += files('resource_reports.py', 'tables.py')
 package_files += files('__main__.py', 'daemon_client.py', 'jupyter_server.py', 'programs.py')
 foreach f : package_files
@@ -19,6 +19,7 @@ extension_files = files(
   '../reitos_state/enc_ids.c', '../reitos_state/enc_image.c', '../reitos_state/enc_info.c',
   '../reitos_state/enc_obj.c', '../reitos_state/late.c', '../reitos_state/mapping.c',
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
+  '../reitos_state/pause.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c') + state_sources
 py.extension_module('_state', extension_files,
   include_directories: src, dependencies: py.dependency(),

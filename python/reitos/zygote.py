@@ -17,7 +17,8 @@ memory, unless a file is configured), the command line in /proc; where BLAS is t
 thread, some versions of OpenBLAS keep others that sleep.
 
 `PYTHON zygote.py --kernel ARGUMENTS` is that kernel, started plainly: in place of
-`PYTHON -m ipykernel_launcher ARGUMENTS`, of which its state can be kept.
+`PYTHON -m ipykernel_launcher ARGUMENTS`, of which its state can be kept. `PYTHON zygote.py --trial FD` is
+the scratch process of a trial restore (state/scratch.py).
 
 State: where the environment has REITOS_STATE, the package of this file's folder is put in place as
 `reitos` and attached to the shell before the kernel serves (docs/protocol.md, "State channel").
@@ -43,6 +44,7 @@ import warnings
 FD = 3
 PACKET_MAX = 4 << 20
 PR_SET_PDEATHSIG = 1
+REIMPORT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "reimport.py")
 
 # Read by the interpreter, the loader, the C library or IPython before user code runs.
 START_VARIABLES = {"HOME", "LANG", "LANGUAGE", "LOCPATH", "GLIBC_TUNABLES", "VIRTUAL_ENV",
@@ -303,7 +305,8 @@ class Stash:
 
     As a finder it stands first in sys.meta_path. A module is handed over only where a plain import
     would find the same file, unchanged. The first import of a module of the preload list gives back
-    all that its import brought; the import of another one (a dependency) its own package.
+    all that its import brought; the import of another one (a dependency) its own package. Once a
+    package has been replaced on disk, those that are still hidden are imported anew.
     """
 
     def __init__(self):
@@ -313,6 +316,8 @@ class Stash:
         self.files = {}
         self.touched = set()
         self.basis = {}
+        self.discarded = {}  # kept alive, so that their finalizers do not run
+        self.reimport = None
 
     # -- in the zygote --
 
@@ -356,6 +361,10 @@ class Stash:
     # -- in the kernel --
 
     def find_spec(self, name, path=None, target=None):
+        if name in self.hidden and "." not in name and self.is_outdated(name):
+            self.discard()
+        if name in self.discarded:
+            return self.reimport.find_spec(name, path)
         module = self.hidden.get(name)
         if module is None or getattr(module, "__spec__", None) is None:
             return None
@@ -387,7 +396,6 @@ class Stash:
         else:
             names = group.names
         names = sorted(n for n in names if n in self.hidden)
-        self.check_files(names)
         for n in names:
             sys.modules.setdefault(n, self.hidden[n])
         for n in names:
@@ -412,11 +420,27 @@ class Stash:
             if parent in given and vars(sys.modules[parent]).get(child) is module:
                 delattr(sys.modules[parent], child)
 
-    def check_files(self, names):
-        for n in names:
-            if n in self.files and file_identity(self.hidden[n]) != self.files[n]:
-                raise ImportError("%s was changed on disk after this kernel was started: restart "
-                                  "the kernel to use it" % n, name=n)
+    def is_outdated(self, name):
+        """Whether importing it would hand over a package that was upgraded, removed or shadowed."""
+        group = self.groups.get(name)
+        for n in {name, *(group.names if group else ())} & self.files.keys() & self.hidden.keys():
+            spec = getattr(self.hidden[n], "__spec__", None)
+            if self.files[n] is None or spec is None or spec.name != n or is_standard(n):
+                continue
+            found = self.plain_spec(n, None, None)
+            if file_identity(self.hidden[n]) != self.files[n] or found and found.origin != spec.origin:
+                return True
+        return False
+
+    def discard(self):
+        """All hidden packages go, because any of them may refer to the one that has changed."""
+        if self.reimport is None:
+            spec = importlib.util.spec_from_file_location("reimport", REIMPORT)
+            self.reimport = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(self.reimport)
+        for top, names in self.packages.items():
+            if top in self.hidden and not is_standard(top):
+                self.discarded.update((n, self.hidden.pop(n)) for n in names if n in self.hidden)
 
     def apply_environment(self, group):
         late = differing(self.basis, fixed_library_variables(os.environ))
@@ -425,6 +449,10 @@ class Stash:
                           "Set it in the kernelspec or in the daemon's environment." % ", ".join(late))
         for native in group.natives:
             native.apply()
+
+
+def is_standard(name):
+    return name in getattr(sys, "stdlib_module_names", sys.builtin_module_names)
 
 
 def file_identity(module):
@@ -942,6 +970,16 @@ def be_plain_kernel(args):
     app.start()
 
 
+def be_trial_kernel(job):
+    def start_kernel(args):
+        look_launched([], args)
+        return make_app(args, sys)
+
+    leave_script_folder()
+    State.load_package()
+    importlib.import_module("reitos.state.scratch").main(job, start_kernel)
+
+
 # ---- start ----
 
 
@@ -977,6 +1015,8 @@ def main():
     if sys.argv[1:2] == ["--kernel"]:
         be_plain_kernel(sys.argv[2:])
         return
+    if sys.argv[1:2] == ["--trial"]:
+        be_trial_kernel(int(sys.argv[2]))
     options, preload = words("--options"), words("--preload")
     wanted = [w for w in preload if w.startswith("-X")]
     if wanted and not options:

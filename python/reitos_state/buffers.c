@@ -301,6 +301,22 @@ int buffers_forget(struct buffers *t, PyObject *names)
     return 0;
 }
 
+struct buffer *buffers_at(struct buffers *t, size_t i)
+{
+    return i < t->n ? &t->list[i] : NULL;
+}
+
+struct pages *buffers_pages(struct buffers *t)
+{
+    return t->pages;
+}
+
+bool buffers_pinned(struct buffers *t, const struct buffer *b)
+{
+    pinned_refresh(&t->pinned);
+    return pinned_overlaps(&t->pinned, b->p, b->len);
+}
+
 /* ---- for Python ---- */
 
 #define CAPSULE "reitos._state.buffers"

@@ -48,6 +48,11 @@ PyObject *buffers_new(bool watch);           /* opaque to Python; false: everyth
 struct buffers *buffers_of(PyObject *v);     /* NULL with an exception when it is none */
 bool buffers_watch(const struct buffers *t); /* whether the system can */
 
+/* For remap.c. */
+struct buffer *buffers_at(struct buffers *t, size_t i);         /* NULL past the last */
+struct pages *buffers_pages(struct buffers *t);                 /* NULL: none is watched */
+bool buffers_pinned(struct buffers *t, const struct buffer *b); /* a GPU may write to it */
+
 void buffers_begin(struct buffers *t); /* of an image */
 
 /* NULL: no memory. The result holds until the table is looked at for another one. `foreign`: others

@@ -20,6 +20,10 @@ PyObject *dec_name(const struct state_seg *s)
 
 int dec_stays(const struct dec *d, PyObject *name)
 {
+    if (d->only) {
+        int wanted = PySet_Contains(d->only, name);
+        return wanted < 0 ? -1 : !wanted;
+    }
     return d->stay ? PySet_Contains(d->stay, name) : 0;
 }
 
@@ -128,12 +132,29 @@ static PyObject *shares(const struct dseg *s)
     return text;
 }
 
+/* For a reference from one of d->only to another variable: that variable's live value. NULL
+ * without an exception if the object has to be made from the image. */
+static PyObject *live_object(const struct dec *d, const struct dseg *s, uint64_t index)
+{
+    PyObject *name = dec_name(s->s), *found = NULL;
+    if (name && name != Py_None && dec_stays(d, name) > 0) {
+        found = index == 0 && d->live ? PyDict_GetItemWithError(d->live, name) : NULL;
+        if (!found && !PyErr_Occurred() && d->copied)
+            PySet_Add(d->copied, name); /* a failure leaves the exception for the caller */
+    }
+    Py_XDECREF(name);
+    return Py_XNewRef(found);
+}
+
 /* A reference into another segment, which is read first if need be: then NULL without an
  * exception, and the frame that was pushed delivers the object. */
 static PyObject *xref(struct dec *d, const struct state_rec *r)
 {
     uint32_t i = d->cur->s->imports[r->a];
     struct dseg *s = &d->segs[i];
+    PyObject *live = d->only ? live_object(d, s, r->b) : NULL;
+    if (live || (d->only && PyErr_Occurred()))
+        return live;
     if (s->state == DSEG_FAILED) {
         PyObject *text = shares(s);
         if (text)

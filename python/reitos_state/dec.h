@@ -54,6 +54,9 @@ struct dec {
     PyObject *nothing;     /* () */
     PyObject *packs;       /* borrowed tuple of descriptors: the image's other files; may be NULL */
     PyObject *stay;        /* borrowed set of names that are not made; may be NULL */
+    PyObject *only;        /* borrowed set: no other names are made; may be NULL */
+    PyObject *live;        /* borrowed dict of values to refer to instead of copies; may be NULL */
+    PyObject *copied;      /* borrowed set that gets the names read for `only`; may be NULL */
     struct buffers *known; /* NULL; else learns of the large buffers */
     int fd;                /* -1: the image is in memory only */
     uint32_t first;        /* segment that is read outermost */

@@ -7,7 +7,10 @@ struct mapping {
     size_t len;
     PyObject *owner; /* NULL: it is mapped here */
     bool foreign;
+    struct mapping *previous, *next; /* in `mapped` */
 };
+
+static struct mapping *mapped; /* all that are mapped here */
 
 static PyTypeObject *mapping_type;
 
@@ -15,8 +18,12 @@ static void mapping_dealloc(PyObject *self)
 {
     struct mapping *m = (struct mapping *)self;
     PyTypeObject *tp = Py_TYPE(self);
-    if (m->p && !m->owner)
+    if (m->p && !m->owner) {
+        if (m->next)
+            m->next->previous = m->previous;
+        *(m->previous ? &m->previous->next : &mapped) = m->next;
         munmap(m->p, m->len);
+    }
     Py_XDECREF(m->owner);
     tp->tp_free(self);
     Py_DECREF(tp);
@@ -53,7 +60,19 @@ PyObject *mapping_new(size_t len)
     }
     m->p = p;
     m->len = len;
+    m->next = mapped;
+    if (mapped)
+        mapped->previous = m;
+    mapped = m;
     return (PyObject *)m;
+}
+
+bool mapping_contains(const char *p, size_t len)
+{
+    for (const struct mapping *m = mapped; m; m = m->next)
+        if ((char *)m->p <= p && p + len <= (char *)m->p + m->len)
+            return true;
+    return false;
 }
 
 PyObject *mapping_of(void *p, size_t len, PyObject *owner, bool foreign)

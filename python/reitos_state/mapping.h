@@ -13,6 +13,8 @@
 int mapping_setup(void); /* makes the type; once */
 /* Room for len > 0 bytes, of which nothing is there yet. */
 PyObject *mapping_new(size_t len);
+/* Whether the range lies in a live result of mapping_new(). */
+bool mapping_contains(const char *p, size_t len);
 /* Maps bytes at `offset` of fd to `at` in it; both are multiples of the page size. -1 with an
  * exception. */
 int mapping_put(PyObject *m, size_t at, int fd, uint64_t offset, size_t len);

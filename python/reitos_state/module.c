@@ -10,6 +10,7 @@
 #include "late.h"
 #include "mapping.h"
 #include "np.h"
+#include "remap.h"
 
 static PyObject *make(const char *module, const char *cls, PyObject *globals)
 {
@@ -368,6 +369,9 @@ static int decode_options(struct dec *d, PyObject *options, PyObject **ret_info)
     PyObject *known;
     if (option(options, "packs", is_tuple, &d->packs) < 0 ||
         option(options, "info", is_dict, ret_info) < 0 ||
+        option(options, "only", is_set, &d->only) < 0 ||
+        option(options, "live", is_dict, &d->live) < 0 ||
+        option(options, "copied", is_set, &d->copied) < 0 ||
         option(options, "stay", is_set, &d->stay) < 0 ||
         option(options, "buffers", is_capsule, &known) < 0)
         return -1;
@@ -587,7 +591,11 @@ static PyMethodDef methods[] = {
      "options['ambient'] is called with the value that was saved as such. 'packs': descriptors of\n"
      "the other files that the image needs. 'buffers' and 'info' learn of this state as they do\n"
      "in encode(), so that the next image can tell differences from it. 'stay': a set of names\n"
-     "that are left as they are; none of the others may share objects with them."},
+     "that are left as they are; none of the others may share objects with them.\n"
+     "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h)."},
+    {"host_buffers", state_host_buffers, METH_O, "host_buffers(buffers): see remap.h"},
+    {"remap", state_remap, METH_VARARGS,
+     "remap(buffers, address, length, fd, offset): see remap.h"},
     {"late", state_late, METH_VARARGS,
      "late(fd, globals, packs, buffers, least): an image whose values are made when they are "
      "wanted "

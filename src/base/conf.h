@@ -45,8 +45,10 @@
     X(grace, "grace", INT, "60", "SECONDS", "how long kernels keep running without a daemon")  \
     X(background, "background", BOOL, "false", "",                                             \
       "set by kernel proxies: exit when no kernel needs the daemon or another one starts")     \
-    X(sleep_after, "sleep-after", INT, "1800", "SECONDS",                                      \
-      "idle time before a kernel sleeps (its process exits, its state is kept); 0: never")     \
+    X(reclaim_after, "reclaim-after", INT, "1800", "SECONDS",                                  \
+      "idle time before a kernel releases memory, keeping its process; 0: never")              \
+    X(sleep_after, "sleep-after", INT, "0", "SECONDS",                                         \
+      "idle time before a kernel sleeps (its process exits, its state is kept); 0: off")       \
     X(cull_idle, "cull-idle-timeout", INT, "0", "SECONDS",                                     \
       "idle time before a kernel is shut down; 0: never")                                      \
     X(cull_interval, "cull-interval", INT, "300", "SECONDS",                                   \

@@ -182,6 +182,7 @@ void kernel_free(struct kernel *k)
     loop_timer_stop(k->timer);
     loop_timer_stop(k->drain);
     loop_timer_stop(k->doze);
+    loop_timer_stop(k->reclaim.timer);
     free(k->awake);
     json_decref(k->spec);
     json_decref(k->annotation);

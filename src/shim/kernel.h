@@ -26,6 +26,7 @@ struct kernel_host {
     uint64_t journal_limit; /* bytes */
     int others;             /* there are other nodes, to which a kernel can go */
     int64_t sleep_s;        /* the process of a kernel idle for so long is dropped; 0: never */
+    int64_t reclaim_s;      /* a kernel idle for so long releases memory; 0: never */
     struct zygotes *zygotes;
     struct lend *lend;
     struct gpu_host *gpus;
@@ -80,7 +81,7 @@ void kernel_heard(struct kernel *k, struct jmsg *m); /* the daemon sends it: the
  * one that was lost is aborted, as after an error. */
 int kernel_send_again(struct kernel *k, struct jmsg *m, struct err *e) WARN_UNUSED;
 void kernel_tick(struct kernel *k); /* every 10 s: heartbeat, limits */
-void kernel_doze(struct kernel *k); /* host->sleep_s is another */
+void kernel_doze(struct kernel *k); /* host->sleep_s or host->reclaim_s has changed */
 /* It gives up its process when its work is done and its state saved, and gets no other one: another
  * node goes on with it. KERNEL_LEFT tells, or why it cannot. */
 void kernel_leave(struct kernel *k);

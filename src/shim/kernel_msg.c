@@ -634,6 +634,7 @@ static void on_ready(void *arg)
 
 static void on_answer(void *arg, struct jmsg *m)
 {
+    kernel_reclaim_answer(arg, m);
     kernel_sleep_answer(arg, m);
 }
 

@@ -62,6 +62,12 @@ struct kernel {
     char *awake;              /* why it was not dropped when it was idle; NULL */
     enum { ASKED_NOT, ASKED_SHUTDOWN, ASKED_RESTART } asked; /* by a client's shutdown_request */
 
+    struct reclaim {
+        struct loop_timer *timer;
+        bool awaits_reply;
+        int64_t shortage_us; /* monotonic: it reported that memory is short; 0: it is not */
+    } reclaim;               /* kernel_reclaim.c */
+
     /* messages */
     struct kconn *conn;
     struct execq *queue;
@@ -170,7 +176,13 @@ void kernel_take_up(struct kernel *k); /* the journal of an earlier shim, which 
 int kernel_had(struct kernel *k, struct jmsg *m); /* a cell that comes for the second time */
 void kernel_had_not(struct kernel *k, struct jmsg *m);
 
+/* kernel_reclaim.c */
+void kernel_reclaim_watch(struct kernel *k); /* for a new process, or a new host->reclaim_s */
+void kernel_reclaim_answer(struct kernel *k, struct jmsg *m);
+bool kernel_short_of_memory(const struct kernel *k); /* it said so, and has been idle since */
+
 /* kernel_sleep.c */
+void kernel_offer_sleep(struct kernel *k); /* after kernel_short_of_memory() became true */
 void kernel_sleep_answer(struct kernel *k, struct jmsg *m);
 int kernel_sleeps(struct kernel *k); /* its process has ended: 1 when it was to, and all is done */
 void kernel_renew(struct kernel *k); /* another process, with the same state, serves what waits */

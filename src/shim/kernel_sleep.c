@@ -105,7 +105,8 @@ static void on_doze(void *arg)
         kernel_leave(k); /* it may have begun to serve, or have ended, meanwhile */
         return;
     }
-    if (k->state != KSTATE_READY || (k->host->sleep_s <= 0 && !k->renews))
+    bool urged = kernel_short_of_memory(k);
+    if (k->state != KSTATE_READY || (k->host->sleep_s <= 0 && !k->renews && !urged))
         return;
     if (k->renews && !kernel_keeps_state(k)) {
         refuse(k, "it does not save its state");
@@ -114,7 +115,7 @@ static void on_doze(void *arg)
         return;
     }
     double left = (double)k->host->sleep_s * 1000 - (double)(sys.mono_us() - k->stir_us) / 1000;
-    if (left > 0) {
+    if (left > 0 && !urged) {
         watch(k, left + 1);
         return;
     }
@@ -125,8 +126,14 @@ static void on_doze(void *arg)
     watch(k, again_ms(k));
 }
 
+void kernel_offer_sleep(struct kernel *k)
+{
+    watch(k, 0);
+}
+
 void kernel_doze(struct kernel *k)
 {
+    kernel_reclaim_watch(k);
     if (k->state == KSTATE_READY && k->host->sleep_s > 0)
         watch(k, 0);
 }
@@ -181,6 +188,8 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
         return;
     const char *why = json_get_str(content, "reason", "");
     set_awake(k, why);
+    if (*why)
+        k->reclaim.shortage_us = 0; /* asked again with its next report */
     if (k->renews && *why) {
         refuse(k, why);
     } else if (k->state == KSTATE_DROWSY) {

@@ -208,8 +208,10 @@ static int op_hello(struct op_call *o, struct err *e)
     s->grace_s = grace < 0 ? 0 : grace > 86400 ? 86400 : (int)grace;
     s->served = 1;
     int64_t sleep = json_get_int(o->r, "sleep_s", s->host.sleep_s);
-    if (sleep != s->host.sleep_s) {
+    int64_t reclaim = json_get_int(o->r, "reclaim_s", s->host.reclaim_s);
+    if (sleep != s->host.sleep_s || reclaim != s->host.reclaim_s) {
         s->host.sleep_s = sleep;
+        s->host.reclaim_s = reclaim;
         list_foreach(it, &s->kernels) kernel_doze((struct kernel *)(void *)it);
     }
     const json_t *lend = json_object_get(o->r, "lend");

@@ -309,8 +309,10 @@ int shimc_open(uv_loop_t *loop, const struct shimc_conf *conf, const struct shim
                               conf->role ? conf->role : "daemon");
     if (!conf->role || strcmp(conf->role, "guest") != 0)
         json_object_set_new(hello, "grace_s", json_integer(conf->grace_s));
-    if (!conf->role || !strcmp(conf->role, "daemon"))
+    if (!conf->role || !strcmp(conf->role, "daemon")) {
         json_object_set_new(hello, "sleep_s", json_integer(conf->sleep_s));
+        json_object_set_new(hello, "reclaim_s", json_integer(conf->reclaim_s));
+    }
     if (conf->lend)
         json_object_set_new(hello, "lend", lend_options(conf->lend));
     shimc_call(c, hello, 5000, on_hello, c);

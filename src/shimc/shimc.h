@@ -58,6 +58,7 @@ struct shimc_conf {
     const char *role;        /* "daemon" (NULL), "cli", "guest": keeps nothing alive */
     int grace_s;             /* the shim ends its kernels when nobody is attached for so long */
     int sleep_s;             /* the daemon's: processes of kernels idle for so long are dropped */
+    int64_t reclaim_s;       /* the daemon's: kernels idle for so long release memory */
     int journal_limit_mib;   /* per kernel */
     const struct conf *lend; /* its options of devices; a daemon's overrule others; NULL: none */
     int start;               /* start a shim when none answers */

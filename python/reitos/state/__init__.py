@@ -13,8 +13,9 @@ what is in the file. Restoring runs no code of the notebook and opens no file fo
 __path__.append(__path__[0] + "/libraries")
 
 import reitos.state.load  # noqa: F401 - before the function of this name, which would be hidden by it
-from reitos.state import ambient, modules, tensors, traits
+from reitos.state import ambient, modules, moved_folder, packages, reloaded, tensors, traits
 from reitos.state.names import user_names
+from reitos.state.restored import Report
 
 __all__ = ["collect", "load", "save"]
 
@@ -44,6 +45,7 @@ def load(source, namespace, shell=None, notes=None, into=None, packs=(), changes
 
     def before(captured):  # where modules are found, and what they look at when they are loaded
         state.update(captured)
+        said.extend(moved_folder.follow(state))
         said.extend(ambient.restore(state, parts=ambient.EARLY))
         if into is not None:
             ambient.reset(state)
@@ -57,14 +59,18 @@ def load(source, namespace, shell=None, notes=None, into=None, packs=(), changes
         changes.forget()
     if changes is not None:
         options.update(buffers=changes.buffers, info={})
-    report = _state.decode(source, target, options)
+    report = Report(_state.decode(source, target, options))
+    report.ambient = state
     if changes is not None:
         changes.restored(target, report, options["info"], stay)
+        report.failures = {n: why for n, (how, why) in report.items() if how == "missing" and n in options["info"]}
     said += tensors.take_notes(target) + ambient.restore(state, parts=ambient.OPTIONS)
     live = shell or traits.shell_now()
     if into is not None:  # what other cells have left in this process
         said += modules.reset({*report, *(stay or ())}, ambient.libraries(state), namespace, live)
-    said += modules.place_all(list(report), target, live)  # among them options that are objects
+    else:
+        said += packages.changes_since(state.get("packages")) + reloaded.keep_new_values(state, target)
+    said += report.note_unplaced(modules.place_all(list(report), target, live))  # with options that are objects
     said += ambient.restore(state, shell)
     if notes is not None:
         notes += said

@@ -39,6 +39,15 @@ class BackgroundCheck:
         self._delay = self.first_delay
         self._schedule()
 
+    def check_and_pause(self) -> None:
+        """For a kernel in which nothing runs. If this check completes, the next follows restart()."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._delay = self.first_delay
+            self._on_timer()
+            if self._timer is not None and self._delay != self.first_delay:
+                self._timer.cancel()
+
     def _schedule(self) -> None:
         if self._timer is not None:
             self._timer.cancel()

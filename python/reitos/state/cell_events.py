@@ -133,6 +133,8 @@ class CellEvents:
         if self._interrupted is not None and time.monotonic() - self._interrupted < INTERRUPT_CARRY_S:
             threading.Timer(INTERRUPT_DELAY_S, os.kill, (keeper.link.pid, signal.SIGINT)).start()
         self._interrupted = None
+        if keeper.on_loop():
+            keeper.recovery.load_kept(info.raw_cell)
         if info.store_history:  # VS Code hides the output of its own requests
             keeper.notices.show_pending()
         with contextlib.suppress(Exception):

@@ -2,7 +2,7 @@
 with the next request. What only a living process can keep prevents it, and has a name here.
 
 The shim asks on the control channel (shim/kernel_sleep.c): first whether the kernel may sleep, which
-makes it save what changed after its last cell; then, with all requests held back, to end itself.
+makes it save what changed after its last cell and try a restore (restore_check.py); then, with all requests held back, to end itself.
 """
 
 import asyncio
@@ -20,9 +20,11 @@ import time
 import types
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import ambient, autograd, device_memory, http_pools, modules, progress_bars, settings, workers
+from reitos.state import (ambient, autograd, device_memory, http_pools, modules, progress_bars, reclaim, settings,
+                          workers)
 from reitos.state.names import user_names
 from reitos.state.parts import waits_for_work
+from reitos.state.restore_check import RestoreCheck
 
 REQUEST, REPLY = "reitos_sleep_request", "reitos_sleep_reply"
 MARK = "asleep"  # tells the shim that the process has ended for this
@@ -85,9 +87,12 @@ class Idle:
         self.context = None
         self.looked = (), []  # threads, and what running() says of them
         ambient.running = self.running
+        self.check = RestoreCheck(keeper)
+        self.reclaimer = reclaim.Reclaimer(keeper, self.has_background_work)
         handlers = getattr(self.kernel, "control_handlers", None)
         if handlers is not None:
             handlers[REQUEST] = self.on_request
+            handlers[reclaim.REQUEST] = self.reclaimer.on_request
 
     # ---- the shim asks ----
 
@@ -104,7 +109,7 @@ class Idle:
 
     async def answer(self, content):
         try:
-            if self.keeper.saver.flush_large_saves():
+            if self.keeper.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
                 return {"reason": "", "saving": True}
             reasons = self.reasons(content.get("wanted", False))
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
@@ -113,6 +118,9 @@ class Idle:
                 self.compare()
                 reasons = list(self.unsaved())
             if self.keeper.queue.waiting:
+                return {"reason": "", "saving": True}
+            if not reasons and not self.check.has_passed():
+                self.check.start(content.get("wanted", False))
                 return {"reason": "", "saving": True}
         except BlockingIOError:
             reasons = ["a request arrived"]
@@ -143,6 +151,11 @@ class Idle:
 
     # ---- is all of it saved? ----
 
+    def on_pre_execute(self):
+        self.reclaimer.cancel()
+        if self.keeper.on_loop():
+            self.check.cancel()
+
     def on_post_execute(self):
         self.context = contextvars.copy_context()
 
@@ -158,7 +171,8 @@ class Idle:
         """Sentences; none when the process can be dropped at any time. `wanted`: to release devices or to
         migrate, which matters more than an autograd graph that may never be used."""
         idle = workers.find_idle()
-        return [*self.wishes(), *self.unsaved(), *(() if wanted else self.graphs()),
+        return [*self.wishes(), *self.unsaved(), *self.changed_code(), *self.check.failures(),
+                *(() if wanted else self.graphs()),
                 *self.children(idle.pids), *self.files(idle.paths),
                 *few(self.threads(idle.threads), "thread"), *few(self.tasks(), "task"),
                 *few(self.hooks(), "IPython hook"), *self.conversations()]
@@ -187,8 +201,20 @@ class Idle:
             yield f"environment variable {name} is not saved: it looks like a secret"
         for name, cell in settings.said(settings.start.unkept):
             yield f"library state set by {name} in cell [{cell}] is not saved"
-        for name in modules.outdated():
+
+    def changed_code(self):
+        """A new process would import it."""
+        imports = self.keeper.recovery.imports
+        packages = imports.changed_packages()
+        for change in packages[:SHOWN_MAX]:
+            yield f"a package changed after it was imported: {change}"
+        for name in [*dict.fromkeys(modules.outdated() + ([] if packages else imports.changed_modules()))][:SHOWN_MAX]:
             yield f"module {name} changed on disk after it was imported"
+
+    def has_background_work(self):
+        """Whether variables may change without a request."""
+        idle = workers.find_idle()
+        return bool(self.threads(idle.threads) or self.tasks() or self.children(idle.pids))
 
     def graphs(self):
         for name in autograd.variables_with_live_graphs(self.shell.user_ns)[:SHOWN_MAX]:
@@ -216,7 +242,7 @@ class Idle:
         """Descriptors that lead out of the process."""
         found, pooled = [], functools.cache(http_pools.idle_descriptors)
         for fd, st in descriptors():
-            if self.own.get(fd) == (st.st_dev, st.st_ino):
+            if self.own.get(fd) == (st.st_dev, st.st_ino) or fd == self.reclaimer.file:
                 continue
             with contextlib.suppress(OSError):
                 is_socket = stat.S_ISSOCK(st.st_mode)

@@ -102,8 +102,10 @@ class Keeper:
             if not image:
                 raise Refusal("the daemon sent no state")
             stay = {n: names[n] for n in answer["same"] if n in names}
-            return answer, state.load(image[0], self.shell.user_ns, shell, packs=image[1:], stay=stay,
-                                      **options)
+            report = state.load(image[0], self.shell.user_ns, shell, packs=image[1:], stay=stay, **options)
+            if "changes" in options:  # it becomes the kernel's state
+                self.recovery.unloaded.adopt(answer["version"], report, options.get("into"))
+            return answer, report
         finally:
             close_all(image)
 

@@ -56,6 +56,7 @@ class KernelHooks:
         for event in EVENTS:
             yield event, getattr(self._keeper.cells, "on_" + event)
         assert self._keeper.idle is not None
+        yield "pre_execute", self._keeper.idle.on_pre_execute
         yield "post_execute", self._keeper.idle.on_post_execute
 
     def _register_callbacks(self) -> bool:

@@ -21,11 +21,12 @@ from IPython.core.interactiveshell import InteractiveShell
 from traitlets.config import SingletonConfigurable
 
 from reitos import _state
-from reitos.state import ambient, modules, tensors
+from reitos.state import ambient, modules, moved_folder, packages, reloaded, tensors
 from reitos.state.changes import OUTPUT, reached
 from reitos.state.mark import import_module
 from reitos.state.mentions import mentions
 from reitos.state.names import is_kernels
+from reitos.state.restored import Report
 
 OBJECTS_MIN = 200_000  # of such a state; a smaller one is made at once
 SLICE_S = 0.01         # a request or an interrupt waits no longer
@@ -81,7 +82,7 @@ class Late:
         self.held = held  # of _state.late()
         self.segments, self.libraries = _state.contents(self.held)
         self.left = {}       # name -> (number of its segment, what stands for its value); small ones first
-        self.report = {}     # as state.load() gives it
+        self.report = Report()  # as state.load() gives it
         self.made = None
         self.collecting = gc.get_threshold()
         self.lock, self.makers = threading.Lock(), set()
@@ -118,8 +119,8 @@ class Late:
 
     def restore(self, first):
         """The order of things is that of state.load()."""
-        state = self.make(None)[0]
-        said = ambient.restore(state, parts=ambient.EARLY)
+        state = self.report.ambient = self.make(None)[0]
+        said = moved_folder.follow(state) + ambient.restore(state, parts=ambient.EARLY)
         for name in self.libraries:
             with contextlib.suppress(Exception):  # told with the names that need it
                 import_module(name)
@@ -128,7 +129,8 @@ class Late:
         while called := self.reached(set()):  # by IPython and the system, which do not tell of it
             self.bring(called)
         said += tensors.take_notes() + ambient.restore(state, parts=ambient.OPTIONS)
-        said += modules.place_all(list(self.report), self.namespace, self.shell)
+        said += packages.changes_since(state.get("packages")) + reloaded.keep_new_values(state, self.namespace)
+        said += self.report.note_unplaced(modules.place_all(list(self.report), self.namespace, self.shell))
         said += ambient.restore(state, self.shell)
         self.bring(set(filter(self.shell.find_magic, self.left)))  # else `rm[0] = 1` would run rm
         return said
@@ -182,7 +184,7 @@ class Late:
         if name is None:
             return found
         if why is not None:
-            self.report[name] = "missing", why
+            self.report[name], self.report.failures[name] = ("missing", why), why
         elif self.made is None or name not in self.namespace:
             self.namespace[name] = value
             if OUTPUT.fullmatch(name):

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state, state
-from reitos.state import ambient, tensors
+from reitos.state import ambient, moved_folder, reloaded, tensors
 from reitos.state.channel import Closed, close_all, read_json
 from reitos.state.idle import woken
 from reitos.state.late import OBJECTS_MIN, Late
 from reitos.state.link import Refusal
+from reitos.state.packages import ImportWatch
 from reitos.state.record import text_of
-from reitos.state.restored import Restored, shown
+from reitos.state.restored import Restored, abridged, shown
+from reitos.state.unloaded import Unloaded
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -35,6 +38,16 @@ class Recovery:
         self._read_error: str | None = None  # why the daemon could not read the version
         self._damaged: dict[str, str] | None = None  # mapped arrays that failed verification, once known
         self._lazy_objects_min = int(os.environ.pop("REITOS_STATE_LATE", OBJECTS_MIN))
+        self.unloaded = Unloaded(keeper)
+        self.imports = ImportWatch()
+        # Behind the zygote's finder, which consults the others before it hands over a preloaded module.
+        sys.meta_path.insert(type(sys.meta_path[0]).__name__ == "Stash", self.imports)
+
+    def capture(self) -> dict[str, Any]:
+        """Additions to the ambient state, with which the next restore detects what changed on disk."""
+        parts = {"packages": self.imports.capture(), "module_summaries": reloaded.capture(),
+                 "folder_identity": moved_folder.identity(), "unloaded": self.unloaded.capture()}
+        return {name: part for name, part in parts.items() if part is not None}
 
     # ---- messages from the daemon ----
 
@@ -111,12 +124,19 @@ class Recovery:
                 restored.left, late.made = late.left, self._on_loaded
             if self._looked is not None:
                 restored.doubt(self._looked)
+            self._keep_unloaded(restored, report)
             return restored
         except BaseException as error:
             keeper.notices.log_error("the state is not restored")
             return Restored(version, error=text_of(error))
         finally:
             close_all(image)
+
+    def _keep_unloaded(self, restored: Any, report: Any) -> None:
+        self.unloaded.adopt(restored.version, report)
+        if kept := {name: why for name, why in self.unloaded.reasons().items() if name.isidentifier()}:
+            restored.report.update({name: ("missing", why) for name, why in kept.items()})
+            restored.notes.append(f"Still saved, and restored once the cause is fixed: {abridged(list(kept))}.")
 
     # ---- lazy loading of a large state (late.py) ----
 
@@ -160,6 +180,7 @@ class Recovery:
             keeper.cells.watch.restored(name, value)
         elif shown(name):
             why = why.removeprefix(f"{name}: ")
+            self.unloaded.add(self.restored.version, name, why, self.restored.report, self._shell.user_ns)
             notes.append(f"{name} is missing: {why}. Run `%reitos recompute {name}` to rebuild it.")
             keeper.queue.notes.append(f"missing since the process was restored: {name}")
         for text in notes:
@@ -169,6 +190,18 @@ class Recovery:
                 keeper.notices.tell(text)
 
     # ---- variables that are missing ----
+
+    def load_kept(self, code: str) -> None:
+        """Before a cell: tries again what a restore could not load."""
+        try:
+            loaded = self.unloaded.before_cell(code)
+        except Exception:
+            self._keeper.notices.log_error("cannot load the variables that a restore left out")
+            return
+        for name in filter(self._shell.user_ns.__contains__, loaded):
+            self._keeper.cells.watch.restored(name, self._shell.user_ns[name])
+            if self.restored is not None:
+                self.restored.report[name] = "exact", None
 
     def on_recomputed(self, names: list[str], cells: list[int], verdicts: dict[str, str]) -> None:
         for name in names:

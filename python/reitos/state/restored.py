@@ -4,6 +4,7 @@ import re
 
 SHOWN_MAX = 5      # names in a sentence
 LOST_LINES = 20    # of a lost cell's source
+NOT_RESTORED = " is not restored: "
 
 
 def shown(name):
@@ -23,6 +24,20 @@ def abridged(items):
 def missing_of(report):
     """{name: why}. The reason begins with the object's path, which for the name itself says nothing new."""
     return {n: why.removeprefix(f"{n}: ") for n, (how, why) in report.items() if how == "missing" and shown(n)}
+
+
+class Report(dict):
+    """What became of each name in a restore: (how, why)."""
+
+    def __init__(self, *args):
+        super().__init__(*args)
+        self.ambient = {}   # the state of the process that was saved with them
+        self.failures = {}  # why names that were saved could not be loaded
+
+    def note_unplaced(self, notes):
+        """Takes and returns the sentences of modules.place_all()."""
+        self.failures.update(note.split(NOT_RESTORED, 1) for note in notes if NOT_RESTORED in note)
+        return notes
 
 
 class Restored:

@@ -151,7 +151,7 @@ class Saver:
 
     def captured(self) -> tuple[dict[str, Any], dict[str, Any]]:
         """The variables and the state of the process."""
-        return self.variables(), ambient.capture(self._shell)
+        return self.variables(), {**self._keeper.recovery.capture(), **ambient.capture(self._shell)}
 
     def save(self, cell: Any, max_bytes: int | None = None) -> bool:
         """Returns False, having done nothing, if `max_bytes` or more have changed or on GpuReleased."""

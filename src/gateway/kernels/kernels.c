@@ -397,6 +397,7 @@ static int open_shim(struct gw *gw, struct err *e)
                             .role = "daemon",
                             .grace_s = (int)gw->conf->grace,
                             .sleep_s = (int)gw->conf->sleep_after,
+                            .reclaim_s = gw->conf->reclaim_after,
                             .journal_limit_mib = (int)gw->conf->journal_limit,
                             .lend = gw->conf,
                             .start = 1};

@@ -356,7 +356,7 @@ def test_changed_packages_are_noticed(own, tmp_path):
     assert s.ready["preloaded"] == ["shapes"]
     early = s.fork().ready()
     (site / "__pycache__").mkdir()  # changes the folder, not the packages
-    s.fork()
+    late = s.fork().ready()
     (site / "new-1.0.dist-info").mkdir()
     with pytest.raises(Refused) as e:
         s.fork()
@@ -365,10 +365,9 @@ def test_changed_packages_are_noticed(own, tmp_path):
     assert early.json("import json\nprint(1)") == 1
     (package / "__init__.py").unlink()
     (package / "__init__.py").write_text("value = 2\n")
-    seen, reply = early.messages("import shapes")
-    assert reply["ename"] == "ImportError" and "restart the kernel" in reply["evalue"]
+    assert early.json("import shapes\nprint(shapes.value)") == 2
     shutil.rmtree(package)
-    _, reply = early.messages("import shapes")
+    _, reply = late.messages("import shapes")
     assert reply["ename"] == "ModuleNotFoundError"
 
 

@@ -1,0 +1,119 @@
+"""Keeps a scratch process from changing anything outside its own folder.
+
+Restoring imports the user's modules and runs their unpickling code, which may write logs, delete temporary
+files or connect to servers. Files that Python opens for writing are redirected into the folder, so that such
+code still succeeds. Other changes raise PermissionError. Landlock (Linux 5.13) extends this to native code and
+child processes. This guards against accidents, not against hostile code.
+"""
+
+from __future__ import annotations
+
+import builtins
+import ctypes
+import errno
+import functools
+import io
+import os
+import struct
+import sys
+import zlib
+from collections.abc import Callable
+from typing import Any
+
+CREATE_RULESET, ADD_RULE, RESTRICT_SELF = 444, 445, 446  # system calls, on all architectures
+RULE_PATH_BENEATH, QUERY_VERSION, PR_SET_NO_NEW_PRIVS = 1, 1, 38
+WRITE_FILE, REMOVE_AND_MAKE, REFER, TRUNCATE = 1 << 1, 0x1FF0, 1 << 13, 1 << 14
+BIND_AND_CONNECT_TCP = 3
+SHARED_MEMORY = "/dev/shm"  # for semaphores and shared tensors
+COPY_BYTES_MAX = 16 << 20
+WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
+
+# Audit events, with the number of leading arguments that are paths.
+FILE_EVENTS = {"os.remove": 1, "os.rmdir": 1, "os.rename": 2, "os.link": 2, "os.symlink": 2, "os.truncate": 1,
+               "os.chmod": 1, "os.chown": 1, "os.utime": 1, "os.setxattr": 1, "shutil.rmtree": 1}
+OUTSIDE_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "os.kill", "os.killpg"}
+PROGRAM_EVENTS = {"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn"}
+
+
+def apply_landlock(folder: str) -> bool:
+    """For this thread and those that it starts. False if Linux or the container does not offer it."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    version = libc.syscall(CREATE_RULESET, None, ctypes.c_size_t(0), QUERY_VERSION)
+    if version < 1:
+        return False
+    access = WRITE_FILE | REMOVE_AND_MAKE | REFER * (version >= 2) | TRUNCATE * (version >= 3)
+    handled = struct.pack("QQ", access, BIND_AND_CONNECT_TCP * (version >= 4))
+    rules = libc.syscall(CREATE_RULESET, handled, ctypes.c_size_t(len(handled)), 0)
+    if rules < 0:
+        return False
+    try:
+        for path, allowed in (folder, access), (SHARED_MEMORY, access), (os.devnull, WRITE_FILE):
+            if os.path.exists(path):
+                fd = os.open(path, os.O_PATH)
+                libc.syscall(ADD_RULE, rules, RULE_PATH_BENEATH, struct.pack("=Qi", allowed, fd), 0)
+                os.close(fd)
+        unused = [ctypes.c_ulong(0)] * 3
+        return (libc.prctl(PR_SET_NO_NEW_PRIVS, ctypes.c_ulong(1), *unused) == 0
+                and libc.syscall(RESTRICT_SELF, rules, 0) == 0)
+    finally:
+        os.close(rules)
+
+
+class Sandbox:
+    def __init__(self, folder: str) -> None:
+        self.folder = os.path.realpath(folder)
+        self.has_landlock = False
+
+    def enter(self) -> None:
+        """Cannot be undone."""
+        self.has_landlock = apply_landlock(self.folder)
+        builtins.open = io.open = self.redirecting(io.open, "mode", lambda mode: bool(set(mode) & set("wax+")))
+        os.open = self.redirecting(os.open, "flags", lambda flags: bool(flags & WRITE_FLAGS))
+        os.mkdir = self.redirecting(os.mkdir, "mode", None)
+        sys.addaudithook(self.audit)
+
+    def is_outside(self, path: Any) -> bool:
+        if isinstance(path, int):
+            return False
+        path = os.path.realpath(os.fsdecode(path))
+        own = self.folder + os.sep, SHARED_MEMORY + "/torch_", "/proc/"
+        return path != os.devnull and not (path + os.sep).startswith(own)
+
+    def substitute(self, path: Any) -> str:
+        path = os.path.realpath(os.fsdecode(path))
+        return os.path.join(self.folder, f"redirected-{zlib.crc32(os.fsencode(path)):08x}")
+
+    @staticmethod
+    def copy_start(source: Any, target: str) -> None:
+        with io.FileIO(source) as old, io.FileIO(target, "w") as new:
+            new.write(old.read(COPY_BYTES_MAX))
+
+    def redirecting(self, function: Callable[..., Any], option: str,
+                    writes: Callable[[Any], bool] | None) -> Callable[..., Any]:
+        """`writes` judges the function's second argument, `option`. None: it always writes."""
+        @functools.wraps(function)
+        def call(*args: Any, **named: Any) -> Any:
+            if not args:
+                args = (named.pop("file") if "file" in named else named.pop("path"),)
+            path, how = args[0], args[1] if len(args) > 1 else named.get(option, "r")
+            if not self.is_outside(path):
+                return function(*args, **named)
+            other = self.substitute(path)
+            if writes is None:
+                return function(path if os.path.lexists(path) else other, *args[1:], **named)
+            if writes(how) or os.path.exists(other):
+                if os.path.isfile(path) and not os.path.exists(other):
+                    self.copy_start(path, other)  # for modes that read it too
+                path = self.folder if os.path.isdir(path) else other  # a folder: O_TMPFILE
+            return function(path, *args[1:], **named)
+        return call
+
+    def audit(self, event: str, args: tuple[Any, ...]) -> None:
+        if event == "open":
+            denied = bool(args[2] & WRITE_FLAGS) and self.is_outside(args[0])
+        elif event in FILE_EVENTS:
+            denied = any(map(self.is_outside, args[:FILE_EVENTS[event]]))
+        else:
+            denied = event in OUTSIDE_EVENTS or event in PROGRAM_EVENTS and not self.has_landlock
+        if denied:
+            raise PermissionError(errno.EACCES, f"{event} is not allowed in a trial restore")

@@ -1,0 +1,108 @@
+"""A kernel exits voluntarily only if a trial restore gives the same variables."""
+
+from pathlib import Path
+
+import pytest
+from daemon import VENV, Daemon
+from test_idle import Sleeper
+from variations import quick_and_extended
+from waiting import wait_until
+
+
+@pytest.fixture(scope="module")
+def libraries(tmp_path_factory):
+    """Only the pickling code of libraries runs in a restore; the user's own classes are saved by attribute."""
+    folder = tmp_path_factory.mktemp("libraries")
+    for name, (method, _) in FAULTS.items():
+        (folder / f"{name}.py").write_text(f"class Model:\n    {method}\n")
+    (folder / "slow.py").write_text(SLOW)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def shared(libraries):
+    daemon = Daemon(python=str(VENV / "bin/python"), sleep_after=1, env={"PYTHONPATH": str(libraries)})
+    try:
+        yield daemon.start()
+    finally:
+        daemon.close()
+
+
+@pytest.fixture
+def nb(shared, request):
+    notebook = Sleeper(shared, request.node.name.replace("[", "-").replace("]", "") + "/a.ipynb")
+    yield notebook
+    notebook.server.stop_kernel(notebook.kid)
+
+
+FAULTS = {
+    "raises": ("def __setstate__(self, state): raise OSError('no licence')",
+               "model could not be restored: OSError: no licence"),
+    "resets": ("def __setstate__(self, state): self.steps, self.weights = 0, state['weights']",
+               "after a restore, model.steps would be 0 instead of 5"),
+    "drops": ("def __setstate__(self, state): self.weights = state['weights']",
+              "after a restore, model.steps would be lost instead of 5"),
+    "rescales": ("def __getstate__(self): return {'steps': self.steps, 'weights': self.weights / 2}",
+                 "after a restore, model.weights would be float64 (3,) with checksum"),
+    "crashes": ("def __setstate__(self, state): import os; os.abort()",
+                "a trial restore failed: its process was killed by signal 6"),
+}
+SLOW = """
+import os, time
+class Slow:
+    def __getstate__(self): return 1
+    def __setstate__(self, state):
+        with open(os.environ['TMPDIR'] + '/seen', 'w') as f:
+            f.write(f"{os.getpid()} [{os.environ['CUDA_VISIBLE_DEVICES']}]")
+        time.sleep(600)
+"""
+
+
+@pytest.mark.parametrize("fault", quick_and_extended(FAULTS, ["raises", "resets"]))
+def test_kernel_stays_awake_and_says_why(nb, fault):
+    reason = FAULTS[fault][1]
+    pid = nb.pid()
+    nb.run(f"import numpy as np, {fault}\nmodel = {fault}.Model()\nmodel.steps, model.weights = 5, np.ones(3)")
+    assert nb.stays().startswith(reason)
+    assert reason in nb.text("%reitos status")
+    assert nb.model()["pid"] == pid
+    nb.run("del model")
+    nb.sleeps()
+
+
+def test_trial_changes_no_file(nb):
+    """Importing the module writes a log and would delete a file; a finalizer would delete the folder."""
+    folder = Path(nb.d.disk, nb.name).parent
+    (folder / "noisy.py").write_text("""
+import contextlib, ctypes, os
+os.makedirs('runs', exist_ok=True)
+with open('runs/log.txt', 'w') as f:
+    f.write(f'{os.getpid()} {os.environ.get("CUDA_VISIBLE_DEVICES")}')
+del f
+with contextlib.suppress(OSError):
+    os.remove('precious.txt')
+""")
+    pid = nb.pid()
+    nb.run("import noisy, os, sys, tempfile\nscratch = tempfile.TemporaryDirectory(dir='.')\n"
+           "open('precious.txt', 'w').close(); path, inputs = sys.path, In")
+    before = sorted(folder.rglob("*"))
+    nb.sleeps()
+    assert sorted(folder.rglob("*")) == before
+    assert (folder / "runs/log.txt").read_text().startswith(f"{pid} ")
+    assert not nb.file("trial").exists()
+
+
+def test_trial_sees_no_gpu_and_a_cell_cancels_it(nb):
+    nb.run("import os; from slow import Slow; os.environ['CUDA_VISIBLE_DEVICES'] = '0'; slow = Slow()")
+    seen = nb.file("trial/seen")
+    trial, devices = wait_until(lambda: seen.exists() and seen.read_text(), "the trial restore").split()
+    assert devices == "[]"
+    assert nb.text(f"del slow; print(os.path.exists('/proc/{trial}'))") == "False"
+    nb.sleeps()
+
+
+@pytest.mark.extended
+def test_deleted_module_keeps_the_kernel_awake(nb):
+    Path(nb.d.disk, nb.name).with_name("gone.py").write_text("class Model: pass")
+    nb.run("import gone, os; model = gone.Model(); os.remove('gone.py')")
+    assert "gone" in nb.stays()
