@@ -20,7 +20,8 @@ extension_files = files(
   '../reitos_state/enc_obj.c', '../reitos_state/late.c', '../reitos_state/mapping.c',
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
   '../reitos_state/pause.c', '../reitos_state/remap.c',
-  '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c') + state_sources
+  '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
+  '../reitos_state/enc_refusal.c', '../reitos_state/watch.c') + state_sources
 py.extension_module('_state', extension_files,
   include_directories: src, dependencies: py.dependency(),
   install: true, install_dir: package_dir)

@@ -615,13 +615,25 @@ int enc_value(struct enc *e, PyObject *v)
         return out_op(&e->cur->out, SOP_TUPLE, 0);
     }
     bool single = tp == &PyBytes_Type && PyBytes_GET_SIZE(v) <= 1;
-    int known = Py_REFCNT(v) > 1 && !single ? enc_known(e, v) : 0;
+    bool shared = Py_REFCNT(v) > 1 && !single;
+    int known = shared ? enc_known(e, v) : 0;
+    if (shared && !known)
+        known = enc_library_object(e, v);
     if (known)
         return known < 0 ? -1 : 0;
     return enc_container(e, v, tp);
 }
 
 /* ---- the loop ---- */
+
+static void pop_frame(struct enc *e)
+{
+    struct frame *f = &e->frames[--e->nframes];
+    Py_XDECREF(f->obj);
+    Py_XDECREF(f->key);
+    Py_XDECREF(f->value);
+    Py_XDECREF(f->owner);
+}
 
 static int changed(void)
 {
@@ -648,8 +660,7 @@ static int step_seq(struct enc *e, struct frame *f)
         if (f->i % ITEMS_EACH == 0)
             return 0;
     }
-    e->nframes--;
-    Py_DECREF(f->obj);
+    pop_frame(e);
     return 0;
 }
 
@@ -685,9 +696,7 @@ static int step_dict(struct enc *e, struct frame *f)
     }
     if (f->i != f->n)
         return changed();
-    e->nframes--;
-    Py_XDECREF(f->key);
-    Py_DECREF(f->obj);
+    pop_frame(e);
     return 0;
 }
 
@@ -702,8 +711,7 @@ static int step_objects(struct enc *e, struct frame *f)
             return 0;
         f = &e->frames[self - 1];
     }
-    e->nframes--;
-    Py_DECREF(f->obj);
+    pop_frame(e);
     return 0;
 }
 
@@ -731,42 +739,18 @@ static int step(struct enc *e)
         e->names[e->cur->owner].state = NAME_DONE;
         e->cur = &e->segs[f->n];
     }
-    e->nframes--;
+    pop_frame(e);
     return 0;
 }
 
 static void drop_frames(struct enc *e)
 {
-    while (e->nframes > 0) {
-        struct frame *f = &e->frames[--e->nframes];
-        Py_XDECREF(f->obj);
-        Py_XDECREF(f->key);
-        Py_XDECREF(f->value);
-    }
+    while (e->nframes > 0)
+        pop_frame(e);
     e->building = 0;
 }
 
 /* ---- reasons ---- */
-
-/* "x['a'].fh: open file": where in the name's value the trouble lies. */
-static PyObject *frame_path(const struct frame *f, PyObject *path)
-{
-    PyObject *part = NULL;
-    if (f->kind == FRAME_SEQ && f->i > 0)
-        part = PyUnicode_FromFormat("%U[%zd]", path, f->i - 1);
-    else if (f->kind == FRAME_OBJECTS && f->i > 0)
-        part = PyUnicode_FromFormat("%U.flat[%zd]", path, f->i - 1);
-    else if (f->key && f->kind == FRAME_ATTRS && PyUnicode_CheckExact(f->key))
-        part = PyUnicode_FromFormat("%U.%U", path, f->key);
-    else if (f->key && (PyUnicode_CheckExact(f->key) || PyLong_CheckExact(f->key)))
-        part = PyUnicode_FromFormat("%U[%R]", path, f->key);
-    if (!part) {
-        PyErr_Clear();
-        Py_INCREF(path);
-        part = path;
-    }
-    return part;
-}
 
 /* The text of the exception that is set, and clears it. NULL: one that is not about this value. */
 static PyObject *reason_of(struct enc *e, PyObject *name)
@@ -777,13 +761,7 @@ static PyObject *reason_of(struct enc *e, PyObject *name)
     PyObject *type, *value, *trace;
     PyErr_Fetch(&type, &value, &trace);
     PyErr_NormalizeException(&type, &value, &trace);
-    PyObject *path = name;
-    Py_INCREF(path);
-    for (size_t i = 0; path && i < e->nframes; i++) {
-        if (PyUnicode_GET_LENGTH(path) > 200)
-            break;
-        Py_SETREF(path, frame_path(&e->frames[i], path));
-    }
+    PyObject *path = enc_path(e, name);
     PyObject *text = path ? PyObject_CallMethod(e->handlers, "reason", "OO", path, value) : NULL;
     Py_XDECREF(path);
     Py_XDECREF(type);
@@ -858,6 +836,7 @@ static int enc_name(struct enc *e, uint32_t i)
     if (name->state == NAME_DONE || name->state == NAME_KEPT)
         return 0;
     struct mark m = {e->memo.n, e->nsegs, e->nbuffers, e->shown.n};
+    e->name = i;
     int rc = begin_segment(e, i, STATE_NO_OPENER);
     if (rc == 0)
         rc = name->code ? enc_object(e, name->value) : enc_value(e, name->value);

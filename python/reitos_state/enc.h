@@ -54,6 +54,7 @@ enum frame_kind {
 struct frame {
     PyObject *obj;         /* what is walked */
     PyObject *key, *value; /* of DICT: for the path; not yet written */
+    PyObject *owner;       /* in its first frame, the object whose parts these are */
     void *items;           /* of OBJECTS */
     Py_ssize_t i, n, pos;  /* n: count, or the entry or segment that is named above */
     uint8_t kind;
@@ -110,6 +111,8 @@ struct enc {
     PyObject *libs;            /* set: modules that by-reference objects come from */
     PyObject *met;             /* set, or NULL: names left out whose values turned up; then the rest
                                   is of no use */
+    PyObject *lost;            /* dict {name: {path: why}} of resources that were replaced by
+                                  placeholders; NULL: they fail the name */
     struct buffers *known;     /* NULL: all buffers are written whole */
     PyObject *streaming;       /* borrowed (buffer_stream.h); NULL: buffers go into the image */
     PyObject *slow;            /* dict {address: (weak reference, or type, and seconds)} of
@@ -119,6 +122,7 @@ struct enc {
     uint32_t nsegs, segs_cap, nnames, nbuffers, buffers_cap, nundo, undo_cap, gen;
     bool tensors; /* torch is there: `shown` has all arrays, since tensors do not tell whose memory
                      is theirs */
+    uint32_t name;     /* the one that is being written, with the code that it leads to */
     uint32_t building; /* constructors whose arguments are being written */
     size_t nframes, frames_cap;
 };
@@ -147,8 +151,17 @@ void enc_clear(struct enc *e);
 /* enc_obj.c */
 int enc_object(struct enc *e, PyObject *v); /* everything that is not a plain builtin */
 
+/* Emits a reference if an import creates v (watch.h): 1 done, 0 it is saved by value. */
+int enc_library_object(struct enc *e, PyObject *v);
 int enc_reduce(struct enc *e, PyObject *v);
 int enc_id(struct enc *e, PyObject *v, PyObject *of); /* the number v is id(of) */
+
+/* enc_refusal.c */
+/* Where in a name's value the walk is, such as "x['a'].file". New reference. */
+PyObject *enc_path(const struct enc *e, PyObject *name);
+/* v has raised the exception that is set. Returns what Handlers.substitute() saves instead, as a
+ * new reference, and clears the exception; or NULL, with that exception or another. */
+PyObject *enc_substitute(struct enc *e, PyObject *v);
 
 /* set_order.c: a list of a set's members, new reference; and what removed ones have left, as a SET
  * has it: nothing when there were none. */

@@ -5,6 +5,7 @@
 #include "base/sys.h"
 #include "enc.h"
 #include "np.h"
+#include "watch.h"
 
 /* Of one reducer. What takes longer is not done after every cell but when the kernel is idle, where
  * it keeps a request waiting that comes meanwhile; what takes longer than that is not done again.
@@ -425,6 +426,18 @@ static int dispatch(struct enc *e, PyObject *v)
     }
 }
 
+int enc_library_object(struct enc *e, PyObject *v)
+{
+    if (!watch_is_importable(v))
+        return 0;
+    PyObject *how = PyObject_CallMethod(e->handlers, "library_object", "(O)", v);
+    if (how == Py_None) {
+        Py_DECREF(how);
+        return 0;
+    }
+    return enc_by(e, v, how) < 0 ? -1 : 1;
+}
+
 static int add_code(struct seg *s, PyObject *v)
 {
     if (!s->codes && !(s->codes = PyList_New(0)))
@@ -432,11 +445,26 @@ static int add_code(struct seg *s, PyObject *v)
     return PyList_Append(s->codes, v);
 }
 
+static int put_substitute(struct enc *e, PyObject *v)
+{
+    PyObject *found = enc_substitute(e, v);
+    int rc = found ? enc_how(e, PyTuple_GET_ITEM(found, 0), PyTuple_GET_ITEM(found, 1)) : -1;
+    Py_XDECREF(found);
+    return rc;
+}
+
 int enc_object(struct enc *e, PyObject *v)
 {
     Py_INCREF(v); /* its reducer may take it out of where it was found */
     int rc = PyCode_Check(v) ? add_code(e->cur, v) : 0;
-    rc = rc < 0 ? -1 : dispatch(e, v);
+    size_t frames = e->nframes, written = e->cur->out.len;
+    uint32_t segments = e->nsegs;
+    if (rc == 0 && dispatch(e, v) < 0) {
+        bool untouched = e->nframes == frames && e->nsegs == segments && e->cur->out.len == written;
+        rc = untouched ? put_substitute(e, v) : -1;
+    }
+    if (rc == 0 && e->nframes > frames)
+        Py_XSETREF(e->frames[frames].owner, Py_NewRef(v));
     Py_DECREF(v);
     return rc;
 }

@@ -11,6 +11,7 @@
 #include "mapping.h"
 #include "np.h"
 #include "remap.h"
+#include "watch.h"
 
 static PyObject *make(const char *module, const char *cls, PyObject *globals)
 {
@@ -155,6 +156,7 @@ static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *o
                     .builtins = PyEval_GetBuiltins(),
                     .met = w->met,
                     .streaming = given(options, "streaming"),
+                    .lost = given(options, "lost"),
                     .slow = given(options, "slow"),
                     .patient = given(options, "patient") == Py_True,
                     .stop_fd = stop ? (int)PyLong_AsLong(stop) : -1};
@@ -633,5 +635,8 @@ static struct PyModuleDef definition = {
 PyMODINIT_FUNC PyInit__state(void);
 PyMODINIT_FUNC PyInit__state(void)
 {
-    return mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
+    PyObject *module = mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
+    if (module && watch_setup(module) < 0)
+        Py_CLEAR(module);
+    return module;
 }

@@ -16,7 +16,7 @@ from reitos.repeat import events
 from reitos.repeat.cache import digest
 from reitos.repeat.code_facts import DEFINITIONS, NAMESPACE_ATTRIBUTES, Facts, analyze_code, parse
 from reitos.state import modules
-from reitos.state.save import own_modules
+from reitos.state.reflection import own_modules
 
 
 @dataclass

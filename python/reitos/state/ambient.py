@@ -31,16 +31,10 @@ import warnings
 
 from reitos.state import (cell_files, cuda_random, input_history, jax_parts, modules, names, settings, tensors,
                           torch_options, traits)
-from reitos.state.errors import capture_errors, capture_setting
+from reitos.state.errors import SECRET_NAME, SECRET_VALUE, capture_errors, capture_setting
 from reitos.state.mark import import_module
 from reitos.state.save import class_name, find
 
-SECRET_NAME = re.compile(
-    "TOKEN(?!I[SZ])|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH|COOKIE|_PAT$"
-    "|_KEY$|_PWD$|DSN|CONNECTION_?STRING|DATABASE_URL|WEBHOOK", re.I)
-SECRET_VALUE = re.compile(
-    r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY|^eyJ"
-    r"|\b(gh[pousr]_|github_pat_|sk-|xox[abprs]-|AKIA|ASIA|hf_|glpat-)\w{8}")
 OURS = re.compile("(REITOS|JPY)_.*")  # the next process has its own
 
 # What `from __future__ import ...` has set for all later cells.

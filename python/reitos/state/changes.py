@@ -9,12 +9,14 @@ proof: until look() has compared everything, a state is provisional.
 
 import functools
 import re
+import sys
 import types
 
-from reitos.state import device_memory, modules
+from reitos.state import device_memory, library_state, modules
 from reitos.state.coalesce import SaveTooLarge
 from reitos.state.mentions import mentions
-from reitos.state.save import own_modules
+from reitos.state.reflection import own_modules
+from reitos.state.restored import shown
 
 ROUNDS = 4
 OUTPUTS, OUTPUT = {"_", "__", "___", "Out", "_oh"}, re.compile(r"_\d+")  # are saved as _1, _2, ...
@@ -38,7 +40,7 @@ SHOWERS = {"ipywidgets", "ipympl", "tqdm", "comm"}
 def is_far(name):
     """What the notebook has left in modules, and may be large: code reaches it by way of those only."""
     return (name.startswith(modules.FIGURE) or name == modules.COMMS or name in modules.TREES
-            or modules.of_own_module(name))
+            or library_state.is_entry(name) or modules.of_own_module(name))
 
 
 def package_of(v):
@@ -93,7 +95,9 @@ class Changes:
             self.late.all()
         self.names = {}    # name -> Known; the ambient state is None
         self.users = {}    # name -> names that refer to its objects
-        self.report = {}   # name -> (how, why), as encode() gives it
+        self.report = {}   # name -> (how, why), as encode() gives it; also the paths in `lost`
+        self.lost = {}     # name -> {path: why} of resources in it that were saved as placeholders
+        self.just_lost = {}  # the same, of the last call of encode()
         # Names that were not written since they were restored, in which code of libraries had a hand ->
         # whether they have been compared since.
         self.foreign = {}
@@ -150,7 +154,8 @@ class Changes:
         own = not {m.partition(".")[0] for m in own_modules}.isdisjoint(packages | words)
         draws = not DRAWERS.isdisjoint(packages) or any(map(DRAWS.search, words))
         shows = not SHOWERS.isdisjoint(packages) or any(map(SHOWS.search, words))
-        return {n for n in far if own or (
+        calls = packages - {"builtins"} or not words.isdisjoint(sys.modules)  # may run a library's code
+        return {n for n in far if own or calls and library_state.is_entry(n) or (
             draws if n.startswith(modules.FIGURE) else n == modules.COMMS and shows)}
 
     def begin(self, names, touched):
@@ -193,7 +198,7 @@ class Changes:
     def encode(self, names, ambient, fd, only, check, stop=None, patient=False):
         """(report or None, info, names that are needed too)"""
         from reitos import _state
-        info, more = {}, set()
+        info, more, self.just_lost = {}, set(), {}
 
         def go():
             if only is not None:
@@ -201,7 +206,8 @@ class Changes:
             return not more and check(info) and (self.same(info) or True)
 
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
-                   "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient}
+                   "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
+                   "lost": self.just_lost}
         if self.streaming is not None:
             options["streaming"] = self.streaming
         if stop is not None:
@@ -301,7 +307,18 @@ class Changes:
             self.know(name, id(names.get(name)), found)
             self.foreign.pop(name, None)
         self.report.update(report)
+        self.note_lost(info.keys())
         self.whole = False
+
+    def note_lost(self, written):
+        for name in [n for n in self.lost if n in written or n not in self.names]:
+            for path in self.lost.pop(name):
+                self.report.pop(path, None)
+        for name, paths in self.just_lost.items():
+            if self.report.get(name, ("missing",))[0] == "exact" and shown(name):
+                self.lost[name] = paths
+                self.report.update((path, ("missing", why)) for path, why in paths.items())
+        self.just_lost = {}
 
     def know(self, name, identity, found):
         """`found`: as enc_info() gives it (enc.h)."""

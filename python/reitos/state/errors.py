@@ -3,6 +3,12 @@
 import re
 
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|.)?|[\0-\x08\x0b-\x1f\x7f]")
+SECRET_NAME = re.compile(
+    "TOKEN(?!I[SZ])|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH|COOKIE|_PAT$"
+    "|_KEY$|_PWD$|DSN|CONNECTION_?STRING|DATABASE_URL|WEBHOOK", re.I)
+SECRET_VALUE = re.compile(
+    r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY|^eyJ"
+    r"|\b(gh[pousr]_|github_pat_|sk-|xox[abprs]-|AKIA|ASIA|hf_|glpat-)\w{8}")
 
 capture_errors = {}    # setting -> why its latest capture failed; saved, and reported by the restore
 restore_notes = set()  # notices about objects that were not restored exactly

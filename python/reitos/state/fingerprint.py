@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.state.save import DICT, MRO, class_name, is_a, own_modules
+from reitos.state.reflection import DICT, MRO, class_name, is_a, own_modules
 
 ITEMS_MAX = 1000  # of one container
 PATHS_MAX = 5000  # of one value

@@ -5,6 +5,7 @@ import ast
 import builtins
 import contextlib
 import contextvars
+import dataclasses
 import functools
 import gc
 import marshal
@@ -15,10 +16,11 @@ import types
 import weakref
 from collections import OrderedDict
 
-from reitos.state import jax_parts, outside, parts, tensors
+from reitos.state import baseline, jax_parts, outside, parts, tensors
 from reitos.state.errors import readable
 from reitos.state.mark import import_module
-from reitos.state.save import CODE_TAG, class_name, find, is_a, python_class, set_state
+from reitos.state.reflection import class_name, find, is_a, lookup, python_class
+from reitos.state.save import CODE_TAG, set_state
 
 
 class Quiet:
@@ -30,8 +32,21 @@ class Quiet:
         pass
 
 
-def no_hook(cls, **kwargs):
-    """Stands in for __init_subclass__ of the notebook's classes while a class is made."""
+def no_hook(*args, **kwargs):
+    """Stands in for a method of the notebook that Python or NumPy would call while an object is made."""
+
+
+@contextlib.contextmanager
+def disabled(classes, name, replacement):
+    """Replaces a method in those of the classes that are the notebook's. Yields them."""
+    own = {t: vars(t)[name] for t in classes if name in vars(t) and find(*class_name(t)) is not t}
+    for t in own:
+        type.__setattr__(t, name, replacement)
+    try:
+        yield own
+    finally:
+        for t, method in own.items():
+            type.__setattr__(t, name, method)
 
 
 class Context:
@@ -48,11 +63,7 @@ class Context:
             return numpy.dtype(name)
         import_module(module)
         v = find(module, name)
-        if v is None:  # a module's own attributes may be made on demand
-            v = sys.modules[module]
-            for part in name.split("."):
-                v = getattr(v, part)
-        return v
+        return baseline.resolve(module, name) if v is None else v  # also attributes that are made on demand
 
     def module(self, name):
         return sys.modules[name] if name == "__main__" else import_module(name)
@@ -66,7 +77,14 @@ class Context:
     def fill(self, tag, v, state):
         getattr(self, "fill_" + tag)(v, state)
 
-    set_state = staticmethod(set_state)
+    @staticmethod
+    def set_state(v, state):
+        try:
+            set_state(v, state)
+        except dataclasses.FrozenInstanceError:  # its __setstate__() assigns like any other code
+            if type(state) is not dict:
+                raise
+            fill_frozen(v, state)
 
     make_id = staticmethod(id)
 
@@ -169,16 +187,9 @@ class Context:
             attributes["__slots__"] = slots
         if not issubclass(meta, type):
             raise TypeError("invalid metaclass")
-        hooks = {t: vars(t)["__init_subclass__"] for b in bases for t in b.__mro__
-                 if t is not object and "__init_subclass__" in vars(t)}
-        own = {t: hook for t, hook in hooks.items() if find(*class_name(t)) is not t}
-        for t in own:
-            type.__setattr__(t, "__init_subclass__", classmethod(no_hook))
-        try:
-            cls = self.new_class(meta, name, bases, attributes, len(own) < len(hooks))
-        finally:
-            for t, hook in own.items():
-                type.__setattr__(t, "__init_subclass__", hook)
+        hooked = {t for b in bases for t in b.__mro__ if t is not object and "__init_subclass__" in vars(t)}
+        with disabled(hooked, "__init_subclass__", classmethod(no_hook)) as own:
+            cls = self.new_class(meta, name, bases, attributes, len(own) < len(hooked))
         if isinstance(cls, abc.ABCMeta):
             abc._abc_init(cls)
         return cls
@@ -334,7 +345,10 @@ class Context:
 
     def make_array_subclass(self, cls, array):
         import numpy
-        return numpy.ndarray.view(array, cls)
+        with disabled(cls.__mro__, "__array_finalize__", no_hook):  # what it had set is in the state
+            return numpy.ndarray.view(array, cls)
+
+    make_array_with_slots, fill_array_with_slots = make_array_subclass, fill_derived
 
     def fill_array_subclass(self, v, state):
         vars(v).update(state)
@@ -392,6 +406,15 @@ def fill_inner(v, state, items, pairs):
         base.append(v, item)
     for key, value in pairs:
         base.__setitem__(v, key, value)
+
+
+def fill_frozen(v, attributes):
+    for name, value in attributes.items():
+        descriptor = lookup(type(v), name)
+        if is_a(descriptor, (types.MemberDescriptorType, types.GetSetDescriptorType)):
+            descriptor.__set__(v, value)
+        else:
+            fill_dict(v, {name: value})
 
 
 def fill_dict(v, attributes):

@@ -2,6 +2,8 @@ state_files = files(
   '__init__.py',
   'ambient.py',
   'background_check.py',
+  'baseline.py',
+  'caches.py',
   'cell_events.py',
   'cell_files.py',
   'changes.py',
@@ -18,6 +20,7 @@ state_files = files(
   'kernel.py',
   'kernel_hooks.py',
   'late.py',
+  'library_state.py',
   'link.py',
   'load.py',
   'mark.py',
@@ -32,6 +35,7 @@ state_files = files(
   'recompute.py',
   'record.py',
   'recovery.py',
+  'reflection.py',
   'reloaded.py',
   'restore_check.py',
   'restored.py',
@@ -43,6 +47,7 @@ state_files = files(
   'scratch.py',
   'status_file.py',
   'streaming.py',
+  'substitutes.py',
   'unloaded.py',
 )
 foreach f : state_files

@@ -13,6 +13,7 @@ with the notebook's names, so they are saved like names, under ones that no vari
     colormap mine
     module made by the notebook: mock
     registry csv
+    library state mlflow.tracking.fluent._active_experiment_id
     called by event post_run_cell
     known to collections.abc Sequence
     key 'a b'
@@ -33,10 +34,10 @@ import types
 import zlib
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import hooks, patches, registries, settings, traits
+from reitos.state import baseline, hooks, jax_parts, library_state, patches, registries, settings, traits
 from reitos.state.mark import import_module
 from reitos.state.names import keys
-from reitos.state.save import class_name, find, lookup, own_modules
+from reitos.state.reflection import class_name, find, lookup, own_modules
 
 SIGNALS = [int(n) for n in signal.valid_signals() if n != signal.SIGINT]
 LOGGER, SIGNAL, MAGIC, FIGURE = " of logger ", "handler of signal ", " magic ", "pyplot's figure "
@@ -95,6 +96,7 @@ def begin():
     hooks.begin()
     registries.begin()
     settings.begin()
+    baseline.begin(beside, jax_parts.watch)
 
 
 # ---- modules beside the notebook ----
@@ -370,7 +372,7 @@ def place_figure(number, figure):
 
 def comm_tables():
     """The dicts in which messages of a page find whom they are for: comms, and widgets, by id."""
-    comm, widget = sys.modules.get("comm"), sys.modules.get("ipywidgets.widgets.widget")
+    comm, widget = sys.modules.get("comm"), patches.loaded("ipywidgets.widgets.widget")
     return comm.get_comm_manager().comms if comm else {}, getattr(widget, "_instances", {})
 
 
@@ -403,9 +405,15 @@ def options():
 # ---- all ----
 
 
+def in_libraries(namespace):
+    found = library_state.collect()
+    settings.examine(namespace, top_level(module for module, *_ in found.values()))
+    return found.items()
+
+
 def collect(namespace, shell):
     """A dict, as of names."""
-    parts = [made(namespace), variables(), ((REGISTRY + n, v) for n, v in settings.collect(namespace)),
+    parts = [made(namespace), variables(), in_libraries(namespace),
              patches.patched(namespace), handlers(), figures(), comms(),
              options(), ((REGISTRY + n, v) for n, v in registries.entries()),
              ((COLORS + n, v) for n, v in patches.registered()),
@@ -437,7 +445,9 @@ def variable_at(path):
 
 def place(name, value, shell):
     """Puts back what was collected under a name."""
-    if name.startswith(KEY):
+    if library_state.is_entry(name):
+        library_state.place(value)
+    elif name.startswith(KEY):
         key, found = value
         namespace_of(shell)[key] = found
     elif LOGGER in name:
@@ -459,7 +469,10 @@ def place(name, value, shell):
         start.made.add(name[len(MADE):])
     elif name.startswith(REGISTRY):
         name = name[len(REGISTRY):]
-        registries.put(name, value) if registries.knows(name) else settings.put(*variable_at(name), value)
+        if registries.knows(name):
+            registries.put(name, value)
+        else:
+            library_state.place_released(*owner_at(name), value)
     elif name.startswith(COLORS):
         importlib.import_module("matplotlib").colormaps.register(value, name=name[len(COLORS):], force=True)
         patches.start.registered.add(name[len(COLORS):])
@@ -506,8 +519,7 @@ def undo(name, known, libraries, shell):
     elif name.startswith(MADE):
         del sys.modules[name[len(MADE):]]
     elif name.startswith(REGISTRY):
-        name = name[len(REGISTRY):]
-        registries.take_back(name) if registries.knows(name) else settings.take_back(*variable_at(name))
+        registries.take_back(name[len(REGISTRY):])
     elif name.startswith(COLORS):
         sys.modules["matplotlib"].colormaps.unregister(name[len(COLORS):])
     elif MAGIC in name:
@@ -521,10 +533,13 @@ def undo(name, known, libraries, shell):
 def reset(known, libraries, namespace, shell):
     """What cells have left in modules is as it was before, but for the names `known`: another state has those.
     `libraries`: that were loaded in that one. Returns sentences on what stays."""
-    stays = []
-    for name in sorted(collect(namespace, shell).keys() - known):
+    stays, now = [], collect(namespace, shell)
+    for name in sorted(now.keys() - known):
         try:
-            undo(name, known, libraries, shell)
+            if library_state.is_entry(name):
+                library_state.undo(now[name])
+            else:
+                undo(name, known, libraries, shell)
         except Exception:
             stays.append(name)
     return ["Changes by later cells that could not be reverted: " + ", ".join(stays)] if stays else []
@@ -549,5 +564,6 @@ def place_all(names, found, shell):
         try:
             place(name, value, shell)
         except Exception as e:
-            notes.append(f"{name} is not restored: {type(e).__name__}: {e}")
+            if not name.startswith(library_state.DERIVED):
+                notes.append(f"{name} is not restored: {type(e).__name__}: {e}")
     return notes

@@ -17,7 +17,7 @@ import types
 from collections import ChainMap
 
 from reitos.state.parts import attribute
-from reitos.state.save import ABSENT, ahead, class_name, find, handed, instances, is_a, originals, set_names
+from reitos.state.reflection import ABSENT, ahead, class_name, find, instances, is_a, originals, set_names
 
 SETS = re.compile(r"\.\s*\w+\s*([-+*/%&|^@]|//|\*\*|<<|>>)?=(?!=)|setattr")
 MENTIONS = re.compile(r"[^\W\d]\w*(?:\.\w+)*")
@@ -36,7 +36,6 @@ class Start:
         self.before = originals  # attribute -> what was there
         self.names = set_names
         originals.clear()
-        handed.clear()
         set_names.clear()
         self.seen = ()        # (module or class, its content) before the cell that runs
         self.sizes = {}       # class of pandas -> how many attributes it had
@@ -284,7 +283,7 @@ def patched(namespace):
     start.seen = ()
     if sys.argv != start.argv:  # also changed in place
         patch(("sys", "", "argv"), start.argv)
-    for where in sorted(start.patched | handed):
+    for where in sorted(start.patched):
         module, name, attribute = where
         at = holder(module, name)
         v = ABSENT if at is None else value_at(at, attribute)

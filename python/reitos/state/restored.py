@@ -8,8 +8,8 @@ NOT_RESTORED = " is not restored: "
 
 
 def shown(name):
-    """Whether users know it: not what IPython keeps of cells."""
-    return not re.fullmatch(r"_\d*|__|___|_exit_code", name)
+    """Whether users know it: not what IPython keeps of cells, or what a library rebuilds on demand."""
+    return not re.fullmatch(r"_\d*|__|___|_exit_code|library cache .*", name)
 
 
 def plural(n, what):
@@ -76,7 +76,8 @@ class Restored:
             return (f"The kernel's state could not be restored: {self.error}. The kernel starts "
                     "empty; its saved versions are unchanged (see `%reitos log`).")
         missing = self.missing()
-        exact = sum(how == "exact" and shown(n) for n, (how, _) in self.report.items())
+        exact = sum(how == "exact" and shown(n) and not n.startswith("library state ")
+                    for n, (how, _) in self.report.items())
         doubted = [n for n, (how, _) in self.report.items() if how == "unverified" and shown(n)]
         said = f"{self.how} with {plural(exact + len(doubted), 'variable')}."
         if doubted:

@@ -20,15 +20,15 @@ import types
 import weakref
 from collections import OrderedDict
 
-from reitos.state import http_pools, jax_parts, outside, parts, progress_bars, workers
+from reitos.state import baseline, http_pools, jax_parts, outside, parts, progress_bars, substitutes, workers
 from reitos.state.errors import Unsaveable, readable
 from reitos.state.parts import ClassDict, Globals, Memory, PandasRefs, cell_content, class_content
+from reitos.state.reflection import (DICT, HEAP, MRO, class_name, find, instances, is_a, lookup, own_modules,
+                                     python_class, set_names, slots_of, solid_base)
 
 BY_PLAIN, BY_REDUCE, BY_HANDLER, BY_REFUSAL, BY_NUMBER = range(5)
 AS_GLOBAL, AS_MODULE, AS_MAKE, AS_REDUCE, AS_ALIAS, AS_BYTES = range(6)
 
-HEAP, IMMUTABLE = 1 << 9, 1 << 8  # type flags
-POINTER = tuple.__itemsize__
 CODE_TAG = sys.implementation.cache_tag
 CONTAINERS = (int, float, complex, str, bytes, bytearray, tuple, list, dict, set, frozenset)
 
@@ -52,6 +52,10 @@ REFUSED_NAMED = {
     ("psutil", "Process"): "process",
     ("unittest.mock", "Base"): "mock",
 }
+RESOURCES = {name for name, kind in REFUSED_NAMED.items() if not kind.startswith(("ctypes", "memory"))} | {
+    ("_io", "_IOBase"), ("sqlite3", "Connection"), ("asyncio.events", "AbstractEventLoop"),
+    ("concurrent.futures._base", "Executor"), ("multiprocessing.pool", "Pool")}
+COMPLETE_OR_MISSING = "library ", "handlers of "  # a placeholder in these would break the library itself
 CYTHON_VIEWS = {"memoryview", "_memoryviewslice"}  # each library has its own
 # Their reducers tell what to make them of anew: what other names have of them would no longer be part of them.
 # ModelData looks for the names in a formula where the notebook's are not.
@@ -66,95 +70,6 @@ FORMULAS = "patsy."  # whose objects refuse to be saved
 IN_MEMORY = {("_io", "StringIO"), ("_io", "BytesIO")}  # files by class only
 # Of whose instances one is the process's, and has its state there: `from random import choice` is its method.
 GENERATORS = {("random", "Random"), ("numpy.random.mtrand", "RandomState")}
-MRO = type.__dict__["__mro__"].__get__
-DICT = type.__dict__["__dict__"].__get__
-
-
-own_modules = set()  # whose objects are saved, as the notebook's are (reitos.state.modules)
-originals = {}       # (module, class in it or "", attribute) that the notebook has set -> what was there before
-set_names = set()    # of attributes that code of the notebook sets, on whatever (reitos.state.patches)
-ABSENT = object()    # in `originals`: nothing
-shared = {}          # id -> (generator of random numbers, module of a library that uses it, name there)
-handed = set()       # variables of libraries whose functions set them to an object that the notebook may hold
-
-
-def lookup(tp, name):
-    """The class attribute as it is stored, without descriptors or metaclass."""
-    for t in MRO(tp):
-        if name in DICT(t):
-            return DICT(t)[name]
-    return None
-
-
-def ahead():
-    """Modules that the kernel began with and that no cell has imported yet (reitos.zygote)."""
-    return next((f.hidden for f in sys.meta_path if type(f).__name__ == "Stash"), {})
-
-
-def find(module, qualname):
-    """What an importing process would get, whatever the notebook has put in its place; None if nothing."""
-    if module == "__main__" or not isinstance(module, str) or not isinstance(qualname, str):
-        return None
-    v = sys.modules.get(module) or ahead().get(module)  # others may have handed out what is in it
-    if v is None or (module != "builtins" and vars(v).get("__spec__") is None):
-        return None
-    at = ""
-    for part in qualname.split("."):
-        in_class = is_a(v, type)
-        v = lookup(v, part) if in_class else vars(v).get(part) if is_a(v, types.ModuleType) else None
-        if originals:
-            v = originals.get((module, at, part), v)
-            at = f"{at}.{part}" if at else part
-        if in_class and is_a(v, (classmethod, staticmethod)):
-            v = v.__func__ if is_a(v, staticmethod) else None
-        if v is None or v is ABSENT:
-            return None
-    return v
-
-
-def is_a(v, kinds):
-    """As isinstance(), which may run code of the notebook: v.__class__ may be a property."""
-    return issubclass(type(v), kinds)
-
-
-def class_name(tp):
-    module = DICT(tp).get("__module__", "builtins") if tp.__flags__ & HEAP else tp.__module__
-    name = type.__dict__["__qualname__"].__get__(tp)
-    if type(module) is str and "." in module and name not in vars(
-            sys.modules.get(module) or ahead().get(module, types)):
-        above = module.rpartition(".")[0]  # of mpmath.ctx_mp_python's mpf only mpmath knows
-        if vars(sys.modules.get(above, types)).get(name) is tp:
-            return above, name
-    return module, name
-
-
-def python_class(tp):
-    """Made by a class statement: its instances hold a dict and slots, nothing else."""
-    if not tp.__flags__ & HEAP or tp.__flags__ & IMMUTABLE:
-        return False
-    if isinstance(DICT(tp).get("__new__"), types.BuiltinFunctionType):
-        return False
-    more = tp.__basicsize__ - tp.__base__.__basicsize__ - 2 * POINTER  # than a dict and weak references take
-    return more <= 0 or more <= POINTER * sum(
-        is_a(v, types.MemberDescriptorType) for v in DICT(tp).values())
-
-
-def solid_base(tp):
-    """The class that decides the layout of instances."""
-    while python_class(tp):
-        tp = tp.__base__
-    return tp
-
-
-def slots_of(tp):
-    """(name, descriptor) of all slots, the most derived class first; None if there are none."""
-    found = {}
-    for t in MRO(tp):
-        if t.__base__ and t.__basicsize__ > t.__base__.__basicsize__ and python_class(t):
-            for name, v in DICT(t).items():
-                if is_a(v, types.MemberDescriptorType):
-                    found.setdefault(name, v)
-    return tuple(found.items()) or None
 
 
 def default_reduce(tp):
@@ -178,39 +93,10 @@ def numpy_generic():
     return vars(sys.modules.get("numpy", builtins)).get("generic")
 
 
-def has_attributes(v):
-    """Of a library's class, and with attributes that Python code has given it."""
-    tp = type(v)
-    module = class_name(tp)[0]
-    return (tp.__dictoffset__ != 0 and python_class(tp) and module != "__main__" and module not in own_modules
-            and not {type, types.ModuleType}.intersection(MRO(tp)))
-
-
-_names = {}  # (class, module) -> (size of the module, names in it of instances of the class)
-
-
-def instances(tp):
-    """{id: (module, name)} of those that are variables of the class's module, or of a package around that."""
-    found, module = {}, class_name(tp)[0]
-    while type(module) is str and module not in own_modules and module not in ("", "__main__", "builtins"):
-        content = vars(sys.modules.get(module) or ahead().get(module, types))
-        size, names = _names.get((tp, module), (0, ()))
-        if size != len(content):
-            names = [n for n, v in list(content.items()) if type(v) is tp]
-            _names[tp, module] = len(content), names
-        for n in names:
-            if type(content.get(n)) is tp:
-                found.setdefault(id(content[n]), (module, n))
-        module = module.rpartition(".")[0]
-    return found
-
-
 def singletons(tp):
     """Those of instances() that each process has, like dataclasses.MISSING; None: there are none."""
-    found = instances(tp)
-    later = {i: where for i, where in found.items() if parts.is_set_later(*where)}
-    handed.update((module, "", name) for module, name in later.values())
-    return {i: where for i, where in found.items() if i not in later} or None
+    return {i: where for i, where in instances(tp).items()
+            if id(find(*where)) == i and not parts.is_set_later(*where)} or None
 
 
 def is_module_wrapper(m, name):
@@ -267,6 +153,40 @@ class Handlers:
             if name in TRIMMED and self.by_class(tp)[0] == BY_PLAIN:
                 return BY_HANDLER, functools.partial(self.trimmed, TRIMMED[name])
         return self.by_class(tp)
+
+    @staticmethod
+    def library_object(v):
+        """Asked for each object that an import creates. None: it is saved like any other."""
+        where = baseline.reference(v)
+        return where and (AS_GLOBAL, *where)
+
+    def substitute(self, v, error, owners, name, path, lost):
+        """What is saved for `v`, which has raised `error`: (the object that it counts as, how), or None.
+
+        `owners`: the objects that it lies in. `lost`: see enc.h; None if no resource may be left out.
+        """
+        if substitutes.is_closed(v):
+            return v, (AS_REDUCE, substitutes.closed_handle(v))
+        if substitutes.is_exhausted(v):
+            return v, (AS_REDUCE, (substitutes.finished_generator, ()))
+        is_resource = self.is_resource(v)
+        if not is_resource and not isinstance(error, Unsaveable) and substitutes.has_only_attributes(type(v)):
+            return v, self.trimmed(self.attributes, v)
+        why = self.reason(path, error).removeprefix(f"{path}: ")
+        path = f"part of {name}" if path == name else path
+        if any(map(substitutes.is_closed, owners)) and (is_resource or not isinstance(error, Unsaveable)):
+            return object(), (AS_REDUCE, (substitutes.Lost, (path, why)))
+        may_lose = lost is not None and not name.startswith(COMPLETE_OR_MISSING)
+        if may_lose and is_resource and any(map(substitutes.outlives_resource, owners)):
+            lost.setdefault(name, {})[path] = why
+            return object(), (AS_REDUCE, (substitutes.restore_lost, (path, why)))
+        return None
+
+    @staticmethod
+    def is_resource(v):
+        """Something that belongs to the process, and never data."""
+        names = set(map(class_name, MRO(type(v))))
+        return type(v) in REFUSED or not names.isdisjoint(RESOURCES)
 
     def trimmed(self, attributes_of, v):
         return make("derived", (type(v), object, ()), (attributes_of(v), self.slots(v)))
@@ -686,7 +606,7 @@ class Handlers:
         return AS_REDUCE, (weakref.WeakMethod, (r(),))
 
     def settings(self, v):
-        where = (singletons(type(v)) or {}).get(id(v)) or shared.get(id(v), ())[1:]
+        where = (singletons(type(v)) or {}).get(id(v))
         reduced = None if where else v.__reduce_ex__(4)
         if isinstance(reduced, str):
             return self.named(v, reduced)
@@ -807,10 +727,10 @@ class Handlers:
     def array_subclass(self, v):
         import numpy
         tp = type(v)
-        if find(*class_name(tp)) is not tp and lookup(tp, "__array_finalize__") not in (
-                None, *(DICT(t).get("__array_finalize__") for t in MRO(tp) if find(*class_name(t)) is t)):
-            raise Unsaveable(f"restoring it would run {tp.__qualname__}.__array_finalize__()")
-        return make("array_subclass", (tp, numpy.ndarray.view(v, numpy.ndarray)), self.attributes(v))
+        args, slots = (tp, numpy.ndarray.view(v, numpy.ndarray)), self.slots(v)
+        if slots:
+            return make("array_with_slots", args, (self.attributes(v), slots))
+        return make("array_subclass", args, self.attributes(v))
 
     # ---- pandas: who shares memory with whom decides what is copied on write ----
 

@@ -64,7 +64,7 @@ def test_generator_with_what_happened_to_it(nb):
     assert "g is recomputed: there is nothing to compare it with" in said
     assert "and equal: data, first" in said
     # what the generator looks up is the notebook's, as before
-    assert nb.text("print(list(g), other, data, k, first, time.extra)") == \
+    assert nb.text("print([next(g) for _ in range(4)], other, data, k, first, time.extra)") == \
         "[200, 300, 400, 500] mine [1, 2, 3, 4, 5] 100 10 5"
     assert "g is not saved: generator" in nb.text("%reitos status")
 

@@ -519,9 +519,9 @@ def test_module_that_was_changed_is_told(nb):
 
 
 def test_settings_that_are_not_kept_are_told(nb):
-    """joblib compares what lies in its settings with its own objects, codecs is C, pkgutil keeps the function
-    where only others of its own see it, and what a function gives may lie anywhere."""
-    nb.run("import calendar, codecs, joblib, xml.dom\n"
+    """codecs is C, pkgutil keeps the function in a closure, and what a function returns may be anywhere."""
+    nb.run("import calendar, codecs, copy, joblib, xml.dom\n"
+           "days = calendar.Calendar(); copy.copy(days).mine = 1\n"
            "joblib.parallel_config(n_jobs=2); calendar.setfirstweekday(6)\n"
            "codecs.register_error('mine', lambda e: ('?', e.end)); xml.dom.getDOMImplementation().mine = 1\n"
            "from pkgutil import iter_importer_modules as modules\nclass My: pass\n"
@@ -529,12 +529,12 @@ def test_settings_that_are_not_kept_are_told(nb):
     pid = nb.pid()
     nb.calm()
     nb.kill(pid)
-    r = nb.run("print(calendar.firstweekday())")
+    r = nb.run("print(calendar.firstweekday(), joblib.Parallel().n_jobs, xml.dom.getDOMImplementation().mine)")
     told = nb.shown(r).partition("Library state may be missing; run these calls again: ")[2]
-    assert r.text == "6\n"
+    assert r.text == "6 2 1\n"
     assert sorted(told.splitlines()[0].split(", ")) == [
-        "codecs.register_error() in cell [1]", "joblib.parallel_config() in cell [1]",
-        "modules.register() in cell [1]", "xml.dom.getDOMImplementation().mine in cell [1]"]
+        "codecs.register_error() in cell [1]", "copy.copy(days).mine in cell [1]",
+        "modules.register() in cell [1]"]
 
 
 def test_debug_after_a_restoration(nb):

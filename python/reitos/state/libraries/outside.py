@@ -19,7 +19,9 @@ BUFFERS = {"BufferedReader": io.BufferedReader, "BufferedWriter": io.BufferedWri
 
 
 def stream_name(v):
-    """A stream of the process itself."""
+    """A stream of the process itself, even while a library redirects it."""
+    if type(v).__module__ == "ipykernel.iostream" and getattr(v, "name", None) in STREAMS:
+        return v.name
     return next((n for n in STREAMS if getattr(sys, n, None) is v), None)
 
 

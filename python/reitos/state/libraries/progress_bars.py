@@ -7,10 +7,12 @@ import types
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.state.reflection import ahead
+
 # Widgets that take no input. With leave=False tqdm closes only the box, so its children cannot be identified
 # through their bar.
 DISPLAY_ONLY = {"TqdmHBox", "HTML", "HTMLStyle", "DescriptionStyle", "FloatProgress", "IntProgress",
-                "ProgressStyle", "Layout"}
+                "ProgressStyle", "Layout", "Output"}
 # tqdm.auto creates a second iterator for `async for`, which a plain loop leaves unused.
 ASYNC_ATTRIBUTES = "iterable_iterator", "iterable_next"
 
@@ -27,7 +29,7 @@ def is_exhausted(iterator: Any, bar: Any) -> bool:
         return iterator.gi_frame is None
     if type(iterator).__module__ == "torch.utils.data.dataloader":
         sampler = iterator._index_sampler
-        total = len(sampler) if iterator._dataset_kind == 0 else bar.total  # 0: a map-style dataset
+        total = len(sampler) if iterator._dataset_kind == 0 else getattr(bar, "total", None)  # 0: a map-style dataset
         return total is not None and bool(iterator._num_yielded >= total)
     if type(iterator) is zip:
         return any(is_exhausted(inner, bar) for inner in iterator.__reduce__()[1])
@@ -49,6 +51,7 @@ def box_attributes(box: Any) -> dict[str, Any]:
 
 def display_only_comms() -> set[str]:
     """Comm IDs of widgets that are saved with the state and need no running process."""
-    widgets = getattr(sys.modules.get("ipywidgets.widgets.widget"), "_instances", {})
+    name = "ipywidgets.widgets.widget"
+    widgets = getattr(sys.modules.get(name) or ahead().get(name), "_instances", {})
     return {comm_id for comm_id, widget in list(widgets.items()) if type(widget).__name__ in DISPLAY_ONLY
             and type(widget).__module__.startswith(("ipywidgets.", "tqdm."))}

@@ -70,6 +70,25 @@ def set_current_device(torch: Any, device: int) -> None:
     last_device = device
 
 
+def autocast(device: str) -> dict[str, Option]:
+    """Before PyTorch 2.4 there is no get_autocast_dtype(), and is_autocast_enabled() takes no device."""
+    return {"dtype": (lambda t: str(t.get_autocast_dtype(device))[6:],
+                      lambda t, v: t.set_autocast_dtype(device, getattr(t, v))),
+            "enabled": (lambda t: t.get_autocast_dtype and t.is_autocast_enabled(device),
+                        lambda t, v: t.set_autocast_enabled(device, v))}
+
+
+def autocast_nesting(torch: Any) -> int:
+    torch.autocast_increment_nesting()
+    return int(torch.autocast_decrement_nesting())
+
+
+def set_autocast_nesting(torch: Any, depth: int) -> None:
+    missing = depth - autocast_nesting(torch)
+    for _ in range(abs(missing)):
+        torch.autocast_increment_nesting() if missing > 0 else torch.autocast_decrement_nesting()
+
+
 # The keys are stored in images. Options are written in this order: LEGACY_TF32 overwrites "fp32" options.
 OPTIONS: dict[str, Option] = {
     "dtype": (lambda t: str(t.get_default_dtype())[6:], lambda t, v: t.set_default_dtype(getattr(t, v))),
@@ -95,6 +114,10 @@ OPTIONS: dict[str, Option] = {
     "attention reduction": functions("backends.cuda.fp16_bf16_reduction_math_sdp_allowed",
                                      "backends.cuda.allow_fp16_bf16_reduction_math_sdp"),
     "attention fast path": functions("backends.mha.get_fastpath_enabled", "backends.mha.set_fastpath_enabled"),
+    **{f"autocast {device} {name}": option for device in ("cpu", "cuda", "mps", "xpu")
+       for name, option in autocast(device).items()},
+    "autocast cache": functions("is_autocast_cache_enabled", "set_autocast_cache_enabled"),
+    "autocast nesting": (autocast_nesting, set_autocast_nesting),
     "quantized engine": attribute("backends.quantized", "engine"),
 }
 
