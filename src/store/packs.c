@@ -16,7 +16,8 @@
 /* Outputs, control records and notebooks lie on the same disk, and are worth more than versions. */
 #define RESERVE_MAX ((uint64_t)16 << 20)
 #define RESERVE_SHARE 20
-#define ROOM_STEP ((uint64_t)16 << 20) /* to be written until the disk is asked again */
+#define WRITEBACK_MIN ((size_t)1 << 20) /* runs from this size go to the disk at once */
+#define ROOM_STEP ((uint64_t)16 << 20)  /* to be written until the disk is asked again */
 
 /* Puts the pack's name before the message, if the caller wants one. */
 static int named(const struct store *s, uint32_t number, int code, struct err *e)
@@ -393,6 +394,10 @@ int packs_append_run(struct store *s, struct entry *pieces, const struct slice *
         pieces[i].touched = s->generation;
         index_add(&s->index, &pieces[i]);
     }
+    /* The disk then works while the next run is hashed. The sync that follows reports any error. */
+    if (n * STORE_PIECE >= WRITEBACK_MIN)
+        IGNORE_RESULT(
+            sync_file_range(s->fd, (off_t)first, (off_t)(n * STORE_PIECE), SYNC_FILE_RANGE_WRITE));
     advance(s, first + n * STORE_PIECE);
     return 0;
 }

@@ -251,13 +251,17 @@ size_t store_pieces(size_t len)
 
 static struct entry piece_entry(const struct slice *piece)
 {
-    static const uint8_t no_refs[4];
-    struct slice body[2] = {{no_refs, sizeof no_refs}, *piece};
+    /* In one part: after a separate count of references, BLAKE3 would hash the first KiBs of each
+     * piece without its vector instructions. */
+    uint8_t flat[4 + STORE_PIECE];
+    struct slice body = {flat, 4 + piece->len};
+    put_le32(flat, 0);
+    memcpy(flat + 4, piece->data, piece->len);
     struct entry n = {.flags = ENTRY_PIECE,
                       .stored = (uint32_t)piece->len,
                       .plain = (uint32_t)piece->len,
-                      .crc = crc32c(0, piece->data, piece->len)};
-    IGNORE_RESULT(chunk_id_of(chunk_algo_default(), body, 2, &n.id)); /* its own algorithm */
+                      .crc = crc32c(0, flat + 4, piece->len)};
+    IGNORE_RESULT(chunk_id_of(chunk_algo_default(), &body, 1, &n.id)); /* its own algorithm */
     return n;
 }
 

@@ -26,6 +26,7 @@ fuzz_targets = {
   'serving': serving,
   'site_usage': broker,
   'state_image': state,
+  'state_stream': state,
   'state_tree': state,
   'sticky_frame': sticky,
   'symbols': trace_symbols,

@@ -56,6 +56,7 @@ unit_tests = {
   'state_diff': state,
   'state_edit': state,
   'state_image': state,
+  'state_stream': state,
   'state_tree': state,
   'sticky': sticky,
   'store': store,

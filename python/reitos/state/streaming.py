@@ -1,7 +1,7 @@
 """Decides which buffer data a save copies into its image, and which it streams to the daemon.
 
-A copy lets the next cell start at once, but occupies memory until the save is durable. Whatever exceeds the
-snapshot limit is therefore sent through a socket while the kernel waits (reitos_state/buffer_stream.h).
+A copy lets the next cell start at once, but occupies memory until the save is durable. A save that exceeds
+the snapshot limit is therefore sent through a socket while the kernel waits (reitos_state/buffer_stream.h).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 SNAPSHOT_BYTES = 768 << 20  # for all saves that are not durable yet
 SMALL_BYTES = 64 << 20  # always copied, so that a small save never waits for a large one
+COPY_SHARE = 3  # copying less than a third of a save costs more memory and time than it is worth
 SEND_BUFFER_BYTES = 4 << 20  # Linux may grant less
 UNREACHABLE = "the daemon was unreachable"
 STALLED = "the daemon does not keep up"
@@ -58,7 +59,7 @@ class Streaming:
             if not self._link.welcomed:
                 raise StreamError(UNREACHABLE)
             self.streamed = True
-            return ours.detach(), limit, int(self.timeout * 1000)
+            return ours.detach(), limit if size <= COPY_SHARE * limit else 0, int(self.timeout * 1000)
 
     def fail(self, error: int, daemons_reason: bytes) -> NoReturn:
         if error == errno.ETIMEDOUT:

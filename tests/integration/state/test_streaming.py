@@ -11,7 +11,7 @@ from waiting import wait_until
 
 KEEPER = "__import__('sys').modules['reitos.state.kernel'].keeper"
 ENV = {"REITOS_SNAPSHOT_MIB": "2", "REITOS_STATE_COALESCE": "off"}
-# Odd lengths end in short pieces, `large` spans two of the daemon's windows, and `small` fits in the image.
+# Odd lengths end in short pieces, and `large` spans two of the daemon's windows.
 DATA = """import hashlib, os, numpy as np, reitos
 rng = np.random.default_rng(1)
 large, small, odd = rng.random(5_000_001), rng.random(150_000), bytearray(rng.bytes(3_000_001))
@@ -72,9 +72,11 @@ def test_whole_and_edited_buffers(nb):
     assert 6 << 20 < stored_bytes(nb) - before < 8 << 20
 
 
-def test_image_stays_within_the_limit(nb):
-    sizes = nb.text(f"{DATA}\nreitos.savepoint(0)\nprint(*(s.bytes for s in {KEEPER}.queue.waiting.values()))")
-    assert 1_200_000 < int(sizes) < 2 << 20
+@pytest.mark.parametrize(("count", "copied"), [(1, 1), (4, 1), (6, 0)])
+def test_image_stays_within_the_limit(nb, count, copied):
+    size = nb.text(f"import numpy as np, reitos; arrays = [np.arange(150_000.) for _ in range({count})]\n"
+                   f"reitos.savepoint(0); print(*(s.bytes for s in {KEEPER}.queue.waiting.values()))")
+    assert int(size) // 1_200_000 == copied
 
 
 def test_savepoint_is_a_snapshot_despite_later_writes_and_threads(nb):
