@@ -49,6 +49,7 @@ state_files = files(
   'streaming.py',
   'substitutes.py',
   'unloaded.py',
+  'unsaved.py',
 )
 foreach f : state_files
   fs.copyfile(f)

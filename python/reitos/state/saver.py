@@ -20,6 +20,7 @@ from reitos.state.mentions import MAY_LOOK, Looks
 from reitos.state.record import text_of
 from reitos.state.save_queue import WAITING_MAX
 from reitos.state.streaming import STALLED, StreamError, Streaming
+from reitos.state.unsaved import UnsavedNotice
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -42,6 +43,7 @@ class Saver:
         self.held = Held()
         self.coalescer = Coalescer()
         self.streaming = self._changes.streaming = Streaming(keeper.link, keeper.queue)
+        self._unsaved = UnsavedNotice(keeper)
         self.deferred = False  # completed cells have large changes that are not captured yet
         self.stopping = False  # a shutdown was requested
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
@@ -70,6 +72,7 @@ class Saver:
         device_memory.reset_limits()
         if self.due is not None:
             self.save_due(self._coalesce if can_share_save else None)
+        self._unsaved.on_request(self._keeper.app.kernel.get_parent("shell"))
         if not self.deferred:
             self._gpu_epoch = gate.epoch()
 
@@ -187,6 +190,8 @@ class Saver:
         seal(image)
         self.held.saw(self._changes.report, self._shell.user_ns, cell)
         self._keeper.status_file.record_capture()
+        if cell.done:
+            self._unsaved.after_capture()
         notes = self._queue.take_notes()
         record = {**cell.record(notes), **cell.names}
         if looked is not None:

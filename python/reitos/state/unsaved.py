@@ -1,0 +1,51 @@
+"""Reports a variable that is not saved, once, in the output of the cell that made it so.
+
+A save follows its cell's reply, so the notice is late output, like that of a background thread. Notebook
+clients add it to the cell; programs that run notebooks have moved on and ignore it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from reitos.state.restored import abridged, missing_of
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+REASON_MAX = 120  # characters
+POSTPONED = "left for when the kernel is idle"  # ends the reason for a slow object that is saved in a moment
+
+
+def shortened(reason: str) -> str:
+    """A reason starts with the path to the object, which matters less than its end."""
+    return reason if len(reason) <= REASON_MAX else "..." + reason[-REASON_MAX:]
+
+
+class UnsavedNotice:
+    """A variable is reported again only if it was saved or deleted in between."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        self._keeper = keeper
+        self._request: dict[str, Any] | None = None  # of the last cell whose output the user can see
+        self._reported: set[str] = set()
+
+    def on_request(self, request: dict[str, Any]) -> None:
+        """Call once the previous cell has been saved or coalesced."""
+        content = request.get("content") or {}
+        if not content.get("silent") and content.get("store_history", True):
+            self._request = request
+
+    def after_capture(self) -> None:
+        keeper, kernel = self._keeper, self._keeper.app.kernel
+        missing = {name: why for name, why in missing_of(keeper.changes.report).items()
+                   if name in keeper.shell.user_ns}
+        self._reported &= missing.keys()
+        new = [name for name, why in missing.items() if name not in self._reported and not why.endswith(POSTPONED)]
+        if not new or self._request is None:
+            return
+        self._reported.update(new)
+        listed = abridged([f"{name} ({shortened(missing[name])})" for name in new])
+        text = f"Not saved: {listed}. A crash would lose {'it' if len(new) == 1 else 'them'}."
+        kernel.session.send(kernel.iopub_socket, "display_data",
+                            {"data": {"text/plain": text}, "metadata": {}, "transient": {}}, self._request)
