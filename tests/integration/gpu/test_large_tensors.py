@@ -1,0 +1,103 @@
+"""GPU tensors are saved without host copies. The GPU is a test double, whose memory is the process's own."""
+
+import re
+from pathlib import Path
+
+import pytest
+from cuda_double import ML_PYTHON, CudaDouble
+from daemon import Daemon
+from gpu_lab import GpuLab
+from live_notebook import Notebook
+from waiting import wait_until
+
+KEEPER = "__import__('sys').modules['reitos.state.kernel'].keeper"
+# `hidden` reaches the second tensor in a way that no save can see.
+TENSORS = """import torch, weakref
+def pattern(start): return torch.arange(start, start + 5_000_001, dtype=torch.int32)
+first, second = pattern(0).cuda(), pattern(1).cuda()
+hidden = id(second)
+def find(): return __import__('ctypes').cast(hidden, __import__('ctypes').py_object).value
+def start_of(tensor):
+    host = tensor.cpu()
+    return int(host[0]) if torch.equal(host, pattern(int(host[0]))) else 'damaged'"""
+
+
+@pytest.fixture(scope="module")
+def shared_lab(tmp_path_factory):
+    env = {"REITOS_SNAPSHOT_MIB": "2", "REITOS_STATE_LOOK": "600"}
+    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True, env=env)
+    yield lab
+    lab.close()
+
+
+@pytest.fixture
+def lab(shared_lab):
+    yield shared_lab
+    shared_lab.stop_kernels()
+
+
+def crash(nb):
+    pid = nb.pid()
+    nb.calm(compared=False)
+    nb.kill(pid)
+
+
+def test_saves_do_not_need_a_released_gpu(lab):
+    a = lab.notebook(TENSORS, "find().copy_(pattern(2));")
+    a.calm(compared=False)
+    finish = lab.occupy(lab.notebook())
+    copied = lab.cuda.bytes_to_host()
+    a.run("model = {'a': first, 'b': second[0:]}; del first, second")
+    assert "NOT" not in a.calm(compared=False) and lab.states() == ["runs"]
+    assert lab.cuda.bytes_to_host() - copied < 1 << 20
+    crash(a)
+    finish()
+    assert a.text("print(start_of(model['a']), start_of(model['b']), model['a'].device)") == "0 2 cuda:0"
+
+    finish = lab.occupy(lab.notebook())  # and again in the restored process
+    a.run("third = model.pop('b')")
+    assert "NOT" not in a.calm(compared=False) and lab.states() == ["runs"]
+    finish()
+    a.run("model['a'].copy_(pattern(3));")
+    crash(a)
+    assert a.text("print(start_of(model['a']), start_of(third))") == "3 2"
+
+
+def test_complete_save_queues_in_the_background(lab):
+    """After a failed save the next one needs all data, which is only on the GPU."""
+    a = lab.notebook(TENSORS)
+    pid = a.pid()
+    a.calm(compared=False)
+    finish = lab.occupy(lab.notebook())
+    a.run(f"{KEEPER}.changes.forget()")
+    assert "the save is waiting for the GPU" in a.text("later = 1")
+    wait_until(lambda: lab.states() == ["runs", "waits"], "the save to queue")
+    finish()
+    wait_until(lambda: not a.file("began.deferred").exists(), "the save")
+    a.calm(compared=False)
+    a.kill(pid)
+    assert a.text("print(start_of(first), start_of(second), later)") == "0 1 1"
+
+
+def peak_mib(pid):
+    return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
+
+
+@pytest.mark.parametrize("mib", [256, pytest.param(4200, marks=pytest.mark.extended)])
+def test_size_is_not_limited_and_takes_no_host_memory(tmp_path, mib):
+    """Without the gate. Untouched memory of the double is not resident, so the peak shows any host copy."""
+    cuda = CudaDouble(tmp_path, memory_mib=2 * mib)
+    daemon = Daemon(python=ML_PYTHON, spares=0, env={**cuda.env, "REITOS_SNAPSHOT_MIB": "16"})
+    try:
+        nb = Notebook(daemon.start())
+        nb.run("import reitos, torch; ends = torch.tensor([7, 8], dtype=torch.uint8).cuda()", timeout=120)
+        pid = nb.pid()
+        before = peak_mib(pid)
+        nb.run(f"x = torch.empty({mib} << 20, dtype=torch.uint8, device='cuda')\n"
+               "x[:2].copy_(ends); x[-2:].copy_(ends); reitos.savepoint(170)", timeout=170)
+        assert "not saved" not in nb.calm() and peak_mib(pid) - before < 100
+        nb.kill(pid)
+        assert nb.run("print(x.device, len(x) >> 20, x[:2].tolist(), x[-2:].tolist())",
+                      timeout=170).text == f"cuda:0 {mib} [7, 8] [7, 8]\n"
+    finally:
+        daemon.close()
