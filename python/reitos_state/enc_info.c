@@ -39,14 +39,16 @@ static bool same(PyObject *a, PyObject *b) /* names; None is the ambient state's
     return a == b || (a != Py_None && b != Py_None && PyUnicode_Compare(a, b) == 0);
 }
 
-/* Only a background check needs to know now whether a device buffer has changed. A save finds out
- * while it writes. */
+/* A kernel's save after a cell is written in any case, so it compares device buffers while it
+ * writes them. Other callers need to know now. */
 static struct buffer *look_at(struct enc *e, const struct region *r)
 {
     if (!r->source)
         return buffers_look(e->known, r->key, r->p, r->len, r->foreign);
     struct buffer *b = device_buffer_look(e->known, r->source, r->len);
-    return b && e->patient && device_buffer_compare(b, r->source, e->stop_fd) < 0 ? NULL : b;
+    if (!b || (e->streaming && !e->patient))
+        return b;
+    return device_buffer_compare(b, r->source, e->stop_fd) < 0 ? NULL : b;
 }
 
 static int add_seg(struct enc *e, const struct seg *s, PyObject *info)

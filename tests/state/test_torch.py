@@ -288,6 +288,19 @@ def test_device_buffers_are_read_in_any_mode(run):
     assert run("load(); result = torch.equal(ns['x'].cpu(), torch.arange(5_000_001, device='cpu'))")
 
 
+def test_snapshots_of_reitos_repeat_compare_device_memory(run):
+    assert run("""
+        from reitos import _state
+        from reitos.repeat.images import describe, read_contents
+        values, table = {'pair': [torch.ones(1 << 19).cuda(), torch.ones(1 << 19)]}, _state.buffers(False)
+        with open('image', 'w+b') as f:
+            _state.encode(values, f.fileno(), {'buffers': table, 'info': {}})
+            offsets, _ = read_contents(memoryview(f.read()))
+        result = [[end - start for start, end in zip(offsets, offsets[1:])], describe(values, ns, table)['pair'][4]]
+        values['pair'][0][-1:].copy_(torch.zeros(1))
+        result.append(describe(values, ns, table)['pair'][4])""") == [[2 << 20, 2 << 20], 0, 1]
+
+
 def test_only_changed_pieces_of_device_memory_are_written(run):
     """Also in the first save after a restore."""
     read, edited, restored, edited_again = run("result = pieces('cuda')")

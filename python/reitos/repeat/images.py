@@ -72,7 +72,7 @@ def read_contents(image: memoryview) -> tuple[list[int], set[str]]:
         return bytes(next(data) for _ in range(varint())).decode()
 
     offsets = [(varint(), varint(), varint())[0] for _ in range(varint())]
-    return [*offsets, start], {(text(), text())[0] for _ in range(varint())}
+    return [*sorted(offsets), start], {(text(), text())[0] for _ in range(varint())}
 
 
 def encode_varint(value: int) -> bytes:

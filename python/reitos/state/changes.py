@@ -84,6 +84,7 @@ class Changes:
         self.buffers = _state.buffers(watch)
         self.slow = {}     # objects whose reducers took long: save() leaves them to look(), or to lineage
         self.again = set()  # names that the last image has in other words, though nothing has changed them
+        self.encoding = False  # an image is being made; other threads may read this
         self.streaming = None  # streaming.Streaming; None: images hold all buffers
         self.late = None   # late.Late, while values of the restored state are still to be made
         self.forget()
@@ -212,7 +213,11 @@ class Changes:
             options["streaming"] = self.streaming
         if stop is not None:
             options["stop"] = stop
-        return _state.encode(names, fd, options), info, more
+        self.encoding = True
+        try:
+            return _state.encode(names, fd, options), info, more
+        finally:
+            self.encoding = False
 
     def save(self, names, ambient, fd, code=None, max_bytes=None):
         """Writes an image of what may have changed since the last one, after a cell ran `code` (None: any

@@ -102,7 +102,7 @@ class Idle:
         try:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
-            copying = device_memory.lifted_limit
+            copying = self.keeper.changes.encoding or self.keeper.queue.waiting
             said = ({"reason": "", "saving": True} if copying
                     else {"reason": "the kernel's event loop is blocked"})
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
@@ -139,12 +139,7 @@ class Idle:
 
     def empty_devices(self):
         """Others wait for them, and too much is there for a save after each cell."""
-        why = device_memory.lift_limits()
-        if why:
-            said = f"Other kernels are waiting for this kernel's GPU, but it cannot be released: {why}."
-            if (said, False) not in self.keeper.notices.pending:
-                self.keeper.notices.tell(said)
-            return [why]
+        device_memory.lift_limits()
         self.context = None
         self.keeper.saver.context.run(self.keeper.background.compare, True)
         return list(self.unsaved())

@@ -162,9 +162,8 @@ def prepare(table: Any) -> set[str]:
     """
     from reitos import _state
     stale = set()
-    for key, buffer in list(buffers.items()):
+    for buffer in list(buffers.values()):
         if (storage := buffer.storage()) is None:
-            del buffers[key]
             continue
         if buffer.restored_from is not None:
             (host, stamp), buffer.restored_from = buffer.restored_from, None
@@ -183,6 +182,8 @@ class Copier:
         self.host_bytes_left: int | None = None  # read at the first allocation
         for key in [key for key, mirror in mirrors.items() if mirror.source.expired()]:
             del mirrors[key]
+        for key in [key for key, buffer in buffers.items() if buffer.source.expired()]:
+            del buffers[key]
 
     def charge(self, size: int, device: str) -> None:
         if self.bytes_used + size > limit("REITOS_DEVICE_MIB", 1 << 20):
