@@ -6,7 +6,8 @@ import pytest
 
 from lib_state import REPO
 
-available = runpy.run_path(REPO / "python/reitos/state/host_memory.py")["available"]
+MODULE = runpy.run_path(REPO / "python/reitos/state/host_memory.py")
+available, free_share = MODULE["available"], MODULE["free_share"]
 MIB = 1 << 20
 
 
@@ -36,12 +37,24 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("case", CASES)
-def test_available(case, tmp_path):
-    membership, cgroups, expected_mib = CASES[case]
+def write_system(tmp_path, membership, cgroups):
     files = {"proc/meminfo": f"MemTotal: {10_000 << 10} kB\nMemAvailable: {8000 << 10} kB\nHugePages_Total: 0",
              "proc/self/cgroup": membership, **{f"sys/fs/cgroup/{n}": v for n, v in cgroups.items()}}
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{content}\n")
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_available(case, tmp_path):
+    membership, cgroups, expected_mib = CASES[case]
+    write_system(tmp_path, membership, cgroups)
     assert available(tmp_path) == expected_mib * MIB
+
+
+@pytest.mark.parametrize(("limit", "active_cache", "expected"),
+                         [(None, 0, 0.8), (1000, 0, 0.05), (1000, 450, 0.5)])
+def test_free_share_counts_all_page_cache(tmp_path, limit, active_cache, expected):
+    cgroup = cgroup_v2("job", limit, 950) | {"job/memory.stat": f"active_file {active_cache * MIB}"}
+    write_system(tmp_path, "0::/job", cgroup)
+    assert free_share(tmp_path) == pytest.approx(expected)

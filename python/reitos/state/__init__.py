@@ -63,7 +63,8 @@ def load(source, namespace, shell=None, notes=None, into=None, packs=(), changes
     report.ambient = state
     if changes is not None:
         changes.restored(target, report, options["info"], stay)
-        report.failures = {n: why for n, (how, why) in report.items() if how == "missing" and n in options["info"]}
+        report.failures = {n: why for n, (how, why) in report.items()
+                           if how == "missing" and n in options["info"]}
     said += tensors.take_notes(target) + ambient.restore(state, parts=ambient.OPTIONS)
     live = shell or traits.shell_now()
     if into is not None:  # what other cells have left in this process

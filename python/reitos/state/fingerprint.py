@@ -17,11 +17,13 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from reitos.state.packages import module_content
 from reitos.state.reflection import DICT, MRO, class_name, is_a, own_modules
+from reitos.state.tensors import storage_of
 
 ITEMS_MAX = 1000  # of one container
 PATHS_MAX = 5000  # of one value
-ARRAY_BYTES_MAX = 64 << 20  # hashed from the start of one array
+BYTES_MAX = 64 << 20  # hashed of one value's arrays together, and of one string
 TEXT_MAX = 40
 ADDRESS_MIN = 1 << 40  # a larger integer key may be an id(), which a restore translates
 SCALARS = (type(None), bool, int, float, complex, str, bytes, bytearray)
@@ -54,7 +56,7 @@ def describe_scalar(value: Any) -> str:
     if type(value) is int and value.bit_length() > 64:
         value = hex(value)  # repr() refuses very long integers
     if type(value) in (str, bytes, bytearray) and len(value) > TEXT_MAX:
-        head = value[:ARRAY_BYTES_MAX]
+        head = value[:BYTES_MAX]
         data = head.encode("utf-8", "surrogatepass") if type(head) is str else head
         return f"{type(value).__name__} of length {len(value)} with checksum {zlib.crc32(data):08x}"
     return repr(value)
@@ -66,7 +68,7 @@ def describe_key(key: Any) -> str:
 
 
 def attributes(value: Any) -> dict[str, Any]:
-    found = {}
+    found: dict[Any, Any] = {}
     for base in MRO(type(value)):
         for name, slot in DICT(base).items():
             is_slot = type(slot) is types.MemberDescriptorType and is_users(base)
@@ -79,29 +81,25 @@ def attributes(value: Any) -> dict[str, Any]:
     return {name: v for name, v in found.items() if type(name) is str}
 
 
-def array_checksum(value: Any) -> str | None:
-    """None unless it is a NumPy array or CPU tensor whose bytes are all data."""
+def array_memory(value: Any) -> tuple[int, int] | None:
+    """(address, size); None unless it is a NumPy array or CPU tensor whose bytes are all data."""
     numpy, torch = sys.modules.get("numpy"), sys.modules.get("torch")
     if numpy and type(value) is numpy.ndarray and value.flags.forc and value.dtype.kind in "biufcmMSU":
-        address, size = value.__array_interface__["data"][0], value.nbytes
-    elif torch and type(value) in (torch.Tensor, torch.nn.Parameter):
+        return value.__array_interface__["data"][0], value.nbytes
+    if torch and type(value) in (torch.Tensor, torch.nn.Parameter):
         is_dense = value.layout is torch.strided and not value.is_nested and value.is_contiguous()
-        if value.device.type != "cpu" or not is_dense:
-            return None
-        address, size = value.data_ptr(), value.numel() * value.element_size()
-    else:
-        return None
-    data = (ctypes.c_char * min(size, ARRAY_BYTES_MAX)).from_address(address) if address else b""
-    return f"{value.dtype} {tuple(value.shape)} with checksum {zlib.crc32(data):08x}"
+        size = value.numel() * value.element_size() if is_dense and value.device.type == "cpu" else 0
+        if 0 < size <= storage_of(value).nbytes():  # sharded training frees the storage of live tensors
+            return value.data_ptr(), size
+    return None
 
 
 def library_containers() -> set[int]:
     """The id() of each list, dict and set that belongs to a library or to the shell, such as sys.modules."""
-    found = set()
+    found: set[int] = set()
     for name, module in list(sys.modules.items()):
-        if is_a(module, types.ModuleType) and name not in own_modules:
-            content = vars(module)
-            values = [content.get(n) for n in SHELL_CONTAINERS] if name == "__main__" else list(content.values())
+        if name not in own_modules and (content := module_content(module)):
+            values = list(map(content.get, SHELL_CONTAINERS) if name == "__main__" else content.values())
             found.update([id(content)], (id(v) for v in values if type(v) in (list, dict, set)))
     return found
 
@@ -109,7 +107,7 @@ def library_containers() -> set[int]:
 class Fingerprint:
     """`exact` must be equal for equal values; `checksums` of arrays, and the attributes of objects that a
     library has `pickled`, must agree where both sides have the path.
-    `complete`: nothing was left out or left to a library. `skipped`: the paths that `skip(path, value)` chose."""
+    `complete`: nothing was left out or left to a library. `skipped`: what `skip(path, value)` chose."""
 
     def __init__(self, name: str, value: Any, paths_max: int = PATHS_MAX,
                  skip: Callable[[str, Any], bool] | None = None) -> None:
@@ -119,21 +117,21 @@ class Fingerprint:
         self.skipped: list[str] = []
         self.complete = True
         self.seen: dict[int, Any] = {}
-        self.room = paths_max
+        self.paths_left, self.bytes_left = paths_max, BYTES_MAX
         # All exact paths come first, so that differences inside library objects cannot shift them.
         todo = collections.deque([(name, value)])
         later: collections.deque[tuple[str, Any]] = collections.deque()
         for queue, table in (todo, self.exact), (later, {}):
-            while queue and self.room:
-                self.room -= 1
+            while queue and self.paths_left:
+                self.paths_left -= 1
                 path, value = queue.popleft()
                 if skip is not None and skip(path, value):
                     self.skipped.append(path)
                     continue
                 children, are_exact = self.visit(path, value, table)
                 target = queue if are_exact else later
-                target.extend(itertools.islice(children, max(0, self.room - len(target))))
-        self.complete = self.complete and self.room > 0
+                target.extend(itertools.islice(children, max(0, self.paths_left - len(target))))
+        self.complete = self.complete and self.paths_left > 0
         self.seen.clear()
 
     def visit(self, path: str, value: Any, table: dict[str, str]) -> tuple[Children, bool]:
@@ -156,9 +154,8 @@ class Fingerprint:
         if id(value) in self.seen and not is_users(cls):
             return iter(()), True
         self.seen[id(value)] = value
-        if checksum := array_checksum(value):
-            self.checksums[path] = checksum
-            self.complete = self.complete and value.nbytes <= ARRAY_BYTES_MAX
+        if memory := array_memory(value):
+            self.hash_array(path, value, *memory)
             return iter(()), True
         is_exact = all(map(is_users, MRO(cls)[:-1]))
         self.complete = self.complete and is_exact
@@ -166,6 +163,13 @@ class Fingerprint:
         if not is_exact and has_own_pickling(cls):
             self.pickled[path] = {f"{path}.{name}": text for name, v in found.items() if (text := outline(v))}
         return ((f"{path}.{name}", found[name]) for name in sorted(found)), is_exact
+
+    def hash_array(self, path: str, value: Any, address: int, size: int) -> None:
+        self.complete = self.complete and size <= self.bytes_left
+        if self.bytes_left > 0:
+            data = (ctypes.c_char * min(size, BYTES_MAX)).from_address(address)
+            self.checksums[path] = f"{value.dtype} {tuple(value.shape)} with checksum {zlib.crc32(data):08x}"
+            self.bytes_left -= size
 
     def items(self, path: str, value: Any) -> Children:
         if type(value) is dict:
@@ -190,7 +194,7 @@ class Fingerprint:
 
 
 def name_of(code: Any) -> str:
-    return str(vars(code).get("__name__") if is_a(code, types.ModuleType) else code.__name__)
+    return str(module_content(code).get("__name__") if is_a(code, types.ModuleType) else code.__name__)
 
 
 def first_difference(ours: list[Any], theirs: list[Any]) -> str | None:

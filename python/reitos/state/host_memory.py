@@ -16,8 +16,9 @@ def read_counters(path: Path) -> dict[str, int]:
     return {row[0].rstrip(":"): int(row[1]) for row in rows}
 
 
-def cgroup_limits(root: Path) -> Iterator[tuple[int, int]]:
-    """(limit, free) of this process's control group and of each ancestor that has a limit."""
+def cgroup_limits(root: Path, all_cache: bool = False) -> Iterator[tuple[int, int]]:
+    """(limit, free) of this process's control group and of each ancestor that has a limit. `all_cache`:
+    recently used page cache counts as free too."""
     for line in (root / "proc/self/cgroup").read_text().splitlines():
         _, controllers, group = line.split(":", 2)
         if controllers and "memory" not in controllers.split(","):
@@ -29,7 +30,9 @@ def cgroup_limits(root: Path) -> Iterator[tuple[int, int]]:
             try:
                 limit = int((folder / limit_file).read_text())
                 used = int((folder / usage_file).read_text())
-                used -= read_counters(folder / "memory.stat").get(cache, 0)
+                counters = read_counters(folder / "memory.stat")
+                used -= counters.get(cache, 0)
+                used -= counters.get(cache.replace("inactive", "active"), 0) if all_cache else 0
             except (OSError, ValueError):
                 continue  # "max", or a level that this container does not see
             yield limit, limit - used
@@ -41,3 +44,10 @@ def available(root: Path = Path("/")) -> int:
     limits = [(host["MemTotal"] << 10, host["MemAvailable"] << 10), *cgroup_limits(root)]
     host_total = limits[0][0]
     return max(0, min(int(free - min(limit, host_total) * RESERVE) for limit, free in limits))
+
+
+def free_share(root: Path = Path("/")) -> float:
+    """The smallest fraction that is free or page cache, among the host and the control groups."""
+    host = read_counters(root / "proc/meminfo")
+    groups = (free / max(limit, 1) for limit, free in cgroup_limits(root, all_cache=True))
+    return min([host["MemAvailable"] / host["MemTotal"], *groups])

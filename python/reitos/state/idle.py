@@ -2,7 +2,8 @@
 with the next request. What only a living process can keep prevents it, and has a name here.
 
 The shim asks on the control channel (shim/kernel_sleep.c): first whether the kernel may sleep, which
-makes it save what changed after its last cell and try a restore (restore_check.py); then, with all requests held back, to end itself.
+makes it save what changed after its last cell and try a restore (restore_check.py); then,
+with all requests held back, to end itself.
 """
 
 import asyncio
@@ -20,8 +21,8 @@ import time
 import types
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import (ambient, autograd, device_memory, http_pools, modules, progress_bars, reclaim, settings,
-                          workers)
+from reitos.state import (ambient, autograd, device_memory, http_pools, modules, progress_bars, reclaim,
+                          settings, workers)
 from reitos.state.names import user_names
 from reitos.state.parts import waits_for_work
 from reitos.state.restore_check import RestoreCheck
@@ -203,7 +204,8 @@ class Idle:
         packages = imports.changed_packages()
         for change in packages[:SHOWN_MAX]:
             yield f"a package changed after it was imported: {change}"
-        for name in [*dict.fromkeys(modules.outdated() + ([] if packages else imports.changed_modules()))][:SHOWN_MAX]:
+        edited = modules.outdated() + ([] if packages else imports.changed_modules())
+        for name in list(dict.fromkeys(edited))[:SHOWN_MAX]:
             yield f"module {name} changed on disk after it was imported"
 
     def has_background_work(self):

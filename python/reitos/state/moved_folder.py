@@ -1,4 +1,4 @@
-"""Finds the working directory again if it, or a folder above it, was renamed while the kernel had no process."""
+"""Finds the working directory again if it, or a folder above it, was renamed after the last save."""
 
 from __future__ import annotations
 

@@ -14,11 +14,11 @@ import re
 import sys
 import time
 import types
-from io import open  # the notebook may wrap the builtin one
-from typing import NamedTuple
+from io import open as open_file  # the notebook may wrap the builtin one
+from typing import Any, NamedTuple
 
 METADATA_FOLDER = re.compile(r"([^-]+)-([^-]+)(-.*)?\.(dist|egg)-info")
-REMOVED = "removed"
+LISTINGS = "RECORD", "top_level.txt"
 
 
 class Distribution(NamedTuple):
@@ -48,17 +48,15 @@ def list_distributions(stamp: list[tuple[str, int]]) -> dict[str, Distribution]:
 def top_level_names(name: str, distribution: Distribution | None) -> set[str]:
     """What a distribution provides for import, in lower case. If it is gone, only its name is known."""
     names = {name}
-    for file in ("RECORD", "top_level.txt") if distribution else ():
-        assert distribution is not None
-        with contextlib.suppress(OSError, csv.Error), open(f"{distribution.metadata}/{file}",
-                                                          errors="replace") as f:
+    for file in [f"{distribution.metadata}/{file}" for file in LISTINGS] if distribution else []:
+        with contextlib.suppress(OSError, csv.Error), open_file(file, errors="replace") as f:  # noqa: UP020
             names.update(re.split("[/.]", row[0])[0].lower() for row in csv.reader(f) if row)
     return names
 
 
 def describe(name: str, old: str, installed: dict[str, Distribution]) -> str:
     new = installed.get(name)
-    return f"{name} from {old} to {new.version}" if new else f"{name} {old} was {REMOVED}"
+    return f"{name} from {old} to {new.version}" if new else f"{name} {old} was removed"
 
 
 def was_written_since(path: str, moment: float) -> bool:
@@ -70,8 +68,13 @@ def was_written_since(path: str, moment: float) -> bool:
     return min(status.st_mtime, status.st_ctime) > moment
 
 
+def module_content(module: object) -> dict[str, Any]:
+    """Unlike vars(), does not make a lazy module load."""
+    return object.__getattribute__(module, "__dict__") if issubclass(type(module), types.ModuleType) else {}
+
+
 def file_of(module: object) -> str:
-    file = vars(module).get("__file__") if issubclass(type(module), types.ModuleType) else None
+    file = module_content(module).get("__file__")
     return file if isinstance(file, str) else ""
 
 
@@ -94,7 +97,7 @@ class ImportWatch:
     def _imported(self) -> set[str]:
         """Top-level modules that the notebook uses. The kernel's own count only if a variable names them."""
         names = {name.partition(".")[0] for name in list(sys.modules)} - self._own
-        for value in list(vars(sys.modules["__main__"]).values()):
+        for value in list(module_content(sys.modules["__main__"]).values()):
             if type(value) is types.ModuleType:
                 names.add(str(vars(value).get("__name__")).partition(".")[0])
         return {name.lower() for name in names - sys.stdlib_module_names - {"reitos"}}

@@ -16,7 +16,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
-from io import open  # the notebook may wrap the builtin one
+from io import open as open_file  # the notebook may wrap the builtin one
 from typing import Any
 
 from reitos import _state
@@ -28,6 +28,7 @@ STEP_BYTES = 32 << 20  # the process is stopped while so much is compared
 CPU_SHARE_MAX = 0.25  # above this, threads are probably using the buffers
 PRIVATE_SHARE_MIN = 1 / 8  # of a buffer's pages, for a copy to be worth its disk space
 DISK_RESERVE_BYTES, DISK_RESERVE_SHARE = 2 << 30, 0.05
+SHORTAGE_SHARE = 0.1  # with less free memory, idle kernels are asked to exit
 MADV_PAGEOUT = 21
 # In the top byte of an entry of /proc/self/pagemap.
 PRESENT, FILE_PAGE, EXCLUSIVE = 0x80, 0x20, 0x01
@@ -38,14 +39,14 @@ PINNED_PAGES = re.compile(r"^Vm(Pin|Lck):\s*[1-9]", re.M)
 
 
 def read_text(path: str) -> str:
-    with open(path, errors="replace") as f:
+    with open_file(path, errors="replace") as f:
         return f.read()
 
 
 def private_share(start: int, end: int) -> float:
     """Of the pages in a range, those that are resident and that only this process has."""
     private = 0
-    with open("/proc/self/pagemap", "rb", buffering=0) as f:
+    with open_file("/proc/self/pagemap", "rb", buffering=0) as f:
         for at in range(start, end, STEP_BYTES):
             entries = os.pread(f.fileno(), min(STEP_BYTES, end - at) // PAGE * 8, at // PAGE * 8)
             private += entries[7::8].translate(IS_PRIVATE).count(1)
@@ -114,7 +115,7 @@ class Reclaimer:
         short = False
         try:
             self.keeper.loop.call_soon_threadsafe(self.start)
-            short = self.finished and host_memory.available() == 0
+            short = self.finished and host_memory.free_share() < SHORTAGE_SHARE
         finally:  # the shim asks again only after a reply
             self.keeper.app.kernel.session.send(stream, REPLY, {"short_of_memory": short}, parent, ident=ident)
 
@@ -171,7 +172,8 @@ class Reclaimer:
                 ctypes.CDLL(None).madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), MADV_PAGEOUT)
                 await asyncio.sleep(0)
             elif obstacle or not has_disk_space(folder, size):
-                self.keeper.notices.log(f"{size >> 20} MiB stay in memory: {obstacle or 'the disk is nearly full'}")
+                why = obstacle or "the disk is nearly full"
+                self.keeper.notices.log(f"{size >> 20} MiB stay in memory: {why}")
             else:
                 moved += await self.move_to_file(folder, start, end)
         self.keeper.notices.log(f"idle: moved {moved >> 20} MiB of buffers from memory to disk")

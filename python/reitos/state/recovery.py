@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from reitos import _state, state
 from reitos.state import ambient, moved_folder, reloaded, tensors
 from reitos.state.channel import Closed, close_all, read_json
+from reitos.state.errors import capture_setting
 from reitos.state.idle import woken
 from reitos.state.late import OBJECTS_MIN, Late
 from reitos.state.link import Refusal
@@ -45,9 +46,9 @@ class Recovery:
 
     def capture(self) -> dict[str, Any]:
         """Additions to the ambient state, with which the next restore detects what changed on disk."""
-        parts = {"packages": self.imports.capture(), "module_summaries": reloaded.capture(),
-                 "folder_identity": moved_folder.identity(), "unloaded": self.unloaded.capture()}
-        return {name: part for name, part in parts.items() if part is not None}
+        readers = {"packages": self.imports.capture, "module_summaries": reloaded.capture,
+                   "folder_identity": moved_folder.identity, "unloaded": self.unloaded.capture}
+        return {name: part for name, read in readers.items() if (part := capture_setting(name, read))}
 
     # ---- messages from the daemon ----
 

@@ -14,7 +14,7 @@ import json
 import sys
 import time
 import zlib
-from io import open  # the notebook may wrap the builtin one
+from io import open as open_file  # the notebook may wrap the builtin one
 from typing import Any
 
 from reitos.state import modules
@@ -36,7 +36,7 @@ class Definitions:
     def __init__(self, path: str) -> None:
         self._statements: dict[str, list[ast.stmt]] = {}
         try:
-            with open(path, "rb") as f:
+            with open_file(path, "rb") as f:
                 body = ast.parse(f.read()).body
         except (OSError, SyntaxError, ValueError, RecursionError):
             return
@@ -90,7 +90,7 @@ def summarize(name: str, variables: dict[str, Any]) -> dict[str, Any]:
 
 
 def capture() -> str | None:
-    """Summarizes modules that modules.variables() has seen for the first time. Returns all summaries as JSON."""
+    """Summarizes modules that modules.variables() has newly seen. Returns all summaries as JSON."""
     global _captured  # noqa: PLW0603
     loaded = modules.start.loaded
     new: dict[str, dict[str, Any]] = {name: {} for name, (spec, *_) in loaded.items()

@@ -20,7 +20,7 @@ import time
 from typing import Any
 
 import reitos
-from reitos.state import ambient
+from reitos.state import ambient, host_memory
 from reitos.state.channel import Closed, close_all, memory_file
 from reitos.state.fingerprint import Fingerprint, first_difference, library_containers
 from reitos.state.link import Refusal
@@ -30,6 +30,7 @@ from reitos.state.restored import NOT_RESTORED, shown
 TIMEOUT_S = 900  # includes waiting for the checks of other kernels
 RETRY_S = 300  # a failure may have been caused by something outside the state
 POLL_S = 0.02
+FREE_SHARE_MIN = 0.01  # of memory; running out could kill the whole container
 PATHS_MAX = 200_000  # of all fingerprints together; further variables only have to load
 REASONS_MAX = 5
 NO_GPU = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": "", "ROCR_VISIBLE_DEVICES": "",
@@ -47,8 +48,8 @@ def scratch_environment(folder: str) -> dict[str, str]:
     """As the kernel started, but without GPUs, the CUDA gate or a connection to the daemon."""
     env = {name: value for name, value in ambient._start["environ"].items()
            if not name.startswith(("REITOS_GATE_", "JPY_PARENT_"))}
-    preload = [path for path in re.split("[: ]", env.pop("LD_PRELOAD", "")) if path and "reitos-gate" not in path]
-    if preload:
+    libraries = re.findall("[^: ]+", env.pop("LD_PRELOAD", ""))
+    if preload := [path for path in libraries if "libreitos-gate" not in path]:
         env["LD_PRELOAD"] = ":".join(preload)
     return {**env, **NO_GPU, "TMPDIR": folder, "PYTHONDONTWRITEBYTECODE": "1"}
 
@@ -151,18 +152,28 @@ class RestoreCheck:
                 process = self.process = self.spawn(job.fileno(), image, folder)
             finally:
                 close_all(image)
-            deadline = time.monotonic() + TIMEOUT_S
-            while process.poll() is None and time.monotonic() < deadline:
-                await asyncio.sleep(POLL_S)
-            status = process.returncode
+            problem = await self.wait_for(process)
             self.stop_process()
-            if status is None:
-                return {"error": f"it did not finish within {TIMEOUT_S} s"}
+            if problem:
+                return {"error": problem}
+            status = process.returncode
             job.seek(0)
             if status != 0 or not (text := job.read()):
                 cause = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
                 return {"error": f"its process {cause}"}
             return json.loads(text)
+
+    @staticmethod
+    async def wait_for(process: subprocess.Popen[bytes]) -> str | None:
+        """Returns why it has to be stopped, or None once it has exited."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while process.poll() is None:
+            if time.monotonic() > deadline:
+                return f"it did not finish within {TIMEOUT_S} s"
+            if host_memory.free_share() < FREE_SHARE_MIN:
+                return "there is not enough free memory for it"
+            await asyncio.sleep(POLL_S)
+        return None
 
     @staticmethod
     def spawn(job: int, image: list[int], folder: str) -> subprocess.Popen[bytes]:

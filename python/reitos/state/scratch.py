@@ -41,7 +41,7 @@ def hide_gpus() -> None:
         restore_environment(saved)
         os.environ.update(NO_GPU)
 
-    ambient.restore_environment = restore_without_gpus  # type: ignore[assignment]
+    ambient.restore_environment = restore_without_gpus
 
 
 def kernel_arguments(folder: str) -> list[str]:
@@ -57,9 +57,9 @@ def restore(job: dict[str, Any], shell: Any) -> dict[str, Any]:
     report = state.load(image, shell.user_ns, shell, notes, packs=packs)
     values = shell.user_ns
     skipped = {path for paths in job["names"].values() for path in paths}
-    return {"missing": missing_of(report), "notes": notes,
-            "fingerprints": {name: Fingerprint(name, values[name], skip=lambda path, _: path in skipped).tables()
-                             for name in job["names"] if name in values}}
+    fingerprints = {name: Fingerprint(name, values[name], skip=lambda path, _: path in skipped).tables()
+                    for name in job["names"] if name in values}
+    return {"missing": missing_of(report), "notes": notes, "fingerprints": fingerprints}
 
 
 def main(job_fd: int, start_kernel: Callable[[list[str]], Any]) -> None:

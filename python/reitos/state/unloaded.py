@@ -1,7 +1,7 @@
 """Saved variables that a restore could not load, usually because a module is missing or broken.
 
 They stay in the version that holds them, which a tag protects from pruning. Later versions record only where
-they are. Loading is tried again before cells, until it succeeds or the notebook binds the name to another value.
+they are. Loading is tried again before cells, until it succeeds or the notebook assigns to the name.
 """
 
 from __future__ import annotations
@@ -68,7 +68,8 @@ class Unloaded:
         for name, why in report.failures.items():
             self.add(version, name, why, report, namespace)
 
-    def add(self, version: int, name: str, why: str, variables: Iterable[str], namespace: dict[str, Any]) -> None:
+    def add(self, version: int, name: str, why: str, variables: Iterable[str],
+            namespace: dict[str, Any]) -> None:
         """Handlers and registrations are not kept: assigning them later could undo newer ones."""
         if not shown(name) or " " in name:
             return

@@ -71,12 +71,13 @@ def crash(nb):
 def test_upgrade_keeps_the_kernel_awake_and_is_named_after_a_crash(nb, site):
     """`colours` is upgraded before its import in the same cell, and `unused` is never imported."""
     nb.run(f"{INSTALL}import shapes; model = shapes.Model()\n"
-           f"for name in 'shapes', 'colours', 'unused': install({str(site)!r}, name, '2.0', 'class Model: pass')\n"
+           "for name in 'shapes', 'colours', 'unused':\n"
+           f"    install({str(site)!r}, name, '2.0', 'class Model: pass')\n"
            "import colours")
     assert nb.stays() == "a package changed after it was imported: shapes_dist from 1.0 to 2.0"
     assert nb.text("print(model.predict())") == "7"
     crash(nb)
-    assert "Packages changed after they were imported: shapes_dist from 1.0 to 2.0. " in nb.shown(nb.run("pass"))
+    assert "changed after they were imported: shapes_dist from 1.0 to 2.0. " in nb.shown(nb.run("pass"))
     nb.sleeps()
     installer["install"](site, "colours", "3.0", MODEL)
     assert "imported: colours_dist from 2.0 to 3.0. " in nb.shown(nb.run("pass"))
@@ -115,6 +116,7 @@ def test_upgraded_preloaded_packages_are_imported_anew(daemon_factory, tmp_path)
     assert nb.text(check) == "[10, 5] True True"
 
 
+MANY_OBJECTS = "; many = [[i] for i in range(250_000)]"  # such a state is restored lazily
 HELPER = """
 import collections
 RATE = {rate}
@@ -130,7 +132,7 @@ class Config:
 def test_edited_module_gets_its_new_values_and_keeps_its_state(nb, lazily):
     (nb.folder / "helper.py").write_text(HELPER.format(rate=1))
     os.utime(nb.folder / "helper.py", (1e9, 1e9))
-    nb.run("import helper" + "; many = [[i] for i in range(250_000)]" * lazily)
+    nb.run("import helper" + MANY_OBJECTS * lazily)
     nb.run("helper.cache['a'] = 1; helper.counts['b'] += 2; helper.extra = 3")
     nb.sleeps()
     (nb.folder / "helper.py").write_text(HELPER.format(rate=2))
@@ -146,11 +148,11 @@ def test_edited_module_gets_its_new_values_and_keeps_its_state(nb, lazily):
 def test_objects_that_cannot_load_are_kept_until_they_can(nb, lazily):
     source = nb.folder / "helper.py"
     source.write_text(MODEL + "cache = {}")
-    nb.run("import helper\nclass Box: pass\ndata = [1]\nbox = Box()" + "; many = [[i] for i in range(250_000)]" * lazily)
+    nb.run("import helper\nclass Box: pass\ndata = [1]\nbox = Box()" + MANY_OBJECTS * lazily)
     nb.run("box.model, box.data, other = helper.Model(), data, helper.Model(); helper.cache['a'] = 1")
     nb.sleeps()
     source.rename(nb.folder / "away.txt")
-    assert "No module named 'helper'" in nb.shown(nb.run("print(len(globals())); data.append(2); other = 'new'"))
+    assert "No module named 'helper'" in nb.shown(nb.run("globals(); data.append(2); other = 'new'"))
     nb.calm()
     [tag] = nb.log()["tags"]
     assert tag.startswith("unloaded-")

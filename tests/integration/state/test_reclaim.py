@@ -119,7 +119,8 @@ readonly = np.ones(1 << 20)
 ctypes.CDLL(None).mprotect(ctypes.c_void_p((readonly.ctypes.data + 4096) & -4096), 4096, mmap.PROT_READ)
 untouched, ordinary = np.zeros(5 << 20), np.ones(1 << 20)""") == ""
     assert nb.file_backed_mib() == 8
-    assert nb.text("private_map.madvise(mmap.MADV_DONTNEED); print(private.any(), shared.all())") == "False True"
+    nb.run("private_map.madvise(mmap.MADV_DONTNEED)")
+    assert nb.text("print(private.any(), shared.all())") == "False True"
 
 
 def test_no_write_of_a_thread_is_lost(nb):
@@ -143,10 +144,12 @@ def test_tensors(daemon_factory):
     nb = Reclaiming(daemon_factory(python=REPO / "build/venv-ml/bin/python", preload="", spares=0,
                                    reclaim_after=1))
     total = "print(layer(torch.ones(2048)).sum().item(), data.sum().item())"
-    before = nb.run_and_idle(f"import torch\nlayer = torch.nn.Linear(2048, 2048); data = torch.rand(10 << 20)\n{total}")
+    before = nb.run_and_idle("import torch; layer = torch.nn.Linear(2048, 2048)\n"
+                             f"data = torch.rand(10 << 20)\n{total}")
     assert nb.file_backed_mib() == 56
     assert nb.text(total) == before
-    assert nb.text("data.resize_(11 << 20); layer.weight.data.fill_(1); print(int(layer.weight.sum()))") == "4194304"
+    nb.run("data.resize_(11 << 20); layer.weight.data.fill_(1)")
+    assert nb.text("print(int(layer.weight.sum()))") == "4194304"
 
 
 @pytest.mark.extended
@@ -168,9 +171,9 @@ def test_nothing_is_written_while_saving_is_off(nb):
 
 
 def test_kernel_exits_only_when_memory_is_short(nb):
-    """The shortage is simulated: the kernel is told that no memory is available."""
+    """The shortage is simulated: the kernel is told that 5% of memory is free."""
     nb.run_and_idle("x = [1]")
     assert_holds(lambda: nb.state() == "idle" and not nb.model()["awake"], "the kernel is not asked to sleep", 2)
-    nb.run("exec('def available(): return 0', vars(__import__('sys').modules['reitos.state.host_memory']))")
+    nb.run("import sys; exec('def free_share(): return 0.05', vars(sys.modules['reitos.state.host_memory']))")
     nb.sleeps()
     assert nb.text("print(x)") == "[1]"
