@@ -12,14 +12,16 @@
 
 int buffer_stream_open(struct buffer_stream *s, PyObject *policy, uint64_t bytes)
 {
-    *s = (struct buffer_stream){.policy = policy, .fd = -1, .inline_left = UINT64_MAX};
+    *s = (struct buffer_stream){
+        .policy = policy, .fd = -1, .stop_fd = -1, .inline_left = UINT64_MAX};
     if (!policy)
         return 0;
     PyObject *plan = PyObject_CallMethod(policy, "begin", "K", (unsigned long long)bytes);
     if (!plan)
         return -1;
     unsigned long long limit = UINT64_MAX;
-    bool ok = plan == Py_None || PyArg_ParseTuple(plan, "iKi", &s->fd, &limit, &s->timeout_ms);
+    bool ok = plan == Py_None ||
+              PyArg_ParseTuple(plan, "iKii", &s->fd, &limit, &s->timeout_ms, &s->stop_fd);
     Py_DECREF(plan);
     s->inline_left = limit;
     return ok ? 0 : -1;
@@ -37,10 +39,18 @@ static int fail(const struct buffer_stream *s, int error)
     return -1;
 }
 
+int buffer_stream_check_stop(const struct buffer_stream *s)
+{
+    struct pollfd stop = {.fd = s->stop_fd, .events = POLLIN};
+    return s->stop_fd >= 0 && poll(&stop, 1, 0) > 0 ? fail(s, ECANCELED) : 0;
+}
+
 static int send_all(const struct buffer_stream *s, const char *data, size_t len)
 {
     int64_t progress_us = sys.mono_us();
     while (len > 0) {
+        if (buffer_stream_check_stop(s) < 0)
+            return -1;
         ssize_t n = send(s->fd, data, len, MSG_DONTWAIT | MSG_NOSIGNAL);
         if (n >= 0) {
             data += n;
@@ -53,8 +63,9 @@ static int send_all(const struct buffer_stream *s, const char *data, size_t len)
         int64_t left_ms = s->timeout_ms - (sys.mono_us() - progress_us) / 1000;
         if (left_ms <= 0)
             return fail(s, ETIMEDOUT);
-        struct pollfd writable = {.fd = s->fd, .events = POLLOUT};
-        if (poll(&writable, 1, (int)left_ms) < 0 && errno != EINTR)
+        struct pollfd fds[] = {{.fd = s->fd, .events = POLLOUT},
+                               {.fd = s->stop_fd, .events = POLLIN}};
+        if (poll(fds, 2, (int)left_ms) < 0 && errno != EINTR)
             return fail(s, errno);
     }
     return 0;

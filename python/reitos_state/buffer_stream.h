@@ -15,6 +15,7 @@ struct buffer_stream {
     PyObject *policy;     /* borrowed: a reitos.state.streaming.Streaming */
     int fd;               /* -1: nothing is streamed */
     int timeout_ms;       /* without progress */
+    int stop_fd;          /* the save is abandoned once it is readable; -1: never */
     uint64_t inline_left; /* bytes that may still be copied into the image */
     uint64_t pieces;      /* sent so far */
 };
@@ -22,6 +23,7 @@ struct buffer_stream {
 /* Asks `policy` (may be NULL) how to save up to `bytes` of buffers. Close it even on failure. */
 int buffer_stream_open(struct buffer_stream *s, PyObject *policy, uint64_t bytes);
 int buffer_stream_send(struct buffer_stream *s, const void *data, size_t len); /* len > 0 */
+int buffer_stream_check_stop(const struct buffer_stream *s); /* for long work that sends nothing */
 int buffer_stream_finish(struct buffer_stream *s);
 void buffer_stream_close(struct buffer_stream *s);
 

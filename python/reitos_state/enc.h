@@ -120,9 +120,9 @@ struct enc {
     bool patient;              /* they are written all the same, within limits */
     int stop_fd;               /* readable: stop, with BlockingIOError; -1: never */
     uint32_t nsegs, segs_cap, nnames, nbuffers, buffers_cap, nundo, undo_cap, gen;
-    bool tensors; /* torch is there: `shown` has all arrays, since tensors do not tell whose memory
-                     is theirs */
-    uint32_t name;     /* the one that is being written, with the code that it leads to */
+    bool tensors;  /* torch is there: `shown` has all arrays, since tensors do not tell whose memory
+                      is theirs */
+    uint32_t name; /* the one that is being written, with the code that it leads to */
     uint32_t building; /* constructors whose arguments are being written */
     size_t nframes, frames_cap;
 };

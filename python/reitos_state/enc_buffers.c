@@ -62,7 +62,8 @@ static int write_from_device(struct output *o, const struct region *r)
         return 0;
     for (size_t first = 0; first * STATE_PIECE < r->len; first += DEVICE_WINDOW_PIECES) {
         Py_buffer view;
-        if (device_buffer_read(r->source, r->len, first, &view) < 0)
+        if (buffer_stream_check_stop(&o->writer->stream) < 0 ||
+            device_buffer_read(r->source, r->len, first, &view) < 0)
             return -1;
         if (b)
             buffer_compare_window(b, first, view.buf, (size_t)view.len);
@@ -97,7 +98,7 @@ static int write_buffer(const struct enc *e, struct writer *w, const struct regi
         .offset = o.streamed ? w->stream.pieces : w->at, .len = r->len, .streamed = o.streamed};
     if ((r->source ? write_from_device(&o, r) : write_window(&o, 0, r->p, r->len)) < 0)
         return -1;
-    if (!o.runs)
+    if (!b || !b->saved)
         return 0;
     bool ambient = b->name == Py_None;
     entry->edit = (struct state_edit){.name = enc_text(ambient ? NULL : b->name),

@@ -68,8 +68,8 @@ def test_only_changed_pieces_are_written(tmp_path):
 
 def test_sharing_memory_with_numpy_writes_nothing(tmp_path):
     """These calls make a storage look borrowed. Without the doubles, as above."""
-    done = python("-c", f"import runpy; print(runpy.run_path('{HERE}/torch_process.py')['shared_with_numpy']())",
-                  interpreter=ML_PYTHON, cwd=tmp_path)
+    script = f"import runpy; print(runpy.run_path('{HERE}/torch_process.py')['shared_with_numpy']())"
+    done = python("-c", script, interpreter=ML_PYTHON, cwd=tmp_path)
     *read_only, written = json.loads(done.stdout)
     assert read_only == [0] * 6 and written in (1, 2)  # its page may span two pieces
 
@@ -113,7 +113,8 @@ def test_gradients_of_named_inputs_through_a_lost_graph_raise(run):
                         lambda: grad(get_gradient_edge(derived), w, torch.tensor(1.))):
                 try: errors.append(repr(use()))
                 except RuntimeError as e: errors.append(str(e))
-            result = errors, [w.grad, grad((w * 3).sum(), w)[0].tolist(), grad(hidden @ hidden, hidden)[0].tolist()]
+            result = errors, [w.grad, grad((w * 3).sum(), w)[0].tolist(),
+                              grad(hidden @ hidden, hidden)[0].tolist()]
             assert not save(derived=derived)""")
         assert all("Run the forward pass again" in error for error in errors), errors
         assert unaffected == [None, [3, 3, 3], [2, 2, 2]]
@@ -296,7 +297,8 @@ def test_snapshots_of_reitos_repeat_compare_device_memory(run):
         with open('image', 'w+b') as f:
             _state.encode(values, f.fileno(), {'buffers': table, 'info': {}})
             offsets, _ = read_contents(memoryview(f.read()))
-        result = [[end - start for start, end in zip(offsets, offsets[1:])], describe(values, ns, table)['pair'][4]]
+        result = [[end - start for start, end in zip(offsets, offsets[1:])]]
+        result.append(describe(values, ns, table)['pair'][4])
         values['pair'][0][-1:].copy_(torch.zeros(1))
         result.append(describe(values, ns, table)['pair'][4])""") == [[2 << 20, 2 << 20], 0, 1]
 

@@ -67,9 +67,9 @@ def shared_with_numpy():
     """Pieces in the image after each way of sharing memory, and after a write through the last one."""
     scope = {"torch": torch, "np": __import__("numpy")}
     counts = []
-    for statement in ("x.numpy().sum()", "a = x.numpy()", "np.asarray(x[5:]).sum()", "a = np.from_dlpack(x)[:0]",
-                      "t = torch.from_numpy(own); own = own", "t = torch.from_numpy(own); del own",
-                      "x.numpy()[500_000] = 2"):
+    for statement in ("x.numpy().sum()", "a = x.numpy()", "np.asarray(x[5:]).sum()",
+                      "a = np.from_dlpack(x)[:0]", "t = torch.from_numpy(own)",
+                      "t = torch.from_numpy(own); del own", "x.numpy()[500_000] = 2"):
         names, changes = {"x": torch.ones(1 << 20), "own": scope["np"].ones(1 << 20)}, Changes(ns)
         for code in "", statement:
             exec(code, scope, names)

@@ -125,7 +125,8 @@ class SaveQueue:
         """For a running cell, during which the loop neither reads the daemon's answers nor reconnects."""
         link = self._link
         link.take_in()
-        if link.channel is None and link.reach() and link.channel.wait(WELCOME_S):
+        was_lost = link.channel is None
+        if was_lost and link.reach() and link.channel.wait(WELCOME_S):
             link.take_in()
 
     def wait_until_durable(self, seq: int, seconds: float) -> bool:

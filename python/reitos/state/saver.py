@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextvars
+import functools
 import os
 import threading
 import time
@@ -78,8 +79,11 @@ class Saver:
 
     # ---- capturing ----
 
-    def save_due(self, postpone: Callable[[Any], None] | None = None) -> None:
-        """postpone(cell) is called instead of a large save that may be deferred."""
+    def save_due(self, postpone: Callable[[Any], None] | None = None, until_request: bool = False) -> None:
+        """postpone(cell) is called instead of a large save that may be deferred.
+
+        until_request: the kernel is idle, so postpone the save only if a request arrives while it is streamed.
+        """
         keeper = self._keeper
         cell, self.due = self.due, None
         gate.request_restore(False)
@@ -89,9 +93,10 @@ class Saver:
         with keeper.cells.shielded():
             try:
                 self._let_reply_go()
+                attempt = self._save_until_request if until_request else self._save_unless_deferrable
                 if not postpone:
                     self.save(cell)
-                elif not self._save_unless_deferrable(cell):
+                elif not attempt(cell):
                     self._set_deferred(True)
                     postpone(cell)
                     return
@@ -111,6 +116,14 @@ class Saver:
             return False
         with device_memory.queueing(not self.coalescer.enabled or self.stopping):
             return self.save(cell, self.coalescer.large_bytes if may_defer else None)
+
+    def _save_until_request(self, cell: Any) -> bool:
+        selector: Any = getattr(self._keeper.loop, "_selector", None)
+        self.streaming.stop_fd = selector.fileno() if hasattr(selector, "fileno") else -1
+        try:
+            return self.save(cell)
+        finally:
+            self.streaming.stop_fd = -1
 
     def _let_reply_go(self) -> None:
         """ipykernel's threads send the reply and the output, and would wait for the GIL while we encode.
@@ -157,7 +170,7 @@ class Saver:
         return self.variables(), {**self._keeper.recovery.capture(), **ambient.capture(self._shell)}
 
     def save(self, cell: Any, max_bytes: int | None = None) -> bool:
-        """Returns False, having done nothing, if `max_bytes` or more have changed or on GpuReleased."""
+        """Returns False, having done nothing, if `max_bytes` or more have changed or it was abandoned."""
         if not self._queue.wait_for_capacity(self.coalescer.size if max_bytes or self.stopping else 0):
             self._queue.record_failure(cell, STALLED)
             return True
@@ -231,7 +244,7 @@ class Saver:
             self._keeper.mark.set_deferred(deferred)
             self._queue.send({"op": "deferred", "active": deferred})
 
-    def defer(self, cell: Any) -> None:
+    def defer(self, cell: Any, patience: int = 1) -> None:
         """Saves the cell unless another one starts within a moment, or before its GPU is back."""
         loop = self._keeper.loop
 
@@ -239,12 +252,15 @@ class Saver:
             if self.due is not cell:
                 return
             queued = gate.restore_requested() and gate.released()
-            if queued or time.monotonic() < deadline and self._may_defer():
+            may_defer = not queued and self._may_defer()
+            if queued or may_defer and time.monotonic() < deadline:
                 loop.call_later(DEFER_POLL_S, poll)
+            elif may_defer:  # each abandoned attempt doubles the delay, which bounds the wasted work
+                self.save_due(functools.partial(self.defer, patience=2 * patience), until_request=True)
             else:
                 self.save_due()
 
-        deadline = time.monotonic() + self.coalescer.idle_delay
+        deadline = time.monotonic() + patience * self.coalescer.idle_delay
         self.due, self.context = cell, contextvars.copy_context()
         gate.request_restore(self._awaits_gpu())
         loop.call_soon(poll)

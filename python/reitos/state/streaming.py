@@ -11,6 +11,8 @@ import os
 import socket
 from typing import TYPE_CHECKING, NoReturn
 
+from reitos.state.coalesce import SaveTooLarge
+
 if TYPE_CHECKING:
     from reitos.state.link import Link
     from reitos.state.save_queue import SaveQueue
@@ -34,6 +36,7 @@ class Streaming:
         self._link, self._queue = link, queue
         self.supported = True  # false for a daemon from before streams
         self.timeout = 60.0  # seconds without progress
+        self.stop_fd = -1  # once it is readable, a streamed save raises SaveTooLarge
         self.streamed = False  # the last image refers to a stream
         self.size = 0  # bytes of buffers that it wrote, or compared on a device
 
@@ -44,9 +47,9 @@ class Streaming:
         limit = int(setting) << 20 if setting else min(SNAPSHOT_BYTES, int(self._queue.capacity))
         return max(limit - self._queue.waiting_bytes(), min(limit, SMALL_BYTES))
 
-    def begin(self, size: int) -> tuple[int, int, int] | None:
+    def begin(self, size: int) -> tuple[int, int, int, int] | None:
         """None if `size` bytes fit in the image. Otherwise a socket that the caller closes, the bytes that
-        may still go into the image, and the timeout in milliseconds."""
+        may still go into the image, the timeout in milliseconds, and stop_fd."""
         self.size, self.streamed = size, False
         if not size or not self.supported or size <= (limit := self._snapshot_limit()):
             return None
@@ -59,9 +62,12 @@ class Streaming:
             if not self._link.welcomed:
                 raise StreamError(UNREACHABLE)
             self.streamed = True
-            return ours.detach(), limit if size <= COPY_SHARE * limit else 0, int(self.timeout * 1000)
+            copied = limit if size <= COPY_SHARE * limit else 0
+            return ours.detach(), copied, int(self.timeout * 1000), self.stop_fd
 
     def fail(self, error: int, daemons_reason: bytes) -> NoReturn:
+        if error == errno.ECANCELED:
+            raise SaveTooLarge
         if error == errno.ETIMEDOUT:
             self._link.stalled = True
             raise StreamError(STALLED)

@@ -41,7 +41,8 @@ class UnsavedNotice:
         missing = {name: why for name, why in missing_of(keeper.changes.report).items()
                    if name in keeper.shell.user_ns}
         self._reported &= missing.keys()
-        new = [name for name, why in missing.items() if name not in self._reported and not why.endswith(POSTPONED)]
+        new = [name for name, why in missing.items()
+               if name not in self._reported and not why.endswith(POSTPONED)]
         if not new or self._request is None:
             return
         self._reported.update(new)

@@ -18,7 +18,7 @@ large, small, odd = rng.random(5_000_001), rng.random(150_000), bytearray(rng.by
 def checksum(): return hashlib.sha1(b"".join(map(bytes, (large, small, odd)))).hexdigest()"""
 # Sends the daemon a signal once it has read the start of the stream, and long before the end.
 DISTURB = f"""
-def disturb(pid, number):
+def disturb(pid, number, then=int):
     import fcntl, os, termios
     streaming = {KEEPER}.saver.streaming
     def begin(size):
@@ -27,6 +27,7 @@ def disturb(pid, number):
         os.write(plan[0], (1 << 15).to_bytes(8, "little") + bytes(1 << 15))
         while any(fcntl.ioctl(plan[0], termios.TIOCOUTQ, bytes(4))): pass
         os.kill(pid, number)
+        then()
         return plan
     streaming.begin = begin
 """
@@ -95,7 +96,8 @@ running = False""")
     nb.calm()
     for version in 1, 2, 3:
         nb.run(f"%reitos checkout {version}")
-        assert nb.text("print(first[0] == last[-1], *np.unique(filler - np.arange(4e6)))") == f"True {version - 1}.0"
+        found = nb.text("print(first[0] == last[-1], *np.unique(filler - np.arange(4e6)))")
+        assert found == f"True {version - 1}.0"
 
 
 def test_daemon_killed_in_mid_stream(daemon_factory):
@@ -125,6 +127,25 @@ finally:
     os.kill({nb.d.pid}, {signal.SIGCONT.value})
 assert {KEEPER}.link.channel.wait(60)""")
     assert reasons.splitlines() == ["the version was not saved: the daemon does not keep up"] * 2
+    assert_survives_a_crash(nb)
+
+
+def test_request_abandons_a_deferred_save(nb):
+    """The stopped daemon can neither finish the save nor pass on a request. A callback stands in for that."""
+    policy = dict(enabled=True, large_bytes=1 << 20, cooldown_max=600, cooldown_factor=1e9)
+    nb.run(f"{DISTURB}\n{DATA}\nvars({KEEPER}.saver.coalescer).update({policy})\n"
+           f"{KEEPER}.saver.streaming.timeout = 600")
+    nb.calm()
+    resumed = Path(nb.d.home, "resumed")
+    nb.c.execute_async(f"""large += 1
+def resume(): os.kill({nb.d.pid}, {signal.SIGCONT.value}); open({str(resumed)!r}, "w").close()
+disturb({nb.d.pid}, {signal.SIGSTOP.value}, lambda: {KEEPER}.loop.call_soon_threadsafe(resume))""")
+    try:
+        wait_until(resumed.exists, "the callback")
+    finally:
+        os.kill(nb.d.pid, signal.SIGCONT)
+    nb.settle(2)  # without another cell
+    assert "NOT" not in nb.calm()
     assert_survives_a_crash(nb)
 
 

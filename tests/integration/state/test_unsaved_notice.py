@@ -41,7 +41,8 @@ def test_reported_once_by_the_cell_that_caused_it(nb):
 
 
 def test_no_notice_for_outputs_temporaries_or_excluded_variables(nb):
-    assert notices(nb, GENERATOR, f"_ = {GENERATOR}", f"import reitos; g = {GENERATOR}; reitos.savepoint(); del g",
+    assert notices(nb, GENERATOR, f"_ = {GENERATOR}",
+                   f"import reitos; g = {GENERATOR}; reitos.savepoint(); del g",
                    "big = 1", "%reitos exclude big", f"big = {GENERATOR}") == []
 
 
@@ -70,8 +71,8 @@ def test_notice_reaches_the_file_without_a_client(nb):
 @pytest.mark.parametrize("flags", [[], ["--resume"]], ids=["plain", "resume"])
 def test_runner_output_is_unchanged(daemon, flags, request):
     name = request.node.callspec.id
-    cells = [{"cell_type": "code", "metadata": {}, "source": f"{variable} = {GENERATOR}; print(1)", "outputs": [],
-              "execution_count": None} for variable in "ab"]
+    cells = [{"cell_type": "code", "metadata": {}, "source": f"{variable} = {GENERATOR}; print(1)",
+              "outputs": [], "execution_count": None} for variable in "ab"]
     Path(daemon.root, f"{name}.ipynb").write_text(
         json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 4}))
     subprocess.run([BUILD / "reitos", "run", f"{name}.ipynb", *flags, "--data", daemon.data], cwd=daemon.root,
