@@ -4,6 +4,24 @@
 
 #include "model/basis.h"
 
+static int element_stride(const struct les_config *config, int axis)
+{
+    int stride = 1;
+    for (int d = axis + 1; d < config->dim; d++)
+        stride *= config->elements[d];
+    return stride;
+}
+
+/* If the lanes divide an axis evenly, only the faces at the cuts need lane-by-lane access. */
+static int choose_segment_blocks(const struct les_mesh *mesh)
+{
+    const struct les_config *config = mesh->config;
+    for (int axis = 0; mesh->ranks == 1 && axis < config->dim; axis++)
+        if (config->elements[axis] % mesh->lanes == 0)
+            return config->elements[axis] / mesh->lanes * element_stride(config, axis);
+    return mesh->blocks;
+}
+
 struct les_mesh les_mesh_partition(const struct les_config *config, int rank, int ranks, int lanes)
 {
     struct les_mesh mesh = {
@@ -17,6 +35,7 @@ struct les_mesh les_mesh_partition(const struct les_config *config, int rank, in
     mesh.first = (int)((int64_t)mesh.total * rank / ranks);
     mesh.count = (int)((int64_t)mesh.total * (rank + 1) / ranks) - mesh.first;
     mesh.blocks = (mesh.count + lanes - 1) / lanes;
+    mesh.segment_blocks = choose_segment_blocks(&mesh);
     return mesh;
 }
 
@@ -29,21 +48,16 @@ int les_mesh_slot(const struct les_mesh *mesh, int element)
 {
     int local = element - mesh->first;
     assert(local >= 0 && local < mesh->count);
-    return local % mesh->blocks * mesh->lanes + local / mesh->blocks;
+    int within = local % (mesh->segment_blocks * mesh->lanes);
+    return local - within + within % mesh->segment_blocks * mesh->lanes +
+           within / mesh->segment_blocks;
 }
 
 int les_mesh_element(const struct les_mesh *mesh, int slot)
 {
-    int local = slot % mesh->lanes * mesh->blocks + slot / mesh->lanes;
+    int within = slot % (mesh->segment_blocks * mesh->lanes);
+    int local = slot - within + within % mesh->lanes * mesh->segment_blocks + within / mesh->lanes;
     return mesh->first + (local < mesh->count ? local : mesh->count - 1);
-}
-
-static int element_stride(const struct les_config *config, int axis)
-{
-    int stride = 1;
-    for (int d = axis + 1; d < config->dim; d++)
-        stride *= config->elements[d];
-    return stride;
 }
 
 int les_mesh_neighbor(const struct les_mesh *mesh, int element, int face)

@@ -1,8 +1,8 @@
 /* A structured mesh and its partition. Owns no memory. Any thread.
  *
  * Elements are numbered globally, with the vertical index varying fastest. Each rank owns a
- * contiguous range and gives each SIMD lane a contiguous part of it, so that the neighbors of a
- * block usually form a block too. */
+ * contiguous range, divides it into equal segments and gives each SIMD lane a contiguous part of
+ * each segment, so that the neighbors of a block usually form a block too. */
 #ifndef LES_SOLVER_MESH_H
 #define LES_SOLVER_MESH_H
 
@@ -13,7 +13,7 @@ struct les_mesh {
     int nodes, face_nodes, faces;    /* per element */
     int total, ranks;
     int first, count; /* this rank's elements */
-    int lanes, blocks;
+    int lanes, blocks, segment_blocks;
 };
 
 struct les_geometry {
