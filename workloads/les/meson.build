@@ -31,9 +31,10 @@ endforeach
 device_source = custom_target(output: 'device_source.c',
   input: ['src/device/dialect.cl', 'src/device/interface.h', 'src/model/constants.h',
     'src/model/element.h', 'src/model/physics.h', 'src/pointwise/flow.h', 'src/pointwise/closure.h',
-    'src/pointwise/limiter.h', 'src/pointwise/riemann.h', 'src/pointwise/sources.h',
-    'src/pointwise/state.h', 'src/pointwise/terrain.h', 'src/device/access.cl',
-    'src/device/volume.cl', 'src/device/faces.cl', 'src/device/update.cl', 'src/device/halo.cl'],
+    'src/pointwise/derivative.h', 'src/pointwise/limiter.h', 'src/pointwise/riemann.h',
+    'src/pointwise/sources.h', 'src/pointwise/state.h', 'src/pointwise/terrain.h',
+    'src/device/access.cl', 'src/device/volume.cl', 'src/device/faces.cl', 'src/device/update.cl',
+    'src/device/halo.cl'],
   command: [find_program('python3'), files('embed.py'), '@OUTPUT@', '@INPUT@'])
 
 # The library needs neither MPI nor NetCDF, so notebooks load neither. It loads OpenCL and CUDA only

@@ -1,28 +1,40 @@
-/* First pass, as in kernels/volume.h: a work-group per element and a work-item per node. Grid lines
- * are read from local memory. The order of every sum is that of the processor's kernels. */
+/* First pass, as in kernels/volume.h: a work-group per element. Its work-items alternate between
+ * nodes and grid lines, and pass values through local memory. The order of every sum is that of the
+ * processor's kernels. */
 
-/* One node's part of differentiate_line(). `values` holds all nodes of the element. */
-INLINE double differentiate_at(CONSTANT struct les_derivative *d, LOCAL const double *values,
-                               int node, int axis)
+#define LINE_VALUE(lines, axis, field, node) (lines)[((axis) * VARIABLES + (field)) * NODES + (node)]
+
+/* Replaces each field of `lines` with its derivative along its axis. */
+INLINE void differentiate_lines(CONSTANT struct les_physics *p, LOCAL double *lines)
 {
-    int stride = les_stride(axis), position = line_position(node, axis);
-    LOCAL const double *in = values + node - position * stride;
-    int row = position <= 2 ? position : DEGREE - position;
-    double odd =
-        d->odd[row][0] * (in[0] - in[4 * stride]) + d->odd[row][1] * (in[stride] - in[3 * stride]);
-    double even = d->even[row % 2][0] * (in[0] + in[4 * stride]) +
-                  d->even[row % 2][1] * (in[stride] + in[3 * stride]) +
-                  d->even[row % 2][2] * in[2 * stride];
-    return vec_select(position == 2, odd, odd + vec_select(position < 2, even, -even));
+    int axis = ITEM / FACE_NODES;
+    if (axis >= DIM)
+        return;
+    int stride = 0, first = 0;
+    UNROLLED (d, DIM) { /* avoids dividing by a variable */
+        if (d == axis) {
+            stride = les_stride(d);
+            first = les_face_node(2 * d, ITEM % FACE_NODES);
+        }
+    }
+    UNROLLED (field, VARIABLES) {
+        double in[POINTS], out[POINTS];
+        UNROLLED (i, POINTS)
+            in[i] = LINE_VALUE(lines, axis, field, first + i * stride);
+        differentiate_line(&p->derivative[axis], in, out);
+        UNROLLED (i, POINTS)
+            LINE_VALUE(lines, axis, field, first + i * stride) = out[i];
+    }
 }
 
+/* Adds the face terms to the derivatives in `lines`. */
 INLINE void compute_gradient(const struct arrays *a, const struct flow *f, int node, int axis,
-                             LOCAL const double *specifics, double gradient[SPECIFICS])
+                             LOCAL const double *lines, double gradient[SPECIFICS])
 {
     CONSTANT struct les_derivative *d = &a->physics->derivative[axis];
     int position = line_position(node, axis);
     UNROLLED (k, SPECIFICS)
-        gradient[k] = differentiate_at(d, specifics + k * NODES, node, axis);
+        gradient[k] = LINE_VALUE(lines, axis, k, node);
     if (position % DEGREE != 0)
         return;
     struct flow across;
@@ -34,11 +46,11 @@ INLINE void compute_gradient(const struct arrays *a, const struct flow *f, int n
 
 /* Also publishes the values on the faces, for the second pass. */
 INLINE void compute_diffusion(const struct arrays *a, const struct flow *f, int node,
-                              const double *metric, LOCAL const double *specifics,
+                              const double *metric, LOCAL const double *lines,
                               double gradient[DIM][SPECIFICS], double flux[DIM][VARIABLES])
 {
     UNROLLED (axis, DIM)
-        compute_gradient(a, f, node, axis, specifics, gradient[axis]);
+        compute_gradient(a, f, node, axis, lines, gradient[axis]);
     if (a->physics->has_terrain) {
         UNROLLED (k, SPECIFICS) {
             gradient[UP][k] /= metric[METRIC_STRETCH];
@@ -75,9 +87,8 @@ INLINE void compute_source(const struct arrays *a, const struct flow *f, int nod
             source[v] *= metric[METRIC_STRETCH];
 }
 
-/* Computes the node's source, and stores its total flux in `fluxes` as [axis][variable][node]. */
-INLINE void evaluate_node(const struct arrays *a, int node, LOCAL const double *specifics,
-                          LOCAL double *fluxes, double source[VARIABLES])
+/* Computes the node's source, and replaces its derivatives in `lines` with its total flux. */
+INLINE void evaluate_node(const struct arrays *a, int node, LOCAL double *lines, double source[VARIABLES])
 {
     struct flow f;
     load_flow(a, GROUP, node, &f);
@@ -87,7 +98,7 @@ INLINE void evaluate_node(const struct arrays *a, int node, LOCAL const double *
         UNROLLED (k, METRIC_FIELDS)
             metric[k] = METRIC(a, k, node);
     if (a->physics->has_diffusion)
-        compute_diffusion(a, &f, node, metric, specifics, gradient, diffusive);
+        compute_diffusion(a, &f, node, metric, lines, gradient, diffusive);
     compute_source(a, &f, node, metric, gradient[UP], source);
     UNROLLED (d, DIM) {
         euler_flux(&f, d, flux[d]);
@@ -97,26 +108,33 @@ INLINE void evaluate_node(const struct arrays *a, int node, LOCAL const double *
         transform_flux(metric, flux);
     UNROLLED (d, DIM)
         UNROLLED (v, VARIABLES)
-            fluxes[(d * VARIABLES + v) * NODES + node] =
+            LINE_VALUE(lines, d, v, node) =
                 vec_select(a->physics->has_diffusion, flux[d][v] + diffusive[d][v], flux[d][v]);
 }
 
 KERNEL(volume, NODES, decay, unused)
 {
-    LOCAL_ARRAY double specifics[SPECIFICS * NODES], fluxes[DIM * VARIABLES * NODES];
+    /* Holds the specific quantities, of which there are as many as variables, and then the fluxes. */
+    LOCAL_ARRAY double lines[DIM * VARIABLES * NODES];
     const struct arrays a = ARRAYS;
-    UNROLLED (k, SPECIFICS)
-        specifics[k * NODES + ITEM] = FLOW_VALUE(&a, GROUP, FIRST_SPECIFIC + k, ITEM);
+    if (physics->has_diffusion)
+        UNROLLED (k, SPECIFICS)
+            UNROLLED (axis, DIM)
+                LINE_VALUE(lines, axis, k, ITEM) = FLOW_VALUE(&a, GROUP, FIRST_SPECIFIC + k, ITEM);
+    BARRIER();
+    if (physics->has_diffusion)
+        differentiate_lines(physics, lines);
     BARRIER();
     double rate[VARIABLES];
-    evaluate_node(&a, ITEM, specifics, fluxes, rate);
+    evaluate_node(&a, ITEM, lines, rate);
+    BARRIER();
+    differentiate_lines(physics, lines);
     BARRIER();
     UNROLLED (v, VARIABLES) {
         if (decay != 0) /* the first stage must not read the register; see kernels/volume.h */
             rate[v] += decay * TENDENCY(&a, v, ITEM);
         UNROLLED (axis, DIM)
-            rate[v] -= differentiate_at(&physics->derivative[axis],
-                                        fluxes + (axis * VARIABLES + v) * NODES, ITEM, axis);
+            rate[v] -= LINE_VALUE(lines, axis, v, ITEM);
         TENDENCY(&a, v, ITEM) = rate[v];
     }
 }
