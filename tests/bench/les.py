@@ -1,19 +1,32 @@
-"""Throughput, roofline fraction and start-up time of the large-eddy solver."""
+"""Throughput, roofline fraction, start-up time and device traffic of the large-eddy solver."""
 
 import argparse
+import json
 import os
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 from figures import format_distribution
+from les_runner import ENV, mpirun
 from reitos_les import Simulation
 
 HERE = Path(__file__).resolve().parent
+SOLVER = HERE.parents[1] / "build/reitos-les"
 STAGES = 14
-VARIANTS = {"scalar": {"kernels": "scalar"}, "vector": {}, "vector, 2 threads": {"threads": 2}}
+VARIANTS = {
+    "scalar": {"kernels": "scalar"},
+    "vector": {},
+    "vector, 2 threads": {"threads": 2},
+    "PoCL": {"kernels": "opencl"},
+}
+# One PoCL thread, to compare with one core. It is a check of the device program, not of a GPU's speed.
+POCL = {"POCL_MAX_PTHREAD_COUNT": "1", "OCL_ICD_VENDORS": "pocl.icd"}
+
 
 # Per node and stage of the default density current, counted from workloads/les/src/kernels.
 FLOPS = {
@@ -36,6 +49,8 @@ def measure_rates(case, steps, rounds, clock):
     """Median degrees of freedom per second. Variants alternate, so that they see the same load."""
     runs = {name: Simulation(case, scheme="lsrk144", **options) for name, options in VARIANTS.items()}
     seconds = {name: [] for name in runs}
+    for run in runs.values():
+        run.advance(1)  # PoCL compiles each kernel at its first launch
     for _ in range(rounds):
         for name, run in runs.items():
             start = clock()
@@ -67,7 +82,7 @@ def measure_startup(case, folder):
     start = time.perf_counter()
     subprocess.run(
         [
-            HERE.parents[1] / "build/reitos-les",
+            SOLVER,
             "run",
             case,
             "-q",
@@ -82,7 +97,20 @@ def measure_startup(case, folder):
     return time.perf_counter() - start
 
 
+def report_device_traffic(case, ranks, folder):
+    """The difference between two run lengths leaves out the start, the output and the checkpoints."""
+    launcher = list(map(str, mpirun(ranks))) if ranks > 1 else []
+    dt, results = Simulation(case).dt, []
+    for steps in 16, 32:
+        options = ["--until", str(steps * dt), "--output-every", "1e9", "--out", tempfile.mkdtemp(dir=folder)]
+        command = [*launcher, SOLVER, "run", case, "--kernels", "opencl", "-q", "-o", "json", *options]
+        results.append(json.loads(subprocess.check_output(command, env=ENV | POCL)))
+    launches, copied = ((results[1][name] - results[0][name]) / 16 for name in ("launches", "bytes_copied"))
+    print(f"| {case} | {ranks} | {launches:g} | {copied:,.1f} |", flush=True)
+
+
 def main():
+    os.environ.update(POCL)
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--cpu-time", action="store_true", help="for a busy machine; hides thread scaling")
@@ -91,20 +119,24 @@ def main():
     print(
         f"Load average {os.getloadavg()[0]:.1f}; vector kernels: {Simulation('bomex').kernels}; million DOF/s\n"
     )
-    print("| Case | Scalar | Vector | Vector, 2 threads | Start-up |\n|---|---|---|---|---|")
+    print("| Case | Scalar | Vector | Vector, 2 threads | PoCL | Start-up |\n|---|---|---|---|---|---|")
     with tempfile.TemporaryDirectory() as folder:
         rates = {}
         for case, steps in {"density-current": 25, "taylor-green": 5}.items():
             rates[case] = measure_rates(case, steps, rounds, clock)
-            scalar, vector, threaded = (rate / 1e6 for rate in rates[case].values())
+            scalar, vector, threaded, pocl = (rate / 1e6 for rate in rates[case].values())
             startup = format_distribution([measure_startup(case, folder) for _ in range(rounds)], "s")
             print(
                 f"| {case} | {scalar:.0f} | {vector:.0f} ({vector / scalar:.2f}x) | "
-                f"{threaded:.0f} ({threaded / vector:.2f}x) | {startup} |",
+                f"{threaded:.0f} ({threaded / vector:.2f}x) | {pocl:.0f} ({pocl / vector:.2f}x) | {startup} |",
                 flush=True,
             )
         print()
         report_roofline(rates["density-current"]["vector"], Path(folder))
+        print("\n| Case on PoCL | Ranks | Launches per step | Bytes copied per step |\n|---|---|---|---|")
+        for case in rates:
+            for ranks in 1, 2:
+                report_device_traffic(case, ranks, folder)
 
 
 if __name__ == "__main__":

@@ -4,16 +4,21 @@ docs/les-validation.md gives the source of each reference.
 """
 
 import argparse
+import re
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 from reitos_les import Simulation
 
 GRAVITY, R_DRY = 9.81, 8.3144598 / 28.97e-3
+BOMEX_FILE = Path(__file__).with_name("cases") / "bomex-3d.case"
+# Kinetic energy of the direct simulation, by convective time.
+TAYLOR_GREEN_ENERGY = {2: 0.123917, 4: 0.121508, 6: 0.113581, 8: 0.098290, 10: 0.074479}
 
 
 class Comparison(NamedTuple):
@@ -21,13 +26,6 @@ class Comparison(NamedTuple):
     value: float
     reference: float | None = None  # None: reported only
     tolerance: float = 0
-
-
-def quadrature_weights(lines: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Gauss-Lobatto weights of the grid lines along one axis, in meters."""
-    weights = np.resize([1 / 5, 49 / 90, 32 / 45, 49 / 90], len(lines))
-    weights[[0, -1]] /= 2
-    return weights * lines[4] / 2
 
 
 def compare_diagnostics(run: Simulation, **references: tuple[float, float]) -> Iterator[Comparison]:
@@ -61,7 +59,7 @@ def density_current(init: str, front: float, coldest: float, fastest: float) -> 
 
 def taylor_green() -> Iterator[Comparison]:
     run = Simulation("taylor-green")
-    for time, energy in {2: 0.123917, 4: 0.121508, 6: 0.113581, 8: 0.098290, 10: 0.074479}.items():
+    for time, energy in TAYLOR_GREEN_ENERGY.items():
         run.run(time / 100)
         # The filter dissipates the scales that the direct simulation resolves after the transition.
         yield Comparison(
@@ -71,6 +69,26 @@ def taylor_green() -> Iterator[Comparison]:
             energy * (0.05 if time <= 4 else 0.25),
         )
     yield from compare_diagnostics(run)
+
+
+def taylor_green_errors(label: str, **options: Any) -> Iterator[Comparison]:
+    run = Simulation("taylor-green", **options)
+    for time, energy in TAYLOR_GREEN_ENERGY.items():
+        run.run(time / 100)
+        error = run.diagnostics()["kinetic_energy"] / 100**2 / energy - 1
+        yield Comparison(f"{label}: error at t* = {time}, %", 100 * error)
+
+
+def taylor_green_grids() -> Iterator[Comparison]:
+    for elements in 8, 12, 16:
+        yield from taylor_green_errors(f"{4 * elements} points", elements=[elements] * 3)
+
+
+def taylor_green_steps() -> Iterator[Comparison]:
+    dt = Simulation("taylor-green").dt
+    yield Comparison("default step, s", dt)
+    yield from taylor_green_errors("half step", dt=dt / 2)
+    yield from taylor_green_errors("half step, filter-time", dt=dt / 2, filter_time=dt)
 
 
 def mountain_wave() -> Iterator[Comparison]:
@@ -91,7 +109,7 @@ def mountain_wave() -> Iterator[Comparison]:
     yield Comparison(
         "relative RMS error of w", np.linalg.norm((w - linear)[inner]) / np.linalg.norm(linear[inner]), 0, 0.15
     )
-    flux = (run.field("density") * (run.field("u") - wind) * w) @ quadrature_weights(x)
+    flux = (run.field("density") * (run.field("u") - wind) * w) @ run.weights()[0]
     drag = -np.pi / 4 * 1e5 / (R_DRY * temperature) * wind * frequency
     for kilometers in (1, 5, 10):
         # A mode rises at wind * k / wavenumber, so the longest ones have not yet reached this height.
@@ -109,7 +127,7 @@ def bomex(hours: int) -> Iterator[Comparison]:
     """Statistics are means over the second half of the run."""
     run = Simulation("bomex")
     x, z = run.coordinates()
-    mean, column = quadrature_weights(x) / x[-1], quadrature_weights(z)
+    mean, column = run.weights()[0] / x[-1], run.weights()[1]
     initial_water, initial_path = run.field("total_water") @ mean, run.diagnostics()["water_path"]
     subsidence = np.interp(z, [0, 1500, 2100], [0, -0.0065, 0])
     drying = np.interp(z, [300, 500], [1.2e-8, 0]) + subsidence * np.gradient(initial_water, z)
@@ -143,6 +161,61 @@ def bomex(hours: int) -> Iterator[Comparison]:
     yield Comparison("peak variance of w below cloud, m2/s2", variance[z < 520].max())
 
 
+def bomex_shear() -> Iterator[Comparison]:
+    """The peak variance of w below the clouds in two dimensions, from 30 minutes to 2 hours."""
+    narrow = BOMEX_FILE.read_text()
+    wide = narrow.replace("2400 x 2400", "6400")
+    frictionless = wide.replace("friction-velocity = 0.28", "")
+    calm = re.sub(r"height +u .*?\n\n", "", frictionless, flags=re.DOTALL)
+    variants: dict[str, tuple[str, dict[str, Any]]] = {
+        "as built in": (wide, {"elements": (12, 8), "filter_time": 0}),
+        "weak filter": (wide, {"elements": (12, 8)}),
+        "no friction": (frictionless, {"elements": (12, 8), "filter_time": 0}),
+        "no friction, weak filter": (frictionless, {"elements": (12, 8)}),
+        "no friction, no wind": (calm, {"elements": (12, 8), "filter_time": 0}),
+        "slice of the 3-D case": (narrow, {"elements": (5, 12)}),
+    }
+    for label, (text, options) in variants.items():
+        with tempfile.NamedTemporaryFile("w", suffix=".case") as file:
+            file.write(text)
+            file.flush()
+            run = Simulation(file.name, **options)
+        samples = []
+        for time in range(1800, 7201, 120):
+            run.run(time)
+            samples.append(run.profiles()["w_variance"])
+        yield Comparison(f"{label}, m2/s2", np.mean(samples, axis=0)[run.coordinates()[1] < 520].max())
+
+
+def bomex_3d(hours: float = 6) -> Iterator[Comparison]:
+    """Statistics are means over the second half of the run."""
+    run = Simulation(BOMEX_FILE)
+    z, (dx, dy, _), initial = run.coordinates()[2], run.weights(), run.profiles()
+    samples = []
+    for time in range(round(1800 * hours), round(3600 * hours) + 1, 120):
+        run.run(time)
+        cover = np.average((run.field("condensate") > 0).any(axis=0), weights=np.outer(dy, dx))
+        samples.append({**run.profiles(), "cover": cover, "path": run.diagnostics()["condensate_path"]})
+    mean = {name: np.mean([sample[name] for sample in samples], axis=0) for name in samples[0]}
+    cloud, subcloud = mean["cloud_fraction"], z < 520
+    water_flux = mean["total_water_flux"] + mean["total_water_subgrid_flux"]
+    yield Comparison("cloud cover, %", 100 * mean["cover"])
+    yield Comparison("largest cloud fraction, %", 100 * cloud.max())
+    yield Comparison("its height, m", z[cloud.argmax()], 700, 200)
+    yield Comparison("cloud fraction at 1.5 km, %", 100 * np.interp(1500, z, cloud))
+    yield Comparison("highest cloud fraction above 0.01%, m", z[cloud > 1e-4].max())
+    yield Comparison("largest mean condensate, g/kg", 1e3 * mean["mean_condensate"].max())
+    yield Comparison("liquid water path, g/m2", 1e3 * mean["path"])
+    # Mixed-layer scaling gives 0.4 w*^2.
+    yield Comparison("peak variance of w below cloud, m2/s2", mean["w_variance"][subcloud].max(), 0.18, 0.05)
+    yield Comparison(
+        "water flux at 250 m / surface flux", np.interp(250, z, water_flux) / water_flux[0], 0.9, 0.15
+    )
+    for name, unit, scale, bound in ("theta_l", "K", 1, 1.0), ("total_water", "g/kg", 1e3, 1.5):
+        change = abs(samples[-1][f"mean_{name}"] - initial[f"mean_{name}"]).max()
+        yield Comparison(f"largest change of {name}, {unit}", scale * change, 0, bound)
+
+
 VALIDATIONS: dict[str, Callable[[], Iterator[Comparison]]] = {
     "rising-bubble": rising_bubble,
     "density-current": partial(density_current, "theta", 14756, -9.31, 33.3),
@@ -153,24 +226,32 @@ VALIDATIONS: dict[str, Callable[[], Iterator[Comparison]]] = {
     "bomex": partial(bomex, 6),
     "bomex-2h": partial(bomex, 2),
 }
+LONG_VALIDATIONS: dict[str, Callable[[], Iterator[Comparison]]] = {
+    "taylor-green-grids": taylor_green_grids,
+    "taylor-green-steps": taylor_green_steps,
+    "bomex-shear": bomex_shear,
+    "bomex-3d": bomex_3d,
+}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(VALIDATIONS)} (default: all)")
+    choices = VALIDATIONS | LONG_VALIDATIONS
+    listing = f"{', '.join(VALIDATIONS)} (default: all of these), or the longer {', '.join(LONG_VALIDATIONS)}"
+    parser.add_argument("names", nargs="*", metavar="NAME", help=listing)
     names = parser.parse_args().names or list(VALIDATIONS)
-    if unknown := set(names) - set(VALIDATIONS):
-        parser.error(f"unknown name {min(unknown)}; choose from {', '.join(VALIDATIONS)}")
+    if unknown := set(names) - set(choices):
+        parser.error(f"unknown name {min(unknown)}; choose from {', '.join(choices)}")
     failed = False
     for name in names:
         print(name, flush=True)
-        for quantity, value, reference, tolerance in VALIDATIONS[name]():
+        for quantity, value, reference, tolerance in choices[name]():
             verdict = ""
             if reference is not None:
                 passed = abs(value - reference) <= tolerance
                 failed |= not passed
                 verdict = f"{'PASS' if passed else 'FAIL'} ({reference:g} +/- {tolerance:.3g})"
-            print(f"  {quantity:40}{value:12.5g}  {verdict}", flush=True)
+            print(f"  {quantity:48}{value:12.5g}  {verdict}", flush=True)
     return int(failed)
 
 

@@ -92,7 +92,7 @@ def test_spelling_does_not_matter_but_values_do(tmp_path):
     spreadsheet = (
         "\ufeff# A comment\r\nSize=800X1000,,\r\nelements = 2x3\r\nduration = 10 # s\r\n"
         "surface_pressure = 1e5\r\n"
-        'sensible-heat-flux\t=\t100.0\r\n,,\r\n"Height","theta","U"\r\n0,300,2\r\n500;300;+3\r\n1000\t305\t4'
+        'sensible-heat-flux\t=\t100.0\r\n,,\r\n"U","Height","theta"\r\n2,0,300\r\n+3;500;300\r\n4\t1000\t305'
     )
     same = solve("run", write_case(tmp_path, spreadsheet, "same.csv"), "--out", tmp_path / "own.les")
     assert (same["first_step"], same["sha256"]) == (first["steps"], first["sha256"])

@@ -5,7 +5,8 @@ import pytest
 from cli import REPO
 from cuda_double import CudaDouble
 from gpu_lab import await_notice
-from les_runner import run_python, solve, solver_error
+from les_runner import SOLVER, run_python, solve, solver_error
+from waiting import wait_until
 
 SMALL = "run density-current --elements 12x4 --viscosity 1000"
 pytestmark = pytest.mark.timeout(900)
@@ -109,3 +110,19 @@ def test_simulation_waits_in_the_gpu_queue(gpu_lab, nvrtc_folder):
         "cuda",
         "True",
     ]
+
+
+@pytest.mark.extended
+def test_command_waits_in_the_gpu_queue(gpu_lab, nvrtc_folder, tmp_path):
+    lab = gpu_lab()
+    finish = lab.occupy(lab.notebook())
+    libraries = f"LD_LIBRARY_PATH={lab.cuda.folder}:{nvrtc_folder}"
+    words = [*SMALL.split(), "--kernels", "cuda", "--until", "10", "--out", tmp_path / "out"]
+    with lab.start("exec", "--", "env", libraries, SOLVER, *words) as process:
+        try:
+            wait_until(lambda: "waits" in lab.states(), "the solver to queue")
+            finish()
+            output, errors = process.communicate(timeout=600)
+        finally:
+            process.kill()
+    assert process.returncode == 0 and "NVIDIA Double" in output, errors

@@ -6,7 +6,7 @@ import nbformat
 import pytest
 
 from cli import REPO
-from les_runner import solve
+from les_runner import ENV, solve
 from live_notebook import Notebook
 from waiting import wait_until
 
@@ -45,3 +45,16 @@ def test_killed_notebook_equals_an_uninterrupted_run(kills, until, daemon_factor
         tmp_path / "whole",
     )
     assert expected["sha256"] in notebook.text(summary)
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_simulation_on_a_device_survives_a_kill(daemon_factory, tmp_path):
+    notebook = Notebook(daemon_factory(env={name: ENV[name] for name in ENV if name.startswith("POCL_")}))
+    notebook.run("from reitos_les import Simulation")
+    notebook.run('run = Simulation("bomex", elements=(3, 4), kernels="opencl"); run.run(10)', timeout=600)
+    notebook.run("import reitos; reitos.savepoint()")
+    notebook.kill(notebook.pid())
+    notebook.run("run.run(20)", timeout=600)
+    expected = solve("run bomex --elements 3x4 --until 20 --out", tmp_path)
+    assert notebook.text("print(run.kernels, run.sha256())").split() == ["opencl", expected["sha256"]]

@@ -1,5 +1,5 @@
 /* Hides the differences between OpenCL C and CUDA C++, and provides the operations of
- * kernels/vector.h for a single lane. Nothing else in the device program depends on the language. */
+ * kernels/vector.h for a single lane. No other file depends on the language. */
 #ifdef __OPENCL_VERSION__
 #pragma OPENCL EXTENSION cl_khr_fp64 : enable
 #pragma OPENCL FP_CONTRACT OFF

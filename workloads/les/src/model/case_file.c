@@ -58,7 +58,8 @@ struct parser {
     struct les_case_file *file;
     const char *seen[SETTINGS_SEEN_MAX]; /* names of settings, within the text */
     int seen_count;
-    int table[LES_COLUMNS], width; /* the current table's columns, after the height */
+    int table[LES_COLUMNS], width; /* the current table's columns, other than height */
+    int height_position;           /* among the words of its rows */
     bool declared[LES_COLUMNS];
 };
 
@@ -192,11 +193,20 @@ static int parse_setting(struct parser *p, const char *name, char *text, struct 
     return 0;
 }
 
+/* Moves one word to the front, keeping the order of the others. */
+static void move_to_front(char **words, int position)
+{
+    char *word = words[position];
+    memmove(words + 1, words, position * sizeof *words);
+    words[0] = word;
+}
+
 static int parse_heading(struct parser *p, char **words, int count, struct err *e)
 {
     if (count < 2 || count > WORDS_MAX)
-        return err_set(e, ERR_INVALID, "a table needs 1 to %d columns after height, not %d",
+        return err_set(e, ERR_INVALID, "a table needs 1 to %d columns besides height, not %d",
                        LES_COLUMNS, count - 1);
+    move_to_front(words, p->height_position);
     for (p->width = 0; p->width < count - 1; p->width++) {
         const char *name = normalize_name(words[p->width + 1]);
         int column = 0;
@@ -220,13 +230,14 @@ static int parse_row(struct parser *p, char **words, int count, struct err *e)
     struct les_profile *profiles = p->file->sounding.columns;
     const struct les_profile *first = &profiles[p->table[0]];
     double height = 0;
-    if (parse_in_range(&(struct range){"height", "m", 0, HEIGHT_MAX}, words[0], &height, e) < 0)
-        return e->code;
     if (count != p->width + 1)
         return err_set(e, ERR_INVALID,
                        "the table has %d columns, but this row has %d values; fill every cell, "
                        "and write numbers without commas",
                        p->width + 1, count);
+    move_to_front(words, p->height_position);
+    if (parse_in_range(&(struct range){"height", "m", 0, HEIGHT_MAX}, words[0], &height, e) < 0)
+        return e->code;
     if (first->count == LEVELS_MAX)
         return err_set(e, ERR_INVALID, "a table has at most %d rows", LEVELS_MAX);
     if (first->count == 0 && height != 0)
@@ -256,8 +267,12 @@ static int parse_line(struct parser *p, char *line, struct err *e)
     int count = split_words(line, SEPARATORS, words);
     if (count == 0)
         return 0;
-    if (strcasecmp(words[0], "height") == 0)
-        return parse_heading(p, words, count, e);
+    for (int i = 0; i < count && i < WORDS_MAX; i++) {
+        if (strcasecmp(words[i], "height") == 0) {
+            p->height_position = i;
+            return parse_heading(p, words, count, e);
+        }
+    }
     if (p->width == 0)
         return err_set(
             e, ERR_INVALID,

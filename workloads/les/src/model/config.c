@@ -155,10 +155,12 @@ int les_find_case(const char *name, const struct les_case **ret, struct err *e)
     const char *names[LES_CASES + 1] = {0};
     for (int i = 0; i < LES_CASES; i++)
         names[i] = les_cases[i]->name;
-    int index = 0, r = parse_choice("case", name, names, &index, e);
-    if (r == 0)
-        *ret = les_cases[index];
-    return r;
+    int index = 0;
+    struct err cause = {0};
+    if (parse_choice("case", name, names, &index, &cause) < 0)
+        return err_set(e, cause.code, "%s, or give a file as ./NAME", cause.msg);
+    *ret = les_cases[index];
+    return 0;
 }
 
 int les_config_parse(const struct les_case *problem, const char *const *settings,
