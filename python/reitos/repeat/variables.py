@@ -19,7 +19,7 @@ from reitos.repeat.imports import ImportAudit
 from reitos.repeat.notebook_state import Group
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import PLOT_OBJECTS
-from reitos.state import modules
+from reitos.state import library_state, modules
 from reitos.state.names import user_names
 
 DISPLAY_MARKERS = "DisplayHandle", "comm_id"  # of objects that can change an earlier cell's output
@@ -89,7 +89,7 @@ class Variables:
             if package in sys.modules and package not in ("__main__", *self._state.local_modules):
                 return False
             return not name.startswith(
-                (modules.COMMS, f"{modules.SIGNAL}{signal.SIGCHLD.value}", *PLOT_OBJECTS)
+                (modules.COMMS, f"{modules.SIGNAL}{signal.SIGCHLD.value}", library_state.DERIVED, *PLOT_OBJECTS)
             )
 
         found = modules.collect(self._namespace, self._shell)

@@ -33,7 +33,7 @@ from reitos.state import (cell_files, cuda_random, input_history, jax_parts, mod
                           torch_options, traits)
 from reitos.state.errors import SECRET_NAME, SECRET_VALUE, capture_errors, capture_setting
 from reitos.state.mark import import_module
-from reitos.state.save import class_name, find
+from reitos.state.reflection import class_name, find
 
 OURS = re.compile("(REITOS|JPY)_.*")  # the next process has its own
 
@@ -464,18 +464,8 @@ def of_keras():
     return importlib.import_module("keras.src.backend.common.global_state")
 
 
-def capture_keras():
-    """How many layers of each name it has numbered: no two in a model may have the same one."""
-    return loaded("keras") and dict(of_keras().get_global_attribute("object_name_uids") or {})
-
-
 def restore_keras(numbers):
     of_keras().set_global_attribute("object_name_uids", collections.defaultdict(int, numbers))
-
-
-def capture_keras_precision():
-    """Of layers to come; "": none was asked for yet, and it will follow keras.config.floatx()."""
-    return loaded("keras") and getattr(of_keras().get_global_attribute("dtype_policy"), "name", "")
 
 
 def restore_keras_precision(name):
@@ -668,7 +658,8 @@ def restore_kept(state):
 
 EARLY = ("path", "elsewhere", "folder", "environment", "backend")
 OPTIONS = ("ipython", "figures", "numpy_options", "pandas_options", "matplotlib", "sklearn", "torch_options",
-           "jax", "keras", "keras_precision")
+           "jax")
+RELEASED = "keras", "keras_precision"  # in older images; library state has them now
 PARTS = ("failures",  # captured last
          "modules", "own_modules", "running", "warnings", "logging", "decimal", "interpreter", "process",
          "random", "numpy_random", "torch_random", "cuda_random", "cuda_seeds", "tensorflow_random",
@@ -807,7 +798,7 @@ def restore(state, shell=None, parts=PARTS):
     notes = []
     if "modules" in state and "modules" in parts:
         state = {**state, "modules": mentioned(state["modules"], state.get("shell"))}
-    for part in parts:
+    for part in (*parts, *(RELEASED if "ipython" in parts else ())):
         if part not in state:
             continue
         try:

@@ -19,6 +19,7 @@ import random
 import sys
 import threading
 import types
+import weakref
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -33,6 +34,7 @@ OPAQUE, DICT, LIST, SET, DEQUE, SLOTS, CLASS, SPECIAL, ATTRIBUTES = range(9)  # 
 MAPPINGS = DICT, SLOTS, ATTRIBUTES
 KINDS = {dict: DICT, collections.OrderedDict: DICT, collections.defaultdict: DICT, list: LIST, set: SET,
          collections.deque: DEQUE}
+WEAK = weakref.WeakKeyDictionary, weakref.WeakValueDictionary, weakref.WeakSet
 CONTENTS_MAX = 5000  # objects inspected to decide whether a reference loses nothing
 
 Items = tuple[Any, ...]  # keys and values alternate in a mapping
@@ -78,6 +80,8 @@ def layout_of(tp: type) -> tuple[int, Any, tuple[Any, ...]] | None:
         return OPAQUE, False, ()
     if tp is random.Random:
         return SPECIAL, False, ()
+    if tp in WEAK:
+        return OPAQUE, True, ()
     if tp is threading.local:
         return OPAQUE, thread_attributes, ()
     if tp in KINDS:
@@ -271,7 +275,7 @@ def is_fully_watched(v: Any) -> bool:
     """Whether a poll sees every change to `v`. It would miss one to an array in it, for example."""
     found, seen = [v], {id(v)}
     for item in found:
-        if is_a(item, type):
+        if is_a(item, (type, *WEAK)):
             continue
         if is_a(item, tuple):
             inner = tuple(tuple.__iter__(item))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dis
 import enum
 import functools
+import inspect
 import re
 import sys
 import types
@@ -15,8 +16,8 @@ from typing import Any
 from reitos.state.mentions import codes
 from reitos.state.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, set_names
 
-# STATE is saved or reported. DERIVED is rebuilt on demand, but may have been modified since: it is saved if
-# possible and never reported. CACHE is not saved.
+# STATE is saved or reported. DERIVED is bookkeeping, or is rebuilt on demand but may have been modified: it is
+# saved if possible and never reported. CACHE is not saved.
 STATE, DERIVED, CACHE = "state", "derived", "cache"
 
 
@@ -48,21 +49,23 @@ SAVED_ELSEWHERE = packages("""
 CONFIGURATION = packages("torch.*config torch.utils._config_module torch._weights_only_unpickler")
 # These are saved elsewhere, or set again by every new object, as an optimizer wraps the step() of its class.
 IGNORED_PATHS = packages("""
-    matplotlib.rcParams* matplotlib.colors._colors_full_map torch._GLOBAL_DEVICE_CONTEXT
-    torch.optim.*.step torch._tensor_str.PRINT_OPTS keras.src.backend.common.global_state.GLOBAL_STATE_TRACKER
+    matplotlib.rcParams* matplotlib.colors._colors_full_map sympy.*._assumptions torch._GLOBAL_DEVICE_CONTEXT
+    torch._tensor_str.PRINT_OPTS torch.optim.*.step torch.optim.*._init_group torch.optim.*._fused_*
 """)
 
 CONSTANT_CLASSES = (enum.EnumMeta,)
 CONSTANTS = enum.Enum, str, bytes, int, float, complex, frozenset, type(None)
-CACHE_NAME = re.compile(r"(?i)(cache[sd]?|(^|_)(memo|seen|r?lock)|warned)(_?(dict|map|set|table|keys))?_*$"
+CACHE_NAME = re.compile(r"(?i)(cache[sd]?|(^|_)(memo|memoi[sz]ed?|seen|r?lock)|warned)(_?(dict|map|set|table|keys))?_*$"
                         r"|^_*(warned|seen|loaded|imported|initiali[sz]ed)(_|$)|(^|_)cached_")
 DONE_FLAG = re.compile(r"(?i)((^|_)init(iali[sz]ed|ed|_done)?|loaded|patched|installed|registered|imported"
                        r"|started|ready|checked|available|warned|shown|logged|dirty)_*$"
                        r"|^_*(warned|has_warned|shown)_")
+COUNTER = re.compile(r"(?i)(count(er)?|uid)_*$")
 SETTER = re.compile(r"_*(un|de|re)?(set(?!_?up)|add|enable|disable|activate|use|switch|seed|start|begin|enter)")
+REGISTRAR = re.compile(r"(?i).*(regist|install|define|config|hook|decorat|wrap|setitem|init_subclass)")
 # Threads, processes and connections that still matter prevent sleep by themselves (reitos.state.idle).
 RESOURCES = packages("_thread threading concurrent multiprocessing subprocess asyncio logging weakref _weakrefset")
-ADDRESS_MIN = 1 << 40
+ADDRESSES = range(1 << 46, 1 << 48, 8)
 
 
 @functools.cache
@@ -118,6 +121,16 @@ def is_parameter(instruction: dis.Instruction, code: types.CodeType) -> bool:
         name in parameters and name not in ("self", "cls") for name in names)
 
 
+def is_helper(code: types.CodeType) -> bool:
+    """A private function without parameters: nothing that it stores can come from the user."""
+    takes_more = code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)
+    return code.co_name.startswith("_") and not (code.co_argcount or code.co_kwonlyargcount or takes_more)
+
+
+def is_setter(code: types.CodeType) -> bool:
+    return bool(SETTER.match(code.co_name)) and not is_helper(code)
+
+
 def assignments(code: types.CodeType, name: str, is_shared: bool) -> Iterator[bool]:
     """For each assignment to `name`, whether it has the form `if not name: name = compute()`.
 
@@ -135,13 +148,26 @@ def assignments(code: types.CodeType, name: str, is_shared: bool) -> Iterator[bo
             is_reset = operands[0].opname == "LOAD_CONST" and operands[0].argval is None
             initializes = makes_instance and instruction.opname == "STORE_ATTR" and not (is_shared and tested)
             if not is_reset and not initializes:
-                yield tested and not any(is_parameter(x, code) for x in operands)
+                is_derived = tested or (is_helper(code) and operands[0].opname != "LOAD_CONST")
+                yield is_derived and not any(is_parameter(x, code) for x in operands)
 
 
 def is_lazy(name: str, module: str, owner: Any) -> bool:
     """Whether the library assigns the attribute only to initialize it on first use."""
-    found = [lazy and not SETTER.match(code.co_name) for code in codes_using(name, module, owner)
+    found = [lazy and not is_setter(code) for code in codes_using(name, module, owner)
              for lazy in assignments(code, name, is_a(owner, (type, types.ModuleType)))]
+    return bool(found) and all(found)
+
+
+def is_memo(name: str, module: str, owner: Any) -> bool:
+    """Whether every function that adds to the dict first looks for the key, and none is there to register."""
+    found = []
+    for code in codes_using(name, module, owner):
+        instructions = list(dis.get_instructions(code))
+        uses = [instructions[i + 1:i + 4] for i, x in enumerate(instructions)
+                if x.argval == name and x.opname.startswith("LOAD_")]
+        if any(x.opname == "STORE_SUBSCR" or x.argval in ("update", "setdefault") for use in uses for x in use):
+            found.append(len(uses) > 1 and not is_setter(code) and not REGISTRAR.match(code.co_name))
     return bool(found) and all(found)
 
 
@@ -178,10 +204,17 @@ def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str
         return CACHE
     if is_lazy(name, module, owner):
         return CACHE if constant or type(v) is tuple else DERIVED
+    if type(v) is int and COUNTER.search(name):
+        return DERIVED
     is_thread_local = any(class_name(t) == ("_thread", "_local") for t in MRO(type(owner)))
     return DERIVED if before is ABSENT and name.startswith("_") and not is_thread_local else STATE
 
 
+def of_container(module: str, owner: Any, name: str) -> str:
+    """For the attribute `name` of `owner`, whose contents have changed."""
+    return DERIVED if name not in set_names and is_memo(name, module, owner) else STATE
+
+
 def is_transient_key(key: Any) -> bool:
     """An address, a thread's identifier or a weak reference means nothing in another process."""
-    return (type(key) is int and key >= ADDRESS_MIN) or is_a(key, weakref.ref)
+    return (type(key) is int and key in ADDRESSES) or is_a(key, weakref.ref)

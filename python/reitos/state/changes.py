@@ -156,7 +156,7 @@ class Changes:
         draws = not DRAWERS.isdisjoint(packages) or any(map(DRAWS.search, words))
         shows = not SHOWERS.isdisjoint(packages) or any(map(SHOWS.search, words))
         calls = packages - {"builtins"} or not words.isdisjoint(sys.modules)  # may run a library's code
-        return {n for n in far if own or calls and library_state.is_entry(n) or (
+        return {n for n in far if own or calls and library_state.may_change_inside(n, names[n]) or (
             draws if n.startswith(modules.FIGURE) else n == modules.COMMS and shows)}
 
     def begin(self, names, touched):

@@ -22,7 +22,7 @@ import warnings
 from reitos import _state
 from reitos.state.mentions import codes, reaches_any
 from reitos.state.names import KERNEL_NAMES
-from reitos.state.save import DICT, MRO, class_name, find, is_a
+from reitos.state.reflection import DICT, MRO, class_name, find, is_a
 
 SOURCE_MAX = 100_000  # characters of a cell whose names are looked for
 LIST_MAX = 1000

@@ -15,7 +15,7 @@ import weakref
 
 from reitos import _state
 from reitos.state.mark import import_module
-from reitos.state.save import class_name, find, is_a
+from reitos.state.reflection import class_name, find, is_a
 
 CALLED, KNOWN, REMEMBERED = "called by ", "known to ", "remembered by "
 LISTS = "input_transformers_cleanup", "input_transformers_post", "ast_transformers"

@@ -11,6 +11,7 @@ import contextvars
 import functools
 import os
 import types
+import weakref
 from collections.abc import Iterator
 from typing import Any
 
@@ -39,6 +40,12 @@ class ProcessId(int):
 
 def is_entry(name: str) -> bool:
     return name.startswith((STATE, DERIVED))
+
+
+def may_change_inside(name: str, entry: Any) -> bool:
+    """Whether a cell is likely to modify the entry's objects in place. Others wait for the background check."""
+    is_patch = type(entry) is tuple and type(entry[-1]) is types.FunctionType
+    return name.startswith(STATE) and not is_patch
 
 
 def entry_name(verdict: str, module: str, path: str) -> str:
@@ -134,7 +141,23 @@ def container_entries(target: Any, kind: int, before: Items, now: Items) -> Iter
     else:
         found = sequence_difference(before, now)
     if found:
-        yield entry_name(caches.STATE, module, path), (module, path, "update", *found)
+        _, holder, name = _state.watch_node(target)
+        holder_kind, owner, _ = _state.watch_node(holder)
+        is_attribute = kind == DICT and holder_kind == ATTRIBUTES
+        verdict = caches.of_container(module, owner, name) if is_attribute else caches.STATE
+        yield entry_name(verdict, module, path), (module, path, "update", *found)
+
+
+def weak_entries(container: Any, kind: int, before: Items, now: Items) -> Iterator[tuple[str, Entry]]:
+    """What was added to a weak container. The entry must not keep those objects alive."""
+    def plain(v: Any) -> Any:
+        target = v() if is_a(v, weakref.ref) else None
+        return v if target is None else weakref.ref(target)  # without the container's callback
+
+    added = [tuple(map(plain, item)) for item in difference(kind, before, now)[0]]
+    if added:
+        module, path = baseline.path_of(container)
+        yield entry_name(caches.DERIVED, module, path), (module, path, "weak", added)
 
 
 def is_ignored(target: Any) -> bool:
@@ -150,16 +173,29 @@ def entries_of(change: Change) -> dict[str, Entry]:
         change.before = ()
         return {}
     now = _state.watch_items(change.target)
+    weak = [owner for owner, _, _ in baseline.lineage(change.target) if type(owner) in baseline.WEAK]
+    if weak:
+        is_contents = change.target is vars(weak[0]).get("data")
+        return dict(weak_entries(weak[0], kind, change.before, now)) if is_contents else {}
     if kind in (ATTRIBUTES, SLOTS):
         return dict(attribute_entries(parent if kind == ATTRIBUTES else change.target, kind, change.before, now))
     return dict(container_entries(change.target, kind, change.before, now))
+
+
+def initial_value(variable: contextvars.ContextVar[Any]) -> Any:
+    if variable in baseline.state.context:
+        return baseline.state.context[variable]
+    try:
+        return contextvars.Context().run(variable.get)
+    except LookupError:
+        return ABSENT
 
 
 def unwatchable_entries() -> Iterator[tuple[str, Entry]]:
     """Context variables and random generators keep their values where a poll does not look."""
     changed: list[tuple[Any, str, Any]] = [
         (variable, "context", value) for variable, value in contextvars.copy_context().items()
-        if baseline.state.context.get(variable, ABSENT) is not value and _state.watch_node(variable)]
+        if _state.watch_node(variable) and not alike(value, initial_value(variable))]
     changed += [(generator, "random", now) for generator, initial in baseline.state.generators
                 if (now := generator.getstate()) != initial]
     for target, operation, value in changed:
@@ -221,6 +257,14 @@ def update(target: Any, new: Any, rest: Any) -> None:
         base.extend(target, members)
 
 
+def add_weakly(container: Any, items: list[Items]) -> None:
+    weak = -1 if type(container) is weakref.WeakValueDictionary else 0
+    for item in map(list, items):
+        item[weak] = item[weak]()
+        if item[weak] is not None:
+            container.add(*item) if type(container) is weakref.WeakSet else container.__setitem__(*item)
+
+
 def assign(owner: Any, name: str, value: Any) -> None:
     """Stores an attribute, or removes it if `value` is ABSENT, without running the library's code."""
     slot = lookup(type(owner), name)
@@ -254,6 +298,8 @@ def place(entry: Entry) -> None:
         name, value = (*arguments, ABSENT)[:2]
         note_original(module, target, name, initial_attribute(target, name))
         assign(target, name, value)
+    elif operation == "weak":
+        add_weakly(target, *arguments)
     elif operation == "context":
         target.set(*arguments)
     elif operation == "random":
@@ -272,10 +318,10 @@ def undo(entry: Entry) -> None:
         assign(target, arguments[0], initial_attribute(target, arguments[0]))
     elif operation == "random":
         target.setstate(next(initial for generator, initial in baseline.state.generators if generator is target))
-    else:  # only the token of the first assignment can unset a variable, so use its default instead
-        context = baseline.state.context
-        context[target] = context[target] if target in context else contextvars.Context().run(target.get)
-        target.set(context[target])
+    elif operation == "context":  # a variable cannot be unset without the token of its first assignment
+        if (value := initial_value(target)) is ABSENT:
+            raise LookupError(target)
+        target.set(value)
 
 
 def place_released(module: str, path: str, change: tuple[Any, Any]) -> None:

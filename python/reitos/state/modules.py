@@ -10,7 +10,6 @@ with the notebook's names, so they are saved like names, under ones that no vari
     pyplot's figure 1
     open comms                  with the widgets that a page shows
     option pandas display.float_format
-    colormap mine
     module made by the notebook: mock
     registry csv
     library state mlflow.tracking.fluent._active_experiment_id
@@ -43,7 +42,7 @@ SIGNALS = [int(n) for n in signal.valid_signals() if n != signal.SIGINT]
 LOGGER, SIGNAL, MAGIC, FIGURE = " of logger ", "handler of signal ", " magic ", "pyplot's figure "
 COMMS, OPTION, COLORS = "open comms", "option ", "colormap "
 MADE, REGISTRY, KEY = "module made by the notebook: ", "registry ", "key "
-TREES = REGISTRY + "flax", REGISTRY + "jax"  # they hold nothing but classes, and change by a new one only
+TREES = (REGISTRY + "jax",)  # it holds nothing but classes, and changes by a new one only
 LARGE = 100  # modules of a package
 
 
@@ -416,7 +415,6 @@ def collect(namespace, shell):
     parts = [made(namespace), variables(), in_libraries(namespace),
              patches.patched(namespace), handlers(), figures(), comms(),
              options(), ((REGISTRY + n, v) for n, v in registries.entries()),
-             ((COLORS + n, v) for n, v in patches.registered()),
              ((n, (key, v)) for n, key, v in keys(namespace)),
              hooks.collect(namespace, shell), magics(shell) if shell is not None else ()]
     return dict(itertools.chain(*parts))
@@ -473,9 +471,8 @@ def place(name, value, shell):
             registries.put(name, value)
         else:
             library_state.place_released(*owner_at(name), value)
-    elif name.startswith(COLORS):
+    elif name.startswith(COLORS):  # in older images
         importlib.import_module("matplotlib").colormaps.register(value, name=name[len(COLORS):], force=True)
-        patches.start.registered.add(name[len(COLORS):])
     elif MAGIC in name:
         kind, _, name = name.partition(MAGIC)
         if shell is not None:
@@ -520,8 +517,6 @@ def undo(name, known, libraries, shell):
         del sys.modules[name[len(MADE):]]
     elif name.startswith(REGISTRY):
         registries.take_back(name[len(REGISTRY):])
-    elif name.startswith(COLORS):
-        sys.modules["matplotlib"].colormaps.unregister(name[len(COLORS):])
     elif MAGIC in name:
         kind, _, name = name.partition(MAGIC)
         del shell.magics_manager.magics[kind][name]

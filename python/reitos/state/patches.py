@@ -1,9 +1,8 @@
 """Attributes of libraries' modules and classes that the notebook has set, and what was there before. Code of
-cells sets them, or a function that was given the module; to the classes of pandas, functions of libraries add
-some, like tqdm.pandas(). Colormaps that were registered are here, too.
+cells sets them, or a function that was given the module. Unlike reitos.state.library_state, this also covers the
+modules that are not watched, and objects that store an attribute elsewhere.
 
-Cells are looked at before they run and after it. All modules never are: that would take long, and copy the
-memory in which they lie.
+Cells are looked at before they run and after it.
 """
 
 import ast
@@ -21,11 +20,8 @@ from reitos.state.reflection import ABSENT, ahead, class_name, find, instances, 
 
 SETS = re.compile(r"\.\s*\w+\s*([-+*/%&|^@]|//|\*\*|<<|>>)?=(?!=)|setattr")
 MENTIONS = re.compile(r"[^\W\d]\w*(?:\.\w+)*")
-REGISTERS = re.compile(r"\bregister(_cmap)?\s*\(")
 # In sys. IPython puts the excepthook back after each cell.
 OF_THE_PROCESS = {"stdin", "stdout", "stderr", "path", "modules", "meta_path", "excepthook"}
-PANDAS = [("pandas", n) for n in ("DataFrame", "Series", "Index")] + [
-    ("pandas.core.groupby", n) for n in ("DataFrameGroupBy", "SeriesGroupBy", "GroupBy")]
 
 
 class Start:
@@ -38,10 +34,7 @@ class Start:
         originals.clear()
         set_names.clear()
         self.seen = ()        # (module or class, its content) before the cell that runs
-        self.sizes = {}       # class of pandas -> how many attributes it had
         self.builtins = {*vars(builtins), "get_ipython"}  # which is there while a cell runs
-        self.colors = None    # colormaps before the cell that runs, once a cell may have registered some
-        self.registered = set()
         self.cells = 0
         self.argv = sys.argv[:]
 
@@ -187,8 +180,6 @@ def about_to_run(source, namespace):
     for at, where in set_by(found, names):
         start.before.setdefault(where, value_at(at, where[2]))
     start.seen = [(at, vars(at).copy()) for at in mentioned(source, names).values() if owner(at)]
-    if start.colors is not None or REGISTERS.search(source):
-        start.colors = set(colormaps())
 
 
 def patch(where, before):
@@ -241,32 +232,10 @@ def compare_new(source, names):
 
 
 def extended():
-    """Attributes that others add to the classes of pandas, and to builtins, as gettext.install() does."""
+    """Attributes that others add to builtins, as gettext.install() does."""
     for name in vars(builtins).keys() - start.builtins:
         if not name.startswith("__"):  # pybind11 keeps its memory there
             patch(("builtins", "", name), ABSENT)
-    for module, name in PANDAS if "pandas" in sys.modules else ():
-        at = vars(sys.modules.get(module, types)).get(name)
-        if at is not None and start.sizes.get(name) != len(vars(at)):
-            start.sizes[name] = len(vars(at))
-            for attribute, v in list(vars(at).items()):
-                if foreign(v, "pandas"):
-                    patch((*class_name(at), attribute), ABSENT)
-
-
-def colormaps():
-    """The dict of matplotlib's registry, without its own."""
-    registry = vars(sys.modules.get("matplotlib", types)).get("colormaps")
-    own = getattr(registry, "_builtin_cmaps", ())
-    return {name: v for name, v in getattr(registry, "_cmaps", {}).items() if name not in own}
-
-
-def registered():
-    """(name, colormap) of those that cells have registered, and not a library for itself."""
-    if start.colors is not None or start.registered:
-        found = colormaps()
-        start.registered |= found.keys() - (found.keys() if start.colors is None else start.colors)
-        yield from ((name, found[name]) for name in start.registered & found.keys())
 
 
 def patched(namespace):

@@ -12,6 +12,11 @@ def shown(name):
     return not re.fullmatch(r"_\d*|__|___|_exit_code|library cache .*", name)
 
 
+def counted(name):
+    """Library state is mentioned only when it is missing."""
+    return shown(name) and not name.startswith("library state ")
+
+
 def plural(n, what):
     return f"{n} {what}" + "s" * (n != 1)
 
@@ -76,9 +81,8 @@ class Restored:
             return (f"The kernel's state could not be restored: {self.error}. The kernel starts "
                     "empty; its saved versions are unchanged (see `%reitos log`).")
         missing = self.missing()
-        exact = sum(how == "exact" and shown(n) and not n.startswith("library state ")
-                    for n, (how, _) in self.report.items())
-        doubted = [n for n, (how, _) in self.report.items() if how == "unverified" and shown(n)]
+        exact = sum(how == "exact" and counted(n) for n, (how, _) in self.report.items())
+        doubted = [n for n, (how, _) in self.report.items() if how == "unverified" and counted(n)]
         said = f"{self.how} with {plural(exact + len(doubted), 'variable')}."
         if doubted:
             said += f" {len(doubted)} unverified (not checked after the last cell): {abridged(doubted)}."

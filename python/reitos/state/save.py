@@ -169,6 +169,9 @@ class Handlers:
             return v, (AS_REDUCE, substitutes.closed_handle(v))
         if substitutes.is_exhausted(v):
             return v, (AS_REDUCE, (substitutes.finished_generator, ()))
+        if substitutes.is_finished_thread(v):
+            args, attributes = (type(v), vars(v)["_name"]), substitutes.thread_attributes(v)
+            return v, (AS_REDUCE, (substitutes.finished_thread, args, attributes or None))
         is_resource = self.is_resource(v)
         if not is_resource and not isinstance(error, Unsaveable) and substitutes.has_only_attributes(type(v)):
             return v, self.trimmed(self.attributes, v)

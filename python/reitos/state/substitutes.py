@@ -8,17 +8,24 @@ placeholder and is reported, so that a model or figure is not lost with it.
 from __future__ import annotations
 
 import contextlib
+import gc
 import io
 import sys
+import threading
 import types
 from collections.abc import Iterator
 from typing import Any, NoReturn
 
 from reitos.state import progress_bars
 from reitos.state.errors import restore_notes
-from reitos.state.reflection import MRO, class_name, find, lookup, own_modules, python_class, solid_base
+from reitos.state.reflection import MRO, class_name, find, is_a, lookup, own_modules, python_class, solid_base
 
-CLOSED_FLAGS = "closed", "is_closed", "_closed", "_shutdown_thread"
+CLOSED_FLAGS = "closed", "is_closed", "_closed", "_shutdown", "_shutdown_thread"
+OPEN_FLAGS = ("is_open",)
+# These have no flag, but a harmless call fails with a message that says "closed".
+PROBES = {("sqlite3", "Connection"): "cursor", ("_duckdb", "DuckDBPyConnection"): "cursor",
+          ("builtins", "safe_open"): "keys"}
+FRAMES = types.GeneratorType, types.CoroutineType, types.AsyncGeneratorType, types.FrameType
 DESCRIPTIVE = "name", "mode", "encoding", "filename"  # attributes that remain readable after close()
 # A class with one of these wraps a resource, and is useless without it.
 WRAPPER_METHODS = "close", "fileno", "shutdown", "__next__", "__del__", "__exit__"
@@ -98,30 +105,42 @@ def is_librarys(tp: type) -> bool:
     return find(module, name) is tp and module not in own_modules
 
 
+def has_flag(v: Any, names: tuple[str, ...], value: bool) -> bool:
+    for name in names:
+        with contextlib.suppress(Exception):  # it has no such flag
+            if object.__getattribute__(v, name) is value:
+                return True
+    return False
+
+
+def wraps_closed_file(v: Any) -> bool:
+    """For an object of an extension, such as a CSV reader, which holds a file or one of its methods."""
+    held = (x.__self__ if type(x) is types.BuiltinMethodType else x for x in gc.get_referents(v))
+    return any(is_a(x, io.IOBase.__base__) and is_closed(x) for x in held)
+
+
 def is_closed(v: Any) -> bool:
     """Asks only the classes of libraries, so that no code of the notebook runs."""
     tp = type(v)
-    if not is_librarys(tp):
+    if python_class(tp) and not is_librarys(tp):
         return False
     names = {class_name(t) for t in MRO(tp)}
     if ("tqdm.std", "tqdm") in names:
         return progress_bars.is_closed(v)
     if ("sqlite3", "Cursor") in names:
         return is_closed(v.connection)
-    if ("sqlite3", "Connection") in names:
-        try:
-            _ = v.total_changes
-        except Exception as error:
-            return "closed" in str(error)
     if any(name == "Pool" and module.endswith(".pool") for module, name in names):
         return getattr(v, "_state", "RUN") != "RUN" and not v._cache
     if ("h5py._hl.base", "HLObject") in names:
         return not v
-    for flag in CLOSED_FLAGS:
-        with contextlib.suppress(Exception):  # it has no such flag
-            if object.__getattribute__(v, flag) is True:
-                return True
-    return False
+    for name in names & PROBES.keys():
+        try:
+            getattr(v, PROBES[name])()
+        except Exception as error:  # each library has its own class
+            return "closed" in str(error)
+    if has_flag(v, CLOSED_FLAGS, True) or has_flag(v, OPEN_FLAGS, False):
+        return True
+    return not python_class(tp) and tp not in FRAMES and wraps_closed_file(v)
 
 
 def closed_handle(v: Any) -> tuple[Any, ...]:
@@ -145,6 +164,25 @@ def closed_buffer(cls: type[io.StringIO | io.BytesIO]) -> io.StringIO | io.Bytes
 def is_exhausted(v: Any) -> bool:
     is_loader = class_name(type(v))[0] == "torch.utils.data.dataloader" and lookup(type(v), "__next__")
     return bool(type(v) is types.GeneratorType or is_loader) and progress_bars.is_exhausted(v, None)
+
+
+def is_finished_thread(v: Any) -> bool:
+    has_started = is_a(v, threading.Thread) and vars(v).get("_ident") is not None
+    return has_started and not any(v is thread for thread in threading.enumerate())
+
+
+def finished_thread(cls: type[threading.Thread], name: str) -> threading.Thread:
+    thread = threading.Thread(name=name)
+    thread.start()
+    thread.join()
+    thread.__class__ = cls
+    return thread
+
+
+def thread_attributes(v: threading.Thread) -> dict[str, Any]:
+    """Those that a subclass or the notebook has added, such as a result."""
+    standard = vars(threading.Thread(name="probe"))
+    return {name: value for name, value in vars(v).items() if name not in standard}
 
 
 def has_only_attributes(tp: type) -> bool:

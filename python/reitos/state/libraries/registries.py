@@ -1,19 +1,17 @@
-"""Tables of libraries in which the notebook may have entered something of its own, for all who use the library:
-units, styles and colours of matplotlib, dialects of csv, adapters of sqlite3, types of files. And what is to be
-called when the kernel ends.
+"""Registries that reitos.state.library_state cannot save, because they lie in C or must be changed through the
+library: matplotlib's colour names, dialects of csv, adapters of sqlite3, types of files, and exit handlers.
 
 What it has entered in one table is saved as one dict, under the name that the table has here.
 """
 
 import atexit
-import copyreg
 import csv
 import functools
 import importlib
 import os
 import sys
 
-from reitos.state import jax_parts
+from reitos.state import baseline, jax_parts
 from reitos.state.errors import capture_setting
 
 DIALECT = ("delimiter", "doublequote", "escapechar", "lineterminator", "quotechar", "quoting",
@@ -22,10 +20,6 @@ DIALECT = ("delimiter", "doublequote", "escapechar", "lineterminator", "quotecha
 
 def module_of(v):
     return str(getattr(v, "__module__", None) or type(v).__module__)
-
-
-def of_matplotlib(m, key, v):
-    return module_of(v).startswith(("matplotlib.", "mpl_toolkits."))
 
 
 def of_libraries(m, key, v):
@@ -41,19 +35,19 @@ def is_color(m, key, v):
 
 # name: (module, its table, whether an entry is the library's own)
 TABLES = {
-    "matplotlib.units": ("matplotlib.units", lambda m: m.registry, of_matplotlib),
-    "matplotlib.scale": ("matplotlib.scale", lambda m: m._scale_mapping, of_matplotlib),
-    "matplotlib.projections": ("matplotlib.projections", lambda m: m.projection_registry._all_projection_types,
-                               of_matplotlib),
-    "matplotlib.style": ("matplotlib.style", lambda m: m.library,
-                         lambda m, key, v: dict.__eq__(m._base_library.get(key, {}), v)),
     "matplotlib.colors": ("matplotlib.colors", lambda m: m._colors_full_map, is_color),
-    "matplotlib.color_sequences": ("matplotlib", lambda m: m.color_sequences._color_sequences,
-                                   lambda m, key, v: key in m.color_sequences._BUILTIN_COLOR_SEQUENCES),
     "sqlite3.adapters": ("sqlite3", lambda m: m.adapters, of_libraries),
     "sqlite3.converters": ("sqlite3", lambda m: m.converters, of_libraries),
-    "flax": ("flax.serialization", lambda m: m._STATE_DICT_REGISTRY, of_libraries),
-    "copyreg": ("copyreg", lambda m: m.dispatch_table, of_libraries),
+}
+# Tables in older images: name -> (module, path)
+RELEASED = {
+    "matplotlib.units": ("matplotlib.units", "registry"),
+    "matplotlib.scale": ("matplotlib.scale", "_scale_mapping"),
+    "matplotlib.projections": ("matplotlib.projections", "projection_registry._all_projection_types"),
+    "matplotlib.style": ("matplotlib.style", "library"),
+    "matplotlib.color_sequences": ("matplotlib", "color_sequences._color_sequences"),
+    "flax": ("flax.serialization", "_STATE_DICT_REGISTRY"),
+    "copyreg": ("copyreg", "dispatch_table"),
 }
 _seen = {}  # name -> (the table when it was looked at, what in it is the notebook's)
 
@@ -115,23 +109,11 @@ def call_at_exit(_, entry):
     exits.append(entry)
 
 
-def types_of_pandas():
-    """Of its columns: classes that register_extension_dtype() was given."""
-    known = getattr(sys.modules.get("pandas.core.dtypes.base"), "_registry", None)
-    return {cls: None for cls in known.dtypes if cls.__module__ == "__main__"} if known else {}
-
-
-def add_type_of_pandas(cls, _):
-    importlib.import_module("pandas.api.extensions").register_extension_dtype(cls)
-
-
 # name: (what the notebook has entered, how to enter one, how to take one out)
 OTHERS = {
     "csv": (dialects, lambda name, options: csv.register_dialect(name, **options), csv.unregister_dialect),
     "mimetypes": (file_types, add_type, lambda end: sys.modules["mimetypes"].types_map.pop(end)),
     "atexit": (lambda: dict(enumerate(exits)), call_at_exit, call_no_more),
-    "pandas": (types_of_pandas, add_type_of_pandas,
-               lambda cls: sys.modules["pandas.core.dtypes.base"]._registry.dtypes.remove(cls)),
     "jax": (lambda: jax_parts.trees, jax_parts.add_tree, lambda cls: None),
 }
 
@@ -162,10 +144,17 @@ def entries():
 
 
 def knows(name):
-    return name in TABLES or name in OTHERS
+    return name in TABLES or name in OTHERS or name in RELEASED or name == "pandas"
 
 
 def put(name, found):
+    if name == "pandas":  # in older images
+        for cls in found:
+            importlib.import_module("pandas.api.extensions").register_extension_dtype(cls)
+        return
+    if name in RELEASED:
+        baseline.resolve(*RELEASED[name]).update(found)
+        return
     if name in OTHERS:
         for key, v in found.items():
             OTHERS[name][1](key, v)
@@ -176,8 +165,6 @@ def put(name, found):
         target[key] = f  # update() would not invalidate matplotlib's colour cache
         if name == "sqlite3.adapters":
             sys.modules[module].register_adapter(key[0], f)
-        elif name == "copyreg":
-            copyreg.pickle(key, f)
 
 
 def take_back(name):

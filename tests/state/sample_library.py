@@ -1,0 +1,118 @@
+"""A library that keeps state in all the usual places, for test_library_state.py."""
+
+import collections
+import contextvars
+import dataclasses
+import os
+import random
+import threading
+import weakref
+
+UNSET = object()
+REGISTRY = {"builtin": len, "obsolete": abs}
+HOOKS = [print]
+ORDERED = collections.OrderedDict(a=1, b=2)
+RECENT = collections.deque([0], maxlen=3)
+TAGS = {"old", "kept"}
+NESTED = {"section": {"values": [1]}, "rows": [{"n": 1}]}
+BUFFERS = {"weights": bytearray(2)}
+NOTES = weakref.WeakKeyDictionary()
+MODE = contextvars.ContextVar("mode", default=UNSET)
+RANDOM = random.Random(1)
+local = threading.local()
+level = 1
+current = None
+_result_cache = {}
+_streams = {}
+_plugins_loaded = 0
+_client = None
+_defaults = None
+
+
+class Shared:
+    _state = {}  # noqa: RUF012 - shared on purpose
+    instances = 0
+
+    def __init__(self):
+        self.__dict__ = self._state
+        Shared.instances += 1
+
+
+@dataclasses.dataclass(slots=True)
+class Options:
+    precision: int = 2
+
+
+class Model:
+    def __init__(self, part=None):
+        self.weights, self.part = [1, 2], part
+
+
+class Refusing:
+    def __init__(self, value):
+        self.value = value
+
+    def __getstate__(self):
+        raise TypeError("do not pickle this")
+
+
+@dataclasses.dataclass(frozen=True)
+class Frozen:
+    value: int
+
+    def __setstate__(self, state):
+        self.value = state["value"]
+
+
+options = Options()
+
+
+def set_level(value):
+    global level
+    level = value
+
+
+def set_current(value):
+    global current
+    current = value
+
+
+def start_run(run):
+    local.run = run, os.getpid()
+
+
+def active_run():
+    run, pid = getattr(local, "run", (None, None))
+    return run if pid == os.getpid() else None
+
+
+def load_plugins():
+    global _plugins_loaded
+    if _plugins_loaded:
+        return
+    import sample_plugin  # noqa: F401
+    _plugins_loaded = 1
+
+
+def client():
+    global _client
+    if _client is None:
+        _client = (n for n in range(3))
+    return _client
+
+
+def defaults():
+    global _defaults
+    if _defaults is None:
+        _defaults = {"size": 1}
+    return _defaults
+
+
+def stream(key):
+    if key not in _streams:
+        _streams[key] = (n for n in range(key))
+    return _streams[key]
+
+
+def square(n):
+    return _result_cache.setdefault(n, n * n)

@@ -1,0 +1,216 @@
+"""What a library holds in its modules and classes: one process changes it and saves, another restores."""
+
+import json
+import textwrap
+
+import pytest
+from lib_state import HERE, python
+
+PRELUDE = f"""
+import json, os, sys
+sys.path[:0] = [{str(HERE)!r}, os.getcwd()]
+import reitos.state
+from reitos.state import ambient, library_state, modules
+from reitos.state.changes import Changes
+from reitos.state.restored import missing_of
+ns = {{"__name__": "__main__"}}
+"""
+SAVE = """
+exec("import sample_library as lib\\n" + sys.argv[1], ns)
+changes = Changes(ns)
+with open("image", "w+b") as f:
+    changes.save(reitos.state.collect(ns), ambient.capture(), f.fileno())
+print(json.dumps({"missing": missing_of(changes.report), "entries": list(library_state.collect())}))
+"""
+LOAD = """
+notes = []
+with open("image", "rb") as f:
+    report = reitos.state.load(f.fileno(), ns, notes=notes)
+exec(sys.argv[1], ns)
+print(json.dumps({"missing": missing_of(report), "notes": notes}))
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    (tmp_path / "sample_plugin.py").write_text("import sample_library\nsample_library.REGISTRY['plugin'] = min\n")
+    return lambda *args: python("-c", PRELUDE + textwrap.dedent(args[0]), *args[1:], cwd=tmp_path).stdout
+
+
+@pytest.fixture
+def round_trip(run):
+    def save_and_load(setup, check):
+        saved = json.loads(run(SAVE, textwrap.dedent(setup)))
+        return saved, json.loads(run(LOAD, textwrap.dedent(check)))
+
+    return save_and_load
+
+
+def test_state_is_restored_in_place(round_trip):
+    saved, loaded = round_trip("""
+        def mine(): return 5
+        model, shared, registry, unset, options = lib.Model(), lib.Shared(), lib.REGISTRY, lib.UNSET, lib.options
+        shared.steps, options.precision = 4, 7
+        registry["mine"] = mine; del registry["obsolete"]
+        lib.HOOKS.insert(0, mine); lib.ORDERED["c"] = 3; lib.RECENT.extend([1, 2, 3])
+        lib.TAGS.add("new"); lib.TAGS.remove("old")
+        values = lib.NESTED["section"]["values"]; values.append(2); lib.NESTED["rows"][0]["n"] = 9
+        lib.NOTES[model] = "note"; lib.MODE.set("fast"); lib.RANDOM.random()
+        lib.set_level(3); lib.set_current(model); lib.start_run(model); lib.defaults()["size"] = 8
+        expected = __import__("copy").copy(lib.RANDOM).random()
+        """, """
+        assert lib.Shared().steps == 4 and vars(shared) is lib.Shared._state and lib.Shared.instances == 2
+        assert registry is lib.REGISTRY and registry == {"builtin": len, "mine": mine} and unset is lib.UNSET
+        assert options is lib.options and options.precision == 7
+        assert lib.HOOKS == [mine, print] and list(lib.ORDERED) == ["a", "b", "c"]
+        assert list(lib.RECENT) == [1, 2, 3] and lib.TAGS == {"new", "kept"}
+        assert lib.NESTED == {"section": {"values": [1, 2]}, "rows": [{"n": 9}]}
+        assert values is lib.NESTED["section"]["values"] and lib.NOTES[model] == "note"
+        assert lib.MODE.get() == "fast" and lib.RANDOM.random() == expected
+        assert lib.level == 3 and lib.current is model and lib.active_run() is model
+        assert lib.defaults() == {"size": 8}
+        """)
+    assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
+
+
+def test_imports_and_caches_are_not_state(round_trip):
+    saved, loaded = round_trip("lib.load_plugins(); lib.square(3); lib.client(); lib.stream(2)", """
+        assert not lib._result_cache and next(lib.client()) == next(lib.stream(2)) == 0
+        lib.load_plugins()
+        assert lib.REGISTRY["plugin"] is min
+        """)
+    assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
+    assert saved["entries"] == ["library cache sample_library._client", "library cache sample_library._streams"]
+
+
+def test_change_before_another_import_is_kept_apart_from_it(round_trip):
+    round_trip("lib.REGISTRY['mine'] = max; lib.load_plugins()",
+               "assert lib.REGISTRY == {'builtin': len, 'obsolete': abs, 'mine': max}")
+
+
+def test_unsaveable_state_is_named(round_trip):
+    for result in round_trip("lib.set_current(n for n in range(3)); lib.set_level(2)", "assert lib.level == 2"):
+        assert result["missing"] == {"library state sample_library.current": "generator"}
+
+
+def test_container_with_unwatched_data_is_saved_by_value(round_trip):
+    round_trip("buffers = lib.BUFFERS; buffers['weights'][0] = 7", "assert buffers['weights'][0] == 7")
+
+
+def test_replaced_object_is_still_the_imported_one(round_trip):
+    round_trip("old = lib.REGISTRY; new = lib.REGISTRY = {'only': 1}",
+               "assert 'builtin' in old and new is lib.REGISTRY and new == {'only': 1}")
+
+
+def test_copy_of_a_secret_is_not_saved(round_trip, tmp_path):
+    round_trip("import os; os.environ['API_TOKEN'] = 'hunter2' * 2; lib.set_current(os.environ['API_TOKEN'])",
+               "assert lib.current is None")
+    assert b"hunter2" not in (tmp_path / "image").read_bytes()
+
+
+def test_reset_returns_to_the_baseline(run):
+    run("""
+        import sample_library as lib
+        lib.REGISTRY.clear(); lib.HOOKS.append(1); lib.set_level(5); lib.start_run(1); lib.MODE.set(2)
+        lib.options.precision = 0; lib.TAGS.clear(); lib.RANDOM.random(); lib.Shared()
+        assert len(library_state.collect()) == 9
+        assert modules.reset(set(), (), ns, None) == [] and library_state.collect() == {}
+        assert len(lib.REGISTRY) == 2 and lib.HOOKS == [print] and lib.level == 1 and lib.active_run() is None
+        """)
+
+
+def test_entries_of_released_images(run):
+    run("""
+        import random
+        entries = {"registry sample_library.REGISTRY": ({"mine": max}, ["obsolete"]),
+                   "registry sample_library.HOOKS": ([min], [-1, 0]),
+                   "registry sample_library.TAGS": (["new"], ["old"]),
+                   "registry sample_library.Shared._state": ({"steps": 4}, []),
+                   "registry sample_library.RANDOM": ([random.Random(9).getstate()], ()),
+                   "registry copyreg": {Changes: repr}, "sample_library.level": 6}
+        assert modules.place_all(list(entries), entries, None) == []
+        import copyreg, sample_library as lib
+        assert lib.REGISTRY == {"builtin": len, "mine": max} and lib.HOOKS == [min, print]
+        assert lib.TAGS == {"new", "kept"} and lib.Shared._state == {"steps": 4} and lib.level == 6
+        assert lib.RANDOM.random() == random.Random(9).random() and copyreg.dispatch_table[Changes] is repr
+        assert len(library_state.collect()) == 7, "the next save has them all"
+        """)
+
+
+def test_import_hook_is_invisible(run, tmp_path):
+    (tmp_path / "failing.py").write_text("import warnings\nwarnings.warn('old', stacklevel=2)\n1 / 0\n")
+    run("""
+        import traceback, warnings
+        with warnings.catch_warnings(record=True) as caught:
+            try:
+                import failing
+            except ZeroDivisionError as error:
+                files = [os.path.basename(frame.filename) for frame in traceback.extract_tb(error.__traceback__)]
+        assert files == ["<string>", "failing.py"] and caught[0].filename == "<string>", (files, caught)
+        """)
+
+
+def test_refusing_and_frozen_objects(round_trip):
+    saved, loaded = round_trip("model = lib.Model(lib.Refusing([1])); value = model.part.value; f = lib.Frozen(3)",
+                               "assert model.part.value is value and f == lib.Frozen(3)")
+    assert saved["missing"] == loaded["missing"] == {}
+
+
+def test_resource_does_not_take_its_owner(round_trip):
+    saved, loaded = round_trip("stream = (n for n in range(3)); model = lib.Model(stream); both = [model]", """
+        assert model.weights == [1, 2] and both[0] is model and "stream" not in globals()
+        try:
+            next(model.part)
+        except RuntimeError as error:
+            assert "model.part (generator)" in str(error)
+        else:
+            raise AssertionError
+        """)
+    assert saved["missing"] == {"stream": "generator", "model.part": "generator"}
+    assert loaded["notes"] == ["Restored without model.part (generator); using that part raises an error."]
+
+
+def test_closed_handles_block_nothing(round_trip):
+    saved, loaded = round_trip("""
+        import bz2, concurrent.futures as futures, csv, gzip, io, mmap, multiprocessing, socket, sqlite3
+        import tarfile, tempfile, threading, tqdm, zipfile
+        with gzip.open("a.gz", "wt") as text: text.write("x")
+        with bz2.open("a.bz2", "wb") as binary: pass
+        with zipfile.ZipFile("a.zip", "w") as archive, archive.open("a", "w") as member: pass
+        with tarfile.open("a.tgz", "w:gz") as tar: pass
+        with tempfile.NamedTemporaryFile() as temporary: pass
+        with open("a.csv", "w") as f: writer = csv.DictWriter(f, "ab"); writer.writeheader()
+        with open("a.csv", "r+") as f, mmap.mmap(f.fileno(), 0) as mapped: reader = csv.reader(f)
+        with io.StringIO() as buffer, socket.socket() as s, multiprocessing.Pool(1) as pool: pass
+        with futures.ProcessPoolExecutor(1) as processes, futures.ThreadPoolExecutor(1) as threads:
+            done = [processes.submit(abs, -1), threads.submit(abs, -2)]
+        database = sqlite3.connect("a.db"); cursor = database.cursor(); database.close()
+        thread = threading.Thread(name="worker"); thread.result = 3; thread.start(); thread.join()
+        with tqdm.tqdm((n for n in range(9)), file=io.StringIO()) as bar: next(iter(bar))
+        exhausted = (n for n in range(2)); list(exhausted)
+        """, """
+        assert text.closed and text.name == "a.gz" and binary.closed and buffer.closed and mapped.closed
+        assert [future.result() for future in done] == [1, 2] and list(exhausted) == []
+        assert (thread.name, thread.result, thread.is_alive(), thread.join()) == ("worker", 3, False, None)
+        for use in text.read, cursor.fetchall, writer.writeheader, lambda: pool.map(abs, [1]):
+            try:
+                use()
+            except ValueError as error:
+                assert "closed" in str(error)
+            else:
+                raise AssertionError(use)
+        """)
+    assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
+
+
+def test_array_subclass_runs_no_code_of_the_notebook(round_trip):
+    round_trip("""
+        import numpy as np
+        calls = []
+        class Measured(np.ndarray):
+            __slots__ = ("unit",)
+            def __array_finalize__(self, source): calls.append(1); self.unit = getattr(source, "unit", None)
+        class Labelled(Measured): pass
+        mass, labelled = np.arange(3).view(Measured), np.ones(2).view(Labelled)
+        mass.unit, labelled.label = "kg", "a"
+        """, "assert calls == [1, 1] and mass[1:].unit == 'kg' and mass.sum() == 3 and labelled.label == 'a'")
