@@ -330,6 +330,8 @@ class Handlers:
         return found
 
     def reason(self, path, error):
+        if path.startswith("library "):  # positions in the entry's tuple mean nothing to the user
+            path = re.sub(r"(\[\d+\])+$", "", path)
         if isinstance(error, Unsaveable):
             return f"{path}: {error}"
         text = type(error).__name__
