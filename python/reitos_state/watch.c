@@ -9,6 +9,7 @@
 #define ITEMS_MAX 20000  /* a larger container is data, and is not watched */
 #define ENTERED_MAX 2000 /* values of a dict that are watched themselves */
 #define LISTED_MAX 64    /* likewise, of a list */
+#define PREFETCH 16      /* nodes ahead */
 #define NO_PARENT UINT32_MAX
 
 /* Before 3.12, every change to a dict gives it a new version. */
@@ -413,6 +414,8 @@ static PyObject *watch_poll(PyObject *self, PyObject *unused)
     PyObject *changed = PyList_New(0);
     for (uint32_t i = 0; changed && i < table.n; i++) {
         struct node *node = &table.nodes[i];
+        if (i + PREFETCH < table.n && node[PREFETCH].polled) /* a poll is bound by cache misses */
+            __builtin_prefetch((const char *)node[PREFETCH].obj + sizeof(PyVarObject));
         if (node->polled && !is_unchanged(node) && report_change(node, changed) < 0)
             Py_CLEAR(changed);
     }

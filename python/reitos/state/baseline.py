@@ -28,7 +28,7 @@ from reitos import _state
 from reitos.state import caches
 from reitos.state.errors import capture_setting
 from reitos.state.mark import import_module
-from reitos.state.reflection import ABSENT, MRO, class_name, is_a, lookup, slots_of, solid_base
+from reitos.state.reflection import ABSENT, MRO, class_name, is_a, lookup, own_modules, slots_of, solid_base
 
 OPAQUE, DICT, LIST, SET, DEQUE, SLOTS, CLASS, SPECIAL, ATTRIBUTES = range(9)  # as in watch.c
 MAPPINGS = DICT, SLOTS, ATTRIBUTES
@@ -110,7 +110,8 @@ def add_module(module: Any) -> None:
     if type(name) is not str or sys.modules.get(name) is not module:
         return
     assert state.is_users is not None
-    if name not in ("__main__", "__mp_main__") and not state.is_users(name):
+    in_library = "." in name and _state.watch_node(sys.modules.get(name.partition(".")[0]))
+    if in_library or (name not in ("__main__", "__mp_main__") and not state.is_users(name)):
         note_generators(_state.watch_module(module, name, caches.is_ignored(name), layout_of))
 
 
@@ -177,7 +178,7 @@ def after_import(module: Any, outermost: bool) -> None:
 def begin(is_users: Callable[[str], bool], on_import: Callable[[], None]) -> None:
     """The current state of all loaded modules is the baseline. Later imports extend it.
 
-    `is_users` selects modules that are not libraries. `on_import` is called after each outermost import.
+    `is_users` selects modules that cannot be libraries. `on_import` is called after each outermost import.
     """
     first = state.is_users is None
     state.is_users, state.on_import = is_users, on_import
@@ -301,4 +302,5 @@ def reference(v: Any) -> tuple[str, str] | None:
         poll()
         is_state = not any(map(caches.is_cache_name, attribute_names(v)))
         state.references[id(v)] = path_of(v) if is_state and is_fully_watched(v) else None
-    return state.references[id(v)]
+    found = state.references[id(v)]
+    return None if found is None or found[0] in own_modules else found

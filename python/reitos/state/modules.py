@@ -95,7 +95,7 @@ def begin():
     hooks.begin()
     registries.begin()
     settings.begin()
-    baseline.begin(beside, jax_parts.watch)
+    baseline.begin(functools.partial(beside, editable=False), jax_parts.watch)
 
 
 # ---- modules beside the notebook ----
@@ -124,7 +124,7 @@ def worked_on():
     return found
 
 
-def beside(name):
+def beside(name, editable=True):
     """Is it found where this process did not look for modules when it began, but does now? Or where somebody
     works on it, unless it is a large package: to look at all of it after each cell would take long."""
     top = sys.modules.get(name.partition(".")[0])
@@ -137,7 +137,7 @@ def beside(name):
     if is_installed(folder) or re.search("/(site|dist)-packages/", folder):  # the latter: what a library brings
         return False
     if folder in worked_on():
-        return sum(n.startswith(top.__name__ + ".") for n in list(sys.modules)) < LARGE
+        return editable and sum(n.startswith(top.__name__ + ".") for n in list(sys.modules)) < LARGE
     return folder not in start.path and (folder in looked_at() or is_loaded_by_path(top))
 
 
