@@ -439,7 +439,7 @@ class Stash:
             self.reimport = importlib.util.module_from_spec(spec)
             spec.loader.exec_module(self.reimport)
         for top, names in self.packages.items():
-            if top in self.hidden and not is_standard(top):
+            if top in self.hidden and not is_standard(top) and top != "__mp_main__":
                 self.discarded.update((n, self.hidden.pop(n)) for n in names if n in self.hidden)
 
     def apply_environment(self, group):

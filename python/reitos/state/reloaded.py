@@ -13,6 +13,7 @@ import inspect
 import json
 import sys
 import time
+import warnings
 import zlib
 from io import open as open_file  # the notebook may wrap the builtin one
 from typing import Any
@@ -34,15 +35,19 @@ class Definitions:
     """The top-level statements of a module, by the names that they bind."""
 
     def __init__(self, path: str) -> None:
-        self._statements: dict[str, list[ast.stmt]] = {}
+        # For each statement: its position, its checksum and the names that it uses.
+        self._statements: dict[str, list[tuple[int, int, frozenset[str]]]] = {}
         try:
-            with open_file(path, "rb") as f:
+            with open_file(path, "rb") as f, warnings.catch_warnings():
+                warnings.simplefilter("ignore")  # the import has shown them
                 body = ast.parse(f.read()).body
-        except (OSError, SyntaxError, ValueError, RecursionError):
-            return
-        for statement in body:
+            checksums = [zlib.crc32(ascii(ast.dump(statement)).encode()) for statement in body]
+        except (OSError, SyntaxError, ValueError, RecursionError, MemoryError):
+            return  # the variables then count as redefined
+        for position, statement in enumerate(body):
+            used = frozenset(node.id for node in ast.walk(statement) if isinstance(node, ast.Name))
             for name in self._bound_by(statement):
-                self._statements.setdefault(name, []).append(statement)
+                self._statements.setdefault(name, []).append((position, checksums[position], used))
 
     @staticmethod
     def _bound_by(statement: ast.stmt) -> set[str]:
@@ -50,22 +55,22 @@ class Definitions:
             return {statement.name}
         nodes = list(ast.walk(statement))
         # `table[key] = value` and `model.load(path)` count too.
-        changed = [node.value for node in nodes if isinstance(node, (ast.Attribute, ast.Subscript))
-                   and (isinstance(statement, ast.Expr) or isinstance(node.ctx, ast.Store))]
+        changed = {node.value for node in nodes if isinstance(node, (ast.Attribute, ast.Subscript))
+                   and (isinstance(statement, ast.Expr) or isinstance(node.ctx, ast.Store))}
         return ({node.id for node in nodes if isinstance(node, ast.Name)
                  and (isinstance(node.ctx, ast.Store) or node in changed)}
                 | {node.asname or node.name.partition(".")[0] for node in nodes if isinstance(node, ast.alias)})
 
     def checksum(self, name: str) -> int | None:
         """Of the statements that bind `name`, and of those that they depend on."""
-        found: dict[int, ast.stmt] = {}
-        todo = [name]
+        found: dict[int, int] = {}
+        todo, seen = [name], {name}
         while todo:
-            for statement in self._statements.get(todo.pop(), ()):
-                if id(statement) not in found:
-                    found[id(statement)] = statement
-                    todo += [node.id for node in ast.walk(statement) if isinstance(node, ast.Name)]
-        return zlib.crc32("".join(map(ast.dump, found.values())).encode()) if found else None
+            for position, checksum, used in self._statements.get(todo.pop(), ()):
+                found[position] = checksum
+                todo += used - seen
+                seen |= used
+        return zlib.crc32(repr([found[position] for position in sorted(found)]).encode()) if found else None
 
 
 def module_of(variable: str, known: Any) -> str:

@@ -70,6 +70,8 @@ class Sandbox:
         builtins.open = io.open = self.redirecting(io.open, "mode", lambda mode: bool(set(mode) & set("wax+")))
         os.open = self.redirecting(os.open, "flags", lambda flags: bool(flags & WRITE_FLAGS))
         os.mkdir = self.redirecting(os.mkdir, "mode", None)
+        os.remove, os.unlink = self.on_substitutes(os.remove), self.on_substitutes(os.unlink)
+        os.rename, os.replace = self.on_substitutes(os.rename), self.on_substitutes(os.replace)
         sys.addaudithook(self.audit)
 
     def is_outside(self, path: Any) -> bool:
@@ -106,6 +108,15 @@ class Sandbox:
                     self.copy_start(path, other)  # for modes that read it too
                 path = self.folder if os.path.isdir(path) else other  # a folder: O_TMPFILE
             return function(path, *args[1:], **named)
+        return call
+
+    def on_substitutes(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Lets code remove or rename a file that it has written, as atomic writes do."""
+        @functools.wraps(function)
+        def call(*paths: Any, **named: Any) -> Any:
+            if paths and self.is_outside(paths[0]) and os.path.exists(self.substitute(paths[0])):
+                return function(*map(self.substitute, paths))
+            return function(*paths, **named)
         return call
 
     def audit(self, event: str, args: tuple[Any, ...]) -> None:

@@ -79,6 +79,8 @@ os.makedirs('runs', exist_ok=True)
 with open('runs/log.txt', 'w') as f:
     f.write(f'{os.getpid()} {os.environ.get("CUDA_VISIBLE_DEVICES")}')
 del f
+open('status.tmp', 'w').close()
+os.replace('status.tmp', 'status')
 with contextlib.suppress(OSError):
     os.remove('precious.txt')
 """)
