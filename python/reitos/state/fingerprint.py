@@ -39,8 +39,9 @@ def is_users(cls: type) -> bool:
 
 
 def has_own_pickling(cls: type) -> bool:
+    """Objects with traits, such as the shell and widgets, are not saved through theirs."""
     methods = (DICT(base).get(name) for base in MRO(cls) if not is_users(base) for name in PICKLING_METHODS)
-    return any(type(method) is types.FunctionType for method in methods)
+    return any(type(f) is types.FunctionType and f.__module__ != "traitlets.traitlets" for f in methods)
 
 
 def outline(value: Any) -> str | None:
@@ -48,7 +49,7 @@ def outline(value: Any) -> str | None:
     if type(value) in SCALARS:
         return None if value is None else describe_scalar(value)
     if type(value) in (list, tuple, dict, set) and value:
-        return f"{type(value).__name__} of length {len(value)}"
+        return f"a non-empty {type(value).__name__}"
     return None
 
 
@@ -94,13 +95,13 @@ def array_memory(value: Any) -> tuple[int, int] | None:
     return None
 
 
-def library_containers() -> set[int]:
-    """The id() of each list, dict and set that belongs to a library or to the shell, such as sys.modules."""
+def library_globals() -> set[int]:
+    """The id() of each mutable object that belongs to a library or to the shell, such as sys.modules."""
     found: set[int] = set()
     for name, module in list(sys.modules.items()):
         if name not in own_modules and (content := module_content(module)):
             values = list(map(content.get, SHELL_CONTAINERS) if name == "__main__" else content.values())
-            found.update([id(content)], (id(v) for v in values if type(v) in (list, dict, set)))
+            found.update([id(content)], (id(v) for v in values if type(v) not in (*SCALARS, tuple)))
     return found
 
 

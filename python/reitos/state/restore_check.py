@@ -22,7 +22,7 @@ from typing import Any
 import reitos
 from reitos.state import ambient, host_memory
 from reitos.state.channel import Closed, close_all, memory_file
-from reitos.state.fingerprint import Fingerprint, first_difference, library_containers
+from reitos.state.fingerprint import Fingerprint, first_difference, library_globals
 from reitos.state.link import Refusal
 from reitos.state.names import user_names
 from reitos.state.restored import NOT_RESTORED, shown
@@ -127,7 +127,7 @@ class RestoreCheck:
 
     async def take_fingerprints(self) -> dict[str, Fingerprint]:
         shell, found, paths = self.keeper.shell, {}, 0
-        shared = library_containers()  # a new process has its own
+        shared = library_globals()  # a new process has its own
         for name in list(filter(shown, user_names(shell.user_ns, shell))):
             if paths < PATHS_MAX and name in shell.user_ns:
                 found[name] = Fingerprint(name, shell.user_ns[name], skip=lambda _, value: id(value) in shared)

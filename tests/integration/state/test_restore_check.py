@@ -86,7 +86,7 @@ with contextlib.suppress(OSError):
 """)
     pid = nb.pid()
     nb.run("import noisy, os, sys, tempfile\nscratch = tempfile.TemporaryDirectory(dir='.')\n"
-           "open('precious.txt', 'w').close(); path, inputs = sys.path, In")
+           "open('precious.txt', 'w').close(); path, inputs, shell = sys.path, In, get_ipython()")
     before = sorted(folder.rglob("*"))
     nb.sleeps()
     assert sorted(folder.rglob("*")) == before
