@@ -197,20 +197,23 @@ def bomex_3d(hours: float = 6) -> Iterator[Comparison]:
         cover = np.average((run.field("condensate") > 0).any(axis=0), weights=np.outer(dy, dx))
         samples.append({**run.profiles(), "cover": cover, "path": run.diagnostics()["condensate_path"]})
     mean = {name: np.mean([sample[name] for sample in samples], axis=0) for name in samples[0]}
-    cloud, subcloud = mean["cloud_fraction"], z < 520
-    water_flux = mean["total_water_flux"] + mean["total_water_subgrid_flux"]
-    yield Comparison("cloud cover, %", 100 * mean["cover"])
-    yield Comparison("largest cloud fraction, %", 100 * cloud.max())
-    yield Comparison("its height, m", z[cloud.argmax()], 700, 200)
-    yield Comparison("cloud fraction at 1.5 km, %", 100 * np.interp(1500, z, cloud))
-    yield Comparison("highest cloud fraction above 0.01%, m", z[cloud > 1e-4].max())
-    yield Comparison("largest mean condensate, g/kg", 1e3 * mean["mean_condensate"].max())
-    yield Comparison("liquid water path, g/m2", 1e3 * mean["path"])
-    # Mixed-layer scaling gives 0.4 w*^2.
-    yield Comparison("peak variance of w below cloud, m2/s2", mean["w_variance"][subcloud].max(), 0.18, 0.05)
-    yield Comparison(
-        "water flux at 250 m / surface flux", np.interp(250, z, water_flux) / water_flux[0], 0.9, 0.15
-    )
+    water_flux = 1e5 * (mean["total_water_flux"] + mean["total_water_subgrid_flux"])
+    stress, buoyancy_flux = mean["u_flux"] + mean["u_subgrid_flux"], 1e3 * mean["theta_v_flux"]
+    # The last two columns are the range of the models in Siebesma et al. (2003).
+    for quantity, value, low, high in [
+        ("cloud cover, %", 100 * mean["cover"], 8, 18),
+        ("liquid water path, g/m2", 1e3 * mean["path"], 4, 12),
+        ("largest mean condensate, mg/kg", 1e6 * mean["mean_condensate"].max(), 6, 9),
+        ("peak variance of w below cloud, m2/s2", mean["w_variance"][z < 520].max(), 0.08, 0.37),
+        ("variance of w at 1 km, m2/s2", np.interp(1000, z, mean["w_variance"]), 0.08, 0.14),
+        ("water flux at 250 m, 1e-5 m/s", np.interp(250, z, water_flux), 4.6, 5.3),
+        ("least buoyancy flux below 1 km, 1e-3 K m/s", buoyancy_flux[z < 1000].min(), -3.3, -1),
+        ("buoyancy flux at 1 km, 1e-3 K m/s", np.interp(1000, z, buoyancy_flux), 6.5, 16),
+        ("flux of u at 500 m, m2/s2", np.interp(500, z, stress), 0.02, 0.035),
+        ("u at 250 m, m/s", np.interp(250, z, mean["mean_u"]), -7.5, -7.1),
+        ("v at 250 m, m/s", np.interp(250, z, mean["mean_v"]), -1, -0.6),
+    ]:
+        yield Comparison(quantity, value, (low + high) / 2, (high - low) / 2)
     for name, unit, scale, bound in ("theta_l", "K", 1, 1.0), ("total_water", "g/kg", 1e3, 1.5):
         change = abs(samples[-1][f"mean_{name}"] - initial[f"mean_{name}"]).max()
         yield Comparison(f"largest change of {name}, {unit}", scale * change, 0, bound)
