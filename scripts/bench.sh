@@ -17,6 +17,7 @@ for name in $names; do
     impact) scripts/testenv.sh dask tests/dask-requirements.txt ;;
     dashboard) scripts/setup.sh check && scripts/npm.sh tests/e2e ;;
     les)
+        scripts/setup.sh check
         scripts/les.sh
         build/venv/bin/python tests/bench/les.py "$@" || status=1
         continue

@@ -106,7 +106,7 @@ def report_device_traffic(case, ranks, folder):
         command = [*launcher, SOLVER, "run", case, "--kernels", "opencl", "-q", "-o", "json", *options]
         results.append(json.loads(subprocess.check_output(command, env=ENV | POCL)))
     launches, copied = ((results[1][name] - results[0][name]) / 16 for name in ("launches", "bytes_copied"))
-    print(f"| {case} | {ranks} | {launches:g} | {copied:,.1f} |", flush=True)
+    print(f"| {case} | {ranks} | {launches:g} | {copied:,.2f} |", flush=True)
 
 
 def main():
