@@ -54,17 +54,18 @@ def measure(name, mib):
         pid = int(timed(channels, f"{imports}\nimport os; print(os.getpid())")[0])
         sizes = [mib // 2, *[mib // 16] * 4, *[mib // 256] * 64]
         timed(channels, f"arrays = [{array} for n in {sizes}]")
-        expected, read_before = timed(channels, READ)
+        expected = timed(channels, READ)[0]
         before, count = resident(pid), log.read_text().count("idle: moved")
         wait_for_reclaim(log, count + 1)
         after = resident(pid)
-        found, read_after = timed(channels, READ)
+        found, first_sum = timed(channels, READ)
+        second_sum = timed(channels, READ)[1]
         assert found == expected, "the values or the PID have changed"
     finally:
         server.close()
     share = (before - after) / (sum(sizes) * MIB)
     print(f"| {name} | {before / MIB:,.0f} MiB | {after / MIB:,.0f} MiB | {share:.0%}: "
-          f"{'met' if share >= TARGET else 'missed'} | kept | {read_before:.2f} s | {read_after:.2f} s |")
+          f"{'met' if share >= TARGET else 'missed'} | kept | {first_sum:.2f} s | {second_sum:.2f} s |")
     return share >= TARGET
 
 
@@ -72,8 +73,8 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("--mib", type=int, default=1024, help="a multiple of 256")
     mib, host = parser.parse_args().mib, machine()
-    print(f"| Arrays | RSS before | RSS when idle | Released (target >= {TARGET:.0%}) | PID | Sum before | "
-          "First sum after |\n" + "|---" * 7 + "|")
+    print(f"| Arrays | RSS before | RSS when idle | Released (target >= {TARGET:.0%}) | PID | First sum | "
+          "Second sum |\n" + "|---" * 7 + "|")
     results = [measure(name, mib) for name in WORKLOADS]
     print(format_machine(host, "scripts/bench.sh reclaim"))
     return 0 if all(results) else 1

@@ -38,7 +38,7 @@ class Definitions:
         # For each statement: its position, its checksum and the names that it uses.
         self._statements: dict[str, list[tuple[int, int, frozenset[str]]]] = {}
         try:
-            with open_file(path, "rb") as f, warnings.catch_warnings():
+            with open_file(path, "rb") as f, warnings.catch_warnings():  # noqa: UP020
                 warnings.simplefilter("ignore")  # the import has shown them
                 body = ast.parse(f.read()).body
             checksums = [zlib.crc32(ascii(ast.dump(statement)).encode()) for statement in body]

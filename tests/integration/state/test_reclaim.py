@@ -147,6 +147,11 @@ def test_tensors(daemon_factory):
     before = nb.run_and_idle("import torch; layer = torch.nn.Linear(2048, 2048)\n"
                              f"data = torch.rand(10 << 20)\n{total}")
     assert nb.file_backed_mib() == 56
+    nb.run_and_idle("""
+import numpy as np, pyarrow as pa
+in_arrow, in_shared_memory = np.frombuffer(pa.allocate_buffer(8 << 20)), torch.ones(2 << 20).share_memory_()
+in_arrow[:] = 1""")
+    assert nb.file_backed_mib() == 56
     assert nb.text(total) == before
     nb.run("data.resize_(11 << 20); layer.weight.data.fill_(1)")
     assert nb.text("print(int(layer.weight.sum()))") == "4194304"
@@ -174,6 +179,7 @@ def test_kernel_exits_only_when_memory_is_short(nb):
     """The shortage is simulated: the kernel is told that 5% of memory is free."""
     nb.run_and_idle("x = [1]")
     assert_holds(lambda: nb.state() == "idle" and not nb.model()["awake"], "the kernel is not asked to sleep", 2)
-    nb.run("import sys; exec('def free_share(): return 0.05', vars(sys.modules['reitos.state.host_memory']))")
+    nb.run("import sys\n"
+           "exec('def free_share(): return 0.05', vars(sys.modules['reitos.state.host_memory']))")
     nb.sleeps()
     assert nb.text("print(x)") == "[1]"
