@@ -42,8 +42,9 @@ static struct {
     uint32_t n, cap;
     struct memo index;
     PyObject *layouts; /* {address of a type: (type, layout)} */
-    unsigned imports;  /* under way, in all threads */
 } table;
+
+static _Thread_local unsigned imports; /* under way */
 
 static struct node *find_node(PyObject *v)
 {
@@ -478,16 +479,16 @@ static PyObject *watch_child(PyObject *self, PyObject *args)
 static PyObject *run_import(PyObject *hooks, PyObject *args)
 {
     PyObject *load = PyTuple_GET_ITEM(hooks, 0), *before = PyTuple_GET_ITEM(hooks, 1);
-    PyObject *done = table.imports == 0 ? PyObject_CallNoArgs(before) : Py_NewRef(Py_None);
+    PyObject *done = imports == 0 ? PyObject_CallNoArgs(before) : Py_NewRef(Py_None);
     if (!done)
         return NULL;
     Py_DECREF(done);
-    table.imports++;
+    imports++;
     PyObject *module = PyObject_Call(load, args, NULL), *type, *value, *trace;
-    table.imports--;
+    imports--;
     PyErr_Fetch(&type, &value, &trace);
     done = PyObject_CallFunction(PyTuple_GET_ITEM(hooks, 2), "OO", module ? module : Py_None,
-                                 table.imports == 0 ? Py_True : Py_False);
+                                 imports == 0 ? Py_True : Py_False);
     if (!done && module) {
         Py_DECREF(module);
         return NULL;
@@ -523,7 +524,7 @@ static PyMethodDef methods[] = {
      "watch_child(parent, key): the object that was first found there, or None."},
     {"watch_imports", watch_imports, METH_VARARGS,
      "watch_imports(load, before, after): wraps a function that loads a module. Calls before()\n"
-     "if no other import is under way, and then after(module or None, outermost)."},
+     "if the thread is in no other import, and then after(module or None, outermost)."},
     {NULL, NULL, 0, NULL},
 };
 

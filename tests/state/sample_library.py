@@ -25,6 +25,8 @@ current = None
 _result_cache = {}
 _streams = {}
 _plugins_loaded = 0
+_formats_ready = False
+FORMATS = []
 _client = None
 _defaults = None
 
@@ -92,6 +94,18 @@ def load_plugins():
         return
     import sample_plugin  # noqa: F401
     _plugins_loaded = 1
+
+
+def add_format(name):
+    FORMATS.append(name)
+
+
+def formats():
+    global _formats_ready
+    if not _formats_ready:
+        add_format("png")
+        _formats_ready = True
+    return FORMATS
 
 
 def client():

@@ -83,6 +83,22 @@ def test_imports_and_caches_are_not_state(round_trip):
     assert saved["entries"] == ["library cache sample_library._client", "library cache sample_library._streams"]
 
 
+def test_initialization_that_was_saved_is_not_repeated(round_trip):
+    round_trip("lib.formats(); lib.add_format('mine')", "assert lib.formats() == ['png', 'mine']")
+
+
+def test_import_in_another_thread_hides_no_change(round_trip, tmp_path):
+    (tmp_path / "slow.py").write_text("import sample_library\nsample_library.current()\n")
+    round_trip("""
+        import threading
+        importing, changed = threading.Event(), threading.Event()
+        lib.set_current(lambda: (importing.set(), changed.wait()))
+        thread = threading.Thread(target=__import__, args=("slow",))
+        thread.start(); importing.wait(); lib.set_level(9); changed.set(); thread.join()
+        lib.set_current(None); del __import__("sys").modules["slow"]
+        """, "assert lib.level == 9")
+
+
 def test_change_before_another_import_is_kept_apart_from_it(round_trip):
     round_trip("lib.REGISTRY['mine'] = max; lib.load_plugins()",
                "assert lib.REGISTRY == {'builtin': len, 'obsolete': abs, 'mine': max}")
@@ -102,10 +118,12 @@ def test_replaced_object_is_still_the_imported_one(round_trip):
                "assert 'builtin' in old and new is lib.REGISTRY and new == {'only': 1}")
 
 
-def test_copy_of_a_secret_is_not_saved(round_trip, tmp_path):
-    round_trip("import os; os.environ['API_TOKEN'] = 'hunter2' * 2; lib.set_current(os.environ['API_TOKEN'])",
-               "assert lib.current is None")
+def test_copy_of_a_secret_is_read_from_the_environment(run, round_trip, tmp_path, monkeypatch):
+    monkeypatch.setenv("API_TOKEN", "hunter2" * 2)
+    round_trip("import os; lib.set_current(os.environ['API_TOKEN'])", "assert lib.current == 'hunter2' * 2")
     assert b"hunter2" not in (tmp_path / "image").read_bytes()
+    monkeypatch.delenv("API_TOKEN")
+    assert "API_TOKEN is not set" in json.loads(run(LOAD, ""))["missing"]["library state sample_library.current"]
 
 
 def test_reset_returns_to_the_baseline(run):

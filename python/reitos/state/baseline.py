@@ -47,6 +47,7 @@ class Change:
     target: Any
     before: Items
     entries: dict[str, Any] | None = None  # reitos.state.library_state's; None after each further change
+    guards: dict[str, Any] = field(default_factory=dict)  # likewise; valid as long as `entries` is
 
 
 @dataclass
@@ -58,7 +59,6 @@ class Baseline:
     references: dict[int, tuple[str, str] | None] = field(default_factory=dict)
     is_users: Callable[[str], bool] | None = None  # of a module; None until begin()
     on_import: Callable[[], None] = lambda: None
-    lock: threading.RLock = field(default_factory=threading.RLock)
 
 
 state = Baseline()
@@ -117,9 +117,8 @@ def add_module(module: Any) -> None:
 
 def poll() -> None:
     """Records what has changed since the last call."""
-    with state.lock:
-        for target, before in _state.watch_poll():
-            state.changes.setdefault(id(target), Change(target, before)).entries = None
+    for target, before in _state.watch_poll():
+        state.changes.setdefault(id(target), Change(target, before)).entries = None
 
 
 def absorb() -> None:
@@ -151,26 +150,20 @@ def rebased(target: Any, baseline: Items, previous: Items) -> Items:
     return tuple(item for entry in merged.values() for item in entry)
 
 
-def without_waiting(hook: Callable[..., None]) -> Callable[..., None]:
-    """An import holds module locks, so it must not wait for a save in another thread, nor fail with us."""
-    def run(*args: Any) -> None:
-        if state.lock.acquire(blocking=False):
-            try:
-                capture_setting(f"library state {hook.__name__}", hook, *args)
-            finally:
-                state.lock.release()
-
-    return run
+def is_main_thread() -> bool:
+    """Absorbing after an import in another thread would hide what the cell has changed meanwhile."""
+    return threading.get_ident() == threading.main_thread().ident
 
 
 def before_import() -> None:
-    poll()
-    state.context_before_import = contextvars.copy_context()
+    if is_main_thread():
+        poll()
+        state.context_before_import = contextvars.copy_context()
 
 
 def after_import(module: Any, outermost: bool) -> None:
     add_module(module)
-    if outermost:
+    if outermost and is_main_thread():
         state.on_import()
         absorb()
 
@@ -184,7 +177,8 @@ def begin(is_users: Callable[[str], bool], on_import: Callable[[], None]) -> Non
     state.is_users, state.on_import = is_users, on_import
     if first:
         bootstrap: Any = importlib._bootstrap  # type: ignore[attr-defined]
-        hooks = without_waiting(before_import), without_waiting(after_import)
+        hooks = [functools.partial(capture_setting, "library state", hook)  # an import must not fail with us
+                 for hook in (before_import, after_import)]
         for name in "_load_unlocked", "_exec":  # the second reloads a module
             setattr(bootstrap, name, _state.watch_imports(getattr(bootstrap, name), *hooks))
         for module in list(sys.modules.values()):  # in order of completion, so a definition precedes its aliases

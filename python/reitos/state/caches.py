@@ -17,8 +17,9 @@ from reitos.state.mentions import codes
 from reitos.state.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, set_names
 
 # STATE is saved or reported. DERIVED is bookkeeping, or is rebuilt on demand but may have been modified: it is
-# saved if possible and never reported. CACHE is not saved.
-STATE, DERIVED, CACHE = "state", "derived", "cache"
+# saved if possible and never reported. CACHE is not saved. A GUARD says that some initialization is done: it is
+# saved only together with what that has filled, because restoring it skips the work.
+STATE, DERIVED, CACHE, GUARD = "state", "derived", "cache", "guard"
 
 
 def packages(names: str) -> re.Pattern[str]:
@@ -65,6 +66,7 @@ SETTER = re.compile(r"_*(un|de|re)?(set(?!_?up)|add|enable|disable|activate|use|
 REGISTRAR = re.compile(r"(?i).*(regist|install|define|config|hook|decorat|wrap|setitem|init_subclass)")
 # Threads, processes and connections that still matter prevent sleep by themselves (reitos.state.idle).
 RESOURCES = packages("_thread threading concurrent multiprocessing subprocess asyncio logging weakref _weakrefset")
+CALL_DEPTH = 2
 ADDRESSES = range(1 << 46, 1 << 48, 8)
 
 
@@ -171,6 +173,15 @@ def is_memo(name: str, module: str, owner: Any) -> bool:
     return bool(found) and all(found)
 
 
+def guarded_names(name: str, module: str, owner: Any) -> set[str]:
+    """What the functions that set a guard mention, with the functions of their module that they call."""
+    setters = [code for code in codes_using(name, module, owner) if list(assignments(code, name, True))]
+    words = {word for code in setters for word in code.co_names}
+    for _ in range(CALL_DEPTH):
+        words |= {word for code in module_codes(module) if code.co_name in words for word in code.co_names}
+    return words - {name}
+
+
 # ---- verdicts ----
 
 
@@ -194,8 +205,8 @@ def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str
         return CACHE
     if name in set_names:
         return STATE
-    if type(v) in (bool, int) and DONE_FLAG.search(name):  # restoring it would skip the work that it stands for
-        return CACHE
+    if type(v) in (bool, int) and DONE_FLAG.search(name):
+        return GUARD
     if class_name(type(owner))[1].endswith("Cache"):
         return CACHE
     if is_cache_name(name) and (not constant or before is None or before is ABSENT):
@@ -203,6 +214,8 @@ def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str
     if before is ABSENT and type(lookup(type(owner), name)).__name__.lower().endswith("property"):
         return CACHE
     if is_lazy(name, module, owner):
+        if v is True:
+            return GUARD
         return CACHE if constant or type(v) is tuple else DERIVED
     if type(v) is int and COUNTER.search(name):
         return DERIVED

@@ -23,6 +23,7 @@ from reitos.state.reflection import ABSENT, class_name, is_a, lookup, originals,
 
 PREFIXES = {caches.STATE: "library state ", caches.DERIVED: "library cache "}
 STATE, DERIVED = PREFIXES.values()
+MEMO_MAX = 20_000  # items; a larger memo table is no longer compared or saved
 SECRET_MIN = 8  # characters; a shorter value of an environment variable may match by chance
 
 Entry = tuple[Any, ...]
@@ -36,6 +37,26 @@ class ProcessId(int):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return os.getpid, ()
+
+
+class Secret(str):
+    """The value of an environment variable, which is read again by a restore."""
+
+    variable: str
+
+    def __new__(cls, variable: str) -> Any:
+        secret = super().__new__(cls, os.environ[variable])
+        secret.variable = variable
+        return secret
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return read_secret, (self.variable,)
+
+
+def read_secret(variable: str) -> str:
+    if variable not in os.environ:
+        raise LookupError(f"the environment variable {variable} is not set")
+    return os.environ[variable]
 
 
 def is_entry(name: str) -> bool:
@@ -74,13 +95,6 @@ def sequence_difference(before: Items, now: Items) -> tuple[list[Any], list[int]
     return [v for v in now if id(v) not in indices], [indices.get(id(v), -1) for v in now]
 
 
-def is_from_secret(v: Any) -> bool:
-    """Secrets in the environment are never saved, so neither is a library's copy of one."""
-    return type(v) is str and len(v) >= SECRET_MIN and any(
-        v == value and (SECRET_NAME.search(name) or SECRET_VALUE.search(value))
-        for name, value in os.environ.items())
-
-
 def is_ours(v: Any) -> bool:
     """Hooks and wrappers that REITOS installs in each process."""
     while type(v) in (functools.partial, types.MethodType):
@@ -89,8 +103,12 @@ def is_ours(v: Any) -> bool:
     return str(module).partition(".")[0] == "reitos"
 
 
-def is_omitted(v: Any) -> bool:
-    return is_ours(v) or is_from_secret(v)
+def without_secret(v: Any) -> Any:
+    """Secrets in the environment are never saved, so a library's copy of one is saved as a reference."""
+    for name, value in os.environ.items() if type(v) is str and len(v) >= SECRET_MIN else ():
+        if v == value and (SECRET_NAME.search(name) or SECRET_VALUE.search(value)):
+            return Secret(name)
+    return v
 
 
 def with_process_id(v: Any, module: str, target: Any) -> Any:
@@ -111,10 +129,11 @@ def note_original(module: str, owner: Any, name: str, value: Any) -> None:
         originals.setdefault((*class_name(owner), name), value)
 
 
-def attribute_entries(owner: Any, kind: int, before: Items, now: Items) -> Iterator[tuple[str, Entry]]:
+def attribute_entries(owner: Any, change: Change, now: Items) -> Iterator[tuple[str, Entry]]:
+    """Also fills `change.guards`."""
     module, path = baseline.path_of(owner)
-    changed, removed = difference(kind, before, now)
-    old = baseline.by_identity(kind, before)
+    changed, removed = difference(DICT, change.before, now)
+    old, change.guards = baseline.by_identity(DICT, change.before), {}
     for name, v in (*changed, *((name, ABSENT) for name in removed)):
         if type(name) is not str:
             continue
@@ -123,11 +142,24 @@ def attribute_entries(owner: Any, kind: int, before: Items, now: Items) -> Itera
             continue
         original = old.get(name, (ABSENT,))[-1]
         verdict = caches.of_attribute(module, owner, name, original, v)
-        if verdict == caches.CACHE or is_omitted(v):
+        if verdict == caches.CACHE or is_ours(v):
             continue
-        note_original(module, owner, name, original)
-        operation = ("delete", name) if v is ABSENT else ("set", name, with_process_id(v, module, owner))
-        yield entry_name(verdict, module, where), (module, path, *operation)
+        value = with_process_id(without_secret(v), module, owner)
+        entry = (module, path, "delete", name) if v is ABSENT else (module, path, "set", name, value)
+        if verdict == caches.GUARD:
+            guarded = {(module, word) for word in caches.guarded_names(name, module, owner)}
+            change.guards[entry_name(caches.DERIVED, module, where)] = entry, guarded
+        else:
+            note_original(module, owner, name, original)
+            yield entry_name(verdict, module, where), entry
+
+
+def verdict_on(container: Any) -> str:
+    kind, holder, name = _state.watch_node(container)
+    holder_kind, owner, _ = _state.watch_node(holder)
+    if kind != DICT or holder_kind != ATTRIBUTES:
+        return caches.STATE
+    return caches.of_container(baseline.path_of(container)[0], owner, name)
 
 
 def container_entries(target: Any, kind: int, before: Items, now: Items) -> Iterator[tuple[str, Entry]]:
@@ -135,17 +167,13 @@ def container_entries(target: Any, kind: int, before: Items, now: Items) -> Iter
     found: Any
     if kind in (DICT, SET):
         changed, removed = difference(kind, before, now)
-        changed = [item for item in changed if not (caches.is_transient_key(item[0]) or is_omitted(item[-1]))]
-        found = (changed if kind == DICT else [item[0] for item in changed]), removed
+        changed = [item for item in changed if not (caches.is_transient_key(item[0]) or is_ours(item[-1]))]
+        found = [(item[0], without_secret(item[1])) if kind == DICT else item[0] for item in changed], removed
         found = found if changed or removed else None
     else:
         found = sequence_difference(before, now)
     if found:
-        _, holder, name = _state.watch_node(target)
-        holder_kind, owner, _ = _state.watch_node(holder)
-        is_attribute = kind == DICT and holder_kind == ATTRIBUTES
-        verdict = caches.of_container(module, owner, name) if is_attribute else caches.STATE
-        yield entry_name(verdict, module, path), (module, path, "update", *found)
+        yield entry_name(verdict_on(target), module, path), (module, path, "update", *found)
 
 
 def weak_entries(container: Any, kind: int, before: Items, now: Items) -> Iterator[tuple[str, Entry]]:
@@ -168,7 +196,8 @@ def is_ignored(target: Any) -> bool:
 
 def entries_of(change: Change) -> dict[str, Entry]:
     kind, parent, _ = _state.watch_node(change.target)
-    if is_ignored(change.target):
+    is_large = kind == DICT and dict.__len__(change.target) > MEMO_MAX
+    if (is_large and verdict_on(change.target) != caches.STATE) or is_ignored(change.target):
         _state.watch_mute(change.target)
         change.before = ()
         return {}
@@ -178,7 +207,7 @@ def entries_of(change: Change) -> dict[str, Entry]:
         is_contents = change.target is vars(weak[0]).get("data")
         return dict(weak_entries(weak[0], kind, change.before, now)) if is_contents else {}
     if kind in (ATTRIBUTES, SLOTS):
-        return dict(attribute_entries(parent if kind == ATTRIBUTES else change.target, kind, change.before, now))
+        return dict(attribute_entries(parent if kind == ATTRIBUTES else change.target, change, now))
     return dict(container_entries(change.target, kind, change.before, now))
 
 
@@ -211,13 +240,17 @@ def collect() -> dict[str, Entry]:
     global _previous
     baseline.poll()
     found: dict[str, Entry] = {}
-    with baseline.state.lock:
-        for change in list(baseline.state.changes.values()):
-            if change.entries is None:
-                where = ".".join(baseline.path_of(change.target))
-                change.entries = capture_setting(STATE + where, entries_of, change) or {}
-            found.update(change.entries)
-        _previous = dict(unwatchable_entries())
+    guards: dict[str, Any] = {}
+    for change in list(baseline.state.changes.values()):
+        if change.entries is None:
+            where = ".".join(baseline.path_of(change.target))
+            change.entries = capture_setting(STATE + where, entries_of, change) or {}
+        found.update(change.entries)
+        guards.update(change.guards)
+    if guards:
+        filled = {(entry[0], name.rpartition(".")[2]) for name, entry in found.items()}
+        found.update((name, entry) for name, (entry, guarded) in guards.items() if guarded & filled)
+    _previous = dict(unwatchable_entries())
     return dict(sorted({**found, **_previous}.items()))
 
 
