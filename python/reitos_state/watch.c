@@ -48,7 +48,7 @@ static _Thread_local unsigned imports; /* under way */
 
 static struct node *find_node(PyObject *v)
 {
-    const struct memo_entry *m = table.n ? memo_find(&table.index, v) : NULL;
+    const struct memo_entry *m = table.nodes ? memo_find(&table.index, v) : NULL;
     return m ? &table.nodes[m->index] : NULL;
 }
 
@@ -343,6 +343,7 @@ static int add_value(const struct walk *w, PyObject *v, uint32_t parent, PyObjec
     PyObject *layout = layout_of(w, Py_TYPE(v)), *get_dict;
     if (!layout || layout == Py_None || find_node(v))
         return layout ? 0 : -1;
+    assert(table.nodes && parent < table.n);
     struct node node = {.obj = v,
                         .key = key,
                         .parent = parent,

@@ -1,7 +1,8 @@
 """The cost of watching library state with PyTorch, Transformers, scikit-learn and Matplotlib imported.
 
 Reports the kernel's CPU time per trivial cell with and without those imports, the part of it that is the scan
-for changed library state, and what taking the baseline adds to the imports. Writes build/bench-library-state.json.
+for changed library state, and what taking the baseline adds to the imports.
+Writes build/bench-library-state.json.
 """
 
 import argparse

@@ -6,6 +6,7 @@ import dataclasses
 import os
 import random
 import threading
+import uuid
 import weakref
 
 UNSET = object()
@@ -27,6 +28,9 @@ _streams = {}
 _plugins_loaded = 0
 _formats_ready = False
 FORMATS = []
+_debug = False
+_session = None
+_cores = None
 _client = None
 _defaults = None
 
@@ -106,6 +110,30 @@ def formats():
         add_format("png")
         _formats_ready = True
     return FORMATS
+
+
+def debug():
+    global _debug
+    if not _debug:
+        _debug = True
+
+
+def is_debugging():
+    return _debug
+
+
+def session():
+    global _session
+    if _session is None:
+        _session = uuid.uuid4().hex
+    return _session
+
+
+def cores():
+    global _cores
+    if _cores is None:
+        _cores = os.cpu_count()
+    return _cores
 
 
 def client():

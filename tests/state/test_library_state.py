@@ -33,7 +33,7 @@ print(json.dumps({"missing": missing_of(report), "notes": notes}))
 
 @pytest.fixture
 def run(tmp_path):
-    (tmp_path / "sample_plugin.py").write_text("import sample_library\nsample_library.REGISTRY['plugin'] = min\n")
+    (tmp_path / "sample_plugin.py").write_text("import sample_library as lib\nlib.REGISTRY['plugin'] = min\n")
     return lambda *args: python("-c", PRELUDE + textwrap.dedent(args[0]), *args[1:], cwd=tmp_path).stdout
 
 
@@ -49,7 +49,8 @@ def round_trip(run):
 def test_state_is_restored_in_place(round_trip):
     saved, loaded = round_trip("""
         def mine(): return 5
-        model, shared, registry, unset, options = lib.Model(), lib.Shared(), lib.REGISTRY, lib.UNSET, lib.options
+        model, shared = lib.Model(), lib.Shared()
+        registry, unset, options = lib.REGISTRY, lib.UNSET, lib.options
         shared.steps, options.precision = 4, 7
         registry["mine"] = mine; del registry["obsolete"]
         lib.HOOKS.insert(0, mine); lib.ORDERED["c"] = 3; lib.RECENT.extend([1, 2, 3])
@@ -57,6 +58,7 @@ def test_state_is_restored_in_place(round_trip):
         values = lib.NESTED["section"]["values"]; values.append(2); lib.NESTED["rows"][0]["n"] = 9
         lib.NOTES[model] = "note"; lib.MODE.set("fast"); lib.RANDOM.random()
         lib.set_level(3); lib.set_current(model); lib.start_run(model); lib.defaults()["size"] = 8
+        lib.debug(); session = lib.session()
         expected = __import__("copy").copy(lib.RANDOM).random()
         """, """
         assert lib.Shared().steps == 4 and vars(shared) is lib.Shared._state and lib.Shared.instances == 2
@@ -68,13 +70,15 @@ def test_state_is_restored_in_place(round_trip):
         assert values is lib.NESTED["section"]["values"] and lib.NOTES[model] == "note"
         assert lib.MODE.get() == "fast" and lib.RANDOM.random() == expected
         assert lib.level == 3 and lib.current is model and lib.active_run() is model
-        assert lib.defaults() == {"size": 8}
+        assert lib.defaults() == {"size": 8} and lib.is_debugging() and lib.session() == session
         """)
     assert saved["missing"] == {} and loaded == {"missing": {}, "notes": []}
 
 
 def test_imports_and_caches_are_not_state(round_trip):
-    saved, loaded = round_trip("lib.load_plugins(); lib.square(3); lib.client(); lib.stream(2)", """
+    saved, loaded = round_trip("""
+        lib.load_plugins(); lib.square(3); lib.cores(); lib.client(); lib.stream(2)
+        """, """
         assert not lib._result_cache and next(lib.client()) == next(lib.stream(2)) == 0
         lib.load_plugins()
         assert lib.REGISTRY["plugin"] is min
@@ -123,7 +127,8 @@ def test_copy_of_a_secret_is_read_from_the_environment(run, round_trip, tmp_path
     round_trip("import os; lib.set_current(os.environ['API_TOKEN'])", "assert lib.current == 'hunter2' * 2")
     assert b"hunter2" not in (tmp_path / "image").read_bytes()
     monkeypatch.delenv("API_TOKEN")
-    assert "API_TOKEN is not set" in json.loads(run(LOAD, ""))["missing"]["library state sample_library.current"]
+    missing = json.loads(run(LOAD, ""))["missing"]
+    assert "API_TOKEN is not set" in missing["library state sample_library.current"]
 
 
 def test_reset_returns_to_the_baseline(run):
@@ -163,14 +168,14 @@ def test_import_hook_is_invisible(run, tmp_path):
             try:
                 import failing
             except ZeroDivisionError as error:
-                files = [os.path.basename(frame.filename) for frame in traceback.extract_tb(error.__traceback__)]
+                files = [os.path.basename(f.filename) for f in traceback.extract_tb(error.__traceback__)]
         assert files == ["<string>", "failing.py"] and caught[0].filename == "<string>", (files, caught)
         """)
 
 
 def test_refusing_and_frozen_objects(round_trip):
-    saved, loaded = round_trip("model = lib.Model(lib.Refusing([1])); value = model.part.value; f = lib.Frozen(3)",
-                               "assert model.part.value is value and f == lib.Frozen(3)")
+    saved, loaded = round_trip("m = lib.Model(lib.Refusing([1])); value = m.part.value; f = lib.Frozen(3)",
+                               "assert m.part.value is value and f == lib.Frozen(3)")
     assert saved["missing"] == loaded["missing"] == {}
 
 

@@ -13,7 +13,6 @@ import ast
 import collections
 import contextvars
 import functools
-import importlib
 import keyword
 import random
 import sys
@@ -176,12 +175,12 @@ def begin(is_users: Callable[[str], bool], on_import: Callable[[], None]) -> Non
     first = state.is_users is None
     state.is_users, state.on_import = is_users, on_import
     if first:
-        bootstrap: Any = importlib._bootstrap  # type: ignore[attr-defined]
+        bootstrap: Any = sys.modules["_frozen_importlib"]
         hooks = [functools.partial(capture_setting, "library state", hook)  # an import must not fail with us
                  for hook in (before_import, after_import)]
         for name in "_load_unlocked", "_exec":  # the second reloads a module
             setattr(bootstrap, name, _state.watch_imports(getattr(bootstrap, name), *hooks))
-        for module in list(sys.modules.values()):  # in order of completion, so a definition precedes its aliases
+        for module in list(sys.modules.values()):  # in order of completion: a definition precedes its aliases
             add_module(module)
     on_import()
     state.changes.clear()
@@ -256,7 +255,6 @@ def resolve(module: str, path: str) -> Any:
 # ---- objects that variables share with a library ----
 
 
-@functools.cache
 def is_constant_type(tp: type) -> bool:
     """Whether instances have no data that a notebook would modify."""
     package = str(class_name(tp)[0]).partition(".")[0]

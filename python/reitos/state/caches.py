@@ -8,6 +8,7 @@ import functools
 import inspect
 import re
 import sys
+import threading
 import types
 import weakref
 from collections.abc import Iterator
@@ -56,16 +57,18 @@ IGNORED_PATHS = packages("""
 
 CONSTANT_CLASSES = (enum.EnumMeta,)
 CONSTANTS = enum.Enum, str, bytes, int, float, complex, frozenset, type(None)
-CACHE_NAME = re.compile(r"(?i)(cache[sd]?|(^|_)(memo|memoi[sz]ed?|seen|r?lock)|warned)(_?(dict|map|set|table|keys))?_*$"
+CACHE_NAME = re.compile(r"(?i)(cache[sd]?|(^|_)(memo|memoi[sz]ed?|seen|r?lock)|warned)"
+                        r"(_?(dict|map|set|table|keys))?_*$"
                         r"|^_*(warned|seen|loaded|imported|initiali[sz]ed)(_|$)|(^|_)cached_")
 DONE_FLAG = re.compile(r"(?i)((^|_)init(iali[sz]ed|ed|_done)?|loaded|patched|installed|registered|imported"
                        r"|started|ready|checked|available|warned|shown|logged|dirty)_*$"
                        r"|^_*(warned|has_warned|shown)_")
+IRREPRODUCIBLE = re.compile(r"^(uuid|u?rand|secrets$|time$|now$|mk[ds]temp$|input$)")
 COUNTER = re.compile(r"(?i)(count(er)?|uid)_*$")
 SETTER = re.compile(r"_*(un|de|re)?(set(?!_?up)|add|enable|disable|activate|use|switch|seed|start|begin|enter)")
 REGISTRAR = re.compile(r"(?i).*(regist|install|define|config|hook|decorat|wrap|setitem|init_subclass)")
 # Threads, processes and connections that still matter prevent sleep by themselves (reitos.state.idle).
-RESOURCES = packages("_thread threading concurrent multiprocessing subprocess asyncio logging weakref _weakrefset")
+RESOURCES = packages("_thread threading concurrent multiprocessing subprocess asyncio logging")
 CALL_DEPTH = 2
 ADDRESSES = range(1 << 46, 1 << 48, 8)
 
@@ -161,21 +164,35 @@ def is_lazy(name: str, module: str, owner: Any) -> bool:
     return bool(found) and all(found)
 
 
+def is_assigned_in(code: types.CodeType, name: str) -> bool:
+    return any(x.opname.startswith("STORE_") and x.argval == name for x in dis.get_instructions(code))
+
+
+def returns_a_value(instructions: list[dis.Instruction]) -> bool:
+    return any(second.opname == "RETURN_VALUE" and first.opname != "LOAD_CONST"
+               for first, second in zip(instructions, instructions[1:]))
+
+
 def is_memo(name: str, module: str, owner: Any) -> bool:
-    """Whether every function that adds to the dict first looks for the key, and none is there to register."""
+    """Whether only getters add to the dict, in the form `if key not in d: d[key] = compute()`."""
     found = []
     for code in codes_using(name, module, owner):
         instructions = list(dis.get_instructions(code))
-        uses = [instructions[i + 1:i + 4] for i, x in enumerate(instructions)
+        uses = [instructions[i + 1:i + 3] for i, x in enumerate(instructions)
                 if x.argval == name and x.opname.startswith("LOAD_")]
-        if any(x.opname == "STORE_SUBSCR" or x.argval in ("update", "setdefault") for use in uses for x in use):
-            found.append(len(uses) > 1 and not is_setter(code) and not REGISTRAR.match(code.co_name))
+        looks_up = len(uses) > 1 and returns_a_value(instructions)
+        is_getter = looks_up and not is_setter(code) and not REGISTRAR.match(code.co_name)
+        for use in uses:
+            if use[0].argval in ("update", "setdefault"):
+                found.append(False)
+            elif use[-1].opname == "STORE_SUBSCR":
+                found.append(is_getter and use[0].opname != "LOAD_CONST")
     return bool(found) and all(found)
 
 
 def guarded_names(name: str, module: str, owner: Any) -> set[str]:
     """What the functions that set a guard mention, with the functions of their module that they call."""
-    setters = [code for code in codes_using(name, module, owner) if list(assignments(code, name, True))]
+    setters = [code for code in codes_using(name, module, owner) if is_assigned_in(code, name)]
     words = {word for code in setters for word in code.co_names}
     for _ in range(CALL_DEPTH):
         words |= {word for code in module_codes(module) if code.co_name in words for word in code.co_names}
@@ -186,16 +203,28 @@ def guarded_names(name: str, module: str, owner: Any) -> set[str]:
 
 
 def is_resource(v: Any) -> bool:
-    return any(RESOURCES.match(str(class_name(t)[0])) for t in MRO(type(v)))
+    return not is_a(v, threading.local) and any(RESOURCES.match(str(class_name(t)[0]))
+                                                for t in MRO(type(v)))
 
 
 def is_lazy_import(owner: Any, name: str, before: Any, v: Any) -> bool:
     """A submodule, or what a module's __getattr__() has stored."""
     if not is_a(owner, types.ModuleType):
         return False
-    if any(is_a(x, types.ModuleType) and str(vars(x).get("__name__")).endswith(f".{name}") for x in (before, v)):
+    modules = [x for x in (before, v) if is_a(x, types.ModuleType)]
+    if any(str(vars(x).get("__name__")).endswith(f".{name}") for x in modules):
         return True
     return before is ABSENT and ("__getattr__" in vars(owner) or lookup(type(owner), "__getattr__") is not None)
+
+
+def of_lazy_attribute(module: str, owner: Any, name: str, v: Any) -> str:
+    """A computed constant often describes the host, and another host must compute its own."""
+    users = codes_using(name, module, owner)
+    if v is True:  # a flag that other functions consult is a switch
+        return GUARD if all(is_assigned_in(code, name) for code in users) else STATE
+    is_reproducible = not any(IRREPRODUCIBLE.search(word) for code in users if is_assigned_in(code, name)
+                              for word in code.co_names)
+    return CACHE if is_reproducible and (is_a(v, CONSTANTS) or type(v) is tuple) else DERIVED
 
 
 def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str:
@@ -214,13 +243,11 @@ def of_attribute(module: str, owner: Any, name: str, before: Any, v: Any) -> str
     if before is ABSENT and type(lookup(type(owner), name)).__name__.lower().endswith("property"):
         return CACHE
     if is_lazy(name, module, owner):
-        if v is True:
-            return GUARD
-        return CACHE if constant or type(v) is tuple else DERIVED
+        return of_lazy_attribute(module, owner, name, v)
     if type(v) is int and COUNTER.search(name):
         return DERIVED
-    is_thread_local = any(class_name(t) == ("_thread", "_local") for t in MRO(type(owner)))
-    return DERIVED if before is ABSENT and name.startswith("_") and not is_thread_local else STATE
+    is_new_and_private = before is ABSENT and name.startswith("_")
+    return DERIVED if is_new_and_private and not is_a(owner, threading.local) else STATE
 
 
 def of_container(module: str, owner: Any, name: str) -> str:

@@ -328,7 +328,7 @@ def place(entry: Entry) -> None:
     if operation == "update":
         update(target, *arguments)
     elif operation in ("set", "delete"):
-        name, value = (*arguments, ABSENT)[:2]
+        name, value = arguments[0], arguments[1] if operation == "set" else ABSENT
         note_original(module, target, name, initial_attribute(target, name))
         assign(target, name, value)
     elif operation == "weak":
@@ -350,7 +350,7 @@ def undo(entry: Entry) -> None:
     elif operation in ("set", "delete"):
         assign(target, arguments[0], initial_attribute(target, arguments[0]))
     elif operation == "random":
-        target.setstate(next(initial for generator, initial in baseline.state.generators if generator is target))
+        target.setstate(dict(baseline.state.generators)[target])
     elif operation == "context":  # a variable cannot be unset without the token of its first assignment
         if (value := initial_value(target)) is ABSENT:
             raise LookupError(target)

@@ -1,5 +1,5 @@
 """Attributes of libraries' modules and classes that the notebook has set, and what was there before. Code of
-cells sets them, or a function that was given the module. Unlike reitos.state.library_state, this also covers the
+cells sets them, or a function that was given the module. Unlike reitos.state.library_state, this also covers
 modules that are not watched, and objects that store an attribute elsewhere.
 
 Cells are looked at before they run and after it.

@@ -1,6 +1,6 @@
 """What is saved in place of an object that refuses to be saved.
 
-Handles that are closed and iterators that are exhausted have no state left, and are replaced silently. An object
+Closed handles and exhausted iterators have no state left, and are replaced silently. An object
 whose reducer refuses is saved by its attributes. A live resource inside a library's object becomes a Lost
 placeholder and is reported, so that a model or figure is not lost with it.
 """

@@ -1,6 +1,7 @@
 """Training with Hugging Face's libraries and Lightning survives sleep and kill -9."""
 
 import json
+import re
 
 import pytest
 from daemon import REPO, Daemon
@@ -18,9 +19,9 @@ UNSAVED = {
     "loader_iterator_training": ("batches is not saved: DataLoader", "Not restored: batches (DataLoader"),
     "grad_allow_unused": ("loss has an autograd graph", "Restored without an autograd graph: loss"),
 }
-# The quick suite interrupts each case once: these by sleep, which they could prevent, and the rest by a crash.
-QUICK_SLEEP = {"trainer", "lightning", "peft_and_trl", "datasets_and_tokenizers", "closed_gzip_handle",
-               "mlflow_active_run"}
+# The quick suite interrupts each case once. Sleep costs more, because its trial restore imports all libraries.
+QUICK_SLEEP = {"peft_and_trl", "closed_gzip_handle"}
+COLD = "trainer_bf16", "hf_hidden_states", "dynamo_config"
 SUBSUMED = {"hf_trainer_built_then_train", "hf_trainer_bf16"}  # by "trainer" and "trainer_bf16"
 PRELOAD = "numpy,torch,torch._dynamo,transformers.trainer,transformers.models.gpt2.modeling_gpt2"
 ENVIRONMENT = {"OMP_NUM_THREADS": "1", "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1",
@@ -58,10 +59,12 @@ def variations():
     for name in sorted(ALL.keys() - UNSAVED.keys()):
         usual, other = (sleep, crash) if name in QUICK_SLEEP else (crash, sleep)
         yield pytest.param("warm", name, usual, marks=[pytest.mark.extended] if name in SUBSUMED else [])
-        yield pytest.param("cold", name, other, marks=pytest.mark.extended)
+        yield pytest.param("warm", name, other, marks=pytest.mark.extended)
+    for name in COLD:
+        yield pytest.param("cold", name, crash, marks=pytest.mark.extended)
 
 
-def notice_of(nb, result):
+def notice_of(result):
     [notice] = [text for m in result.of("display_data")
                 if "was restored" in (text := m["content"]["data"]["text/plain"])]
     return notice
@@ -71,10 +74,11 @@ def notice_of(nb, result):
 def test_survives(nb, name, interruption):
     cells, check = ALL[name]
     run_cells(nb, cells)
+    assert re.findall("cannot sleep: (.*)", nb.calm()) == ["%reitos keep is on"]
     interruption(nb)
     result = nb.run(check, timeout=300)
     assert "OK\n" in result.text
-    notice = notice_of(nb, result)
+    notice = notice_of(result)
     assert not any(word in notice.lower() for word in ("not ", "missing", "without")), notice
 
 
@@ -86,7 +90,7 @@ def test_unsaved_state_is_named(nb, name):
     wait_until(lambda: reason in (nb.model()["awake"] or ""), reason)
     crash(nb)
     result = nb.c.execute(check, timeout=300)
-    assert notice in notice_of(nb, result)
+    assert notice in notice_of(result)
     assert ("OK\n" in result.text) == (name == "matplotlib_animation_takes_figure")
 
 
@@ -96,4 +100,4 @@ def test_savepoint_from_a_callback(nb, name):
     run_cells(nb, cells)
     assert nb.run(last, status="error", timeout=300).reply["ename"] == "KernelDied"
     result = nb.run(check, timeout=300)
-    assert "OK\n" in result.text and "Not restored" not in notice_of(nb, result)
+    assert "OK\n" in result.text and "Not restored" not in notice_of(result)

@@ -29,7 +29,8 @@ def is_exhausted(iterator: Any, bar: Any) -> bool:
         return iterator.gi_frame is None
     if type(iterator).__module__ == "torch.utils.data.dataloader":
         sampler = iterator._index_sampler
-        total = len(sampler) if iterator._dataset_kind == 0 else getattr(bar, "total", None)  # 0: a map-style dataset
+        is_map_style = iterator._dataset_kind == 0
+        total = len(sampler) if is_map_style else getattr(bar, "total", None)
         return total is not None and bool(iterator._num_yielded >= total)
     if type(iterator) is zip:
         return any(is_exhausted(inner, bar) for inner in iterator.__reduce__()[1])
