@@ -18,6 +18,7 @@ extension_files = files(
   '../reitos_state/effects.c', '../reitos_state/enc.c', '../reitos_state/enc_array.c',
   '../reitos_state/enc_ids.c', '../reitos_state/enc_image.c', '../reitos_state/enc_info.c',
   '../reitos_state/enc_obj.c', '../reitos_state/late.c', '../reitos_state/mapping.c',
+  '../reitos_state/loop_probe.c',
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
   '../reitos_state/pause.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
@@ -38,6 +39,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
   command: ['tar', '--create', '--file', '@OUTPUT@', '--mtime=@0', '--owner=0', '--group=0', '-C', root, sources,
     '-C', '/usr/include', 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
+subdir('autosave')
 subdir('stale')
 subdir('state')
 subdir('package')

@@ -30,6 +30,12 @@ def without_request(source: str) -> str:
     return source[: found.start("line")] + source[found.end("line") :] if found else source
 
 
+def request_line(source: str) -> str | None:
+    """Returns the line with which a cell requests resources for itself."""
+    found = _REQUEST.match(source)
+    return found["line"].strip() if found else None
+
+
 def _granted_request() -> dict[str, str]:
     """Returns the accepted `line` of the running cell and its `magic`, or an empty dict."""
     kernel = getattr(get_ipython(), "kernel", None)

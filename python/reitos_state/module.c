@@ -8,6 +8,7 @@
 #include "effects.h"
 #include "enc.h"
 #include "late.h"
+#include "loop_probe.h"
 #include "mapping.h"
 #include "np.h"
 #include "remap.h"
@@ -636,7 +637,7 @@ PyMODINIT_FUNC PyInit__state(void);
 PyMODINIT_FUNC PyInit__state(void)
 {
     PyObject *module = mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
-    if (module && watch_setup(module) < 0)
+    if (module && (watch_setup(module) < 0 || loop_probe_register(module) < 0))
         Py_CLEAR(module);
     return module;
 }

@@ -68,6 +68,8 @@
       "disk quota for saved state; saves fail when it is reached; 0: no limit")                \
     X(history_limit, "history-limit", STR, "auto", "MIB|auto",                                 \
       "prune old versions beyond this size; 0: no limit; auto: the data folder's default")     \
+    X(autosave_interval, "autosave-interval", INT, "60", "SECONDS",                            \
+      "time between savepoints inside a long cell; 0: none")                                   \
     X(save_every_cell, "save-every-cell", BOOL, "false", "",                                   \
       "never coalesce the saves of cells that change large data")                              \
     X(lend_policy, "lend-policy", STR, "on-demand", "on-demand|fair-share|las",                \

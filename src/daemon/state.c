@@ -282,10 +282,11 @@ static void thinned(void *arg, const struct err *e, const json_t *result)
 static void enforce_limit(struct gw *gw)
 {
     struct state *s = gw->state;
-    if (!s->thin || !s->limit.bytes || !retention_idle())
+    if (!s->thin || !retention_idle())
         return;
     uint64_t saved = statechan_saved_bytes(gw->statechan);
-    if (saved - s->checked_bytes < s->limit.bytes / LIMIT_CHECKS)
+    uint64_t step = s->limit.bytes ? s->limit.bytes / LIMIT_CHECKS : RETENTION_STEP_BYTES;
+    if (saved - s->checked_bytes < step)
         return;
     s->checked_bytes = saved;
     struct retention_conf c = retention(gw);
@@ -346,6 +347,7 @@ static int open_store(struct gw *gw, struct err *e)
                                .store = gw->store,
                                .lineages = gw->lineages,
                                .coalesce = !gw->conf->save_every_cell,
+                               .autosave_interval_s = gw->conf->autosave_interval,
                                .saved = on_saved,
                                .spread = spread,
                                .fetch = fetch,

@@ -1,4 +1,4 @@
-#include "history/lineage_own.h"
+#include "history/head_own.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -12,29 +12,6 @@ struct waiter {
     struct list link;
     head_cb cb;
     void *arg;
-};
-
-struct head {
-    struct list link;
-    struct lineages *ls;
-    char *kernel, *path; /* path: NULL without a notebook */
-    int loaded;
-    int loading; /* neither: the records could not be read; the next one who opens it tries */
-    int held;    /* by head_bind(): the kernel lives */
-    int ended;   /* for good: its record is to say so */
-    int users;   /* whoever opened it, and publications under way */
-    int bound;   /* the notebook's record names this lineage */
-    int renamed; /* `path` is news since it was loaded, or began to be */
-    struct list waiters;
-    char *id;               /* of the lineage */
-    struct record kernels;  /* kernel/<id> */
-    struct record lineages; /* lineage/<id> */
-    uint64_t at, seq;
-    int moved;            /* since save `seq` */
-    int doubt;            /* it is not known whether the last write of its records took place */
-    struct chunk_id body; /* of version `at`, when it is known: its first byte is not 0 */
-    int covered;
-    char *branch, *process;
 };
 
 struct lineages *lineages_new(struct meta *m)
@@ -174,10 +151,18 @@ static void on_notebook(void *arg, int rc, const struct meta_kv *kv, size_t n)
     record_free(&r);
 }
 
-static void set_text(char **to, const char *text)
+void head_set_text(char **to, const char *text)
 {
     free(*to);
     *to = text ? xstrdup(text) : NULL;
+}
+
+void head_read_position(struct head *h, const json_t *record)
+{
+    h->at = (uint64_t)json_get_int(record, "head", 0);
+    h->autosave = (uint64_t)json_get_int(record, "autosave", 0);
+    h->body = (struct chunk_id){{0}};
+    head_set_text(&h->branch, json_get_str(record, "branch", NULL));
 }
 
 static void on_kernel(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -190,14 +175,13 @@ static void on_kernel(void *arg, int rc, const struct meta_kv *kv, size_t n)
     }
     const json_t *v = h->kernels.value;
     if (v) {
-        h->at = (uint64_t)json_get_int(v, "head", 0);
+        head_read_position(h, v);
         h->seq = (uint64_t)json_get_int(v, "seq", 0);
         h->covered = json_get_bool(v, "covered", 0);
         h->bound = 1;
-        set_text(&h->branch, json_get_str(v, "branch", NULL));
-        set_text(&h->process, json_get_str(v, "process", NULL));
+        head_set_text(&h->process, json_get_str(v, "process", NULL));
         if (!h->path)
-            set_text(&h->path, json_get_str(v, "path", NULL));
+            head_set_text(&h->path, json_get_str(v, "path", NULL));
         load_lineage(h, json_get_str(v, "lineage", ""));
     } else if (h->path) {
         autofree char *key = record_key("notebook", h->path);
@@ -306,7 +290,7 @@ static void on_adopt_lineage(void *arg, int rc, const struct meta_kv *kv, size_t
     struct adopt *a = arg;
     struct record r = {0};
     if (record_read(&r, rc, kv, n, NULL) == 0 && r.value && !has_begun(a->h)) {
-        set_text(&a->h->id, a->id);
+        head_set_text(&a->h->id, a->id);
         record_free(&a->h->lineages);
         a->h->lineages = r;
         a->h->bound = 1;
@@ -349,7 +333,7 @@ void head_bind(struct lineages *ls, const char *kernel, const char *path)
         h = add(ls, kernel);
     h->held = 1;
     if (!h->path || strcmp(h->path, path) != 0) {
-        set_text(&h->path, path);
+        head_set_text(&h->path, path);
         h->renamed = !fresh;
         if (h->loaded && !h->kernels.value)
             adopt(h);
@@ -426,13 +410,27 @@ uint64_t head_seq(const struct head *h)
     return h->seq;
 }
 
+/* The next save is a delta of the head again. */
+static void leave_autosave(struct head *h)
+{
+    if (h->autosave)
+        h->body = (struct chunk_id){{0}};
+    h->autosave = 0;
+}
+
+static uint64_t base_version(const struct head *h)
+{
+    return h->autosave ? h->autosave : h->at;
+}
+
 uint64_t head_begin(struct head *h, const char *process, int restore, uint64_t at)
 {
     if (h->process && !strcmp(h->process, process))
         return h->seq;
-    set_text(&h->process, process);
+    head_set_text(&h->process, process);
     h->seq = 0;
     h->moved = 0;
+    leave_autosave(h);
     if (!restore)
         head_move(h, at);
     return 0;
@@ -442,24 +440,25 @@ void head_move(struct head *h, uint64_t version)
 {
     const char *name;
     json_t *tip;
+    leave_autosave(h);
     if (h->at == version)
         return;
     h->at = version;
     h->moved = 1;
     h->covered = 0;
     h->body = (struct chunk_id){{0}};
-    set_text(&h->branch, NULL);
+    head_set_text(&h->branch, NULL);
     if (version)
         json_object_foreach(json_object_get(h->lineages.value, "branches"), name, tip)
         {
             if ((uint64_t)json_integer_value(tip) == version)
-                set_text(&h->branch, name);
+                head_set_text(&h->branch, name);
         }
 }
 
 void head_take_branch(struct head *h, const char *name)
 {
-    set_text(&h->branch, name);
+    head_set_text(&h->branch, name);
 }
 
 struct base {
@@ -473,7 +472,7 @@ static void on_base(void *arg, const struct err *e, const struct version_ref *v,
     struct base *b = arg;
     struct err none = {0};
     (void)n;
-    if (!e && v->number == b->h->at)
+    if (!e && v->number == base_version(b->h))
         b->h->body = v->body;
     else if (!e)
         err_set(&none, ERR_CONFLICT, "the base version no longer exists");
@@ -485,7 +484,7 @@ static void on_base(void *arg, const struct err *e, const struct version_ref *v,
 void head_base(struct head *h, uint64_t seq, base_cb cb, void *arg)
 {
     struct err e = {0};
-    if (!h->at || h->seq != seq || h->moved) {
+    if (!base_version(h) || h->seq != seq || h->moved) {
         err_set(&e, ERR_CONFLICT, "the base version was not saved");
         cb(arg, &e, NULL);
     } else if (h->body.b[0]) {
@@ -494,7 +493,7 @@ void head_base(struct head *h, uint64_t seq, base_cb cb, void *arg)
         struct base *b = xcalloc(1, sizeof *b);
         *b = (struct base){h, cb, arg};
         h->users++;
-        lineage_version(h->ls, h->id, h->at, on_base, b);
+        lineage_version(h->ls, h->id, base_version(h), on_base, b);
     }
 }
 
@@ -508,8 +507,8 @@ int head_is_covered(const struct head *h)
     return h->covered;
 }
 
-static json_t *kernel_record(const struct head *h, uint64_t at, const char *branch, uint64_t seq,
-                             int covered)
+json_t *head_record(const struct head *h, uint64_t at, const char *branch, uint64_t seq,
+                    int covered)
 {
     return json_pack("{s:s,s:s?,s:I,s:s?,s:s?,s:I,s:b,s:s*}", "lineage", h->id, "path", h->path,
                      "head", (json_int_t)at, "branch", branch, "process", h->process, "seq",
@@ -547,7 +546,7 @@ static void write_kernel(struct head *h, void (*done)(void *arg), void *arg)
     meta_txn(h->ls->m, &change, 1, on_written, w);
 }
 
-static int is_foreign(const struct head *h, const json_t *record)
+int head_record_is_foreign(const struct head *h, const json_t *record)
 {
     const char *node = json_get_str(record, "node", NULL);
     return node && h->ls->node && strcmp(node, h->ls->node) != 0;
@@ -555,7 +554,7 @@ static int is_foreign(const struct head *h, const json_t *record)
 
 int head_is_foreign(const struct head *h)
 {
-    return is_foreign(h, h->kernels.value);
+    return head_record_is_foreign(h, h->kernels.value);
 }
 
 struct taking {
@@ -593,10 +592,9 @@ static void on_newer(void *arg, int rc, const struct meta_kv *kv, size_t n)
     }
     record_free(&h->kernels);
     h->kernels = r;
-    h->at = (uint64_t)json_get_int(r.value, "head", 0);
+    head_read_position(h, r.value);
+    leave_autosave(h); /* the process that takes over restores the head */
     h->covered = json_get_bool(r.value, "covered", 0);
-    h->body = (struct chunk_id){{0}};
-    set_text(&h->branch, json_get_str(r.value, "branch", NULL));
     take_try(t);
 }
 
@@ -679,7 +677,7 @@ void head_reserve(struct head *h, const char *node, head_reserved_cb cb, void *a
     *r = (struct reservation){.h = h, .cb = cb, .arg = arg};
     h->users++;
     r->record = h->kernels.value ? json_deep_copy(h->kernels.value)
-                                 : kernel_record(h, h->at, h->branch, h->seq, h->covered);
+                                 : head_record(h, h->at, h->branch, h->seq, h->covered);
     if (!h->kernels.value)
         json_object_set_new(r->record, "node", json_string(node));
     json_object_set_new(r->record, "taker", json_string(h->ls->node));
@@ -714,13 +712,13 @@ void head_checkout(struct head *h, uint64_t version, uint64_t seq, void (*done)(
     h->seq = seq;
     h->moved = 0;
     json_decref(h->kernels.value);
-    h->kernels.value = kernel_record(h, version, h->branch, seq, h->covered);
+    h->kernels.value = head_record(h, version, h->branch, seq, h->covered);
     write_kernel(h, done, arg);
 }
 
 void head_covered(struct head *h, uint64_t seq, void (*done)(void *arg), void *arg)
 {
-    if (h->covered || h->moved || h->seq != seq || !h->kernels.value) {
+    if (h->covered || h->moved || h->autosave || h->seq != seq || !h->kernels.value) {
         done(arg);
         return;
     }
@@ -739,250 +737,6 @@ int lineages_stand_on(const struct lineages *ls, const char *lineage, uint64_t v
             return 1;
     }
     return 0;
-}
-
-/* ---- publishing ---- */
-
-struct publish {
-    struct head *h;
-    struct chunk_id body;
-    uint64_t seq, number;
-    int tries, flags, revives;
-    char *branch;
-    json_t *lineage, *kernel; /* as they will be */
-    publish_cb cb;
-    void *arg;
-};
-
-static void publish_end(struct publish *p, const struct err *e)
-{
-    struct head *h = p->h;
-    p->cb(p->arg, e, e ? 0 : p->number);
-    head_release(h);
-    json_decref(p->lineage);
-    json_decref(p->kernel);
-    free(p->branch);
-    free(p);
-}
-
-static void publish_try(struct publish *p);
-
-static void on_revived(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    (void)arg, (void)rc, (void)kv, (void)n; /* there may be another notebook of that name */
-}
-
-/* The notebook was deleted, and somebody still works with it. */
-static void revive(const struct head *h)
-{
-    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
-    autofree char *text = json_text(notebook), *key = record_key("notebook", h->path);
-    meta_put(h->ls->m, key, text, strlen(text), 0, on_revived, NULL);
-}
-
-static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    struct publish *p = arg;
-    struct head *h = p->h;
-    struct err e = {0};
-    if (rc == ERR_CONFLICT && ++p->tries < LINEAGE_TRIES) {
-        publish_try(p);
-        return;
-    }
-    if (rc != 0) {
-        h->doubt |= rc == META_UNKNOWN;
-        meta_failed(rc, &e);
-        publish_end(p, &e);
-        return;
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (!strncmp(kv[i].key, "lineage/", 8))
-            h->lineages.revision = kv[i].revision;
-        else if (!strncmp(kv[i].key, "kernel/", 7))
-            h->kernels.revision = kv[i].revision;
-    }
-    json_decref(h->lineages.value);
-    h->lineages.value = STEAL(p->lineage);
-    json_decref(h->kernels.value);
-    h->kernels.value = STEAL(p->kernel);
-    h->at = p->number;
-    h->seq = p->seq;
-    h->body = p->body;
-    h->moved = 0;
-    h->covered = p->flags & PUBLISH_COVERED;
-    h->bound = 1;
-    set_text(&h->branch, p->branch);
-    if (p->revives && h->path)
-        revive(h);
-    publish_end(p, NULL);
-}
-
-static void plan(struct publish *p)
-{
-    struct head *h = p->h;
-    json_decref(p->lineage);
-    json_decref(p->kernel);
-    p->lineage = json_deep_copy(h->lineages.value);
-    p->revives = json_object_del(p->lineage, "deleted") == 0;
-    p->number = (uint64_t)json_get_int(p->lineage, "next", 1);
-    json_t *branches = json_object_get(p->lineage, "branches");
-    free(p->branch);
-    if (h->branch && (uint64_t)json_get_int(branches, h->branch, 0) == h->at)
-        p->branch = xstrdup(h->branch);
-    else
-        p->branch = xasprintf("run-%llu", (unsigned long long)p->number);
-    json_object_set_new(branches, p->branch, json_integer((json_int_t)p->number));
-    json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
-    p->kernel = kernel_record(h, p->number, p->branch, p->seq, p->flags & PUBLISH_COVERED);
-}
-
-static struct meta_change change(const char *key, char **text, const json_t *v, uint64_t revision)
-{
-    *text = json_text(v);
-    return (struct meta_change){key, *text, strlen(*text), revision};
-}
-
-static void publish_write(struct publish *p)
-{
-    struct head *h = p->h;
-    plan(p);
-    struct version_ref v = {
-        .number = p->number, .parent = h->at, .time_us = sys.wall_us(), .body = p->body};
-    v.keep = h->process && !strcmp(h->process, HEAD_JOURNAL);
-    v.coalesced = (p->flags & PUBLISH_COALESCED) != 0;
-    autofree char *version = version_ref_text(&v);
-    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
-    autofree char *vkey = version_key(h->id, p->number);
-    autofree char *lkey = record_key("lineage", h->id);
-    autofree char *kkey = record_key("kernel", h->kernel);
-    autofree char *nkey = record_key("notebook", h->path ? h->path : "");
-    char *text[3] = {0};
-    size_t n = 0;
-    struct meta_change c[4];
-    c[n++] = (struct meta_change){vkey, version, strlen(version), 0};
-    c[n++] = change(lkey, &text[0], p->lineage, h->lineages.revision);
-    c[n++] = change(kkey, &text[1], p->kernel, h->kernels.revision);
-    if (h->path && !h->bound)
-        c[n++] = change(nkey, &text[2], notebook, META_ANY);
-    meta_txn(h->ls->m, c, n, on_published, p);
-    for (size_t i = 0; i < COUNTOF(text); i++)
-        free(text[i]);
-}
-
-/* A write that was in doubt has taken place: the kernel's record is ours as it is now, and the next
- * version follows that one. */
-static void take_record(struct head *h, struct record r)
-{
-    record_free(&h->kernels);
-    h->kernels = r;
-    if (h->moved || !h->process || strcmp(json_get_str(r.value, "process", ""), h->process) != 0)
-        return;
-    h->at = (uint64_t)json_get_int(r.value, "head", 0);
-    h->body = (struct chunk_id){{0}};
-    set_text(&h->branch, json_get_str(r.value, "branch", NULL));
-}
-
-/* Whether a record that another node has changed is still, or again, this node's: one that was to
- * go on with the kernel has given it back, or has not done so in time. */
-static int is_ours(const struct head *h, const json_t *record)
-{
-    const struct lineages_ops *ops = h->ls->ops;
-    const char *node = json_get_str(record, "node", ""), *taker = json_get_str(record, "taker", "");
-    int same = h->process && !strcmp(json_get_str(record, "process", ""), h->process);
-    if (!h->ls->node || (!same && (uint64_t)json_get_int(record, "head", 0) != h->at))
-        return 0; /* others go on from what it has published */
-    if (*taker || is_foreign(h, record))
-        return ops && ops->left_by && ops->left_by(h->ls->arg, h->kernel, *taker ? taker : node);
-    return 1;
-}
-
-static void on_own_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    struct publish *p = arg;
-    struct head *h = p->h;
-    struct err e = {0};
-    struct record r = {0};
-    if (record_read(&r, rc, kv, n, &e) < 0) {
-        publish_end(p, &e);
-        return;
-    }
-    if (!is_ours(h, r.value)) {
-        record_free(&r);
-        err_set(&e, ERR_CONFLICT, "another process has published versions of kernel %s", h->kernel);
-        publish_end(p, &e);
-        return;
-    }
-    take_record(h, r);
-    publish_write(p);
-}
-
-static void on_reread(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    struct publish *p = arg;
-    struct err e = {0};
-    struct record r = {0};
-    if (record_read(&r, rc, kv, n, &e) < 0) {
-        publish_end(p, &e);
-        return;
-    }
-    if (r.revision == p->h->lineages.revision) {
-        record_free(&r);
-        autofree char *own = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, own, 0, on_own_record, p);
-        return;
-    }
-    record_free(&p->h->lineages);
-    p->h->lineages = r;
-    if (!r.value)
-        p->h->lineages.value = lineage_record_new();
-    publish_write(p);
-}
-
-static void on_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
-{
-    struct publish *p = arg;
-    struct head *h = p->h;
-    struct err e = {0};
-    struct record r = {0};
-    if (record_read(&r, rc, kv, n, &e) < 0) {
-        publish_end(p, &e);
-        return;
-    }
-    h->doubt = 0;
-    if (r.revision == h->kernels.revision || is_foreign(h, r.value))
-        record_free(&r); /* what another node wrote is a conflict */
-    else
-        take_record(h, r);
-    publish_write(p);
-}
-
-static void publish_try(struct publish *p)
-{
-    if (head_is_foreign(p->h) && !head_is_reserved(p->h)) {
-        autofree char *key = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, key, 0, on_own_record, p);
-        return;
-    }
-    if (p->h->doubt) {
-        autofree char *own = record_key("kernel", p->h->kernel);
-        meta_get(p->h->ls->m, own, 0, on_record, p);
-        return;
-    }
-    if (!p->tries) {
-        publish_write(p);
-        return;
-    }
-    autofree char *key = record_key("lineage", p->h->id);
-    meta_get(p->h->ls->m, key, 0, on_reread, p);
-}
-
-void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
-                  publish_cb cb, void *arg)
-{
-    struct publish *p = xcalloc(1, sizeof *p);
-    *p = (struct publish){.h = h, .body = *body, .seq = seq, .flags = flags, .cb = cb, .arg = arg};
-    h->users++;
-    publish_try(p);
 }
 
 void heads_renamed(struct lineages *ls, const char *from, const char *to)

@@ -83,6 +83,7 @@ int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct e
         ret->keep = json_get_bool(r.value, "keep", 0);
         ret->gap = json_get_bool(r.value, "gap", 0);
         ret->coalesced = json_get_bool(r.value, "coalesced", 0);
+        ret->autosave = json_get_bool(r.value, "autosave", 0);
         if (chunk_id_parse(json_get_str(r.value, "chunk", ""), &ret->body) < 0)
             rc = err_set(e, ERR_PARSE, "metadata record %s names no chunk", kv->key);
     }
@@ -102,7 +103,24 @@ char *version_ref_text(const struct version_ref *v)
         json_object_set_new(record, "gap", json_true());
     if (v->coalesced)
         json_object_set_new(record, "coalesced", json_true());
+    if (v->autosave)
+        json_object_set_new(record, "autosave", json_true());
     return json_text(record);
+}
+
+int version_ref_is_superseded(const struct version_ref *v, const json_t *lineage)
+{
+    static const char *const kinds[] = {"autosaves", "tags", "branches"};
+    for (size_t i = 0; v->autosave && i < COUNTOF(kinds); i++) {
+        const char *name;
+        json_t *number;
+        json_object_foreach(json_object_get(lineage, kinds[i]), name, number)
+        {
+            if ((uint64_t)json_integer_value(number) == v->number)
+                return 0;
+        }
+    }
+    return v->autosave;
 }
 
 const struct version_ref *version_ref_find(const struct version_ref *v, size_t n, uint64_t number)

@@ -5,16 +5,22 @@
  * each has one parent, 0 for none. A branch is a name that moves with the versions saved on its
  * tip; a version saved elsewhere begins a branch `run-N`, N its number. A tag stays.
  *
+ * An autosave is a version from inside a running cell. It is a child of the kernel's head and moves
+ * neither the head nor a branch. It is current while a name in the lineage's `autosaves` refers to
+ * it, and garbage afterwards.
+ *
  * Control records (meta/meta.h), JSON:
  *   kernel/<kernel id>    {lineage, path, head, branch, process, seq, covered, node, taker, ended}
  *                         head: 0 none; node: where it runs, when there are several; taker: a node
  *                         that is about to go on with it; ended: it was stopped there, and a node
  *                         that comes back and still has it is not to go on with it
+ *                         autosave: the version that save `seq` left, if that is not the head
  *   notebook/<path>       {lineage}
- *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted}
+ *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted,
+ *                         autosaves: {name: number}}
  *                         deleted: when its notebook was, in microseconds
- *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced} number: ten digits; time in
- *                         microseconds; keep: only of versions that are needed for a replay
+ *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced, autosave} number: ten digits;
+ *                         time in microseconds; keep: only of versions that are needed for a replay
  * A version is published by one transaction on all four. Nothing is written before the first.
  *
  * Loop thread only. Callbacks run once, and may run inside the call.
@@ -99,11 +105,16 @@ int head_is_covered(const struct head *h);
 enum publish_flags {
     PUBLISH_COVERED = 1,   /* every variable was compared, none copied unseen from the parent */
     PUBLISH_COALESCED = 2, /* a log entry that repeats the state of its parent */
+    PUBLISH_AUTOSAVE = 4,  /* the head stays; the version is only the base of the next save */
 };
 /* Publishes a version behind the head. ERR_CONFLICT: the kernel's record was changed by another. */
 typedef void (*publish_cb)(void *arg, const struct err *e, uint64_t version);
 void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
                   publish_cb cb, void *arg);
+/* The same, and updates the lineage's names of autosaves. `autosaves` is borrowed and may be NULL:
+ * {name: true} assigns the name to this autosave, and {name: false} removes it. */
+void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
+                       json_t *autosaves, publish_cb cb, void *arg);
 
 /* Whether a kernel that is in use stands on a version, or did when it was saved last. */
 int lineages_stand_on(const struct lineages *ls, const char *lineage, uint64_t version);
@@ -117,9 +128,12 @@ struct version_ref {
     int keep;      /* never thinned: a replay needs every cell */
     int gap;       /* versions between it and its parent are gone */
     int coalesced; /* a log entry without state of its own */
+    int autosave;
 };
 int version_ref_read(const struct meta_kv *kv, struct version_ref *ret, struct err *e) WARN_UNUSED;
 char *version_ref_text(const struct version_ref *v); /* the record's value. Heap */
+/* Whether an autosave has no name left in `lineage`, the lineage's record. */
+int version_ref_is_superseded(const struct version_ref *v, const json_t *lineage);
 /* In a list by number; NULL when it is not there. */
 const struct version_ref *version_ref_find(const struct version_ref *v, size_t n, uint64_t number);
 /* The same, but the nearest ancestor with state if that version is coalesced. */

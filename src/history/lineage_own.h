@@ -1,4 +1,4 @@
-/* Shared by head.c (heads, publishing) and lineage.c (records, versions, names). */
+/* Shared by head.c (heads), publish.c and lineage.c (records, versions, names). */
 #ifndef REITOS_KERNEL_LINEAGE_OWN_H
 #define REITOS_KERNEL_LINEAGE_OWN_H
 

@@ -30,9 +30,10 @@ size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char
     int64_t later = -1; /* slot of the next newer version that is thinned */
     for (size_t i = n; i-- > 0;) {
         int64_t slot = n - i <= RETENTION_NEWEST ? -1 : slot_of(v[i].time_us, now_us);
-        drop[i] = slot != -1 && (slot == later || v[i].coalesced) && !pinned[i];
+        int thinned = slot != -1 && (slot == later || v[i].coalesced);
+        drop[i] = (thinned || v[i].autosave) && !pinned[i];
         gone += drop[i];
-        if (!v[i].coalesced) /* it has no state to stand in for others with */
+        if (!v[i].coalesced && !v[i].autosave) /* neither can stand in for other versions */
             later = slot;
     }
     return gone;
@@ -275,14 +276,23 @@ static int is_deleted(const struct run *r, const char *lineage)
            !json_object_get(r->used, lineage);
 }
 
-/* Heap. A pinned version that is coalesced also pins its ancestors up to one with state. */
+static int is_current_autosave(const struct run *r, const char *lineage,
+                               const struct version_ref *v)
+{
+    return v->autosave && sys.wall_us() - v->time_us < RETENTION_AUTOSAVE_US &&
+           !version_ref_is_superseded(v, json_object_get(r->names, lineage));
+}
+
+/* Heap. A pinned version that is coalesced also pins its ancestors up to one with state, and a
+ * pinned autosave the state before its cell. */
 static unsigned char *find_pinned(const struct run *r, const struct family *f)
 {
     unsigned char *pinned = xcalloc(f->n + 1, 1);
     for (size_t i = f->n; i-- > 0;) {
-        pinned[i] = pinned[i] || f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number);
+        pinned[i] = pinned[i] || f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number) ||
+                    is_current_autosave(r, f->lineage, &f->v[i]);
         const struct version_ref *parent = version_ref_find(f->v, i, f->v[i].parent);
-        if (pinned[i] && f->v[i].coalesced && parent)
+        if (pinned[i] && (f->v[i].coalesced || f->v[i].autosave) && parent)
             pinned[parent - f->v] = 1;
     }
     return pinned;
@@ -310,8 +320,12 @@ static void add_items(struct run *r, const struct family *f)
     size_t first = json_array_size(r->keys);
     r->items = xrealloc(r->items, (first + f->n) * sizeof *r->items);
     for (size_t i = 0; i < f->n; i++) {
+        if (f->v[i].autosave && !pinned[i]) { /* it goes anyway, and must not displace others */
+            json_object_set_new(r->excess, f->kv[i].key, json_true());
+            continue;
+        }
         int exempt = pinned[i] || f->v[i].time_us < r->conf.limit.since_us;
-        r->items[first + i] =
+        r->items[json_array_size(r->keys)] =
             (struct history_item){.body = f->v[i].body, .lineage = first, .exempt = exempt};
         json_array_append_new(r->keys, json_string(f->kv[i].key));
     }

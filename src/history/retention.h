@@ -4,7 +4,8 @@
  * last day and the newest RETENTION_NEWEST of each lineage; then the last one of each hour for a
  * week; then the last one of each day. Versions whose parent goes get the nearest ancestor that
  * stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing stays. Versions that are
- * not kept for ever must also fit the size limit (history/limit.h).
+ * not kept for ever must also fit the size limit (history/limit.h). An autosave stays while it
+ * is current, for at most RETENTION_AUTOSAVE_US.
  */
 #ifndef REITOS_KERNEL_RETENTION_H
 #define REITOS_KERNEL_RETENTION_H
@@ -18,6 +19,9 @@
 
 #define RETENTION_NEWEST 100
 #define RETENTION_DELETED_US ((int64_t)30 * 86400 * 1000000)
+#define RETENTION_AUTOSAVE_US ((int64_t)7 * 86400 * 1000000)
+/* Without a size limit, prune whenever this many bytes were saved: autosaves leave garbage. */
+#define RETENTION_STEP_BYTES ((uint64_t)4 << 30)
 
 /* Pure: sets drop[i] for versions that go. `v` by number; `pinned[i]` stay. Returns how many go. */
 size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char *pinned,

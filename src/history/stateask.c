@@ -58,13 +58,22 @@ static uint64_t last_saved(const struct ask *a, uint64_t number)
     return v ? v->number : 0;
 }
 
+/* What `head` means without a kernel. */
+static uint64_t newest_version(const struct ask *a)
+{
+    size_t n = a->nrefs;
+    while (n && a->refs[n - 1].autosave)
+        n--;
+    return n ? a->refs[n - 1].number : 0;
+}
+
 static uint64_t named(const struct ask *a, const char *name)
 {
     size_t digits = strspn(name, "0123456789");
     if (digits && !name[digits])
         return strtoull(name, NULL, 10);
     if (!strcmp(name, "head"))
-        return last_saved(a, a->at ? a->at : a->nrefs ? a->refs[a->nrefs - 1].number : 0);
+        return last_saved(a, a->at ? a->at : newest_version(a));
     int64_t n = json_get_int(json_object_get(a->names, "tags"), name, 0);
     if (!n)
         n = json_get_int(json_object_get(a->names, "branches"), name, 0);
@@ -164,6 +173,7 @@ static json_t *describe(struct ask *a, const struct version_ref *v, const json_t
     if (v->coalesced)
         json_object_set_new(o, "coalesced", json_true());
     json_object_set(o, "includes", json_object_get(record, "includes"));
+    json_object_set(o, "autosave", json_object_get(record, "autosave"));
     return o;
 }
 
@@ -181,17 +191,30 @@ static json_t *describe_ref(struct ask *a, const struct version_ref *v)
     return o;
 }
 
+/* A superseded autosave only awaits pruning, unless a kernel has checked it out. */
+static int is_listed(const struct ask *a, const struct version_ref *v)
+{
+    if (!version_ref_is_superseded(v, a->names) || v->number == a->at)
+        return 1;
+    for (const struct version_ref *later = v + 1; later < a->refs + a->nrefs; later++)
+        if (later->parent == v->number)
+            return 1;
+    return 0;
+}
+
 static void do_log(struct ask *a)
 {
     int64_t limit = json_get_int(a->question, "limit", LOG_LIMIT);
     json_t *list = json_array();
-    for (size_t i = a->nrefs; i-- > 0 && limit-- > 0;)
-        json_array_append_new(list, describe_ref(a, &a->refs[i]));
+    json_int_t count = 0;
+    for (size_t i = a->nrefs; i-- > 0;)
+        if (is_listed(a, &a->refs[i]) && count++ < limit)
+            json_array_append_new(list, describe_ref(a, &a->refs[i]));
     a->answer = json_pack("{s:s,s:o,s:s?,s:O?,s:O?,s:I,s:o}", "lineage", a->lineage, "head",
                           a->at ? json_integer((json_int_t)a->at) : json_null(), "branch",
                           a->branch, "branches", json_object_get(a->names, "branches"), "tags",
-                          json_object_get(a->names, "tags"), "count", (json_int_t)a->nrefs,
-                          "versions", list);
+                          json_object_get(a->names, "tags"), "count", count, "versions", list);
+    json_object_set(a->answer, "autosaves", json_object_get(a->names, "autosaves"));
 }
 
 static const char *const kind_names[] = {"", "name", "ambient", "missing"};
@@ -481,7 +504,8 @@ static void do_cells(struct ask *a)
     for (size_t i = 0; i < a->nrefs; i++) {
         struct version body = {0};
         struct err e = {0};
-        if (version_get(a->conf.store, &a->refs[i].body, &body, &e) < 0)
+        if (!is_listed(a, &a->refs[i]) ||
+            version_get(a->conf.store, &a->refs[i].body, &body, &e) < 0)
             continue; /* and so is no line that leads over it */
         json_t *o = describe(a, &a->refs[i], body.record);
         json_object_set(o, "source",

@@ -2,7 +2,7 @@
  *
  * A question is a JSON object with `what`; versions in it are numbers, tags, branches, `head`, each
  * with `~N` behind it for the N-th ancestor. docs/openapi.yaml lists questions and answers:
- *   log       {limit}          -> {head, branch, branches, tags, count,
+ *   log       {limit}          -> {head, branch, branches, tags, autosaves, count,
  *                                  versions: [newest first]}
  *   show      {version}        -> one version, with all names
  *   diff      {from, to}       -> {from, to, added, removed, changed: [{name, type, bytes, kind}]}

@@ -229,7 +229,10 @@ static void on_spread(void *arg, const struct err *e)
         return;
     }
     int flags = (j->covered ? PUBLISH_COVERED : 0) | (j->coalesced ? PUBLISH_COALESCED : 0);
-    head_publish(c->head, &j->body, j->seq, flags, on_published, j);
+    if (json_get_bool(j->question, "autosave", 0))
+        flags |= PUBLISH_AUTOSAVE;
+    head_publish_save(c->head, &j->body, j->seq, flags, json_object_get(j->question, "autosaves"),
+                      on_published, j);
 }
 
 static void on_stored(void *arg)
@@ -284,6 +287,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
         "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
+    json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
@@ -547,7 +551,7 @@ static int on_stream(struct conn *c, int *fds, size_t nfds)
     return 0;
 }
 
-static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
+static int on_save(struct conn *c, json_t *m, int *fds, size_t nfds)
 {
     int64_t seq = json_get_int(m, "seq", 0);
     if (!c->kernel || seq <= 0 || nfds != 2)
@@ -556,6 +560,7 @@ static int on_save(struct conn *c, const json_t *m, int *fds, size_t nfds)
     j->seq = (uint64_t)seq;
     j->base = json_get_int(m, "base", -1);
     j->covered = json_get_bool(m, "covered", 0);
+    j->question = json_incref(m);
     j->due_us = c->deferred_us ? c->deferred_us : sys.mono_us();
     j->record_fd = fds[0];
     j->image_fd = fds[1];

@@ -22,7 +22,8 @@ struct statechan_conf {
     const char *data; /* absolute folder */
     struct store *store;
     struct lineages *lineages;
-    int coalesce; /* kernels may coalesce large saves */
+    int coalesce;                /* kernels may coalesce large saves */
+    int64_t autosave_interval_s; /* that kernels should use in long cells; 0: none */
     /* May be NULL. A version of a kernel is durable (`failed` NULL), or was not saved. */
     void (*saved)(void *arg, const char *kernel, uint64_t version, const char *failed);
     /* May be NULL: there are no other nodes. A version is copied to them before it is published,

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, startBrowser, takePicture, waitForKernel } from './browser.mjs';
-import { Daemon } from './daemon.mjs';
+import { Daemon, until } from './daemon.mjs';
 import { assertAccessible, dockPalette, Lab, press } from './interface.mjs';
 import { blockUntil, startKernel } from './kernel.mjs';
 
@@ -19,7 +19,7 @@ const touch = name => writeFileSync(join(daemon.root, name), '');
 
 before(async () => {
   writeFileSync(join(daemon.root, 'work.ipynb'), notebook(`x = 1  # ${MARKUP}`, 'y = x + 1; print("y is", y)', ''));
-  await daemon.start('--simulated-devices', '1', '--preload', '');
+  await daemon.start('--simulated-devices', '1', '--preload', '', '--autosave-interval', '1');
   await dockPalette(daemon);
   browser = await startBrowser(daemon, 'lab/tree/work.ipynb');
   page = browser.page;
@@ -123,6 +123,29 @@ class Slow:
   touch('reduced');
   await lab.run(2, '%reitos off');
   await lab.indicator('Not saved: saving is off').waitFor();
+});
+
+test('after a crash in a long cell, a button continues it', async () => {
+  await lab.run(2, '%reitos on');
+  await lab.run(2, `import os, time
+print("started")
+rounds = 0
+while not os.path.exists("finish"):
+  rounds += 1
+  time.sleep(0.01)
+print("finished", rounds > 0)`);
+  const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
+  const { id, pid } = kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb');
+  await until('an autosave', async () => (await daemon.api('GET', `reitos/api/kernels/${id}/versions`)).autosaves);
+  process.kill(pid, 'SIGKILL');
+  const toast = lab.toast('It has a savepoint in the loop on line 4');
+  await toast.waitFor();
+  touch('finish');
+  await takePicture(page, { name: 'continue offer' });
+  await press(toast, 'Continue');
+  await lab.output(3, 'finished True').waitFor();
+  assert.equal(await lab.output(2, 'started').count(), 1);
+  assert.equal(await lab.output(3, 'started').count(), 0);
 });
 
 test('the extension logs no errors', () => {

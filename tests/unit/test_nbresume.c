@@ -108,6 +108,34 @@ static void test_failed(void **state)
     assert_int_equal(best(middle, 3, 0, &n), 2);
 }
 
+#define AUTOSAVE(n, parent, source, resumable)                                     \
+    "{'version':" #n ",'parent':" #parent ",'execution_count':2,'source':'" source \
+    "','kind':'savepoint','status':'running','autosave':{'resumable':" #resumable "}}"
+
+/* For the second cell, after versions 1 and 2 of the first; 3 was found while idle after 1. */
+static uint64_t autosave(const char *more, uint64_t version)
+{
+    static const char before[] = V(1, null, 1, "a", "") "," V(
+        2, null, 1, "a",
+        "") ",{'version':3,'parent':1,'execution_count':1,'source':'a','kind':'idle'}";
+    autojson json_t *notebook = parse(NOTEBOOK(ABC));
+    autofree char *text = xasprintf("[%s,%s]", before, more);
+    autojson json_t *list = parse(text);
+    return nbresume_autosave(notebook, list, 1, version);
+}
+
+static void test_autosave(void **state)
+{
+    (void)state;
+    assert_int_equal(autosave(AUTOSAVE(4, 1, "b", true), 1), 4);
+    assert_int_equal(autosave(AUTOSAVE(4, 1, "b", true), 3), 4);
+    assert_int_equal(autosave(AUTOSAVE(4, 1, "b", true) "," AUTOSAVE(5, 1, "b", false), 1), 4);
+    assert_int_equal(autosave(V(4, 1, 2, "b", "") "," AUTOSAVE(5, 4, "b", true), 1), 5);
+    /* of another run, and of a cell that was edited since */
+    assert_int_equal(autosave(AUTOSAVE(4, 1, "b", true), 2), 0);
+    assert_int_equal(autosave(AUTOSAVE(4, 1, "x", true), 1), 0);
+}
+
 static void test_take(void **state)
 {
     autojson json_t *notebook = parse(NOTEBOOK(ABC));
@@ -122,8 +150,9 @@ static void test_take(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_same), cmocka_unit_test(test_version),
-                                       cmocka_unit_test(test_failed), cmocka_unit_test(test_take)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_same), cmocka_unit_test(test_version), cmocka_unit_test(test_failed),
+        cmocka_unit_test(test_autosave), cmocka_unit_test(test_take)};
     json_setup();
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -34,6 +34,7 @@ class CellEvents:
         self._keeper, self._shell = keeper, keeper.shell
         self.watch = Watch(keeper.shell)
         self.source = ""  # of the running or last cell
+        self._code = ""  # the same as Python
         self.began: tuple[float, float] | None = None  # its time.time() and time.monotonic()
         self.count = 1  # of the running cell, or else the next; IPython's own count depends on its version
         self.busy = False  # a request is executing
@@ -66,18 +67,21 @@ class CellEvents:
         return Savepoint(self.source, self.began, self.count, self._shell)
 
     @contextlib.contextmanager
-    def unfinished(self) -> Iterator[None]:
+    def unfinished(self, count: int | None = None) -> Iterator[None]:
         """A state that is captured in this context does not count the running cell as done."""
         after = self._shell.execution_count
-        self._shell.execution_count = self.count
+        self._shell.execution_count = self.count if count is None else count
         try:
             yield
         finally:
             self._shell.execution_count = after
 
     @contextlib.contextmanager
-    def shielded(self) -> Iterator[None]:
-        """Holds back interrupts. One that arrives applies to the next cell, if that is already waiting."""
+    def shielded(self, in_cell: bool = False) -> Iterator[None]:
+        """Holds back interrupts. One that arrives applies to the next cell, if that is already waiting.
+
+        in_cell: it is delivered to the running cell instead.
+        """
         handler = _signal.getsignal(signal.SIGINT)
         if handler is None or threading.current_thread() is not threading.main_thread():
             yield
@@ -88,7 +92,9 @@ class CellEvents:
             yield
         finally:
             _signal.signal(signal.SIGINT, handler)
-            if arrived:
+            if arrived and in_cell:
+                signal.raise_signal(signal.SIGINT)
+            elif arrived:
                 self._interrupted = time.monotonic()
 
     def ran_outside_cells(self) -> None:
@@ -123,6 +129,7 @@ class CellEvents:
         keeper, only_reads = self._keeper, bool(magics.ONLY.fullmatch(info.raw_cell))
         self.source, self.began = info.raw_cell, (time.time(), time.monotonic())
         self.silent = False
+        keeper.autosave.on_cell_start(info)  # first, because it may replace the state
         if keeper.changes.late is not None:
             keeper.changes.late.passive = only_reads
         if info.store_history and keeper.on_loop():
@@ -137,15 +144,20 @@ class CellEvents:
             keeper.recovery.load_kept(info.raw_cell)
         if info.store_history:  # VS Code hides the output of its own requests
             keeper.notices.show_pending()
-        with contextlib.suppress(Exception):
-            source = getattr(info, "transformed_cell", None) or info.raw_cell
-            patches.about_to_run(source, self._shell.user_ns)
-            settings.about_to_run(source, self._shell)
+        self._code = getattr(info, "transformed_cell", None) or info.raw_cell
+        self.watch_libraries()
         self.watch.begin(info)
+
+    def watch_libraries(self) -> None:
+        """Notes what the running cell may patch. Repeat it after a savepoint, which consumes the notes."""
+        with contextlib.suppress(Exception):
+            patches.about_to_run(self._code, self._shell.user_ns)
+            settings.about_to_run(self._code, self._shell)
 
     def on_post_run_cell(self, result: Any) -> None:
         keeper, saver, on_loop = self._keeper, self._keeper.saver, self._keeper.on_loop()
         self.watch.end(result)
+        keeper.autosave.on_cell_end(result)
         if keeper.changes.late is not None:
             keeper.changes.late.passive = False
         try:
@@ -156,6 +168,7 @@ class CellEvents:
                 saver.ran.append(source)
                 if source.strip() and not keeper.off:
                     saver.due = Cell(source, self.began, result, self._shell)
+                    keeper.autosave.retire_with(saver.due)
                     gate.set_save_pending(True)
                     later = keeper.loop.call_soon if on_loop else keeper.loop.call_soon_threadsafe
                     later(saver.save_due, saver.defer)

@@ -33,7 +33,7 @@ class Held:
 def settled(keeper):
     """The number of the version that the kernel's state is; what has changed since the last one becomes one of
     its own. None: it cannot be saved now."""
-    if keeper.off or keeper.changes.whole or not keeper.link.welcomed:
+    if keeper.off or keeper.changes.whole or not keeper.link.welcomed or keeper.queue.after_autosave:
         return None
     with keeper.cells.unfinished():
         keeper.background.compare(cell=keeper.cells.savepoint_record())
@@ -42,8 +42,9 @@ def settled(keeper):
     return None if keeper.changes.whole else keeper.version
 
 
-def checkout(keeper, version):
-    """The count of cells and In[] go on. Returns (names that are missing, names that are gone, sentences)."""
+def checkout(keeper, version, head=None):
+    """The count of cells and In[] go on. Returns (names that are missing, names that are gone, sentences).
+    `head`: the parent of the next version, if that is not to be `version`; 0 for none."""
     notes, made, ns = [], {}, keeper.shell.user_ns
     keeper.recovery.load_all()
     here, names = settled(keeper), keeper.saver.variables()
@@ -59,7 +60,9 @@ def checkout(keeper, version):
     if isinstance(out, dict):
         out.clear()
         out.update((int(n[1:]), v) for n, v in list(ns.items()) if re.fullmatch(r"_\d+", str(n)))
-    keeper.stand_at(answer["version"])
+    keeper.stand_at(answer["version"] if head is None else head)
+    if head is not None:
+        keeper.changes.forget()
     if held:
         notes.append("left unchanged because they cannot be saved: " + ", ".join(sorted(held)))
     return ({n: why for n, why in missing_of(report).items() if n not in held},

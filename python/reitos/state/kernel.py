@@ -5,7 +5,7 @@ replaces one that crashed begins with what was saved last.
 error is written to the kernel's log, and the version counts as not saved.
 
 The Keeper connects the parts that do the work: cell_events.py, saver.py, background_check.py, save_queue.py,
-recovery.py and idle.py.
+recovery.py, idle.py and reitos.autosave.
 
 Threads: all of it runs on the kernel's loop, or in a cell of the main thread; a hook that a cell of a
 subshell calls only leaves a note for the loop.
@@ -19,6 +19,7 @@ import threading
 import time
 
 from reitos import gate, magics, state
+from reitos.autosave.service import Autosaver
 from reitos.state import ambient
 from reitos.state.background_check import BackgroundCheck
 from reitos.state.cell_events import CellEvents
@@ -61,6 +62,7 @@ class Keeper:
         self.background = BackgroundCheck(self)
         self.cells = CellEvents(self)
         self.recovery = Recovery(self, restore)
+        self.autosave = Autosaver(self)
         self.status_file = StatusFile(self)
         self.idle = None
 
@@ -126,7 +128,7 @@ class Keeper:
         queue.catch_up()
         seq, failures = queue.seq + 1, queue.failures
         self.saver.ran.append(cells.source)
-        with cells.unfinished(), cells.shielded():
+        with cells.unfinished(), cells.shielded(in_cell=cells.busy):
             self.saver.save(cells.savepoint_record())
         if wait and not queue.wait_until_durable(seq, wait):
             raise RuntimeError("the version is not durable yet: the daemon does not answer")
@@ -172,6 +174,7 @@ class Keeper:
         if op == "welcome":
             self.lineage = message.get("lineage")
             self.saver.on_welcome(message)
+            self.autosave.on_welcome(message)
             self.recovery.on_welcome(message, files)
             self.queue.on_welcome(message)
         elif op == "refused":

@@ -39,11 +39,13 @@ class KernelHooks:
         self._register_callbacks()
         shell, control = kernel.shell_handlers, getattr(kernel, "control_handlers", {})
         self._wrap([shell], ["execute_request"], self._keeping_callbacks)
+        self._wrap([shell], ["execute_request"], self._expanding_continue)
         self._wrap([shell], COMM_REQUESTS, self._outside_cells)
         self._wrap([shell, control], ["shutdown_request"], self._after_flush)
         if keeper.changes.late is not None:
             self._wrap([shell, control], READING_REQUESTS, self._after_loading)
             keeper.loop.call_later(keeper.background.first_delay, keeper.recovery.load_slice)
+        keeper.autosave.install()
         os.register_at_fork(after_in_child=self._detach_child)
         self._advertise_feature(type(kernel))
 
@@ -78,6 +80,12 @@ class KernelHooks:
                 if keeper.on_loop() and self._register_callbacks() and cells.busy and not cells.silent:
                     cells.on_post_run_cell(None)
                     keeper.saver.due.error = None
+        return handle
+
+    def _expanding_continue(self, handler: Handler) -> Handler:
+        def handle(stream: Any, identity: Any, request: dict[str, Any]) -> Any:
+            self._keeper.autosave.on_request(request.get("content") or {})
+            return handler(stream, identity, request)
         return handle
 
     def _outside_cells(self, handler: Handler) -> Handler:

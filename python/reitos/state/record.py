@@ -30,6 +30,8 @@ class Cell:
     names = {}  # what it read, bound and did: reitos.state.effects
     done = True
     coalesced = False  # it has a log entry, and a later save includes its changes
+    autosave = False   # it does not become the kernel's current version (reitos.autosave)
+    autosave_names = {}  # {name: whether it refers to this version from now on, or is removed}
 
     def __init__(self, source, began, result, shell):
         ended = time.time(), time.monotonic()

@@ -34,6 +34,7 @@ class Recovery:
         self.pending = pending
         self.slept = os.environ.pop("REITOS_SLEPT", None)  # see idle.woken(); None after a crash
         self.restored: Any = None
+        self._notice = ""
         self._image: list[int] | None = None  # descriptors of the image and of its packs
         self._looked: list[str] | None = None  # variables that the image's save compared; None for all
         self._read_error: str | None = None  # why the daemon could not read the version
@@ -89,24 +90,38 @@ class Recovery:
         self.pending = False
         if self._image is None and keeper.version is None and keeper.link.welcomed and not self._read_error:
             if self.slept is None:
-                keeper.notices.tell("The kernel crashed before any of its state was saved. It starts empty.",
-                                    True)
+                self._tell_empty()
             return
         restored = self.restored = self._load()
         # Only a savepoint holds the source of a cell that the saved execution count does not include.
         if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
             restored.savepoint_cell = shell.execution_count
         restored.lost = keeper.cells.adopt_lost_cells()
+        if restored.lost and (autosave := keeper.autosave.find_offer(restored.lost[2])):
+            restored.offer = autosave.offer()
         if self.slept is not None:
             restored.how = woken(self.slept)
         if ambient.excluded:
             restored.notes.append("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
-        keeper.notices.tell(restored.text(), bool(restored.error))
+        self._notice = restored.text()
+        keeper.notices.tell(self._notice, bool(restored.error))
         if restored.error:
             keeper.queue.notes.append(f"the state before could not be restored: {restored.error}")
         elif missing := restored.missing():
             keeper.queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
         self._report_damage()
+
+    def _tell_empty(self) -> None:
+        keeper = self._keeper
+        self._notice = "The kernel crashed before any of its state was saved. It starts empty."
+        if keeper.mark.before and (autosave := keeper.autosave.find_offer(keeper.mark.before[3])):
+            self._notice = f"The kernel crashed during its first cell, and starts empty. {autosave.offer()}."
+        keeper.notices.tell(self._notice, True)
+
+    def withdraw_notice(self) -> None:
+        """The state that it describes is about to be replaced."""
+        pending = self._keeper.notices.pending
+        pending[:] = [notice for notice in pending if notice[0] != self._notice]
 
     def _load(self) -> Any:
         keeper, version = self._keeper, self._keeper.version

@@ -52,6 +52,7 @@ class Restored:
         self.version, self.report, self.notes, self.error = version, report or {}, list(notes), error
         self.lost = None  # (first, last, source of the last) of cells that are not in it
         self.savepoint_cell = None  # the cell that was running when the version was saved
+        self.offer = None  # a sentence on `%reitos continue`, if the last lost cell has an autosave
         self.mapped = False  # large arrays have not been compared with their digests yet
         self.how = "The kernel crashed and was restored"
         self.left = ()  # names that are not made yet
@@ -98,7 +99,10 @@ class Restored:
             if first == self.savepoint_cell:
                 lines.append(f"The variables are from a savepoint inside cell [{first}], so running that "
                              "cell unchanged repeats its work up to there.")
-            if first < last:
+            if self.offer:
+                cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
+                lines.append(f"{cells} not saved. {self.offer}, or start cell [{last}] again:")
+            elif first < last:
                 lines.append(f"Cells [{first}] to [{last}] were not saved. Run them again. The last one was:")
             else:
                 lines.append(f"Cell [{last}] was not saved. Run it again:")

@@ -1,13 +1,19 @@
 """For `reitos run --resume`: a fresh kernel goes on where another one of its notebook stood."""
 
+from reitos.autosave.continuation import Autosave
 from reitos.state import kernel
 
 
-def resume(version):
-    """Takes over a version: names, In[], Out[], the count of cells, the state of the process."""
+def resume(version, autosave=0):
+    """Takes over a version: names, In[], Out[], the count of cells, the state of the process. `autosave`: the
+    version from which the next cell continues. Either may be 0."""
     keeper = kernel.keeper
     if keeper is None:
         raise RuntimeError("no state is kept in this kernel: see its stderr.log")
+    if autosave:
+        keeper.autosave.arm(Autosave.read(keeper.ask, autosave))
+    if not version:
+        return
     answer, _ = keeper.load_version(version, keeper.shell, changes=keeper.changes)
     keeper.stand_at(answer["version"])
     keeper.cells.count = keeper.shell.execution_count

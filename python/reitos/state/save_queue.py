@@ -73,6 +73,7 @@ class SaveQueue:
         self.durable_cell: int | None = None  # the last cell whose changes are all durable
         self.alone = False  # no other node had a replica of the version when it was saved
         self.checked_out = 0  # seq of the last checkout, until a later save is durable
+        self.after_autosave = False  # the last save was one, so the variables are not those of `version`
         self.failures: list[tuple[int, str]] = []  # (execution count, reason)
         self.complaint: str | None = None  # why saves fail; the user has been told
         self.notes: list[str] = []  # for the next record
@@ -91,6 +92,7 @@ class SaveQueue:
         """Takes ownership of `image`."""
         sealed = sealed_json(record)
         base, self.seq = None if whole else self.seq, self.seq + 1
+        self.after_autosave = cell.autosave
         save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image, streamed)
         self._transmit(save)
         self._link.reach()
@@ -103,6 +105,8 @@ class SaveQueue:
             self.drop(save.seq, "its file descriptor was closed by the notebook")
             return
         message = {"op": "save", "seq": save.seq, "covered": save.covered, "streamed": save.streamed}
+        if save.cell.autosave_names:
+            message.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
         if save.base is not None:
             message["base"] = save.base
         self.send(message, [file.fd for file in save.files])
@@ -118,7 +122,8 @@ class SaveQueue:
     def move_to(self, version: int) -> None:
         """After a checkout: the next save is a delta of `version`."""
         self.seq += 1
-        self.version, self.checked_out, self.durable_cell = version, self.seq, None
+        self.version, self.checked_out, self.durable_cell = version or None, self.seq, None
+        self.after_autosave = False
         self.send({"op": "at", "version": version, "seq": self.seq})
 
     def catch_up(self) -> None:
@@ -191,7 +196,7 @@ class SaveQueue:
     def on_welcome(self, message: dict[str, Any]) -> None:
         received = message.get("seq") or 0
         if received < self.checked_out:  # a new daemon, which has not heard of the checkout
-            self._link.channel.send({"op": "at", "version": self.version, "seq": self.checked_out})
+            self._link.channel.send({"op": "at", "version": self.version or 0, "seq": self.checked_out})
         else:
             self.version = message.get("head")
             if received != self.checked_out:
@@ -207,8 +212,9 @@ class SaveQueue:
             self._keeper.background.restart()  # it saves what was lost
 
     def on_saved(self, message: dict[str, Any]) -> None:
-        self.version, self.complaint, self.checked_out = message.get("version"), None, 0
-        self.alone = message.get("alone", False)
+        self.complaint, self.checked_out = None, 0
+        if not self.waiting[message["seq"]].cell.autosave:
+            self.version, self.alone = message.get("version"), message.get("alone", False)
         self._finish(message["seq"])
 
     def on_refused(self) -> None:
@@ -220,7 +226,7 @@ class SaveQueue:
     def _finish(self, seq: int) -> None:
         save = self.waiting.pop(seq)
         save.close()
-        if not save.cell.coalesced:
+        if not save.cell.coalesced and not save.cell.autosave:
             self.durable_cell = save.cell.count - (not save.cell.done)
             self._keeper.cells.on_durable(self.durable_cell)
             self._keeper.saver.coalescer.note_durable(seq)

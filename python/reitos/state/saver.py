@@ -202,10 +202,11 @@ class Saver:
         """Takes ownership of `image`. whole: it is no delta. looked: the variables compared; None for all."""
         seal(image)
         self.held.saw(self._changes.report, self._shell.user_ns, cell)
-        self._keeper.status_file.record_capture()
+        if not cell.autosave:
+            self._keeper.status_file.record_capture()
         if cell.done:
             self._unsaved.after_capture()
-        notes = self._queue.take_notes()
+        notes = [] if cell.autosave else self._queue.take_notes()
         record = {**cell.record(notes), **cell.names}
         if looked is not None:
             record["looked"] = sorted({*looked, *self._not_loaded()})
@@ -215,8 +216,16 @@ class Saver:
             record["includes"] = self.coalescer.cells
         self.covered, self._last_looked = looked is None, record.get("looked")
         save = self._queue.add(cell, notes, record, image, whole, self.covered, self.streaming.streamed)
-        self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
-        self._set_deferred(False)
+        if not cell.autosave:  # otherwise the cell's own save still has to account for coalesced cells
+            self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
+            self._set_deferred(False)
+
+    def can_autosave(self) -> bool:
+        """Whether a running cell can save without waiting for the daemon or for its GPU."""
+        if self._link.refused:
+            return False
+        self._queue.catch_up()
+        return self._link.welcomed and not self._queue.waiting and not gate.work_is_stranded(self._gpu_epoch)
 
     def _not_loaded(self) -> list[str]:
         """Restored variables that cannot have changed, because they are not loaded yet."""
@@ -231,6 +240,8 @@ class Saver:
         return self.coalescer.may_defer() and self._can_coalesce() and not gate.wanted()
 
     def _can_coalesce(self) -> bool:
+        if self._queue.after_autosave:  # the log entry would get the state from the middle of the cell
+            return False
         return (self.coalescer.enabled and self._link.welcomed and not self._changes.whole
                 and len(self._queue.waiting) < WAITING_MAX and not self.stopping)
 

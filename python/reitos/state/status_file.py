@@ -17,6 +17,7 @@ from reitos.state.restored import missing_of
 FILE_BYTES = 65536  # as in src/gateway/dashboard/kernel_status.c
 MAX_VARIABLES = 20
 MAX_CHARACTERS = 200
+MAX_SOURCE_CHARACTERS = 2000  # enough to find the cell in the notebook
 
 
 def _abridge(missing: dict[str, str]) -> dict[str, str]:
@@ -50,7 +51,10 @@ class StatusFile:
     def record_restore(self) -> None:
         """Records the outcome of a restore. Waking from sleep with nothing lost is not a recovery."""
         keeper, restored = self._keeper, self._keeper.recovery.restored
+        offered = keeper.autosave.offered
         if restored is None:
+            if offered:  # the first cell crashed
+                self._recovery = {"id": keeper.process, "version": None, "error": None, "lost_cells": None}
             return
         self._unrestored = _abridge(restored.missing())
         if keeper.recovery.slept is None or restored.error or restored.lost:
@@ -73,5 +77,9 @@ class StatusFile:
                   "capturing": keeper.saver.due is not None or keeper.saver.deferred,
                   "failure": keeper.queue.complaint and keeper.queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._recovery}
+        if offered := keeper.autosave.offered:
+            status["autosave"] = {"command": offered.command[:MAX_CHARACTERS], "where": offered.where,
+                                  "resumable": offered.obstacle is None,
+                                  "source": offered.source[:MAX_SOURCE_CHARACTERS]}
         data = json.dumps(status, ensure_ascii=False).encode("utf-8", "replace")[:FILE_BYTES - 1] + b"\0"
         self._memory[:len(data)] = data

@@ -35,6 +35,7 @@ struct run {
     struct repeat *repeat;     /* NULL for reitos run */
     struct recorder *recorder; /* NULL unless the run is seeded or recorded */
     json_t *notebook;
+    json_t *partial_outputs; /* see struct nbrun_conf */
     char *in, *out, *folder;
     int code;
     int has_params;
@@ -209,23 +210,31 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
             return rc;
         same = nbresume_same(r->notebook, old);
     }
-    if (same) {
+    if (old) {
         int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
         if (rc < 0)
             return rc;
     }
-    uint64_t version = nbresume_version(r->notebook, json_object_get(answer, "versions"), same,
-                                        nc->allow_errors, &done);
-    if (!done) {
+    const json_t *versions = json_object_get(answer, "versions");
+    unsigned long long version =
+        nbresume_version(r->notebook, versions, same, nc->allow_errors, &done);
+    unsigned long long autosave = nbresume_autosave(r->notebook, versions, done, version);
+    if (!done && !autosave) {
         fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
         return 0;
     }
     nbresume_take(r->notebook, old, done);
     nc->skip = done;
-    *restore = xasprintf("__import__('reitos.state.resume', fromlist=['resume']).resume(%llu)",
-                         (unsigned long long)version);
-    fprintf(stderr, "Resuming after cell %zu (version %llu).\n", done, (unsigned long long)version);
-    return tell_missing(r, version, e);
+    *restore =
+        xasprintf("__import__('reitos.state.resume', fromlist=['resume']).resume(%llu, %llu)",
+                  version, autosave);
+    if (autosave) {
+        nc->partial_outputs = r->partial_outputs = nbresume_partial_outputs(old, done);
+        fprintf(stderr, "Resuming inside cell %zu (version %llu).\n", done + 1, autosave);
+    } else {
+        fprintf(stderr, "Resuming after cell %zu (version %llu).\n", done, version);
+    }
+    return done ? tell_missing(r, version, e) : 0;
 }
 
 static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
@@ -320,6 +329,10 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
     autojson json_t *env = kern_environ();
     if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
         json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
+    if (!json_object_get(env, "REITOS_STATE_AUTOSAVE")) { /* only --resume uses autosaves */
+        long long interval_s = cli_given(c, "resume") ? c->conf.autosave_interval : 0;
+        json_object_set_new(env, "REITOS_STATE_AUTOSAVE", json_sprintf("%lld", interval_s));
+    }
     struct kern_conf kc = {.id = r->keep ? keep_kernel(r->keep) : NULL,
                            .spec = choose_kernelspec(r, c),
                            .cwd = r->folder,
@@ -438,6 +451,7 @@ static int run_command(struct cli *c,
     repeat_free(r.repeat);
     recorder_free(r.recorder);
     json_decref(r.notebook);
+    json_decref(r.partial_outputs);
     free(r.in);
     free(r.out);
     free(r.folder);

@@ -31,7 +31,8 @@ struct keep {
     struct history_limit limit;
     struct store_options options;
     struct loop_timer *stand_by;
-    int ours; /* the store is: nobody else writes to it */
+    uint64_t pruned_bytes; /* statechan_saved_bytes() at the last pruning */
+    int ours;              /* the store is: nobody else writes to it */
     /* of the operation that is waited for */
     int done;
     struct err why;
@@ -127,10 +128,38 @@ int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e)
     return rc;
 }
 
+static void on_thinned(void *arg, const struct err *e, const json_t *result)
+{
+    (void)arg, (void)e, (void)result; /* the next one will do it */
+}
+
+static void start_pruning(struct keep *k)
+{
+    struct retention_conf c = {
+        .loop = k->loop, .store = k->store, .lineages = k->lineages, .limit = k->limit};
+    retention_run(&c, on_thinned, NULL);
+}
+
+/* The autosaves of a long cell would fill the disk before the run ends. */
+static void on_saved(void *arg, const char *kernel, uint64_t version, const char *failed)
+{
+    struct keep *k = arg;
+    (void)kernel, (void)version, (void)failed;
+    uint64_t saved = k->chan ? statechan_saved_bytes(k->chan) : 0;
+    if (saved < k->pruned_bytes + RETENTION_STEP_BYTES || !retention_idle())
+        return;
+    k->pruned_bytes = saved;
+    start_pruning(k);
+}
+
 int keep_serve(struct keep *k, struct err *e)
 {
-    struct statechan_conf c = {
-        .loop = k->loop, .data = k->data, .store = k->store, .lineages = k->lineages};
+    struct statechan_conf c = {.loop = k->loop,
+                               .data = k->data,
+                               .store = k->store,
+                               .lineages = k->lineages,
+                               .saved = on_saved,
+                               .arg = k};
     return k->ours ? statechan_new(&c, &k->chan, e) : 0;
 }
 
@@ -161,17 +190,12 @@ void keep_stand_by(struct keep *k)
         k->stand_by = loop_timer_start(k->loop, STAND_BY_MS, STAND_BY_MS, try_takeover, k);
 }
 
-static void on_thinned(void *arg, const struct err *e, const json_t *result)
-{
-    (void)arg, (void)e, (void)result; /* the next one will do it */
-}
-
 /* Without a daemon nobody else drops old versions. */
 static void thin(struct keep *k)
 {
-    struct retention_conf c = {
-        .loop = k->loop, .store = k->store, .lineages = k->lineages, .limit = k->limit};
-    retention_run(&c, on_thinned, NULL);
+    while (!retention_idle())
+        uv_run(k->loop, UV_RUN_ONCE);
+    start_pruning(k);
     while (!retention_idle())
         uv_run(k->loop, UV_RUN_ONCE);
 }

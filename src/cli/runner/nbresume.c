@@ -138,6 +138,60 @@ uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t
     return (uint64_t)best;
 }
 
+/* The version of the cell whose state `number` holds, apart from changes found while idle. */
+static int64_t skip_idle_versions(const json_t *index, int64_t number)
+{
+    const json_t *v;
+    while ((v = by_number(index, number)) && !strcmp(json_get_str(v, "kind", ""), "idle"))
+        number = json_get_int(v, "parent", 0);
+    return number;
+}
+
+/* Skips the versions that the cell `count` itself published, with savepoint(). */
+static int64_t version_before_cell(const json_t *index, const json_t *v, int64_t count)
+{
+    int64_t parent = json_get_int(v, "parent", 0);
+    while ((v = by_number(index, parent)) && json_get_int(v, "execution_count", 0) == count)
+        parent = json_get_int(v, "parent", 0);
+    return parent;
+}
+
+uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_t done,
+                           uint64_t version)
+{
+    struct cells c = cells_of(notebook);
+    autojson json_t *index = json_object();
+    int64_t best = 0, count = (int64_t)done + 1;
+    size_t i;
+    json_t *v;
+    json_array_foreach(versions, i, v) add_to_index(index, v);
+    int64_t start = skip_idle_versions(index, (int64_t)version);
+    json_array_foreach(versions, i, v)
+    {
+        int resumable = json_get_bool(json_object_get(v, "autosave"), "resumable", 0);
+        if (resumable && done < c.n && json_get_int(v, "execution_count", 0) == count &&
+            has_source(c.list[done], json_get_str(v, "source", "")) &&
+            skip_idle_versions(index, version_before_cell(index, v, count)) == start)
+            best = json_get_int(v, "version", 0);
+    }
+    free(c.list);
+    return (uint64_t)best;
+}
+
+json_t *nbresume_partial_outputs(const json_t *old, size_t done)
+{
+    struct cells c = cells_of(old);
+    json_t *kept = json_array(), *output;
+    size_t i;
+    json_array_foreach(done < c.n ? json_object_get(c.list[done], "outputs") : NULL, i, output)
+    {
+        if (strcmp(json_get_str(output, "output_type", ""), "error") != 0)
+            json_array_append(kept, output);
+    }
+    free(c.list);
+    return kept;
+}
+
 /* Adds names that are not there yet; of those that `only` lists, if it is not NULL. */
 static void add_names(json_t *to, const json_t *names, const json_t *only, const json_t *version)
 {

@@ -25,6 +25,12 @@ size_t nbresume_same(const json_t *notebook, const json_t *old);
  * question `cells` (history/stateask.h). A cell that failed was done only where that is allowed. */
 uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t most,
                           int allow_errors, size_t *ret);
+/* The newest autosave at which the cell after the first `done` can continue, given that they left
+ * `version`. 0: there is none. */
+uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_t done,
+                           uint64_t version);
+/* What that cell had output in `old` before it was stopped, without its error. New reference. */
+json_t *nbresume_partial_outputs(const json_t *old, size_t done);
 /* Names that the last version of a history lacks, since they could not be kept and no cell has made
  * them again: {name: the last version that tells why}. `history`: answer to that question. */
 json_t *nbresume_lost(const json_t *history);

@@ -23,7 +23,8 @@
 #define TICK_MS 200        /* of the progress line */
 
 struct run_cell {
-    json_t *cell; /* borrowed from the notebook */
+    json_t *partial_outputs; /* see struct nbrun_conf; NULL for all other cells */
+    json_t *cell;            /* borrowed from the notebook */
     struct nb_cell *fold;
 };
 
@@ -91,6 +92,7 @@ struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
     }
     nbrun_clear_skipped(conf->notebook);
     r->at = r->done = conf->skip;
+    r->cells[conf->skip].partial_outputs = conf->partial_outputs;
     progress_init(&r->progress, r->ncells);
     r->progress.hidden = conf->hide_progress;
     r->progress.terminal &= !conf->log_output; /* redrawing the line would erase cell output */
@@ -125,7 +127,13 @@ struct nbrun *nbrun_free(struct nbrun *r)
 static void take_outputs(struct run_cell *c)
 {
     int count = nb_cell_execution_count(c->fold);
-    json_object_set(c->cell, "outputs", nb_cell_outputs(c->fold));
+    json_t *outputs = json_incref(nb_cell_outputs(c->fold));
+    if (c->partial_outputs) {
+        autojson json_t *later = outputs;
+        outputs = json_copy(c->partial_outputs);
+        json_array_extend(outputs, later);
+    }
+    json_object_set_new(c->cell, "outputs", outputs);
     json_object_set_new(c->cell, "execution_count", count ? json_integer(count) : json_null());
 }
 

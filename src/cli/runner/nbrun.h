@@ -21,8 +21,9 @@ struct nbrun_conf {
     int log_output, hide_progress;
     int keep;    /* the kernel's state is kept; the notebook tells how many cells are done */
     size_t skip; /* cells that are done, with what they have said in the notebook */
-    const char *restore;   /* code that takes a fresh kernel to where they left it; NULL: none */
-    struct repeat *repeat; /* borrowed; decides which cells are reused. NULL: all run. */
+    json_t *partial_outputs; /* borrowed; of the next cell, if it continues at an autosave */
+    const char *restore;     /* code that takes a fresh kernel to where they left it; NULL: none */
+    struct repeat *repeat;   /* borrowed; decides which cells are reused. NULL: all run. */
     struct recorder *recorder; /* borrowed; seeds and records the run. May be NULL. */
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);

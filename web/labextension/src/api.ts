@@ -14,6 +14,17 @@ export interface Recovery {
   lost_cells: [number, number] | null;
 }
 
+/** A savepoint inside the cell that a crash interrupted. */
+export interface Autosave {
+  /** The cell that continues from it. */
+  command: string;
+  /** The start of the interrupted cell's source. */
+  source: string;
+  where: string;
+  /** If false, the command only restores the variables. */
+  resumable: boolean;
+}
+
 export interface KernelStatus {
   managed: boolean;
   state: string;
@@ -27,6 +38,7 @@ export interface KernelStatus {
     unsaved: Record<string, string>;
     unrestored: string[];
     recovery: Recovery | null;
+    autosave?: Autosave;
   } | null;
   /** From the daemon; null unless a process is connected to it. */
   versions: { version: number; pending: number; failed: string | null } | null;

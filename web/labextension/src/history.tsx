@@ -120,6 +120,7 @@ function Summary({ entry, current }: { entry: Version; current: boolean }): JSX.
         <b>v{entry.version}</b>
         {current && <span className="reitos-Badge" data-kind="current">current</span>}
         {entry.tags?.map(tag => <span key={tag} className="reitos-Badge" data-kind="tag">{tag}</span>)}
+        {entry.status === 'running' && <span className="reitos-Badge">savepoint</span>}
         {entry.status === 'error' && <span className="reitos-Badge" data-kind="error">failed</span>}
         {entry.started && <span>{formatTime(entry.started)} · {formatDuration(entry.seconds ?? 0)}</span>}
         {entry.branches?.map(branch => <span key={branch} className="reitos-Badge">{branch}</span>)}

@@ -8,6 +8,7 @@ import { IStatusBar } from '@jupyterlab/statusbar';
 
 import { recompute, releaseResources, reportFailure, showStatus, tagVersion } from './actions';
 import type { KernelStatus } from './api';
+import { continueCell } from './continue';
 import { HistoryPanel } from './history';
 import { StatusMonitor } from './monitor';
 import { announceDisabledExtensions, announceRecovery } from './notifications';
@@ -35,6 +36,11 @@ const KERNEL_COMMANDS: Record<string, KernelCommand> = {
   'reitos:show-status': { label: 'Show Save Status', run: ({ kernel }) => showStatus(kernel) },
   'reitos:tag': { label: 'Tag Current Version…', run: ({ kernel }) => tagVersion(kernel, 'head') },
   'reitos:run-stale': { label: 'Run Stale Cells', run: async ({ panel }) => staleCells.get(panel)?.run() },
+  'reitos:continue': {
+    label: 'Continue Interrupted Cell',
+    run: async ({ panel, status }) => status.report?.autosave && continueCell(panel, status.report.autosave),
+    isEnabled: ({ status }) => status.report?.autosave
+  },
   'reitos:recompute': {
     label: 'Recompute Missing Variables…',
     run: ({ kernel, status }) => recompute(kernel, status.report?.unrestored ?? []),

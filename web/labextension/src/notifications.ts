@@ -5,6 +5,7 @@ import { PageConfig } from '@jupyterlab/coreutils';
 import { plural } from '../../common/format';
 import { NOTICE_MS, recompute, reportFailure, showText } from './actions';
 import type { Recovery } from './api';
+import { continueCell } from './continue';
 import type { StatusMonitor } from './monitor';
 
 /** True the first time that this browser tab sees `value`, even across reloads. */
@@ -16,7 +17,7 @@ function isNew(topic: string, value: string): boolean {
 }
 
 function describeRecovery({ version, lost_cells }: Recovery, missing: string[]): string {
-  let text = `Kernel recovered at version ${version}.`;
+  let text = version === null ? 'Kernel restarted.' : `Kernel recovered at version ${version}.`;
   if (lost_cells) {
     const [first, last] = lost_cells;
     text += first < last ? ` Cells [${first}] to [${last}] were not saved.` : ` Cell [${last}] was not saved.`;
@@ -24,16 +25,25 @@ function describeRecovery({ version, lost_cells }: Recovery, missing: string[]):
   return missing.length ? `${text} Not restored: ${missing.join(', ')}.` : text;
 }
 
-export function announceRecovery({ kernel, status }: StatusMonitor): void {
+export function announceRecovery({ kernel, panel, status }: StatusMonitor): void {
   const report = status?.report;
   if (!kernel || !report?.recovery || !isNew(kernel.id, report.recovery.id)) return;
-  const { recovery, unrestored } = report;
-  const text = describeRecovery(recovery, unrestored);
+  const { autosave, recovery, unrestored } = report;
+  let text = describeRecovery(recovery, unrestored);
+  const actions: Notification.IAction[] = [];
+  if (autosave && panel) {
+    text += ` It has a savepoint ${autosave.where}.`;
+    const callback = () => void reportFailure('Cannot continue', continueCell(panel, autosave));
+    actions.push({ label: autosave.resumable ? 'Continue' : 'Restore Savepoint', callback, displayType: 'accent' });
+  }
+  if (unrestored.length) {
+    const callback = () => void reportFailure('Cannot recompute', recompute(kernel, unrestored));
+    actions.push({ label: 'Recompute', callback });
+  }
   if (recovery.error) {
     Notification.error(`The kernel's state could not be restored: ${recovery.error}`, { autoClose: false });
-  } else if (unrestored.length) {
-    const callback = () => void reportFailure('Cannot recompute', recompute(kernel, unrestored));
-    Notification.warning(text, { autoClose: false, actions: [{ label: 'Recompute', callback }] });
+  } else if (actions.length) {
+    Notification.warning(text, { autoClose: false, actions });
   } else {
     Notification.success(text, { autoClose: recovery.lost_cells ? false : 2 * NOTICE_MS });
   }

@@ -1,0 +1,113 @@
+"""Finds the autosave that `%reitos continue` refers to, and loads it."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from reitos import resource_requests
+from reitos.autosave import NotResumable, replay
+from reitos.autosave.running_cell import VARIABLE, RunningCell, autosave_names
+from reitos.autosave.sites import Position
+from reitos.state.checkout import checkout
+from reitos.state.link import Refusal
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+Ask = Callable[..., tuple[dict[str, Any], list[int]]]
+
+COMMENTS = re.compile(r"#[^\n]*")
+COMMAND = re.compile(r"%reitos[ \t]+continue(?:[ \t]+(?P<version>\d{1,18}))?")
+ANCESTORS_MAX = 10_000
+
+
+@dataclass
+class Autosave:
+    version: int
+    parent: int | None  # the state before the cell
+    source: str
+    count: int
+    where: str
+    obstacle: str | None  # why the cell cannot continue from it
+    time: str
+
+    @classmethod
+    def read(cls, ask: Ask, version: int) -> Autosave:
+        shown = ask("show", version=version)[0]
+        if "autosave" not in shown:
+            raise Refusal(f"version {version} is not an automatic savepoint")
+        started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00"))
+        saved = (started + datetime.timedelta(seconds=shown["seconds"])).astimezone()
+        same_day = saved.date() == datetime.date.today()
+        return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
+                   shown["autosave"]["where"], shown["autosave"]["obstacle"],
+                   saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"))
+
+    @property
+    def command(self) -> str:
+        """The cell that continues it, with the same resources."""
+        request = None if self.obstacle else resource_requests.request_line(self.source)
+        return f"{request}\n%reitos continue" if request else "%reitos continue"
+
+    def describe(self) -> str:
+        return f"its savepoint from {self.time}, {self.where}"
+
+    def offer(self) -> str:
+        command = " and then ".join(f"`{line}`" for line in self.command.splitlines())
+        command += " in one cell" * ("\n" in self.command)
+        if self.obstacle:
+            return f"Run {command} to restore the variables of {self.describe()}"
+        return f"Run {command} to resume it at {self.describe()}"
+
+
+def find_latest(ask: Ask) -> Autosave | None:
+    """Of the cell that autosaved last. One that the cell can continue from wins over a later snapshot."""
+    names = ask("log", limit=0)[0].get("autosaves") or {}
+    for name in sorted(names, key=names.__getitem__, reverse=True):
+        try:
+            latest = Autosave.read(ask, names[name])
+        except Refusal:
+            continue  # it has expired or was erased
+        resumable = names.get(autosave_names(latest.source)[0])
+        if latest.obstacle and resumable:
+            try:
+                return Autosave.read(ask, resumable)
+            except Refusal:
+                return latest
+        return latest
+    return None
+
+
+def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
+    """False after a restart, unless the kernel is still empty: continuing would then replace unrelated work."""
+    log = ask("log", limit=ANCESTORS_MAX)[0]
+    parents, version = {entry["version"]: entry["parent"] for entry in log["versions"]}, log["head"]
+    while version is not None and version != autosave.parent:
+        version = parents.get(version)
+    return log["head"] is None or version == autosave.parent
+
+
+def restore_variables(keeper: Keeper, autosave: Autosave, head: int | None) -> tuple[Any, list[str]]:
+    """Returns the saved description of the running cell, if any, and what the user should know."""
+    missing, _, notes = checkout(keeper, autosave.version, head)
+    running = keeper.shell.user_ns.pop(VARIABLE, None)
+    if running is None and not autosave.obstacle:
+        raise NotResumable(f"the state of its loops could not be restored ({missing.get(VARIABLE)})")
+    reopened = running["files"] if running and not autosave.obstacle else ()
+    lost = [f"{name} ({why})" for name, why in missing.items() if name != VARIABLE and name not in reopened]
+    return running, ["Not restored: " + ", ".join(lost)] * bool(lost) + notes
+
+
+def load(keeper: Keeper, autosave: Autosave, cell: RunningCell) -> Position:
+    """Prepares `cell` to continue. Until it ends, a crash still restores the state before the original cell."""
+    running, notes = restore_variables(keeper, autosave, autosave.parent or 0)
+    lines = [f"Continuing cell [{autosave.count}] at {autosave.describe()}.", *notes]
+    keeper.notices.show("\n".join(lines), False)
+    for name, file in running["files"].items():
+        cell.namespace[name] = cell.files.open(file)
+    replay.start_workers(running["workers"])
+    return running["position"]

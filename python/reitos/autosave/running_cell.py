@@ -1,0 +1,238 @@
+"""One execution of a cell: instruments its code, and takes its autosaves when they are due."""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from reitos.autosave import NotResumable, output_files, random_state, replay
+from reitos.autosave.constants import Constants
+from reitos.autosave.loops import ForSite, LoopSite, WhileSite
+from reitos.autosave.schedule import Schedule
+from reitos.autosave.sites import Block, MagicSite, Position, Site, WithSite
+from reitos.autosave.trainers import TrainerSite
+from reitos.state import ambient
+from reitos.state.effects import names_of
+from reitos.state.record import Savepoint, text_of
+from reitos.state.restored import missing_of
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+T = TypeVar("T")
+
+VARIABLE = "__reitos_running_cell__"  # exists only during a save, so that it shares objects with the others
+SITES: dict[type, type[Site]] = {ast.For: ForSite, ast.While: WhileSite, ast.With: WithSite, ast.If: Site,
+                                 ast.Try: Site}
+INSIDE_FUNCTION = "it was saved inside a function, and not between iterations of a top-level loop"
+
+
+def autosave_names(source: str) -> tuple[str, str]:
+    """The names under which the daemon keeps a cell's latest resumable save and its latest snapshot."""
+    digest = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
+    return digest, digest + "-snapshot"
+
+
+class AutosaveRecord(Savepoint):
+    """find_obstacle() is called once the state is encoded, and returns why the cell cannot continue, if so."""
+
+    autosave = True
+
+    def __init__(self, cell: RunningCell, where: str, find_obstacle: Callable[[], str | None]) -> None:
+        super().__init__(cell.source, cell.began, cell.count, cell.shell)
+        self._where, self._find_obstacle = where, find_obstacle
+        self.resumable = False
+
+    def record(self, notes: list[str]) -> dict[str, Any]:
+        obstacle, (resumable, snapshot) = self._find_obstacle(), autosave_names(self.source)
+        self.resumable = obstacle is None
+        self.autosave_names = {resumable: True, snapshot: False} if self.resumable else {snapshot: True}
+        details = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle}
+        return {**super().record(notes), "autosave": details}
+
+
+class RunningCell:
+    """Used by the main thread, except for poll()."""
+
+    def __init__(self, keeper: Keeper, constants: Constants, interval: float) -> None:
+        self._keeper, self.constants, self.schedule = keeper, constants, Schedule(interval)
+        self.source, self.began, self.count = keeper.cells.source, keeper.cells.began, keeper.cells.count
+        self.shell = keeper.shell
+        self.namespace: dict[str, Any] = keeper.shell.user_ns
+        self.loops: list[LoopSite] = []
+        self.trainers: list[TrainerSite] = []
+        self.files = output_files.Reopener()
+        self.starting_magic: MagicSite | None = None
+        self.has_saved = False
+        self._block: Block | None = None
+        self._saving = False
+        self._obstacles: dict[tuple[int, ...], str] = {}  # found by saving, for the statements at these indexes
+        self._last_obstacle = INSIDE_FUNCTION
+
+    # ---- compiling ----
+
+    def site_class(self, statement: ast.stmt) -> type[Site] | None:
+        if type(statement) in SITES:
+            return SITES[type(statement)]
+        if MagicSite.matches(statement, self.shell):
+            return MagicSite
+        return TrainerSite if TrainerSite.matches(statement) else None
+
+    def transform(self, tree: ast.Module, position: Position | None) -> None:
+        """Instruments the cell, or the body of one of its magics. `position`: where the cell starts."""
+        magic, self.starting_magic = self.starting_magic, None
+        if self._block is None:
+            block = self._block = Block(self, tree.body)
+        elif magic is not None:
+            block, position, magic.position = Block(self, tree.body, magic), magic.position, None
+            self._forget_sites(magic.blocks.get("body"))
+            magic.blocks["body"] = block
+        else:
+            return  # code that the cell runs in another way, such as %run or %timeit
+        if position is not None:
+            tree.body = block.starting_at(position)
+        block.instrument()
+
+    def _forget_sites(self, block: Block | None) -> None:
+        """A magic in a loop compiles its body each time."""
+        for site in block.sites.values() if block else ():
+            for inner in site.blocks.values():
+                self._forget_sites(inner)
+            if isinstance(site, TrainerSite):
+                site.detach()
+                self.trainers.remove(site)
+            elif isinstance(site, LoopSite):
+                self.loops.remove(site)
+
+    def close(self) -> None:
+        """Releases the notebook's objects. A traceback may keep the sites alive."""
+        self.loops = []
+        for site in self.trainers:
+            site.detach()
+        blocks = [self._block] if self._block else []
+        for block in blocks:
+            for inner in block.sites.values():
+                blocks += inner.blocks.values()
+                if isinstance(inner, WithSite):
+                    inner.managers.clear()
+
+    # ---- services for the sites ----
+
+    def guarded(self, action: Callable[[], T]) -> T | None:
+        """A failure of autosave must not fail the cell."""
+        try:
+            return action()
+        except Exception:
+            self._keeper.notices.log_error(f"autosave failed in cell [{self.count}]")
+            return None
+
+    def warn(self, text: str) -> None:
+        self._keeper.notices.show(text, True)
+
+    # ---- saving ----
+
+    def poll(self) -> bool:
+        """From any thread: asks the loops to offer a position if a save is due. Returns whether one is."""
+        due = self.schedule.resumable_is_due()
+        for loop in list(self.loops) if due else ():
+            loop.probe.due = True
+        return due
+
+    def offer(self, capture_position: Callable[[], Position], where: str) -> None:
+        """The cell is at a point from which it may be able to continue."""
+        if self.schedule.resumable_is_due():
+            self.guarded(lambda: self._save_position(capture_position, where))
+
+    def offer_snapshot(self, where: str) -> None:
+        """The cell is at a point where its variables are consistent."""
+        if self.schedule.snapshot_is_due(False):
+            self.guarded(lambda: self._save_snapshot(where))
+
+    def _save_position(self, capture_position: Callable[[], Position], where: str) -> None:
+        if not self._can_save():
+            return
+        try:
+            position = capture_position()
+            if obstacle := self._obstacles.get(tuple(step[0] for step in position)):
+                raise NotResumable(obstacle)
+        except Exception as error:
+            if not isinstance(error, NotResumable):
+                self._keeper.notices.log_error(f"cannot find the position of cell [{self.count}]")
+            self._last_obstacle = str(error) if isinstance(error, NotResumable) else text_of(error)
+            self.offer_snapshot(where)
+            return
+        self._save(position, where)
+
+    def _save_snapshot(self, where: str) -> None:
+        in_loop = any(loop.is_running() for loop in self.loops) or any(t.is_running() for t in self.trainers)
+        if self.schedule.snapshot_is_due(in_loop) and self._can_save():
+            self._save(None, where)
+
+    def _can_save(self) -> bool:
+        keeper = self._keeper
+        in_main_thread = keeper.link.mine() and threading.current_thread() is threading.main_thread()
+        return in_main_thread and not self._saving and not keeper.off and keeper.saver.can_autosave()
+
+    def _save(self, position: Position | None, where: str) -> None:
+        keeper, started = self._keeper, time.monotonic()
+        record = AutosaveRecord(self, where, lambda: self._find_obstacle(position))
+        self._saving = self.has_saved = True
+        with keeper.cells.unfinished(self.count), keeper.cells.shielded(in_cell=True):
+            try:
+                if position is not None:
+                    self.namespace[VARIABLE] = self._describe(position)
+                keeper.saver.ran.append(self.source)
+                keeper.saver.save(record)
+            except BaseException as error:  # a reducer of the notebook may raise anything
+                keeper.notices.log_error(f"cannot autosave cell [{self.count}]")
+                keeper.queue.record_failure(record, text_of(error))
+            finally:
+                self.namespace.pop(VARIABLE, None)
+                self._saving = False
+            keeper.cells.watch_libraries()
+            self.schedule.record_save(started, record.resumable)
+
+    def _describe(self, position: Position) -> dict[str, Any]:
+        values = list(self.namespace.values())
+        loaders = replay.persistent_loaders(random_state.nearby(values)) if "torch" in sys.modules else []
+        return {"position": position, "files": output_files.find(self.namespace),
+                "workers": [loader for loader in loaders if loader._iterator is not None]}
+
+    def _find_obstacle(self, position: Position | None) -> str | None:
+        if position is None:
+            return self._last_obstacle
+        missing = {**dict.fromkeys(ambient.excluded, "excluded"), **missing_of(self._keeper.changes.report)}
+        needed = missing.keys() - self.namespace[VARIABLE]["files"].keys()
+        needed &= self._variables_read_from(position) | {VARIABLE} if needed else set()
+        if not needed:
+            return None
+        name = min(needed, key=lambda name: (name == VARIABLE, name))
+        what = "the state of its loops" if name == VARIABLE else name
+        obstacle = f"{what} could not be saved ({missing[name].rpartition(': ')[2]})"
+        self._obstacles[tuple(step[0] for step in position)] = self._last_obstacle = obstacle
+        return obstacle
+
+    def _variables_read_from(self, position: Position) -> set[str]:
+        """Those that the rest of the cell reads before it assigns them."""
+        found: set[str] = set()
+        block, start = self._block, 0
+        while block is not None:
+            tree = ast.Module(block.starting_at(position[start:]), [])
+            code = compile(tree, "<cell>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
+            found |= names_of(code, self.namespace)[0]
+            block, start = self._next_magic_body(block, position, start)
+        return found
+
+    @staticmethod
+    def _next_magic_body(block: Block, position: Position, start: int) -> tuple[Block | None, int]:
+        for depth, (index, field, _) in enumerate(position[start:-1], start + 1):
+            site = block.sites[index]
+            block = site.blocks[field or "body"]
+            if isinstance(site, MagicSite):
+                return block, depth
+        return None, 0

@@ -1,0 +1,40 @@
+"""When a running cell takes its next autosave. Times are in seconds."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+# Shares of the cell's run time that it may spend blocked in saves. They are below the documented 2% because
+# the first write to each page after a save also costs time.
+RESUMABLE_SHARE = 0.015
+SNAPSHOT_SHARE = 0.01  # lower, so that snapshots never use up the budget of resumable saves
+LOOP_GRACE = 0.25  # of the interval: how long a snapshot waits for a running loop to reach its next iteration
+
+
+class Schedule:
+    """A *resumable* save is one that the cell can continue from. A *snapshot* only holds the variables."""
+
+    def __init__(self, interval: float, clock: Callable[[], float] = time.monotonic) -> None:
+        assert interval > 0
+        self.interval, self._clock = interval, clock
+        self._started = self._last_resumable = self._last_save = clock()
+        self._spent = self._last_cost = 0.0
+
+    def _is_affordable(self, now: float, share: float) -> bool:
+        return self._spent + self._last_cost <= share * (now - self._started)
+
+    def resumable_is_due(self) -> bool:
+        now = self._clock()
+        return now - self._last_resumable >= self.interval and self._is_affordable(now, RESUMABLE_SHARE)
+
+    def snapshot_is_due(self, in_loop: bool) -> bool:
+        now, wait = self._clock(), self.interval * (1 + LOOP_GRACE * in_loop)
+        return now - self._last_save >= wait and self._is_affordable(now, SNAPSHOT_SHARE)
+
+    def record_save(self, started: float, resumable: bool) -> None:
+        now = self._last_save = self._clock()
+        self._last_cost = now - started
+        self._spent += self._last_cost
+        if resumable:
+            self._last_resumable = now

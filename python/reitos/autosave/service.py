@@ -1,0 +1,243 @@
+"""Connects autosave to a kernel: follows its cells, keeps time, and handles `%reitos continue`."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import math
+import os
+import re
+import sys
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from IPython.core.error import UsageError
+
+from reitos import resource_requests
+from reitos.autosave import NotResumable, continuation
+from reitos.autosave.constants import Constants
+from reitos.autosave.continuation import Autosave
+from reitos.autosave.running_cell import RunningCell, autosave_names
+from reitos.autosave.sites import Position
+from reitos.state.channel import Closed
+from reitos.state.link import Refusal
+from reitos.state.record import text_of
+
+if TYPE_CHECKING:
+    from reitos.state.kernel import Keeper
+
+POLLS_PER_INTERVAL = 20
+STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
+
+_active: RunningCell | None = None
+
+
+def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
+    compiler = getattr(sys.modules["torch"], "compiler", None)
+    if getattr(compiler, "is_compiling", bool)():
+        return
+    if _active is not None:
+        _active.offer_snapshot("after an optimizer step")
+
+
+def _step_hooks() -> dict[Any, Any] | None:
+    return getattr(sys.modules.get("torch.optim.optimizer"), "_global_optimizer_post_hooks", None)
+
+
+class Autosaver:
+    """Runs on the main thread, except for its timer, which uses ipykernel's output thread."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        self._keeper, self._constants = keeper, Constants()
+        self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
+        self.interval = 0.0  # seconds; 0: no autosaves
+        self.offered: Autosave | None = None  # after a crash, until the user has used it or rerun the cell
+        self._info: Any = None  # IPython's, of the running cell
+        self._armed: Autosave | None = None  # the next cell continues from it
+        self._position: Position | None = None
+        self._failure: str | None = None  # why the running cell cannot continue
+        self._obsolete: set[str] = set()  # sources whose autosaves end with the next successful cell
+        self._timer_is_set = False
+
+    def on_welcome(self, message: dict[str, Any]) -> None:
+        if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
+            self.interval = 0
+            return
+        self.interval = message["autosave_interval"]
+        try:
+            self.interval = max(0, float(self._requested_interval or self.interval))
+        except ValueError:
+            self._keeper.notices.log("ignoring REITOS_STATE_AUTOSAVE, which is not a number")
+
+    def install(self) -> None:
+        shell = self._keeper.shell
+        self._constants.install(shell.compile)
+        self._compiler, transform_ast = shell.compile, shell.transform_ast
+        shell.transform_ast = lambda tree: self._transform(transform_ast(tree))
+
+    # ---- cells ----
+
+    def on_cell_start(self, info: Any) -> None:
+        global _active
+        keeper = self._keeper
+        if self._info is not None or not keeper.on_loop():
+            return  # a cell that another one runs, or a subshell's
+        armed, self._armed = self._armed, None
+        can_instrument = info.shell_futures and keeper.shell.compile is self._compiler
+        if not armed and not (self.interval and info.store_history and can_instrument and not keeper.off):
+            return
+        self._info, _active = info, RunningCell(keeper, self._constants, self.interval or math.inf)
+        if armed:
+            self._load(armed, _active)
+        if _step_hooks():  # the timer could not add ours while another hook runs
+            self._add_step_hook()
+        if self.interval and not self._timer_is_set:
+            self._timer_is_set = True
+            keeper.app.iopub_thread.schedule(self._set_timer)
+
+    def _transform(self, tree: Any) -> Any:
+        if _active is None or not self._keeper.on_loop():
+            return tree
+        position, self._position = self._position, None
+        try:
+            if self._failure is None:
+                _active.transform(tree, position)
+        except NotResumable as error:
+            self._failure = f"cannot continue the cell because {error}"
+        if self._failure is not None:  # it must not run from its start unasked
+            tree.body = [ast.Expr(self._constants.call(self, "fail"))]
+            ast.fix_missing_locations(tree)
+        return tree
+
+    def fail(self) -> NoReturn:
+        raise UsageError(self._failure)
+
+    def on_cell_end(self, result: Any) -> None:
+        global _active
+        if result is not None and self._info is not None and result.info is not self._info:
+            return
+        if not self._keeper.on_loop():
+            return
+        cell, _active, self._info, failed_to_load = _active, None, None, self._failure is not None
+        self._position = self._failure = None
+        if cell is not None:
+            cell.close()
+            self._constants.clear()
+            (_step_hooks() or {}).pop(STEP_HOOK, None)
+            is_offered = self.offered is not None and self.offered.source == cell.source
+            if cell.has_saved or is_offered and not failed_to_load:
+                self._obsolete.add(cell.source)
+                self.offered = None if is_offered else self.offered
+
+    def retire_with(self, record: Any) -> None:
+        """Lets the save of a successful cell release the autosaves that are no longer needed.
+
+        Those of a failed cell stay until then, because `reitos run --resume` continues from them.
+        """
+        if record.error is None and self._obsolete and self._info is None:
+            record.autosave_names = {name: False for source in self._obsolete
+                                     for name in autosave_names(source)}
+            self._obsolete.clear()
+
+    # ---- the timer ----
+
+    def _set_timer(self) -> None:
+        self._keeper.app.iopub_thread.io_loop.call_later(max(self.interval, 0.02) / POLLS_PER_INTERVAL,
+                                                         self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer_is_set = False  # first, so that a cell that starts now sets its own timer or is seen here
+        cell = _active
+        if cell is None or self._timer_is_set or not self.interval:
+            return
+        self._timer_is_set = True
+        self._set_timer()
+        if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
+            self._add_step_hook()
+
+    @staticmethod
+    def _add_step_hook() -> None:
+        if (hooks := _step_hooks()) is not None:
+            hooks[STEP_HOOK] = after_optimizer_step
+
+    # ---- continuing ----
+
+    def find_offer(self, lost_source: str) -> Autosave | None:
+        """After a crash in a cell that starts with `lost_source`."""
+        ask = self._keeper.link.ask
+        with contextlib.suppress(Refusal, Closed):  # `%reitos continue` asks again, and reports any error
+            found = continuation.find_latest(ask)
+            # After a failover, the source is that of the request, before on_request() has replaced it.
+            if found and lost_source and (found.source.startswith(lost_source) or is_command(lost_source)):
+                self.offered = found if continuation.belongs_to_head(ask, found) else None
+        return self.offered
+
+    def arm(self, autosave: Autosave) -> None:
+        """The next cell, which must have the autosave's source, continues from it."""
+        assert autosave.obstacle is None
+        self._armed = autosave
+
+    def _choose(self, version: str | None) -> Autosave | None:
+        ask = self._keeper.ask
+        if version is not None:
+            return Autosave.read(ask, int(version))
+        found = continuation.find_latest(ask)
+        if found is None:
+            return None
+        if not continuation.belongs_to_head(ask, found):
+            raise Refusal(f"the last savepoint, from {found.time}, belongs to an earlier run of this kernel. "
+                          f"To replace the current variables with it, run `%reitos continue {found.version}`")
+        return found
+
+    def on_request(self, content: dict[str, Any]) -> None:
+        """Replaces the code `%reitos continue` with the interrupted cell. Errors are left to the magic."""
+        code = content.get("code", "")
+        match = is_command(code)
+        if not match or content.get("silent") or not self._keeper.on_loop():
+            return
+        with contextlib.suppress(Refusal, Closed):
+            found = self._choose(match["version"])
+            if found and not found.obstacle and same_request(code, found.source):
+                content["code"] = found.source
+                self.arm(found)
+
+    def run_magic(self, version: str | None = None) -> None:
+        """`%reitos continue`, if on_request() did not replace it."""
+        if version is not None and not version.isdecimal():
+            raise UsageError("%reitos continue [VERSION]; VERSION is the number of a savepoint")
+        found = self._choose(version)
+        if found is None:
+            print("Nothing to continue: no unfinished cell has a savepoint.")
+            return
+        if found.obstacle is None:
+            raise UsageError(f"to continue cell [{found.count}], run a cell that contains only:\n"
+                             + found.command)
+        _, notes = continuation.restore_variables(self._keeper, found, None)
+        self._obsolete.add(found.source)
+        self.offered = None
+        print(f"Restored the variables of cell [{found.count}] from {found.describe()}. The cell cannot "
+              f"continue by itself because {found.obstacle}. Running it again repeats its work on top of these "
+              "values.", *notes, sep="\n")
+
+    def _load(self, autosave: Autosave, cell: RunningCell) -> None:
+        self._failure = "interrupted while loading the savepoint"  # IPython discards KeyboardInterrupt here
+        self._keeper.recovery.withdraw_notice()
+        self.offered = autosave
+        try:
+            self._position = continuation.load(self._keeper, autosave, cell)
+            self._failure = None
+        except NotResumable as error:
+            self._failure = f"restored the savepoint's variables, but cannot continue the cell because {error}"
+        except Exception as error:
+            self._keeper.notices.log_error("cannot load an autosave")
+            self._failure = f"cannot load the savepoint: {text_of(error)}"
+
+
+def is_command(code: str) -> re.Match[str] | None:
+    if "continue" not in code:
+        return None
+    code = continuation.COMMENTS.sub("", resource_requests.without_request(code))
+    return continuation.COMMAND.fullmatch(code.strip())
+
+
+def same_request(code: str, source: str) -> bool:
+    return resource_requests.request_line(code) == resource_requests.request_line(source)

@@ -1,0 +1,142 @@
+"""Continues `Trainer.train()` of Hugging Face Transformers, including subclasses such as TRL's.
+
+A savepoint is taken just before a step fetches its batches. To continue, the Trainer's own resume logic finds
+the epoch and the batch, but loads nothing from disk. When it is about to fetch, every attribute that starting
+over has replaced is put back.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from reitos.autosave import random_state, replay
+from reitos.autosave.method_hooks import Hooks
+
+if TYPE_CHECKING:
+    from reitos.autosave.trainers import TrainerSite
+
+CHECKPOINT_LOADERS = ("_load_from_checkpoint", "_load_optimizer_and_scheduler", "_load_scaler",
+                      "_load_callback_state")
+
+
+def _locals_of(iterator: Any) -> dict[str, Any]:
+    """Of accelerate's data loader, which fetches one batch ahead."""
+    frame = getattr(iterator, "gi_frame", None)
+    return dict(frame.f_locals) if frame is not None else {}
+
+
+class ReplaceFirstBatch:
+    """A collate function. The batch that was fetched ahead is already part of the savepoint."""
+
+    def __init__(self, collate: Callable[[Any], Any], batch: Any, states: random_state.States) -> None:
+        self._collate = collate
+        self._pending = [(batch, states)]
+
+    def __call__(self, examples: Any) -> Any:
+        if not self._pending:
+            return self._collate(examples)
+        batch, states = self._pending.pop()
+        random_state.restore(states)
+        return batch
+
+
+class TransformersTraining:
+    @staticmethod
+    def supports(value: Any) -> bool:
+        return replay.has_base(value, "transformers.trainer", "Trainer") and hasattr(value, "get_batch_samples")
+
+    def __init__(self, trainer: Any, site: TrainerSite) -> None:
+        self.trainer, self._site = trainer, site
+        self._arguments: dict[str, Any] = {}
+        self.hooks = Hooks()
+        self._watch()
+
+    def _watch(self) -> None:
+        self.hooks.add(self.trainer, "get_batch_samples", self._before_fetch)
+
+    def _before_fetch(self, fetch: Callable[..., Any], iterator: Any, *args: Any, **options: Any) -> Any:
+        def capture() -> dict[str, Any]:
+            return {"ahead": _locals_of(iterator).get("next_batch"), "arguments": self._arguments_of_train()}
+
+        self._site.on_step(self.trainer.state.global_step, capture)
+        return fetch(iterator, *args, **options)
+
+    @staticmethod
+    def _arguments_of_train() -> dict[str, Any]:
+        frame: Any = sys._getframe()
+        while frame is not None and frame.f_code.co_name != "_inner_training_loop":
+            frame = frame.f_back
+        keys = frame and frame.f_locals.get("ignore_keys_for_eval")
+        return {"ignore_keys_for_eval": keys} if keys else {}
+
+    def resume(self, saved: dict[str, Any]) -> Any:
+        trainer, hooks = self.trainer, self.hooks
+        hooks.remove()
+        put_back = self._remember_attributes()
+        states = random_state.capture()
+
+        def first_fetch(fetch: Callable[..., Any], iterator: Any, *args: Any, **options: Any) -> Any:
+            hooks.remove()
+            put_back()
+            self._watch()
+            return self._fetch_as_before(lambda: fetch(iterator, *args, **options), iterator, saved, states)
+
+        # All of this has happened before the savepoint.
+        trainer.model_init = trainer.neftune_noise_alpha = None
+        for name in (*CHECKPOINT_LOADERS, *["_evaluate"] * trainer.args.eval_on_start):
+            if hasattr(trainer, name):
+                hooks.add(trainer, name, lambda *args, **options: None)
+        hooks.add(trainer.callback_handler, "call_event", self._notify_progress_bars)
+        hooks.add(trainer, "get_batch_samples", first_fetch)
+        with tempfile.TemporaryDirectory() as checkpoint:
+            trainer.state.save_to_json(os.path.join(checkpoint, "trainer_state.json"))
+            return trainer.train(resume_from_checkpoint=checkpoint, **saved["arguments"])
+
+    def _remember_attributes(self) -> Callable[[], None]:
+        trainer = self.trainer
+        owners = trainer, trainer.accelerator, trainer.callback_handler, trainer.control
+        tables: list[Any] = [*map(vars, owners), *trainer.optimizer.param_groups]
+        copies = [dict(table) for table in tables]
+        # The loader that was being read is gone, and would never be removed from this stack.
+        del getattr(trainer.accelerator.gradient_state, "_dataloader_references_ref", [])[1:]
+
+        def put_back() -> None:
+            for table, values in zip(tables, copies):
+                table.update(values)
+        return put_back
+
+    def _notify_progress_bars(self, call_event: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        """Other callbacks have already seen the training and this epoch start."""
+        handler = self.trainer.callback_handler
+        callbacks = handler.callbacks
+        handler.callbacks = [callback for callback in callbacks if "Progress" in type(callback).__name__]
+        try:
+            return call_event(*args, **options)
+        finally:
+            handler.callbacks = callbacks
+
+    def _fetch_as_before(self, fetch: Callable[[], Any], iterator: Any, saved: dict[str, Any],
+                         states: random_state.States) -> Any:
+        """Leaves the random number generators as the original fetch did: a collator may use them."""
+        ahead, loader = saved["ahead"], getattr(_locals_of(iterator).get("self"), "base_dataloader", None)
+        random_state.restore(states)
+        if ahead is None and self.trainer.state.epoch % 1 == 0:
+            return fetch()
+        if ahead is not None and loader is not None and not loader.num_workers and hasattr(
+                loader.batch_sampler, "skip_batches"):
+            collate = loader.collate_fn
+            loader.collate_fn = ReplaceFirstBatch(collate, ahead, states)
+            try:
+                return fetch()
+            finally:
+                loader.collate_fn = collate
+        result = fetch()
+        random_state.restore(states)
+        if ahead is not None and result[0] and replay.fingerprint(result[0][0]) != replay.fingerprint(ahead):
+            self._site.cell.warn("The next batch is not the same as before the crash, because the data loader "
+                                 "makes random choices that could not be saved.")
+        return result

@@ -1,0 +1,302 @@
+/* Publishing a version: one transaction on the records of the version, its lineage and its kernel.
+ */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/json.h"
+#include "base/sys.h"
+#include "history/head_own.h"
+
+#define AUTOSAVES_MAX 16 /* names per lineage */
+
+struct publish {
+    struct head *h;
+    struct chunk_id body;
+    uint64_t seq, number;
+    int tries, flags, revives;
+    char *branch;
+    json_t *lineage, *kernel; /* as they will be */
+    json_t *autosaves;        /* see head_publish_save(); may be NULL */
+    publish_cb cb;
+    void *arg;
+};
+
+static void publish_end(struct publish *p, const struct err *e)
+{
+    struct head *h = p->h;
+    p->cb(p->arg, e, e ? 0 : p->number);
+    head_release(h);
+    json_decref(p->lineage);
+    json_decref(p->kernel);
+    json_decref(p->autosaves);
+    free(p->branch);
+    free(p);
+}
+
+static void publish_try(struct publish *p);
+
+static void on_revived(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)arg, (void)rc, (void)kv, (void)n; /* there may be another notebook of that name */
+}
+
+/* The notebook was deleted, and somebody still works with it. */
+static void revive(const struct head *h)
+{
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
+    autofree char *text = json_text(notebook), *key = record_key("notebook", h->path);
+    meta_put(h->ls->m, key, text, strlen(text), 0, on_revived, NULL);
+}
+
+static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    if (rc == ERR_CONFLICT && ++p->tries < LINEAGE_TRIES) {
+        publish_try(p);
+        return;
+    }
+    if (rc != 0) {
+        h->doubt |= rc == META_UNKNOWN;
+        meta_failed(rc, &e);
+        publish_end(p, &e);
+        return;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (!strncmp(kv[i].key, "lineage/", 8))
+            h->lineages.revision = kv[i].revision;
+        else if (!strncmp(kv[i].key, "kernel/", 7))
+            h->kernels.revision = kv[i].revision;
+    }
+    json_decref(h->lineages.value);
+    h->lineages.value = STEAL(p->lineage);
+    json_decref(h->kernels.value);
+    h->kernels.value = STEAL(p->kernel);
+    head_read_position(h, h->kernels.value);
+    h->seq = p->seq;
+    h->body = p->body;
+    h->moved = 0;
+    h->covered = json_get_bool(h->kernels.value, "covered", 0);
+    h->bound = 1;
+    if (p->revives && h->path)
+        revive(h);
+    publish_end(p, NULL);
+}
+
+static void remove_oldest(json_t *autosaves)
+{
+    const char *name, *oldest = NULL;
+    json_t *number;
+    json_object_foreach(autosaves, name, number)
+    {
+        if (!oldest || json_integer_value(number) < json_get_int(autosaves, oldest, 0))
+            oldest = name;
+    }
+    json_object_del(autosaves, oldest);
+}
+
+static void plan_autosave_names(struct publish *p)
+{
+    if (!json_object_size(p->autosaves))
+        return;
+    if (!json_is_object(json_object_get(p->lineage, "autosaves")))
+        json_object_set_new(p->lineage, "autosaves", json_object());
+    json_t *names = json_object_get(p->lineage, "autosaves"), *assigned;
+    const char *name;
+    json_object_foreach(p->autosaves, name, assigned)
+    {
+        json_object_del(names, name);
+        if (json_is_true(assigned) && (p->flags & PUBLISH_AUTOSAVE))
+            json_object_set_new(names, name, json_integer((json_int_t)p->number));
+    }
+    while (json_object_size(names) > AUTOSAVES_MAX)
+        remove_oldest(names);
+}
+
+static void plan_new_head(struct publish *p)
+{
+    struct head *h = p->h;
+    json_t *branches = json_object_get(p->lineage, "branches");
+    free(p->branch);
+    if (h->branch && (uint64_t)json_get_int(branches, h->branch, 0) == h->at)
+        p->branch = xstrdup(h->branch);
+    else
+        p->branch = xasprintf("run-%llu", (unsigned long long)p->number);
+    json_object_set_new(branches, p->branch, json_integer((json_int_t)p->number));
+    p->kernel = head_record(h, p->number, p->branch, p->seq, p->flags & PUBLISH_COVERED);
+}
+
+static void plan(struct publish *p)
+{
+    struct head *h = p->h;
+    json_decref(p->lineage);
+    json_decref(p->kernel);
+    p->lineage = json_deep_copy(h->lineages.value);
+    p->revives = json_object_del(p->lineage, "deleted") == 0;
+    p->number = (uint64_t)json_get_int(p->lineage, "next", 1);
+    json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
+    plan_autosave_names(p);
+    if (p->flags & PUBLISH_AUTOSAVE) {
+        p->kernel = head_record(h, h->at, h->branch, p->seq, h->covered);
+        json_object_set_new(p->kernel, "autosave", json_integer((json_int_t)p->number));
+    } else {
+        plan_new_head(p);
+    }
+}
+
+static struct meta_change change(const char *key, char **text, const json_t *v, uint64_t revision)
+{
+    *text = json_text(v);
+    return (struct meta_change){key, *text, strlen(*text), revision};
+}
+
+static void publish_write(struct publish *p)
+{
+    struct head *h = p->h;
+    plan(p);
+    struct version_ref v = {
+        .number = p->number, .parent = h->at, .time_us = sys.wall_us(), .body = p->body};
+    v.keep = h->process && !strcmp(h->process, HEAD_JOURNAL);
+    v.coalesced = (p->flags & PUBLISH_COALESCED) != 0;
+    v.autosave = (p->flags & PUBLISH_AUTOSAVE) != 0;
+    autofree char *version = version_ref_text(&v);
+    autojson json_t *notebook = json_pack("{s:s}", "lineage", h->id);
+    autofree char *vkey = version_key(h->id, p->number);
+    autofree char *lkey = record_key("lineage", h->id);
+    autofree char *kkey = record_key("kernel", h->kernel);
+    autofree char *nkey = record_key("notebook", h->path ? h->path : "");
+    char *text[3] = {0};
+    size_t n = 0;
+    struct meta_change c[4];
+    c[n++] = (struct meta_change){vkey, version, strlen(version), 0};
+    c[n++] = change(lkey, &text[0], p->lineage, h->lineages.revision);
+    c[n++] = change(kkey, &text[1], p->kernel, h->kernels.revision);
+    if (h->path && !h->bound)
+        c[n++] = change(nkey, &text[2], notebook, META_ANY);
+    meta_txn(h->ls->m, c, n, on_published, p);
+    for (size_t i = 0; i < COUNTOF(text); i++)
+        free(text[i]);
+}
+
+/* A write that was in doubt has taken place: the kernel's record is ours as it is now, and the next
+ * version follows that one. */
+static void take_record(struct head *h, struct record r)
+{
+    record_free(&h->kernels);
+    h->kernels = r;
+    if (h->moved || !h->process || strcmp(json_get_str(r.value, "process", ""), h->process) != 0)
+        return;
+    head_read_position(h, r.value);
+}
+
+/* Whether a record that another node has changed is still, or again, this node's: one that was to
+ * go on with the kernel has given it back, or has not done so in time. */
+static int is_ours(const struct head *h, const json_t *record)
+{
+    const struct lineages_ops *ops = h->ls->ops;
+    const char *node = json_get_str(record, "node", ""), *taker = json_get_str(record, "taker", "");
+    int same = h->process && !strcmp(json_get_str(record, "process", ""), h->process);
+    if (!h->ls->node || (!same && (uint64_t)json_get_int(record, "head", 0) != h->at))
+        return 0; /* others go on from what it has published */
+    if (*taker || head_record_is_foreign(h, record))
+        return ops && ops->left_by && ops->left_by(h->ls->arg, h->kernel, *taker ? taker : node);
+    return 1;
+}
+
+static void on_own_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    if (!is_ours(h, r.value)) {
+        record_free(&r);
+        err_set(&e, ERR_CONFLICT, "another process has published versions of kernel %s", h->kernel);
+        publish_end(p, &e);
+        return;
+    }
+    take_record(h, r);
+    publish_write(p);
+}
+
+static void on_reread(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    if (r.revision == p->h->lineages.revision) {
+        record_free(&r);
+        autofree char *own = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, own, 0, on_own_record, p);
+        return;
+    }
+    record_free(&p->h->lineages);
+    p->h->lineages = r;
+    if (!r.value)
+        p->h->lineages.value = lineage_record_new();
+    publish_write(p);
+}
+
+static void on_record(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct publish *p = arg;
+    struct head *h = p->h;
+    struct err e = {0};
+    struct record r = {0};
+    if (record_read(&r, rc, kv, n, &e) < 0) {
+        publish_end(p, &e);
+        return;
+    }
+    h->doubt = 0;
+    if (r.revision == h->kernels.revision || head_record_is_foreign(h, r.value))
+        record_free(&r); /* what another node wrote is a conflict */
+    else
+        take_record(h, r);
+    publish_write(p);
+}
+
+static void publish_try(struct publish *p)
+{
+    if (head_is_foreign(p->h) && !head_is_reserved(p->h)) {
+        autofree char *key = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, key, 0, on_own_record, p);
+        return;
+    }
+    if (p->h->doubt) {
+        autofree char *own = record_key("kernel", p->h->kernel);
+        meta_get(p->h->ls->m, own, 0, on_record, p);
+        return;
+    }
+    if (!p->tries) {
+        publish_write(p);
+        return;
+    }
+    autofree char *key = record_key("lineage", p->h->id);
+    meta_get(p->h->ls->m, key, 0, on_reread, p);
+}
+
+void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
+                       json_t *autosaves, publish_cb cb, void *arg)
+{
+    struct publish *p = xcalloc(1, sizeof *p);
+    *p = (struct publish){.h = h, .body = *body, .seq = seq, .flags = flags, .cb = cb, .arg = arg};
+    p->autosaves = json_incref(autosaves);
+    h->users++;
+    publish_try(p);
+}
+
+void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
+                  publish_cb cb, void *arg)
+{
+    head_publish_save(h, body, seq, flags, NULL, cb, arg);
+}

@@ -1,0 +1,268 @@
+"""Savepoints inside long cells, and `%reitos continue`, with plain Python."""
+
+import re
+import subprocess
+
+import pytest
+from daemon import BUILD
+from live_notebook import Notebook
+from long_cells import LongCellNotebook, start_daemon
+from waiting import wait_until
+
+# name -> cell. It appends to `done`, and `started` counts how often its first statement ran.
+CELLS = {
+    "for": """
+for i in range(10):
+    done.append((i, random.random()))
+    save_if(i == 3); kill_if(i == 6)
+else:
+    done.append("else")
+""",
+    "while": """
+i = 0
+while (i := i + 1) < 10:
+    save_if(i == 3); kill_if(i == 6)
+    if i % 2:
+        continue
+    done.append(i)
+""",
+    "nested_with_break": """
+for epoch in range(4):
+    done.append("epoch")
+    for i, (a, b) in enumerate(zip("abcde", [1, 2, 3, 4, 5])):
+        done.append((epoch, i, a, b))
+        save_if((epoch, i) == (1, 1)); kill_if((epoch, i) == (1, 3))
+    if epoch == 1:
+        break
+    done.append("end")
+else:
+    done.append("else")
+""",
+    "inside_if_try_with": """
+if not started:
+    done.append("wrong branch")
+else:
+    try:
+        with Manager() as m:
+            for i in {"a": 1, "b": 2, "c": 3}:
+                done.append(i)
+                save_if(i == "a"); kill_if(i == "b")
+            1 / 0
+    except ZeroDivisionError:
+        done.append("handled")
+    finally:
+        done.append("finally")
+""",
+    "list_that_grows": """
+work = [1]
+for n in work:
+    done.append(n)
+    work += [n + 1] * (n < 8)
+    save_if(n == 3); kill_if(n == 5)
+""",
+    "rebuilt_iterator": """
+for pair in itertools.product(range(3), "ab"):
+    done.append(pair)
+    save_if(len(done) == 3); kill_if(len(done) == 5)
+""",
+    "generator_inside_a_loop": """
+for epoch in range(4):
+    for x in shuffled(4):
+        done.append(x)
+        kill_if(epoch == 2)
+    save_if(epoch == 0)
+""",
+    "time_magic": """%%time
+for i in range(6):
+    done.append(i)
+    save_if(i == 2); kill_if(i == 4)
+""",
+    "capture_magic": """%%capture
+for i in range(6):
+    done.append(i)
+    save_if(i == 2); kill_if(i == 4)
+""",
+    "top_level_await": """
+for i in range(6):
+    await asyncio.sleep(0)
+    done.append(i)
+    save_if(i == 2); kill_if(i == 4)
+""",
+}
+SETUP = """
+import asyncio, itertools, random
+random.seed(1)
+done, started = [], 0
+def shuffled(n):
+    yield from random.sample(range(n), n)
+class Manager:
+    def __enter__(self): done.append("enter")
+    def __exit__(self, kind, *_): done.append(kind.__name__)
+"""
+RESULT = "done, started, random.random()"
+LOOP = CELLS["for"]
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    started = start_daemon(preload="json")
+    yield started
+    started.close()
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
+    yield notebook
+    notebook.close()
+
+
+@pytest.mark.parametrize("name", CELLS)
+def test_continued_cell_equals_an_undisturbed_run(nb, name):
+    magic, _, body = CELLS[name].partition("\n")
+    cell = f"{magic}\nstarted += 1\n{body}done.append('rest')"
+    expected = nb.undisturbed(SETUP, cell, RESULT)
+    nb.run(SETUP)
+    nb.run_until_killed(cell)
+    continued = nb.run("%reitos continue")
+    assert "Continuing cell" in nb.shown(continued) and "Run it again" not in nb.shown(continued)
+    assert nb.value(RESULT) == expected
+    assert nb.autosaves() == []
+
+
+def test_crash_restores_the_state_before_the_cell_and_runs_nothing(nb):
+    nb.run(SETUP)
+    nb.run_until_killed(LOOP + "len(done)")
+    after = nb.run("print(done)")
+    assert after.text == "[]\n"
+    assert re.search(r"`%reitos continue` to resume it at its savepoint from \d\d:\d\d, after iteration 4 of "
+                     r"the loop on line 1", nb.shown(after))
+    nb.run("unrelated = 1")
+    [result] = nb.run("# go on\n%reitos continue\n").of("execute_result")
+    assert result["content"]["data"]["text/plain"] == "11"
+    assert "Nothing to continue" in nb.text("%reitos continue")
+
+
+def test_second_crash_continues_at_the_newer_savepoint(nb):
+    cell = LOOP.replace("    save_if", "    print(i); save_if(i == 7, 'a'); kill_if(i == 8, 'b')\n    save_if")
+    expected = nb.undisturbed(SETUP, cell, RESULT)
+    nb.run(SETUP)
+    nb.run_until_killed(cell)
+    nb.run_until_killed("%reitos continue")
+    assert nb.value("done") == "[]"
+    assert nb.text("%reitos continue").split() == ["8", "9"]
+    assert nb.value(RESULT) == expected
+
+
+def test_history_is_the_same_as_without_autosaves(nb):
+    nb.run("x = 0")
+    nb.run("for i in range(5):\n    x += 1\n    save_if(i == 1, 'a'); save_if(i == 3, 'b')")
+    nb.calm()
+    cell, before = nb.log()["versions"][:2]
+    assert (cell["kind"], cell["parent"], cell["version"]) == ("cell", before["version"], before["version"] + 3)
+    assert list(nb.log()["branches"]) == ["run-1"]
+    assert "0 variables missing" in nb.text("%reitos verify")
+    nb.run("%reitos checkout head~1")
+    assert nb.value("x") == "0"
+
+
+def test_only_the_latest_autosave_survives_pruning(nb):
+    nb.run_until_killed("for i in range(9):\n    save_if(i == 1, 'a'); save_if(i == 3, 'b'); kill_if(i == 5)")
+    [latest] = nb.autosaves()
+    superseded = f"%reitos verify {latest['version'] - 1}"
+    nb.run(superseded)
+    subprocess.run([BUILD / "reitos", "store", "gc", "--data", nb.d.data], check=True, env=nb.d.env)
+    nb.run(superseded, status="error")
+    assert "after iteration 4" in nb.shown(nb.run("%reitos continue"))
+
+
+def test_daemon_restart_between_autosaves(nb):
+    nb.run("a, b = [0], [0]")
+    request, release = nb.start_blocked("for i in range(3):\n    a[0] += 1\n    save_if(i == 0)\nb[0] = 7")
+    wait_until(nb.autosaves, "the autosave")
+    nb.d.kill()
+    nb.d.start()
+    release()
+    nb.c = nb.server.connect(nb.kid)
+    assert "NOT saved" not in nb.calm()
+    nb.run_until_killed("kill_if(True)")
+    assert nb.value("a, b") == "([3], [7])"
+
+
+def test_log_file_is_appended_to(nb):
+    nb.run_until_killed("with open('log', 'w') as log:\n    for i in range(5):\n        print(i, file=log)\n"
+                        "        save_if(i == 1); kill_if(i == 3)")
+    nb.run("%reitos continue")
+    assert (nb.folder / "log").read_text().split() == list("01234") and nb.value("log.closed") == "True"
+
+
+@pytest.mark.parametrize(("loop", "reason"), [
+    ("for i in (n for n in range(9)):\n    x = i", "the iterator of the loop on line 1 can be neither saved"),
+    ("g = (n for n in range(9))\nfor i in range(9):\n    x = next(g)", "g could not be saved (generator)"),
+], ids=["iterator", "variable"])
+def test_cell_that_cannot_continue_gets_its_variables(nb, loop, reason):
+    nb.run_until_killed(loop + "\n    save_if(i == 3); kill_if(i == 6)\nfinished = True")
+    assert "`%reitos continue` to restore the variables" in nb.shown(nb.run("pass"))
+    assert f"cannot continue by itself because {reason}" in nb.text("%reitos continue")
+    assert nb.value("x, 'finished' in globals(), [n for n in globals() if 'reitos' in n]") == "(3, False, [])"
+
+
+def test_excluded_variable_does_not_reach_the_disk_through_its_loop(nb):
+    nb.run("%reitos exclude secret\nsecret = ['x' * 40 + str(i) for i in range(5)]")
+    nb.run_until_killed("for i, _ in enumerate(secret):\n    save_if(i == 1); kill_if(i == 3)")
+    [autosave] = nb.autosaves()
+    assert autosave["autosave"]["obstacle"] == "secret is excluded from saving"
+    assert "running_cell" not in nb.text(f"%reitos show {autosave['version']}")
+
+
+def test_savepoint_of_an_earlier_run_needs_its_number(nb):
+    nb.run(SETUP)
+    nb.run_until_killed(LOOP)
+    [autosave] = nb.autosaves()
+    nb.run("pass")  # a restart that arrives during the recovery joins it
+    nb.server.api("POST", f"api/kernels/{nb.kid}/restart").raise_for_status()
+    nb.run("other_work = 1")
+    refusal = nb.run("%reitos continue", status="error").text
+    assert f"%reitos continue {autosave['version']}" in refusal
+    assert "not an automatic savepoint" in nb.run("%reitos continue 1", status="error").text
+    assert "contains only" in nb.run(f"y = 1\n%reitos continue {autosave['version']}", status="error").text
+    nb.run(f"%reitos continue {autosave['version']}")
+    assert nb.value("len(done)") == "11"
+
+
+def test_resource_request_is_repeated(nb):
+    nb.run(SETUP)
+    nb.run_until_killed("%%reitos cpu=1" + LOOP + "import reitos; cores = len(reitos.lent()['cores'])")
+    assert "%%reitos cpu=1\n%reitos continue" in nb.run("%reitos continue", status="error").text
+    nb.run("%%reitos cpu=1\n%reitos continue")
+    assert nb.value("len(done), cores") == "(11, 1)"
+
+
+def test_interrupt_during_an_autosave_stops_the_cell(nb):
+    (nb.folder / "slow.py").write_text("import os, signal\nclass Interrupting:\n    def __reduce__(self):\n"
+                                       "        if os.path.exists('cue-save') and not os.path.exists('sent'):\n"
+                                       "            open('sent', 'w').close()\n"
+                                       "            signal.raise_signal(signal.SIGINT)\n"
+                                       "        return Interrupting, ()")
+    result = nb.run("import slow\nv = slow.Interrupting()\nfor i in range(9):\n    save_if(i == 2)", "error")
+    assert result.of("error")[0]["content"]["ename"] == "KeyboardInterrupt" and nb.value("i") == "2"
+
+
+def test_instrumented_code_behaves_like_plain_code(nb):
+    nb.run("def g():\n    try:\n        yield 1\n    finally:\n        order.append('closed')\norder = []")
+    nb.run("for x in g():\n    break\norder.append('after')\nfor i in range(2):\n    %reset -f in\n"
+           "%timeit -n1 -r1 for _ in range(2): pass")
+    assert nb.value("order") == "['closed', 'after']"
+    [error] = nb.run("x = 1\nfor y in x:\n    pass", status="error").of("error")
+    traceback = "\n".join(error["content"]["traceback"])
+    assert error["content"]["evalue"] == "'int' object is not iterable"
+    assert "line 2" in traceback and "reitos" not in traceback
+
+
+@pytest.mark.parametrize("interval", [1, 0])
+def test_interval_option(daemon_factory, interval):
+    nb = Notebook(daemon_factory(autosave_interval=interval))
+    assert float(nb.text("from reitos.state import kernel; print(kernel.keeper.autosave.interval)")) == interval
+    if interval:
+        nb.c.execute_async("import time\nwhile True:\n    time.sleep(0.01)")
+        wait_until(lambda: nb.log().get("autosaves"), "an autosave by the timer")

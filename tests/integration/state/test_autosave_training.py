@@ -1,0 +1,176 @@
+"""A training cell that is killed and continued ends with the weights of an undisturbed run, bit for bit."""
+
+import re
+
+import pytest
+from daemon import REPO
+from long_cells import LongCellNotebook, start_daemon
+from ml_cases import GPT2, TOKENIZER
+from test_ml_training import ENVIRONMENT, PRELOAD
+
+WEIGHTS = ("__import__('hashlib').sha256(b''.join(p.detach().float().numpy().tobytes() "
+           "for p in model.state_dict().values())).hexdigest(), "
+           "torch.rand(1).item(), torch.is_grad_enabled(), seen")
+PLAIN = """
+import torch
+from torch import nn
+from torch.utils.data import DataLoader
+from tqdm.auto import tqdm
+torch.manual_seed(0)
+class Augmented(torch.utils.data.Dataset):
+    def __init__(self): self.x = torch.randn(24, 4)
+    def __len__(self): return len(self.x)
+    def __getitem__(self, i): return self.x[i] + NOISE * torch.randn(4), self.x[i].sum(0, keepdim=True)
+NOISE, seen = 0.1, []
+model = nn.Sequential(nn.Linear(4, 8), nn.Dropout(0.2), nn.Linear(8, 1))
+optimizer = torch.optim.AdamW(model.parameters())
+schedule = torch.optim.lr_scheduler.StepLR(optimizer, 3)
+loader = DataLoader(Augmented(), batch_size=4, shuffle=True)
+def step(x, y):
+    loss = (model(x) - y).pow(2).mean()
+    optimizer.zero_grad(); loss.backward(); optimizer.step(); schedule.step()
+    seen.append(loss.item())
+    save_if(len(seen) == 8); kill_if(len(seen) == 14)
+"""
+EPOCHS = """
+for epoch in tqdm(range(3)):
+    for i, (x, y) in enumerate(tqdm(loader, desc=f"{epoch}")):
+        step(x, y)
+"""
+CALLBACK = """
+class Cues(TrainerCallback):
+    def on_train_begin(self, *args, **_): seen.append("begin")
+    def on_epoch_begin(self, *args, **_): seen.append("epoch")
+    def on_step_end(self, args, state, control, **_):
+        seen.append(state.global_step)
+        save_if(state.global_step == SAVE_AT); kill_if(state.global_step == SAVE_AT + 2)
+seen, SAVE_AT = [], 6
+"""
+TRAINER = GPT2 + CALLBACK + """
+OPTIONS.update(max_steps=11, warmup_steps=2, logging_steps=4, eval_strategy="epoch", learning_rate=0.01)
+"""
+TRAIN = """result = trainer.train()
+seen += [result.training_loss, [entry.get("loss") for entry in trainer.state.log_history]]"""
+MASKING = """
+def collate(batch):
+    ids = torch.stack([row["input_ids"] for row in batch])
+    return {"input_ids": ids * (torch.rand(ids.shape) > 0.3), "labels": ids}
+"""
+LIGHTNING = PLAIN + """
+import lightning as L
+class Net(L.LightningModule):
+    def __init__(self, net): super().__init__(); self.net = net
+    def training_step(self, batch, index):
+        loss = (self.net(batch[0]) - batch[1]).pow(2).mean()
+        self.log("loss", loss, on_epoch=True)
+        return loss
+    def validation_step(self, batch, index): self.log("val", self.net(batch[0]).mean())
+    def configure_optimizers(self):
+        optimizer = torch.optim.AdamW(self.parameters())
+        return [optimizer], [torch.optim.lr_scheduler.StepLR(optimizer, 1)]
+    def on_train_batch_end(self, *_):
+        seen.append(self.global_step)
+        save_if(self.global_step == SAVE_AT); kill_if(self.global_step == SAVE_AT + 2)
+    def on_train_epoch_end(self): seen.append(self.trainer.callback_metrics["loss_epoch"].item())
+    def on_fit_start(self): seen.append("start")
+    def on_fit_end(self): seen.append("end")
+model, SAVE_AT = Net(model), 8
+"""
+FIT = """trainer = L.Trainer(max_epochs=3)
+trainer.fit(model, loader, DataLoader(loader.dataset, batch_size=12))
+seen += [trainer.state.finished, trainer.validate(model, loader, verbose=False)]"""
+WORKERS = "loader = DataLoader(loader.dataset, batch_size=4, shuffle=True, num_workers=2{})\n"
+
+QUICK = {
+    "plain_loop": (PLAIN, EPOCHS),
+    "named_bar_and_modes": (PLAIN, "for epoch in range(3):\n    bar = tqdm(loader)\n    for x, y in bar:\n"
+                                   "        bar.set_description('x')\n        step(x, y)\n"
+                                   "    with torch.no_grad():\n        for x, y in loader: seen += []"),
+    "trainer": (TRAINER + MASKING + "trainer = make(model, [Cues()]); trainer.data_collator = collate", TRAIN),
+    "lightning": (LIGHTNING, FIT),
+}
+INFERENCE = ("with torch.{}:\n    for x, y in loader:\n"
+             "        seen.append((model(x).requires_grad, model(x).dtype))\n"
+             "        save_if(len(seen) == 2); kill_if(len(seen) == 4)\nseen.append(model(x).dtype)")
+EXTENDED = {
+    "workers": (PLAIN + WORKERS.format(""), EPOCHS),
+    "persistent_workers": (PLAIN + "NOISE = 0\n" + WORKERS.format(", persistent_workers=True"), EPOCHS),
+    "own_generator": (PLAIN + WORKERS.format(", generator=torch.Generator().manual_seed(3)"), EPOCHS),
+    "epoch_function": (PLAIN + "def train():\n    for x, y in loader: step(x, y)",
+                       "for epoch in range(3):\n    train()"),
+    "no_grad": (PLAIN, INFERENCE.format("no_grad()")),
+    "inference_mode": (PLAIN, INFERENCE.format("inference_mode()")),
+    "autocast": (PLAIN, INFERENCE.format("autocast('cpu')")),
+    "accelerate": (PLAIN + "from accelerate import Accelerator\n"
+                   "model, optimizer, loader = Accelerator().prepare(model, optimizer, loader)", EPOCHS),
+    "data_frame_rows": (PLAIN + "import pandas as pd; table = pd.DataFrame({'n': range(18)})",
+                        "for i, row in tqdm(table.iterrows(), total=len(table)):\n"
+                        "    step(torch.ones(1, 4) * int(row.n), 0)"),
+    "trainer_at_an_epoch_boundary": (TRAINER + MASKING + "SAVE_AT = 4\n"
+                                     "trainer = make(model, [Cues()]); trainer.data_collator = collate", TRAIN),
+    "trainer_bf16_timed": (TRAINER, "%%time\ntrainer = make(model, [Cues()], bf16=True, eval_on_start=True)\n"
+                           + TRAIN),
+    "trainer_in_a_loop": (TRAINER + "SAVE_AT = -9", "for SAVE_AT in (-9, 6, -9):\n"
+                          "    make(model, [Cues()], neftune_noise_alpha=5, dataloader_num_workers=1).train()"),
+    "trl_with_lora": (TRAINER + TOKENIZER + """
+import datasets, peft, trl
+trainer = trl.SFTTrainer(model, trl.SFTConfig("out", **OPTIONS | dict(eval_strategy="no")), callbacks=[Cues()],
+                         processing_class=tokenizer, peft_config=peft.LoraConfig(r=2, lora_dropout=0.1),
+                         train_dataset=datasets.Dataset.from_dict({"text": [f"a b {c} d" for c in "abcdefgh"]}))
+""", TRAIN),
+    "lightning_first_epoch_with_workers": (LIGHTNING + "SAVE_AT = 2\n" + WORKERS.format(""), FIT),
+    "lightning_last_batch": (LIGHTNING + "SAVE_AT = 12", FIT),
+    "distilgpt2": (TRAINER + """
+from transformers import AutoModelForCausalLM, AutoTokenizer, DataCollatorForLanguageModeling
+model = AutoModelForCausalLM.from_pretrained("distilbert/distilgpt2")
+tokenizer = AutoTokenizer.from_pretrained("distilbert/distilgpt2", pad_token="<|endoftext|>")
+rows = [tokenizer(f"{n} times {n} is {n * n}.") for n in range(8)]
+OPTIONS["learning_rate"] = 5e-5
+trainer = make(model, [Cues()]); trainer.data_collator = DataCollatorForLanguageModeling(tokenizer, mlm=False)
+""", TRAIN),
+}
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    environment = {**ENVIRONMENT, "HF_HUB_OFFLINE": None}  # only "distilgpt2" uses the hub
+    started = start_daemon(environment, python=REPO / "build/venv-ml/bin/python", preload=PRELOAD)
+    yield started
+    started.close()
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
+    yield notebook
+    notebook.close()
+
+
+@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(n, marks=pytest.mark.extended) for n in EXTENDED)])
+def test_weights_are_those_of_an_undisturbed_run(nb, name):
+    setup, cell = (QUICK | EXTENDED)[name]
+    expected = nb.undisturbed(setup, cell, WEIGHTS)
+    nb.run(setup, timeout=300)
+    nb.run_until_killed(cell)
+    continued = nb.run("%reitos continue", timeout=300)
+    assert "Continuing cell" in nb.shown(continued), continued.text
+    assert "same order" not in continued.text
+    assert nb.value(WEIGHTS) == expected
+
+
+def test_training_inside_a_function_is_saved_at_an_optimizer_step(nb):
+    nb.run(PLAIN + "def train():\n    for epoch in range(3):\n        for x, y in loader: step(x, y)")
+    nb.run_until_killed("train()")
+    assert "cannot continue by itself because it was saved inside a function" in nb.text("%reitos continue")
+    assert nb.value("int(optimizer.state[model[0].weight]['step'])") == "9"
+    nb.run("from torch.optim.optimizer import _global_optimizer_post_hooks as hooks")
+    assert nb.value("len(hooks)") == "0"
+
+
+def test_order_that_cannot_be_reproduced_is_reported(nb):
+    nb.run(PLAIN + "import os\nclass Unseeded(list):\n    def __iter__(self):\n"
+           "        return iter(sorted(range(24), key=lambda _: os.urandom(8)))\n"
+           "loader = DataLoader(loader.dataset, batch_size=4, sampler=Unseeded(range(24)))")
+    nb.run_until_killed(EPOCHS)
+    assert "The data is not in the same order" in nb.text("%reitos continue")
+    assert nb.value("len(seen)") == "18"

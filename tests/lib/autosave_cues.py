@@ -1,0 +1,43 @@
+"""Cues with which a test's cell decides exactly where it is autosaved and killed. Kernels import this file.
+
+Each cue acts once per working directory, so a continued or repeated cell passes it.
+"""
+
+import math
+import os
+import signal
+import sys
+
+from reitos.autosave import service
+from reitos.state import kernel
+
+INTERVAL = 10 ** 6  # for REITOS_STATE_AUTOSAVE: the timer never fires
+
+
+def first_time(name):
+    if os.path.exists("undisturbed") or os.path.exists(f"cue-{name}"):
+        return False
+    os.close(os.open(f"cue-{name}", os.O_CREAT))
+    return True
+
+
+def wait_until_durable():
+    queue = kernel.keeper.queue
+    assert queue.wait_until_durable(queue.seq, 60)
+
+
+def save_if(condition, name="save"):
+    """Makes the interval expire now."""
+    if condition and first_time(name):
+        wait_until_durable()
+        schedule = service._active.schedule
+        schedule._started = schedule._last_resumable = schedule._last_save = -math.inf
+        service._active.poll()
+        if "torch" in sys.modules:
+            service.Autosaver._add_step_hook()
+
+
+def kill_if(condition, name="kill"):
+    if condition and first_time(name):
+        wait_until_durable()
+        os.kill(os.getpid(), signal.SIGKILL)

@@ -1,0 +1,52 @@
+"""Kills a long cell, continues it, and compares the result with an undisturbed run."""
+
+import shutil
+from pathlib import Path
+
+from daemon import Daemon
+from live_notebook import Notebook
+
+CUES = "from autosave_cues import save_if, kill_if"
+
+
+def start_daemon(env=None, **options):
+    """Its kernels import the cues as a library, and not as a module of the notebook."""
+    daemon = Daemon(env={"REITOS_STATE_AUTOSAVE": "1000000", **(env or {})}, **options)
+    daemon.env["PYTHONPATH"] = install_cues(Path(daemon.home))
+    return daemon.start()
+
+
+def install_cues(home):
+    (home / "site-packages").mkdir()
+    shutil.copy(Path(__file__).with_name("autosave_cues.py"), home / "site-packages")
+    return str(home / "site-packages")
+
+
+class LongCellNotebook(Notebook):
+    def __init__(self, daemon, folder):
+        super().__init__(daemon, f"{folder}/a.ipynb")
+        self.folder = Path(daemon.disk, folder)
+        self.run(CUES)
+
+    def run_until_killed(self, code):
+        result = self.c.execute(code, timeout=300)
+        assert [m["content"]["ename"] for m in result.of("error")] == ["KernelDied"], [
+            (m["content"]["ename"], m["content"]["evalue"]) for m in result.of("error")]
+
+    def undisturbed(self, setup, cell, result):
+        """The value of the expression `result` after the cells."""
+        (self.folder / "undisturbed").touch()
+        self.run(setup, timeout=300)
+        self.run(cell, timeout=300)
+        value = self.value(result)
+        (self.folder / "undisturbed").unlink()
+        return value
+
+    def value(self, expression):
+        return self.run(f"print('value:', repr(({expression})))").text.rpartition("value: ")[2].strip()
+
+    def autosaves(self):
+        return [version for version in self.log()["versions"] if "autosave" in version]
+
+    def close(self):
+        self.server.stop_kernel(self.kid)
