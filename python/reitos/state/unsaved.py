@@ -1,7 +1,8 @@
 """Reports a variable that is not saved, once, in the output of the cell that made it so.
 
 A save follows its cell's reply, so the notice is late output, like that of a background thread. Notebook
-clients add it to the cell; programs that run notebooks have moved on and ignore it.
+clients add it to the cell; programs that run notebooks have moved on and ignore it. Some ZeroMQ clients
+reject late output, so `reitos kernel-proxy` drops the notice if the request names no cell.
 """
 
 from __future__ import annotations
@@ -48,5 +49,6 @@ class UnsavedNotice:
         self._reported.update(new)
         listed = abridged([f"{name} ({shortened(missing[name])})" for name in new])
         text = f"Not saved: {listed}. A crash would lose {'it' if len(new) == 1 else 'them'}."
-        kernel.session.send(kernel.iopub_socket, "display_data",
-                            {"data": {"text/plain": text}, "metadata": {}, "transient": {}}, self._request)
+        content = {"data": {"text/plain": text}, "metadata": {}, "transient": {}}
+        metadata = {} if "cellId" in (self._request.get("metadata") or {}) else {"reitos_stray": True}
+        kernel.session.send(kernel.iopub_socket, "display_data", content, self._request, metadata=metadata)

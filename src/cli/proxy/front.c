@@ -151,6 +151,16 @@ static void release_held(struct front *f)
     }
 }
 
+/* A notice that follows a request's `idle` status and belongs to no notebook cell. Consoles and
+ * test tools take it for output of their next request. */
+static int is_stray_notice(const struct jmsg *m, const struct jhead *h)
+{
+    autojson json_t *metadata = NULL;
+    return !strcmp(h->msg_type, "display_data") &&
+           jmsg_json(m, JPART_METADATA, &metadata, NULL) == 0 &&
+           json_get_bool(metadata, "reitos_stray", 0);
+}
+
 void front_deliver(struct front *f, struct jmsg *m)
 {
     const struct jhead *h;
@@ -164,7 +174,8 @@ void front_deliver(struct front *f, struct jmsg *m)
         if (!strcmp(h->msg_type, "iopub_welcome") ||
             (!strcmp(h->msg_type, "status") && !strcmp(h->parent_type, "kernel_info_request")))
             return;
-        publish(f, m);
+        if (!is_stray_notice(m, h))
+            publish(f, m);
         return;
     }
     /* The journal holds execute requests too; those are not for clients. */

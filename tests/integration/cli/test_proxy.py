@@ -456,3 +456,12 @@ def test_bad_connection_files(cli):
         assert says in p.err and p.err.count("\n") == 1
     cli("kernel-proxy", rc=2)
     cli("kernel-proxy", "-f", cli.home / "none.json", rc=1)
+
+
+def test_late_notice_reaches_only_notebook_cells(own):
+    for source, metadata in ("a = (i for i in 'a')", {}), ("b = (i for i in 'b')", {"cellId": "c"}), ("", {}):
+        request = own.kc.session.msg("execute_request", {"code": source, "silent": False}, metadata=metadata)
+        own.kc.shell_channel.send(request)
+    while (message := own.kc.get_iopub_msg(timeout=SECONDS))["msg_type"] != "display_data":
+        pass
+    assert message["content"]["data"]["text/plain"].startswith("Not saved: b (generator).")
