@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state
-from reitos.state import modules, tensors
+from reitos.state import modules, reloaded, tensors
 from reitos.state.channel import Closed, close_all
 from reitos.state.link import Refusal
 from reitos.state.restored import abridged, shown
@@ -127,22 +127,25 @@ class Unloaded:
         keeper, namespace = self._keeper, self._namespace
         keeper.recovery.load_all()
         values: dict[str, Any] = {}
+        ambient: dict[str, Any] = {}
         copied: set[str] = set()
         live = {name: namespace[name] for name in source.unchanged(namespace) if name in namespace}
         image = keeper.ask("checkout", version=version)[1]
         try:
             report = _state.decode(image[0], values, {"globals": namespace, "packs": tuple(image[1:]),
                                                       "only": set(source.reasons), "live": live,
-                                                      "copied": copied})
+                                                      "copied": copied, "ambient": ambient.update})
         finally:
             close_all(image)
-        loaded = [name for name in list(values) if modules.is_variable(name)
-                  or not modules.place_all([name], values, keeper.shell)]
+        decoded = list(values)
+        notes = reloaded.keep_new_values(ambient, values)
+        # A module variable stays unloaded if it cannot be assigned. One that was removed above is done.
+        loaded = [name for name in decoded if not modules.place_all([name], values, keeper.shell)]
         namespace.update(values)
         # A variable that is absent from the report was erased with `%reitos forget`.
         source.reasons = {name: report[name][1] or why for name, why in source.reasons.items()
                           if name in report and name not in loaded}
-        notes = tensors.take_notes()
+        notes += tensors.take_notes()
         if loaded:
             said = f"Restored from version {version}: {abridged(loaded)}."
             if shared := sorted(filter(shown, copied)):

@@ -147,11 +147,11 @@ def test_edited_module_gets_its_new_values_and_keeps_its_state(nb, lazily):
 @pytest.mark.parametrize("lazily", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_objects_that_cannot_load_are_kept_until_they_can(nb, lazily):
     source = nb.folder / "helper.py"
-    source.write_text(MODEL + "cache = {}")
+    source.write_text(MODEL + "cache, RATE = {}, 1")
     nb.run("import helper\nclass Box: pass\ndata = [1]\nbox = Box()" + MANY_OBJECTS * lazily)
     nb.run("box.model, box.data, other = helper.Model(), data, helper.Model(); helper.cache['a'] = 1")
     nb.sleeps()
-    source.rename(nb.folder / "away.txt")
+    source.unlink()
     assert "No module named 'helper'" in nb.shown(nb.run("globals(); data.append(2); other = 'new'"))
     nb.calm()
     [tag] = nb.log()["tags"]
@@ -159,7 +159,7 @@ def test_objects_that_cannot_load_are_kept_until_they_can(nb, lazily):
     crash(nb)  # they survive later saves and another restore
     notice = nb.shown(nb.run("data.append(3)"))
     assert "restored once the cause is fixed" in notice and "box" in notice
-    (nb.folder / "away.txt").rename(source)
+    source.write_text(MODEL + "cache, RATE = {}, 2")
     result = nb.run("print(box.model.predict(), type(box) is Box, box.data is data, data, other, helper.cache)")
     assert result.text == "7 True True [1, 2, 3] new {'a': 1}\n"
     assert "Restored from version" in nb.shown(result)
@@ -167,7 +167,7 @@ def test_objects_that_cannot_load_are_kept_until_they_can(nb, lazily):
     nb.run("%reitos status")
     assert not nb.log()["tags"]
     crash(nb)
-    assert nb.text("print(box.model.predict(), helper.cache)") == "7 {'a': 1}"
+    assert nb.text("print(box.model.predict(), helper.cache, helper.RATE)") == "7 {'a': 1} 2"
 
 
 def test_renamed_folder_is_followed(nb):
