@@ -178,7 +178,7 @@ def test_nothing_is_written_while_saving_is_off(nb):
 def test_kernel_exits_only_when_memory_is_short(nb):
     """The shortage is simulated: the kernel is told that 5% of memory is free."""
     nb.run_and_idle("x = [1]")
-    assert_holds(lambda: nb.state() == "idle" and not nb.model()["awake"], "the kernel is not asked to sleep", 2)
+    assert_holds(lambda: nb.state() == "idle" and not nb.model()["awake"], "it is not asked to sleep", 2)
     nb.run("import sys\n"
            "exec('def free_share(): return 0.05', vars(sys.modules['reitos.state.host_memory']))")
     nb.sleeps()
