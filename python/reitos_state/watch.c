@@ -467,7 +467,9 @@ static PyObject *watch_child(PyObject *self, PyObject *args)
         return NULL;
     const struct node *node = find_node(v);
     uint32_t parent = node ? (uint32_t)(node - table.nodes) : table.n;
-    for (uint32_t i = parent; i < table.n; i++) { /* a child follows its parent */
+    /* A child follows its parent, and the attributes do so directly. */
+    uint32_t end = key == Py_None && parent + 2 < table.n ? parent + 2 : table.n;
+    for (uint32_t i = parent; i < end; i++) {
         const struct node *child = &table.nodes[i];
         if (child->parent == parent && Py_TYPE(child->key) == Py_TYPE(key) &&
             PyObject_RichCompareBool(child->key, key, Py_EQ) == 1)

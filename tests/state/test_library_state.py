@@ -113,6 +113,18 @@ def test_unsaveable_state_is_named(round_trip):
         assert result["missing"] == {"library state sample_library.current": "generator"}
 
 
+def test_memo_table_that_a_variable_shares_is_state(run):
+    run("""
+        import sample_library as lib
+        ns["streams"] = lib._streams
+        lib.stream(2)
+        for _ in range(2):
+            with open("image", "w+b") as f:
+                report = reitos.state.save(ns, f.fileno())
+        assert list(missing_of(report)) == ["library state sample_library._streams"], report
+        """)
+
+
 def test_container_with_unwatched_data_is_saved_by_value(round_trip):
     round_trip("buffers = lib.BUFFERS; buffers['weights'][0] = 7", "assert buffers['weights'][0] == 7")
 

@@ -294,5 +294,7 @@ def reference(v: Any) -> tuple[str, str] | None:
         poll()
         is_state = not any(map(caches.is_cache_name, attribute_names(v)))
         state.references[id(v)] = path_of(v) if is_state and is_fully_watched(v) else None
+        if id(v) in state.changes:
+            state.changes[id(v)].entries = None  # it may have been taken for a cache
     found = state.references[id(v)]
     return None if found is None or found[0] in own_modules else found

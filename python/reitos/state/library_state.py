@@ -157,7 +157,8 @@ def attribute_entries(owner: Any, change: Change, now: Items) -> Iterator[tuple[
 def verdict_on(container: Any) -> str:
     kind, holder, name = _state.watch_node(container)
     holder_kind, owner, _ = _state.watch_node(holder)
-    if kind != DICT or holder_kind != ATTRIBUTES:
+    is_shared = baseline.state.references.get(id(container)) is not None  # a variable's value is no cache
+    if kind != DICT or holder_kind != ATTRIBUTES or is_shared:
         return caches.STATE
     return caches.of_container(baseline.path_of(container)[0], owner, name)
 
