@@ -19,9 +19,10 @@ assert (values["day"], str(values["price"])) == (datetime.date(2020, 2, 29), "1.
 
 expected = np.arange(300_000.0) % 256; expected[200_000] = -1
 assert np.array_equal(array, expected) and np.shares_memory(array, view) and view[0] == 10
-pd.testing.assert_frame_equal(frame, pd.DataFrame(
-    {"n": pd.array([1, None], dtype="Int64"), "s": ["a", "b"], "c": pd.Categorical(["x", "y"])},
-    index=pd.date_range("2020-01-01", periods=2, tz="UTC")))
+with pd.option_context("mode.string_storage", "python"):  # it was recorded without pyarrow
+    pd.testing.assert_frame_equal(frame, pd.DataFrame(
+        {"n": pd.array([1, None], dtype="Int64"), "s": ["a", "b"], "c": pd.Categorical(["x", "y"])},
+        index=pd.date_range("2020-01-01", periods=2, tz="UTC")))
 assert pd.get_option("display.max_rows") == 7
 
 assert random.random() == random.Random(7).random() and np.random.rand() == np.random.RandomState(7).rand()
