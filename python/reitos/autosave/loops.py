@@ -137,7 +137,8 @@ class ForSite(LoopSite):
         for name, value in inputs.items():
             if self.cell.namespace.get(name) is not value:
                 raise NotResumable(f"{name} has changed since the loop on line {line} started")
-        return {"count": iteration.count, "origin": {**iteration.origin, "inputs": list(inputs)}}
+        return {"count": iteration.count, "origin": {**iteration.origin, "inputs": list(inputs)},
+                "ahead": replay.fetched_ahead(iteration.iterator)}
 
     def reenter(self, field: str, state: Any, inner: Position) -> list[ast.stmt]:
         constants, resumed = self.cell.constants, ResumedLoop(self, state)
@@ -183,6 +184,9 @@ class ResumedLoop:
             replay.skip(iterator, self._state["count"] - 1)
         finally:
             random_state.restore(present)
+        # These were fetched between two steps, which used the same generators.
+        for batch, saved in zip(replay.fetched_ahead(iterator), self._state["ahead"]):
+            replay.overwrite_batch(batch, saved)
         if origin.get("first") not in (first, None):
             cell.warn(f"Loop on line {self._site.node.lineno}: {replay.ORDER_DIFFERS}")
         self._adopt(iterator, {**origin, "inputs": {name: cell.namespace[name] for name in origin["inputs"]}})

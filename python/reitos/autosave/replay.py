@@ -9,10 +9,11 @@ from __future__ import annotations
 import ast
 import builtins
 import collections
+import gc
 import itertools
 import types
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from typing import Any
 
 from reitos.autosave import random_state
@@ -124,6 +125,31 @@ def rewind(origin: dict[str, Any]) -> None:
     for loader in origin["unstarted"]:
         loader._iterator = None
     random_state.restore(origin["random"])
+
+
+def fetched_ahead(iterator: Any, depth: int = 6) -> list[Any]:
+    """The batches that accelerate's loaders inside `iterator` have fetched but not yielded yet."""
+    if type(iterator) is types.GeneratorType:
+        frame = iterator.gi_frame
+        if frame is not None and frame.f_globals.get("__name__") == "accelerate.data_loader":
+            return [frame.f_locals["next_batch"]] if "next_batch" in frame.f_locals else []
+    elif type(iterator) not in (*COMBINATORS, itertools.islice, tuple):  # zip holds a tuple of iterators
+        return []
+    parts = gc.get_referents(iterator) if depth else ()
+    return [batch for part in parts for batch in fetched_ahead(part, depth - 1)]
+
+
+def overwrite_batch(batch: Any, saved: Any) -> None:
+    """In place, because `batch` is a local variable of a generator."""
+    if isinstance(batch, list):
+        batch[:] = saved
+    elif isinstance(batch, MutableMapping):
+        batch.update(saved)
+    elif isinstance(batch, tuple):
+        for part, saved_part in zip(batch, saved):
+            overwrite_batch(part, saved_part)
+    elif has_base(batch, "torch", "Tensor"):
+        batch.data = saved.data
 
 
 def skip(iterator: Iterator[Any], count: int) -> None:

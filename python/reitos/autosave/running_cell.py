@@ -154,7 +154,7 @@ class RunningCell:
             self.guarded(lambda: self._save_snapshot(where))
 
     def _save_position(self, capture_position: Callable[[], Position], where: str) -> None:
-        if not self._can_save():
+        if not self._can_save(waiting_max=1):  # after a snapshot, the next iteration may be an epoch away
             return
         try:
             position = capture_position()
@@ -170,13 +170,16 @@ class RunningCell:
 
     def _save_snapshot(self, where: str) -> None:
         in_loop = any(loop.is_running() for loop in self.loops) or any(t.is_running() for t in self.trainers)
-        if self.schedule.snapshot_is_due(in_loop) and self._can_save():
+        if self.schedule.snapshot_is_due(in_loop) and self._can_save(waiting_max=0):
             self._save(None, where)
 
-    def _can_save(self) -> bool:
+    def _can_save(self, waiting_max: int) -> bool:
+        """waiting_max: how many earlier saves the daemon may still be writing."""
         keeper = self._keeper
         in_main_thread = keeper.link.mine() and threading.current_thread() is threading.main_thread()
-        return in_main_thread and not self._saving and not keeper.off and keeper.saver.can_autosave()
+        if not in_main_thread or self._saving or keeper.off:
+            return False
+        return keeper.saver.can_autosave() and len(keeper.queue.waiting) <= waiting_max
 
     def _save(self, position: Position | None, where: str) -> None:
         keeper, started = self._keeper, time.monotonic()

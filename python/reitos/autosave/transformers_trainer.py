@@ -23,10 +23,10 @@ CHECKPOINT_LOADERS = ("_load_from_checkpoint", "_load_optimizer_and_scheduler", 
                       "_load_callback_state")
 
 
-def _locals_of(iterator: Any) -> dict[str, Any]:
-    """Of accelerate's data loader, which fetches one batch ahead."""
+def _loader_behind(iterator: Any) -> Any:
+    """The DataLoader that accelerate's generator is going to read, or None."""
     frame = getattr(iterator, "gi_frame", None)
-    return dict(frame.f_locals) if frame is not None else {}
+    return getattr(frame and frame.f_locals.get("self"), "base_dataloader", None)
 
 
 class ReplaceFirstBatch:
@@ -60,7 +60,8 @@ class TransformersTraining:
 
     def _before_fetch(self, fetch: Callable[..., Any], iterator: Any, *args: Any, **options: Any) -> Any:
         def capture() -> dict[str, Any]:
-            return {"ahead": _locals_of(iterator).get("next_batch"), "arguments": self._arguments_of_train()}
+            return {"ahead": next(iter(replay.fetched_ahead(iterator)), None),
+                    "arguments": self._arguments_of_train()}
 
         self._site.on_step(self.trainer.state.global_step, capture)
         return fetch(iterator, *args, **options)
@@ -122,7 +123,7 @@ class TransformersTraining:
     def _fetch_as_before(self, fetch: Callable[[], Any], iterator: Any, saved: dict[str, Any],
                          states: random_state.States) -> Any:
         """Leaves the random number generators as the original fetch did: a collator may use them."""
-        ahead, loader = saved["ahead"], getattr(_locals_of(iterator).get("self"), "base_dataloader", None)
+        ahead, loader = saved["ahead"], _loader_behind(iterator)
         random_state.restore(states)
         if ahead is None and self.trainer.state.epoch % 1 == 0:
             return fetch()

@@ -225,7 +225,7 @@ class Saver:
         if self._link.refused:
             return False
         self._queue.catch_up()
-        return self._link.welcomed and not self._queue.waiting and not gate.work_is_stranded(self._gpu_epoch)
+        return self._link.welcomed and not self._link.stalled and not gate.work_is_stranded(self._gpu_epoch)
 
     def _not_loaded(self) -> list[str]:
         """Restored variables that cannot have changed, because they are not loaded yet."""

@@ -91,7 +91,8 @@ QUICK = {
 }
 INFERENCE = ("with torch.{}:\n    for x, y in loader:\n"
              "        seen.append((model(x).requires_grad, model(x).dtype))\n"
-             "        save_if(len(seen) == 2); kill_if(len(seen) == 4)\nseen.append(model(x).dtype)")
+             "        save_if(len(seen) == 2); kill_if(len(seen) == 4)\n"
+             "seen.append(model(torch.ones(4)).dtype)")
 EXTENDED = {
     "workers": (PLAIN + WORKERS.format(""), EPOCHS),
     "persistent_workers": (PLAIN + "NOISE = 0\n" + WORKERS.format(", persistent_workers=True"), EPOCHS),
