@@ -60,7 +60,17 @@ def test_random_configurations_give_the_same_state(rounds):
     run_python(
         """
         import copy, random
-        rng = random.Random(1)
+
+        def advance_from(run, state):
+            run.restore(state, 0)
+            try:
+                run.advance(1)
+                run.advance(2)
+            except FloatingPointError as error:  # the noise is too much for a few of the coarsest grids
+                return str(error)
+            return run.sha256()
+
+        rng, outcomes = random.Random(1), []
         for case in ["rising-bubble", "density-current", "mountain-wave", "bomex"] * int(sys.argv[1]):
             moist = case == "bomex" or rng.random() < 0.5
             options = dict(elements=[rng.randint(1, 3) for _ in range(rng.choice([2, 3]))], scheme="lsrk54",
@@ -74,11 +84,9 @@ def test_random_configurations_give_the_same_state(rounds):
             if moist:  # some nodes become cloudy and some negative, at about the same temperature
                 water = state[..., 0] * np.random.default_rng(1).uniform(-1e-3, 3e-3, state.shape[:2])
                 state[..., -2:] += water[..., None] * [2.37e6, 1]
-            for run in cpu, device:
-                run.restore(state, 0)
-                run.advance(1)
-                run.advance(2)
-            assert device.sha256() == cpu.sha256(), (case, options)
+            outcomes.append(advance_from(cpu, state))
+            assert advance_from(device, state) == outcomes[-1], (case, options)
+        assert sum("diverged" in outcome for outcome in outcomes) < 0.1 * len(outcomes)
         assert copy.deepcopy(device).kernels == "opencl"
     """,
         rounds,
