@@ -137,7 +137,10 @@ while not os.path.exists("finish"):
 print("finished", rounds > 0)`);
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   const { id, pid } = kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb');
-  await until('an autosave', async () => (await daemon.api('GET', `reitos/api/kernels/${id}/versions`)).autosaves);
+  await until('an autosave', async () => {
+    const { versions } = await daemon.api('GET', `reitos/api/kernels/${id}/versions`);
+    return versions.some(({ autosave }) => autosave?.resumable && autosave.where.endsWith('line 4'));
+  });
   process.kill(pid, 'SIGKILL');
   const toast = lab.toast('It has a savepoint in the loop on line 4');
   await toast.waitFor();

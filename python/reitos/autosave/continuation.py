@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import re
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -12,6 +13,7 @@ from reitos import resource_requests
 from reitos.autosave import NotResumable, replay
 from reitos.autosave.running_cell import VARIABLE, RunningCell, autosave_names
 from reitos.autosave.sites import Position
+from reitos.state import torch_options
 from reitos.state.checkout import checkout
 from reitos.state.link import Refusal
 
@@ -23,6 +25,8 @@ Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 COMMENTS = re.compile(r"#[^\n]*")
 COMMAND = re.compile(r"%reitos[ \t]+continue(?:[ \t]+(?P<version>\d{1,18}))?")
 ANCESTORS_MAX = 10_000
+SCOPED_TORCH_OPTIONS = {"gradients": True, "autocast cpu enabled": False, "autocast cuda enabled": False,
+                        "autocast nesting": 0}  # with their defaults
 
 
 @dataclass
@@ -100,6 +104,17 @@ def restore_variables(keeper: Keeper, autosave: Autosave, head: int | None) -> t
     reopened = running["files"] if running and not autosave.obstacle else ()
     lost = [f"{name} ({why})" for name, why in missing.items() if name != VARIABLE and name not in reopened]
     return running, ["Not restored: " + ", ".join(lost)] * bool(lost) + notes
+
+
+def restore_snapshot(keeper: Keeper, autosave: Autosave) -> list[str]:
+    """For a cell that cannot continue. Nothing will exit its `with` blocks, so their modes must not apply."""
+    before = torch_options.capture(sys.modules["torch"]) if "torch" in sys.modules else {}
+    _, notes = restore_variables(keeper, autosave, None)
+    if "torch" in sys.modules:
+        modes = {name: before.get(name, default) for name, default in SCOPED_TORCH_OPTIONS.items()}
+        if failure := torch_options.restore(sys.modules["torch"], modes):
+            notes.append(failure)
+    return notes
 
 
 def load(keeper: Keeper, autosave: Autosave, cell: RunningCell) -> Position:

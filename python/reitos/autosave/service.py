@@ -211,7 +211,7 @@ class Autosaver:
         if found.obstacle is None:
             raise UsageError(f"to continue cell [{found.count}], run a cell that contains only:\n"
                              + found.command)
-        _, notes = continuation.restore_variables(self._keeper, found, None)
+        notes = continuation.restore_snapshot(self._keeper, found)
         self._obsolete.add(found.source)
         self.offered = None
         print(f"Restored the variables of cell [{found.count}] from {found.describe()}. The cell cannot "

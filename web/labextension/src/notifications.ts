@@ -4,7 +4,7 @@ import { PageConfig } from '@jupyterlab/coreutils';
 
 import { plural } from '../../common/format';
 import { NOTICE_MS, recompute, reportFailure, showText } from './actions';
-import type { Recovery } from './api';
+import type { Autosave, Recovery } from './api';
 import { continueCell } from './continue';
 import type { StatusMonitor } from './monitor';
 
@@ -16,12 +16,13 @@ function isNew(topic: string, value: string): boolean {
   return true;
 }
 
-function describeRecovery({ version, lost_cells }: Recovery, missing: string[]): string {
+function describeRecovery({ version, lost_cells }: Recovery, missing: string[], autosave?: Autosave): string {
   let text = version === null ? 'Kernel restarted.' : `Kernel recovered at version ${version}.`;
   if (lost_cells) {
     const [first, last] = lost_cells;
     text += first < last ? ` Cells [${first}] to [${last}] were not saved.` : ` Cell [${last}] was not saved.`;
   }
+  if (autosave) text += ` It has a savepoint ${autosave.where}.`;
   return missing.length ? `${text} Not restored: ${missing.join(', ')}.` : text;
 }
 
@@ -29,10 +30,9 @@ export function announceRecovery({ kernel, panel, status }: StatusMonitor): void
   const report = status?.report;
   if (!kernel || !report?.recovery || !isNew(kernel.id, report.recovery.id)) return;
   const { autosave, recovery, unrestored } = report;
-  let text = describeRecovery(recovery, unrestored);
+  const text = describeRecovery(recovery, unrestored, autosave);
   const actions: Notification.IAction[] = [];
   if (autosave && panel) {
-    text += ` It has a savepoint ${autosave.where}.`;
     const callback = () => void reportFailure('Cannot continue', continueCell(panel, autosave));
     actions.push({ label: autosave.resumable ? 'Continue' : 'Restore Savepoint', callback, displayType: 'accent' });
   }
