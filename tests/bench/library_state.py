@@ -33,14 +33,19 @@ print((time.process_time() - started) * 10, len(sys.modules))
 BASELINE = f"""
 import time, reitos.state
 from reitos.state import baseline
-spent, plain = 0, baseline.capture_setting
-def timed(*args):
-    global spent
-    started = time.process_time()
-    plain(*args)
-    spent += time.process_time() - started
-baseline.capture_setting, started = timed, time.process_time()
+spent = 0
+def timed(plain):
+    def run(*args):
+        global spent
+        started = time.process_time()
+        plain(*args)
+        spent += time.process_time() - started
+    return run
+for name in "add_module", "poll", "absorb":
+    setattr(baseline, name, timed(getattr(baseline, name)))
+started = time.process_time()
 {IMPORTS}
+assert spent > 0
 print(100 * spent / (time.process_time() - started - spent))
 """
 
