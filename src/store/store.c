@@ -265,9 +265,18 @@ static struct entry piece_entry(const struct slice *piece)
     return n;
 }
 
+/* A very large save would fill the page cache at the expense of the user's data, and allocating
+ * fresh pages is most of its cost. Evicting each sealed pack lets the next one reuse its pages. */
+static void evict_pack(const struct store *s, uint32_t number)
+{
+    autofd int fd = -1;
+    if (packs_open(s, number, &fd, NULL) == 0)
+        IGNORE_RESULT(posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED)); /* only costs memory */
+}
+
 /* Writes those of the run that are not there yet. */
-static int put_run(const struct store_batch *b, const struct entry *entries,
-                   const struct slice *pieces, size_t n, struct err *e)
+static int put_run(struct store_batch *b, const struct entry *entries, const struct slice *pieces,
+                   size_t n, struct err *e)
 {
     struct store *s = b->store;
     struct entry fresh[PACK_RUN_MAX];
@@ -282,10 +291,15 @@ static int put_run(const struct store_batch *b, const struct entry *entries,
         data[count++] = pieces[i];
     }
     s->exempt = b->exempt;
+    uint32_t pack = s->number;
     if (count)
         r = packs_append_run(s, fresh, data, count, e);
     s->exempt = 0;
+    int sealed = s->number != pack;
     pthread_mutex_unlock(&s->lock);
+    b->piece_bytes += count * STORE_PIECE;
+    if (sealed && b->piece_bytes > STORE_CACHED_BYTES)
+        evict_pack(s, pack);
     return r;
 }
 

@@ -10,6 +10,7 @@
 
 #define STORE_FORMAT 1
 #define STORE_PACK_BYTES ((uint64_t)256 << 20)
+#define STORE_CACHED_BYTES ((uint64_t)1 << 30) /* of one batch stay in the page cache */
 
 struct stream { /* see store_stream_from() */
     char *mapping;
@@ -26,6 +27,7 @@ struct store_batch {
     int alone;
     uint32_t number;
     uint64_t tail, bytes;
+    uint64_t piece_bytes; /* that it has appended */
     struct stream stream;
     struct store_batch *next, **link;
 };

@@ -79,7 +79,9 @@ def watch_memory(folder, pids, result, cell_ended):
 
 
 def measure(args, order):
-    daemon, result, cell_ended = Daemon(python=REPO / "build/venv-ml/bin/python"), {}, threading.Event()
+    # An automatic savepoint would store the tensors before the one that is measured.
+    daemon = Daemon(python=REPO / "build/venv-ml/bin/python", autosave_interval="0")
+    result, cell_ended = {}, threading.Event()
     try:
         nb = Notebook(daemon.start())
         pid = int(nb.run(SETUP, timeout=TIMEOUT_S).text)
