@@ -7,7 +7,7 @@
     %reitos why NAME               show the cell that last changed a variable
     %reitos stale [NOTEBOOK]       list the cells whose results are out of date
     %reitos checkout VERSION       restore a version into this kernel
-    %reitos continue [VERSION]     resume the cell that a crash interrupted, at its last savepoint
+    %reitos continue [VERSION]     resume an interrupted cell at its last savepoint
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
     %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
     %reitos verify [VERSION]       read a version and verify its checksums
