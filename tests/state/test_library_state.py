@@ -208,7 +208,7 @@ def test_resource_does_not_take_its_owner(round_trip):
 def test_closed_handles_block_nothing(round_trip):
     saved, loaded = round_trip("""
         import bz2, concurrent.futures as futures, csv, gzip, io, mmap, multiprocessing, socket, sqlite3
-        import tarfile, tempfile, threading, tqdm, zipfile
+        import subprocess, tarfile, tempfile, threading, tqdm, zipfile
         with gzip.open("a.gz", "wt") as text: text.write("x")
         with bz2.open("a.bz2", "wb") as binary: pass
         with zipfile.ZipFile("a.zip", "w") as archive, archive.open("a", "w") as member: pass
@@ -223,7 +223,9 @@ def test_closed_handles_block_nothing(round_trip):
         thread = threading.Thread(name="worker"); thread.result = 3; thread.start(); thread.join()
         with tqdm.tqdm((n for n in range(9)), file=io.StringIO()) as bar: next(iter(bar))
         exhausted = (n for n in range(2)); list(exhausted)
+        child = subprocess.Popen("echo x; exit 3", shell=True, stdout=subprocess.PIPE); child.communicate()
         """, """
+        assert child.wait() == 3 and child.stdout.closed
         assert text.closed and text.name == "a.gz" and binary.closed and buffer.closed and mapped.closed
         assert [future.result() for future in done] == [1, 2] and list(exhausted) == []
         assert (thread.name, thread.result, thread.is_alive(), thread.join()) == ("worker", 3, False, None)

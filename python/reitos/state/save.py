@@ -172,6 +172,8 @@ class Handlers:
         if substitutes.is_finished_thread(v):
             args, attributes = (type(v), vars(v)["_name"]), substitutes.thread_attributes(v)
             return v, (AS_REDUCE, (substitutes.finished_thread, args, attributes or None))
+        if substitutes.is_finished_process(v):
+            return v, self.trimmed(self.attributes, v)
         is_resource = self.is_resource(v)
         if not is_resource and not isinstance(error, Unsaveable) and substitutes.has_only_attributes(type(v)):
             return v, self.trimmed(self.attributes, v)

@@ -171,6 +171,11 @@ def is_finished_thread(v: Any) -> bool:
     return has_started and not any(v is thread for thread in threading.enumerate())
 
 
+def is_finished_process(v: Any) -> bool:
+    """Once its exit status is known, a Popen no longer uses its process ID."""
+    return class_name(type(v)) == ("subprocess", "Popen") and vars(v).get("returncode") is not None
+
+
 def finished_thread(cls: type[threading.Thread], name: str) -> threading.Thread:
     thread = threading.Thread(name=name)
     thread.start()

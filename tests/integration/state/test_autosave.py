@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from daemon import BUILD
 from live_notebook import Notebook
-from long_cells import LongCellNotebook, start_daemon
+from long_cells import CUES, LongCellNotebook, start_daemon
 from waiting import wait_until
 
 # name -> cell. It appends to `done`, and `started` counts how often its first statement ran.
@@ -152,6 +152,16 @@ def test_second_crash_continues_at_the_newer_savepoint(nb):
     assert nb.value("done") == "[]"
     assert nb.text("%reitos continue").split() == ["8", "9"]
     assert nb.value(RESULT) == expected
+
+
+def test_continued_cell_is_not_stale(nb):
+    nb.run(SETUP)
+    nb.run_until_killed(LOOP)
+    nb.run("%reitos continue")
+    cells = [{"id": str(count), "source": source, "execution_count": count}
+             for count, source in enumerate([CUES, SETUP, LOOP, "%reitos continue"], 1)]
+    [reply] = nb.collect(nb.c.request("reitos_stale_request", {"cells": cells})).of("reitos_stale_reply")
+    assert (reply["content"]["stale"], reply["content"]["run"]) == ([], [])
 
 
 def test_history_is_the_same_as_without_autosaves(nb):
