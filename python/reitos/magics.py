@@ -180,7 +180,8 @@ class Commands:
         if "damaged" in v:
             return *where, "", "", "DAMAGED", "", v["damaged"]
         names = " ".join([*v.get("branches", ()), *v.get("tags", ())])
-        status = v["status"] + ", coalesced" * v.get("coalesced", False)
+        status = "savepoint" if v["kind"] == "savepoint" else v["status"]
+        status += ", coalesced" * v.get("coalesced", False)
         return (*where, v["started"][:16].replace("T", " "), f"{v['seconds']:.3f}", status, names,
                 v["summary"])
 

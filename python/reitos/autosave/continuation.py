@@ -97,13 +97,22 @@ def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
 
 def restore_variables(keeper: Keeper, autosave: Autosave, head: int | None) -> tuple[Any, list[str]]:
     """Returns the saved description of the running cell, if any, and what the user should know."""
+    namespace = keeper.shell.user_ns
+    keeper.recovery.load_all()
+    present = dict(namespace)
     missing, _, notes = checkout(keeper, autosave.version, head)
-    running = keeper.shell.user_ns.pop(VARIABLE, None)
+    running = namespace.pop(VARIABLE, None)
     if running is None and not autosave.obstacle:
         raise NotResumable(f"the state of its loops could not be restored ({missing.get(VARIABLE)})")
     reopened = running["files"] if running and not autosave.obstacle else ()
-    lost = [f"{name} ({why})" for name, why in missing.items() if name != VARIABLE and name not in reopened]
-    return running, ["Not restored: " + ", ".join(lost)] * bool(lost) + notes
+    lacking = [name for name in missing if name != VARIABLE and name not in reopened]
+    kept = [name for name in lacking if name in present]
+    namespace.update((name, present[name]) for name in kept)
+    if kept:
+        notes.insert(0, "Not in the savepoint, and left as before: " + ", ".join(kept))
+    if lost := [f"{name} ({missing[name]})" for name in lacking if name not in present]:
+        notes.insert(0, "Not restored: " + ", ".join(lost))
+    return running, notes
 
 
 def restore_snapshot(keeper: Keeper, autosave: Autosave) -> list[str]:

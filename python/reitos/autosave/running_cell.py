@@ -29,6 +29,7 @@ T = TypeVar("T")
 VARIABLE = "__reitos_running_cell__"  # exists only during a save, so that it shares objects with the others
 SITES: dict[type, type[Site]] = {ast.For: ForSite, ast.While: WhileSite, ast.With: WithSite, ast.If: Site,
                                  ast.Try: Site}
+REBUILT_PARTS = "generator", "DataLoader iterator"  # as in a progress bar; starting its loop replaces them
 INSIDE_FUNCTION = "it was saved inside a function, and not between iterations of a top-level loop"
 
 
@@ -71,6 +72,7 @@ class RunningCell:
         self.has_saved = False
         self._block: Block | None = None
         self._saving = False
+        self._lost_before = {path for parts in keeper.changes.lost.values() for path in parts}
         self._obstacles: dict[tuple[int, ...], str] = {}  # found by saving, for the statements at these indexes
         self._last_obstacle = INSIDE_FUNCTION
 
@@ -210,6 +212,8 @@ class RunningCell:
         if position is None:
             return self._last_obstacle
         missing = {**dict.fromkeys(ambient.excluded, "excluded"), **missing_of(self._keeper.changes.report)}
+        if position[-1][1] != "call":  # a trainer's adapter replaces the parts that it has lost
+            missing.update(self._newly_incomplete())
         needed = missing.keys() - self.namespace[VARIABLE]["files"].keys()
         needed &= self._variables_read_from(position) | {VARIABLE} if needed else set()
         if not needed:
@@ -219,6 +223,11 @@ class RunningCell:
         obstacle = f"{what} could not be saved ({missing[name].rpartition(': ')[2]})"
         self._obstacles[tuple(step[0] for step in position)] = self._last_obstacle = obstacle
         return obstacle
+
+    def _newly_incomplete(self) -> dict[str, str]:
+        """Variables that were saved without a resource that the cell has opened, such as a metric's file."""
+        return {name: why for name, parts in self._keeper.changes.lost.items() for path, why in parts.items()
+                if path not in self._lost_before and why not in REBUILT_PARTS}
 
     def _variables_read_from(self, position: Position) -> set[str]:
         """Those that the rest of the cell reads before it assigns them."""

@@ -81,7 +81,8 @@ class Autosaver:
         keeper = self._keeper
         if self._info is not None or not keeper.on_loop():
             return  # a cell that another one runs, or a subshell's
-        armed, self._armed = self._armed, None
+        armed = self._armed if self._armed and self._armed.source == info.raw_cell else None
+        self._armed = None
         can_instrument = info.shell_futures and keeper.shell.compile is self._compiler
         if not armed and not (self.interval and info.store_history and can_instrument and not keeper.off):
             return
@@ -197,6 +198,7 @@ class Autosaver:
         with contextlib.suppress(Refusal, Closed):
             found = self._choose(match["version"])
             if found and not found.obstacle and same_request(code, found.source):
+                self._keeper.saver.flush_large_saves()  # the state is about to be replaced
                 content["code"] = found.source
                 self.arm(found)
 

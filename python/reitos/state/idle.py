@@ -205,7 +205,7 @@ class Idle:
         for change in packages[:SHOWN_MAX]:
             yield f"a package changed after it was imported: {change}"
         edited = modules.outdated() + ([] if packages else imports.changed_modules())
-        for name in list(dict.fromkeys(edited))[:SHOWN_MAX]:
+        for name in [name for name in dict.fromkeys(edited) if not modules.has_same_source(name)][:SHOWN_MAX]:
             yield f"module {name} changed on disk after it was imported"
 
     def has_background_work(self):

@@ -206,6 +206,12 @@ def outdated():
     return [n for n, (_, written, _) in start.loaded.items() if written_at(start.own[n]) != written]
 
 
+def has_same_source(name):
+    """Whether an own module's file is as it was loaded, even if it was written again since."""
+    known = start.loaded.get(name)
+    return known is not None and known[2] is not None and sum_of(start.own[name]) == known[2]
+
+
 def sums():
     """Of the files that own modules were loaded from."""
     return {name: known[2] for name, known in start.loaded.items()}
@@ -388,6 +394,9 @@ def place_comms(found):
     for i, old in tables[0].items():
         if i in found[0]:
             old._closed = True  # it has a successor: the page is not to hear of its end
+    for i, old in tables[1].items():
+        if found[1].get(i, old) is not old:
+            old._trait_values["comm"] = None  # or it would unregister its successor when it is collected
     for table, new in zip(tables, found):
         table.update(new)
 

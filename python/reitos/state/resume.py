@@ -16,4 +16,6 @@ def resume(version, autosave=0):
         return
     answer, _ = keeper.load_version(version, keeper.shell, changes=keeper.changes)
     keeper.stand_at(answer["version"])
+    if autosave:
+        keeper.changes.forget()  # this state is about to be replaced, and must not become a version
     keeper.cells.count = keeper.shell.execution_count

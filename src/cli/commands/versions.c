@@ -236,8 +236,10 @@ static json_t *version_row(const json_t *v, int64_t head)
     join(&names, json_object_get(v, "tags"));
     const char *started = json_get_str(v, "started", "");
     autofree char *when = xstrndup(started, 19);
-    autofree char *status = xasprintf("%s%s", json_get_str(v, "status", ""),
-                                      json_get_bool(v, "coalesced", 0) ? ", coalesced" : "");
+    int is_savepoint = !strcmp(json_get_str(v, "kind", ""), "savepoint");
+    autofree char *status =
+        xasprintf("%s%s", is_savepoint ? "savepoint" : json_get_str(v, "status", ""),
+                  json_get_bool(v, "coalesced", 0) ? ", coalesced" : "");
     json_t *row =
         json_pack("{s:s,s:O?,s:s,s:s,s:s,s:s,s:s}", "version", mark, "parent",
                   json_object_get(v, "parent"), "started", when, "seconds", seconds, "status",

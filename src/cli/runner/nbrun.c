@@ -390,6 +390,8 @@ static int judge_failure(const struct nbrun *r, const struct run_cell *c)
     }
     progress_error(&r->progress, r->at + 1, error);
     int died = !strcmp(json_get_str(error, "ename", ""), "KernelDied");
+    if (died && r->conf.keep && !r->conf.recorder)
+        progress_note(&r->progress, "Repeat the command to resume from the last saved state.");
     return died || !is_tolerated(r, c);
 }
 

@@ -99,8 +99,11 @@ void progress_error(const struct progress *p, size_t n, const json_t *output)
     const char *clear = p->terminal ? "\r\033[K" : "",
                *name = json_get_str(output, "ename", "an error");
     if (!strcmp(name, "KernelDied")) {
-        fprintf(stderr, "%sThe kernel died while running cell %zu: %s\n", clear, n,
-                json_get_str(output, "evalue", ""));
+        const char *cause = json_get_str(output, "evalue", "");
+        const char *advice = strstr(cause, "; saved variables"); /* a run has no next cell */
+        int length = (int)(advice ? (size_t)(advice - cause) : strlen(cause));
+        fprintf(stderr, "%sThe kernel died while running cell %zu: %.*s\n", clear, n, length,
+                cause);
         return;
     }
     const json_t *traceback = json_object_get(output, "traceback"), *line;

@@ -45,6 +45,7 @@ def test_run_continues_inside_the_cell(cli, stop, first_cell):
     assert streams.count("2\n") == 1
     assert "error" not in [output["output_type"] for output in long_cell["outputs"]]
     assert (text_of(last), last["execution_count"]) == ("29\n", 3 - first_cell)
+    assert "savepoint" not in cli("log", "a.out.ipynb").out
     assert f"after cell {3 - first_cell}" in cli("run", "a.ipynb", "--resume").err
 
 

@@ -1,10 +1,11 @@
 """Savepoints inside long cells, and `%reitos continue`, with plain Python."""
 
+import os
 import re
 import subprocess
 
 import pytest
-from daemon import BUILD
+from daemon import BUILD, VENV
 from live_notebook import Notebook
 from long_cells import CUES, LongCellNotebook, start_daemon
 from waiting import wait_until
@@ -105,7 +106,7 @@ LOOP = CELLS["for"]
 
 @pytest.fixture(scope="module")
 def daemon():
-    started = start_daemon(preload="json")
+    started = start_daemon(preload="json", python=os.environ.get("REITOS_STATE_PYTHON", VENV / "bin/python"))
     yield started
     started.close()
 
@@ -215,6 +216,28 @@ def test_cell_that_cannot_continue_gets_its_variables(nb, loop, reason):
     assert "`%reitos continue` to restore the variables" in nb.shown(nb.run("pass"))
     assert f"cannot continue by itself because {reason}" in nb.text("%reitos continue")
     assert nb.value("x, 'finished' in globals(), [n for n in globals() if 'reitos' in n]") == "(3, False, [])"
+
+
+def test_savepoint_waits_for_a_point_without_open_resources(nb):
+    """As with a metric that holds a file between add_batch() and compute()."""
+    nb.run("import logging, socket\nmetric, done = logging.Filter(), []")
+    nb.run_until_killed("""for epoch in range(4):
+    metric.name = socket.socket()
+    for i in range(3):
+        metric.name.fileno()
+        save_if((epoch, i) == (1, 0)); kill_if(epoch == 2)
+    metric.name = metric.name.close()
+    done.append(epoch)""")
+    assert "after iteration 2 of the loop on line 1" in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("done") == "[0, 1, 2, 3]"
+
+
+def test_variable_that_the_savepoint_lacks_is_not_deleted(nb):
+    nb.run("g = [7]")
+    nb.run_until_killed("g = (n for n in range(9))\nfor i in range(9):\n    x = next(g)\n"
+                        "    save_if(i == 3); kill_if(i == 6)")
+    assert "left as before: g" in nb.text("%reitos continue")
+    assert nb.value("x, g") == "(3, [7])"
 
 
 def test_excluded_variable_does_not_reach_the_disk_through_its_loop(nb):

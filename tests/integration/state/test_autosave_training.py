@@ -157,6 +157,7 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
     assert "Continuing cell" in nb.shown(continued), continued.text
     assert "same order" not in continued.text
     assert nb.value(WEIGHTS) == expected
+    assert "widgets" not in nb.text("import gc; gc.collect()\n%reitos status")  # finished progress bars
 
 
 def test_training_inside_a_function_is_saved_at_an_optimizer_step(nb):
