@@ -197,7 +197,9 @@ class Autosaver:
             return
         with contextlib.suppress(Refusal, Closed):
             found = self._choose(match["version"])
-            if found and not found.obstacle and same_request(code, found.source):
+            if found and found.obstacle:
+                self._keeper.recovery.withdraw_notice()  # it would suggest this very command
+            elif found and same_request(code, found.source):
                 self._keeper.saver.flush_large_saves()  # the state is about to be replaced
                 content["code"] = found.source
                 self.arm(found)
