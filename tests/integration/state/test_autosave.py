@@ -128,6 +128,7 @@ def test_continued_cell_equals_an_undisturbed_run(nb, name):
     continued = nb.run("%reitos continue")
     assert "Continuing cell" in nb.shown(continued) and "Run it again" not in nb.shown(continued)
     assert nb.value(RESULT) == expected
+    nb.calm(compared=False)
     assert nb.autosaves() == []
 
 
