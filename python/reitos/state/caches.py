@@ -31,13 +31,13 @@ def packages(names: str) -> re.Pattern[str]:
 
 # These describe the process, serve the kernel or mirror state in C. A new process builds its own.
 MACHINERY = packages("""
-    _* abc asyncio atexit builtins codecs concurrent ctypes encodings enum functools getpass importlib
+    _* abc asyncio atexit builtins codecs concurrent ctypes encodings enum functools gc getpass importlib
     importlib_metadata inspect io linecache multiprocessing os pkg_resources platform posix re selectors
     setuptools signal site socket ssl subprocess sys sysconfig tempfile threading typing typing_extensions
     unittest uuid weakref zipimport
     IPython comm debugpy executing ipykernel ipywidgets jedi jupyter_client jupyter_core matplotlib_inline
     nest_asyncio* parso prompt_toolkit psutil pydevd* pygments reitos stack_data tornado tqdm traitlets zmq
-    cloudpickle dill filelock joblib.externals multiprocess threadpoolctl
+    cloudpickle dill distributed filelock joblib.externals multiprocess threadpoolctl
     llvmlite numba.core triton jax._src jaxlib tensorflow.python google.protobuf
     matplotlib._pylab_helpers matplotlib.backends matplotlib.pyplot
     torch._* torch.ao torch.cuda torch.distributed torch.export torch.fx torch.jit torch.library

@@ -89,13 +89,20 @@ def signals():
 start = Start()
 
 
+def is_users_module(name):
+    """Asked during an import. The folders that this lists are no inputs of the cell for `reitos repeat`."""
+    events = sys.modules.get("reitos.repeat.events")
+    with events.paused() if hasattr(events, "paused") else contextlib.nullcontext():
+        return beside(name, editable=False)
+
+
 def begin():
     start.__init__()
     patches.begin()
     hooks.begin()
     registries.begin()
     settings.begin()
-    baseline.begin(functools.partial(beside, editable=False), jax_parts.watch)
+    baseline.begin(is_users_module, jax_parts.watch)
 
 
 # ---- modules beside the notebook ----

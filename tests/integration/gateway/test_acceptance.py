@@ -64,7 +64,7 @@ def test_a05_another_day_and_another_folder(daemon_factory):
     d.start()
     n = Notebook(d)
     assert n.text("print('x' in globals())") == "False"
-    assert "folder is not restored" in n.text("%reitos checkout 1")
+    assert f"was renamed to {d.root}" in n.text("%reitos checkout 1")
     assert n.text("v[0] = 9; print(x[5], type(k) is K, len(x))") == "9.0 True 300000"
 
 
