@@ -598,7 +598,7 @@ static PyMethodDef methods[] = {
      "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h)."},
     {"host_buffers", state_host_buffers, METH_O, "host_buffers(buffers): see remap.h"},
     {"remap", state_remap, METH_VARARGS,
-     "remap(buffers, address, length, fd, offset): see remap.h"},
+     "remap(buffers, address, length, fd, offset, file_backed=False): see remap.h"},
     {"late", state_late, METH_VARARGS,
      "late(fd, globals, packs, buffers, least): an image whose values are made when they are "
      "wanted "

@@ -112,7 +112,7 @@ struct remap {
     int memory, file;
     off_t offset;
     void *replacement; /* the file's mapping, until it is moved to `address` */
-    bool glibc;
+    bool glibc, file_backed;
 };
 
 static bool equals_file(const struct remap *r)
@@ -141,7 +141,7 @@ static int replace_pages(void *arg)
 {
     struct remap *r = arg;
     struct buffer *b = r->buffer;
-    if (!has_known_allocator(b, r->memory, r->glibc) || !equals_file(r))
+    if (!(r->file_backed || has_known_allocator(b, r->memory, r->glibc)) || !equals_file(r))
         return 0;
     if (r->pages && pages_written(r->pages, r->address, r->len, mark_written, b, NULL) < 0)
         mark_written(b, b->p, b->p + b->len);
@@ -169,9 +169,10 @@ PyObject *state_remap(PyObject *self, PyObject *args)
     PyObject *buffers;
     unsigned long long address;
     Py_ssize_t len, offset;
-    int file;
+    int file, file_backed = 0;
     (void)self;
-    if (!PyArg_ParseTuple(args, "OKnin:remap", &buffers, &address, &len, &file, &offset))
+    if (!PyArg_ParseTuple(args, "OKnin|p:remap", &buffers, &address, &len, &file, &offset,
+                          &file_backed))
         return NULL;
     if (len <= 0 || (address | (size_t)len) % (size_t)getpagesize() != 0)
         return PyErr_Format(PyExc_ValueError, "remap() needs whole pages");
@@ -184,6 +185,7 @@ PyObject *state_remap(PyObject *self, PyObject *args)
                       .memory = memory,
                       .file = file,
                       .offset = offset,
+                      .file_backed = file_backed,
                       .glibc = malloc_is_glibcs()};
     r.buffer = find_containing(table, r.address, r.len);
     if (!r.buffer || buffers_pinned(table, r.buffer))

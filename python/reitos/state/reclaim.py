@@ -59,6 +59,14 @@ def protected_ranges(maps: str) -> list[tuple[int, int]]:
     return [(int(start, 16), int(end, 16)) for start, end in found]
 
 
+def is_file_backed(maps: str, start: int, end: int) -> bool:
+    """Whether private mappings of files cover the range. Transformers loads weights in this way."""
+    for low, high in re.findall(r"^(\w+)-(\w+) rw-p \S+ \S+ \d+ +/(?!dev/)", maps, re.M):
+        if int(low, 16) <= start < int(high, 16):
+            start = int(high, 16)
+    return start >= end
+
+
 def is_memory_backed(folder: str) -> bool:
     device = os.stat(folder).st_dev
     mount = rf"^\S+ \S+ {os.major(device)}:{os.minor(device)} .* - (tmpfs|ramfs) "
@@ -166,7 +174,8 @@ class Reclaimer:
             start, end = -(-address // PAGE) * PAGE, (address + size) // PAGE * PAGE
             if self.interrupted:
                 return
-            if not remappable or any(low < end and start < high for low, high in protected):
+            file_backed = not remappable and is_file_backed(maps, start, end)
+            if not (remappable or file_backed) or any(low < end and start < high for low, high in protected):
                 continue
             if private_share(start, end) < PRIVATE_SHARE_MIN:  # mapped from a file already
                 ctypes.CDLL(None).madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), MADV_PAGEOUT)
@@ -175,10 +184,10 @@ class Reclaimer:
                 why = obstacle or "the disk is nearly full"
                 self.keeper.notices.log(f"{size >> 20} MiB stay in memory: {why}")
             else:
-                moved += await self.move_to_file(folder, start, end)
+                moved += await self.move_to_file(folder, start, end, file_backed)
         self.keeper.notices.log(f"idle: moved {moved >> 20} MiB of buffers from memory to disk")
 
-    async def move_to_file(self, folder: str, start: int, end: int) -> int:
+    async def move_to_file(self, folder: str, start: int, end: int, file_backed: bool) -> int:
         """Returns the bytes that were moved: fewer than all if something is writing to them."""
         with tempfile.TemporaryFile(dir=folder, buffering=0) as f:
             self.file = f.fileno()
@@ -187,7 +196,7 @@ class Reclaimer:
                     step = at, min(STEP_BYTES, end - at)
                     await in_thread(copy_to_disk, self.file, *step, at - start)
                     if self.interrupted or not _state.remap(self.keeper.changes.buffers, *step, self.file,
-                                                            at - start):
+                                                            at - start, file_backed):
                         return at - start
             finally:
                 self.file = None

@@ -183,3 +183,17 @@ def test_kernel_exits_only_when_memory_is_short(nb):
            "exec('def free_share(): return 0.05', vars(sys.modules['reitos.state.host_memory']))")
     nb.sleeps()
     assert nb.text("print(x)") == "[1]"
+
+
+@pytest.mark.extended
+def test_fine_tuned_weights_from_safetensors_are_released(daemon_factory):
+    """They are modified pages of a private mapping of the file, and not blocks of malloc()."""
+    nb = Reclaiming(daemon_factory(python=REPO / "build/venv-ml/bin/python", reclaim_after=1, spares=0))
+    nb.run("import torch, safetensors.torch as st\nst.save_file({'w': torch.zeros(8 << 20)}, 'w.safetensors')")
+    nb.run_and_idle("w = st.load_file('w.safetensors')['w']; w += 1")
+    assert nb.file_backed_mib() == 32
+    assert nb.text("w += 1; print(w.unique().item())") == "2.0"
+    assert nb.text("print(st.load_file('w.safetensors')['w'].max().item())") == "0.0"
+    nb.calm()
+    nb.kill(nb.model()["pid"])
+    assert nb.text("print(w.unique().item())") == "2.0"
