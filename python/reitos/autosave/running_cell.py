@@ -155,6 +155,11 @@ class RunningCell:
         if self.schedule.snapshot_is_due(False):
             self.guarded(lambda: self._save_snapshot(where))
 
+    def after_optimizer_step(self) -> None:
+        """A trainer is about to reach a better point, at the end of its step."""
+        if self.schedule.snapshot_is_due(False) and not any(site.is_running() for site in self.trainers):
+            self.offer_snapshot("after an optimizer step")
+
     def _save_position(self, capture_position: Callable[[], Position], where: str) -> None:
         if not self._can_save(waiting_max=1):  # after a snapshot, the next iteration may be an epoch away
             return

@@ -36,7 +36,7 @@ def after_optimizer_step(optimizer: Any, args: Any, options: Any) -> None:
     if getattr(compiler, "is_compiling", bool)():
         return
     if _active is not None:
-        _active.offer_snapshot("after an optimizer step")
+        _active.after_optimizer_step()
 
 
 def _step_hooks() -> dict[Any, Any] | None:
@@ -218,9 +218,11 @@ class Autosaver:
         notes = continuation.restore_snapshot(self._keeper, found)
         self._obsolete.add(found.source)
         self.offered = None
-        print(f"Restored the variables of cell [{found.count}] from {found.describe()}. The cell cannot "
-              f"continue by itself because {found.obstacle}. Running it again repeats its work on top of these "
-              "values.", *notes, sep="\n")
+        print(f"Restored the variables of cell [{found.count}] from {found.describe()}.", *notes, sep="\n")
+        start_over = f"; to start over, first run `%reitos checkout {found.parent}`" if found.parent else ""
+        # An error, so that queued cells do not go on with an unfinished result.
+        raise UsageError(f"the cell cannot continue by itself because {found.obstacle}. Running it again "
+                         f"repeats its work on top of these values{start_over}.")
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
         self._failure = "interrupted while loading the savepoint"  # IPython discards KeyboardInterrupt here

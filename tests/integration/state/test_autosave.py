@@ -215,7 +215,7 @@ def test_log_file_is_appended_to(nb):
 def test_cell_that_cannot_continue_gets_its_variables(nb, loop, reason):
     nb.run_until_killed(loop + "\n    save_if(i == 3); kill_if(i == 6)\nfinished = True")
     assert "`%reitos continue` to restore the variables" in nb.shown(nb.run("pass"))
-    assert f"cannot continue by itself because {reason}" in nb.text("%reitos continue")
+    assert f"cannot continue by itself because {reason}" in nb.run("%reitos continue", "error").text
     assert nb.value("x, 'finished' in globals(), [n for n in globals() if 'reitos' in n]") == "(3, False, [])"
 
 
@@ -237,7 +237,7 @@ def test_variable_that_the_savepoint_lacks_is_not_deleted(nb):
     nb.run("g = [7]")
     nb.run_until_killed("g = (n for n in range(9))\nfor i in range(9):\n    x = next(g)\n"
                         "    save_if(i == 3); kill_if(i == 6)")
-    assert "left as before: g" in nb.text("%reitos continue")
+    assert "left as before: g" in nb.run("%reitos continue", "error").text
     assert nb.value("x, g") == "(3, [7])"
 
 

@@ -163,7 +163,7 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
 def test_training_inside_a_function_is_saved_at_an_optimizer_step(nb):
     nb.run(PLAIN + "def train():\n    for epoch in range(3):\n        for x, y in loader: step(x, y)")
     nb.run_until_killed("with torch.autocast('cpu'):\n    train()")
-    assert "cannot continue by itself because it was saved inside a function" in nb.text("%reitos continue")
+    assert "because it was saved inside a function" in nb.run("%reitos continue", "error").text
     assert nb.value("int(optimizer.state[model[0].weight]['step'])") == "9"
     assert nb.value("model(torch.ones(4)).dtype") == "torch.float32"
     nb.run("from torch.optim.optimizer import _global_optimizer_post_hooks as hooks")
