@@ -64,7 +64,7 @@ static PyObject *slot_value(const struct node *node, Py_ssize_t i)
 {
     PyObject *descriptor = PyTuple_GET_ITEM(PyTuple_GET_ITEM(node->slots, i), 1);
     const PyMemberDef *member = ((PyMemberDescrObject *)descriptor)->d_member;
-    return *(PyObject **)((char *)node->obj + member->offset);
+    return *(PyObject **)(void *)((char *)node->obj + member->offset);
 }
 
 typedef bool visitor(PyObject *item, void *arg);
