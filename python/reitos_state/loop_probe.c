@@ -18,15 +18,64 @@ struct iteration {
     PyObject ob_base;
     PyObject *const *attention; /* the next item takes the slow path unless this is False */
     Py_ssize_t count;
+    /* The items of a long range are computed here, which saves a second indirect call. */
+    Py_ssize_t range_length; /* 0 for any other iterable */
+    long range_start, range_step;
+    PyObject *range;
     iternextfunc next;
     PyObject *iterator;
     PyObject *origin;
     struct probe *probe;
 };
 
+#define LONG_RANGE 1000 /* items; for fewer, reading its bounds costs more than it saves */
+
 static PyObject *const first_item_pending = Py_True;
 
 /* ---- Iteration ---- */
+
+static inline PyObject *advance(struct iteration *self)
+{
+    Py_ssize_t index = self->count++;
+    if (index < self->range_length)
+        return PyLong_FromLong(self->range_start + index * self->range_step);
+    return self->range ? NULL : self->next(self->iterator);
+}
+
+static int read_bound(PyObject *range, const char *name, long *ret)
+{
+    PyObject *value = PyObject_GetAttrString(range, name);
+    *ret = value ? PyLong_AsLong(value) : -1;
+    Py_XDECREF(value);
+    return !PyErr_Occurred() && *ret > LONG_MIN / 2 && *ret < LONG_MAX / 2;
+}
+
+/* Does nothing unless `iterable` is a long range whose items cannot overflow. */
+static void adopt_range(struct iteration *self, PyObject *iterable)
+{
+    long stop;
+    if (!PyRange_Check(iterable))
+        return;
+    Py_ssize_t length = PyObject_Size(iterable);
+    if (length >= LONG_RANGE && read_bound(iterable, "start", &self->range_start) &&
+        read_bound(iterable, "step", &self->range_step) && read_bound(iterable, "stop", &stop)) {
+        self->range = Py_NewRef(iterable);
+        self->range_length = length;
+    }
+    PyErr_Clear(); /* its own iterator handles numbers of any size */
+}
+
+static PyObject *iteration_get_iterator(PyObject *object, void *closure)
+{
+    const struct iteration *self = (struct iteration *)object;
+    (void)closure;
+    if (!self->range)
+        return Py_NewRef(self->iterator);
+    PyObject *rest = PySequence_GetSlice(self->range, self->count, self->range_length);
+    PyObject *iterator = rest ? PyObject_GetIter(rest) : NULL;
+    Py_XDECREF(rest);
+    return iterator;
+}
 
 __attribute__((noinline, cold)) static PyObject *iteration_next_slow(struct iteration *self)
 {
@@ -40,8 +89,7 @@ __attribute__((noinline, cold)) static PyObject *iteration_next_slow(struct iter
             return NULL;
         Py_DECREF(result);
     }
-    self->count++;
-    PyObject *item = self->next(self->iterator);
+    PyObject *item = advance(self);
     if (!item || !observes)
         return item;
     PyObject *result =
@@ -57,8 +105,7 @@ static PyObject *iteration_next(PyObject *object)
     struct iteration *self = (struct iteration *)object;
     if (*self->attention != Py_False)
         return iteration_next_slow(self);
-    self->count++;
-    return self->next(self->iterator);
+    return advance(self);
 }
 
 static int iteration_traverse(PyObject *object, visitproc visit, void *arg)
@@ -77,16 +124,21 @@ static void iteration_dealloc(PyObject *object)
     if (self->probe->iteration == self)
         self->probe->iteration = NULL;
     Py_DECREF(self->iterator);
+    Py_XDECREF(self->range);
     Py_XDECREF(self->origin);
     Py_DECREF(self->probe);
     PyObject_GC_Del(object);
 }
 
 static PyMemberDef iteration_members[] = {
-    {"iterator", T_OBJECT, offsetof(struct iteration, iterator), READONLY, NULL},
     {"origin", T_OBJECT, offsetof(struct iteration, origin), 0, NULL},
     {"count", T_PYSSIZET, offsetof(struct iteration, count), 0, NULL},
     {NULL, 0, 0, 0, NULL},
+};
+
+static PyGetSetDef iteration_getters[] = {
+    {"iterator", iteration_get_iterator, NULL, NULL, NULL},
+    {NULL, NULL, NULL, NULL, NULL},
 };
 
 /* Neither type has tp_clear: every cycle through them also passes through the handler's dict. */
@@ -99,6 +151,7 @@ static PyTypeObject iteration_type = {
     .tp_iter = PyObject_SelfIter,
     .tp_iternext = iteration_next,
     .tp_members = iteration_members,
+    .tp_getset = iteration_getters,
 };
 
 /* ---- LoopProbe ---- */
@@ -132,7 +185,9 @@ static PyObject *probe_enter(PyObject *object, PyObject *const *args, Py_ssize_t
     made->attention = &self->due;
     made->count = 0;
     made->iterator = iterator;
-    made->origin = NULL;
+    made->origin = made->range = NULL;
+    made->range_length = 0;
+    adopt_range(made, args[1]);
     made->probe = (struct probe *)Py_NewRef(object);
     self->iteration = made;
     PyObject_GC_Track(made);

@@ -40,7 +40,9 @@ class WhileSite(LoopSite):
     def instrument(self) -> None:
         constants = self.cell.constants
         check = ast.If(constants.attribute(self.probe, "due"), [ast.Expr(constants.call(self, "on_due"))], [])
-        self.node.body = [located(check, self.node.body[0]), *self.node.body]
+        # Python 3.11 optimizes a loop, and with it this check, only if it has an unconditional backward jump.
+        jump = located(ast.Continue(), self.node)
+        self.node.body = [located(check, self.node.body[0]), *self.node.body, jump]
 
     def on_due(self) -> None:
         self.probe.due = False

@@ -19,6 +19,15 @@ for i in range(10):
 else:
     done.append("else")
 """,
+    "long_range": """
+for i in range(5000, -7, -3):
+    done.append(i)
+    save_if(i == 2000); kill_if(i == 200)
+assert done == list(range(5000, -7, -3))
+for i in range(2 ** 70, 2 ** 70 + 1000):
+    pass
+done.append(i)
+""",
     "while": """
 i = 0
 while (i := i + 1) < 10:
