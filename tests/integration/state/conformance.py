@@ -56,7 +56,7 @@ story("iterators", "il = [1, 2, 3]; it = iter(il); next(it); en = enumerate('ab'
       check="il.append(4); result = [list(it), list(en), list(zi), list(ma), list(re_)]")
 story("views_of_dicts", "vd = {'a': 1}; vk = vd.keys(); vi = vd.items(); vv = vd.values()",
       check="vd['b'] = 2; result = [list(vk), list(vi), list(vv)]")
-story("process", "import subprocess\npr = subprocess.Popen(['sleep', '0']); pr.wait(); pok = 1",
+story("process", "import subprocess\npr = subprocess.Popen(['sleep', '0']); pok = 1",
       check="result = pok", missing={"pr": "process"})
 story("random_goes_on", "import random, numpy as np\nrandom.seed(7); np.random.seed(8)", "rd = [random.random(), np.random.randn()]",
       check="result = [random.random(), random.gauss(0, 1), np.random.randn(3).tolist()]")
