@@ -41,11 +41,19 @@ began = time.perf_counter()
 print(time.perf_counter() - began, autosave._active.schedule._spent if autosave._active else 0)"""
 
 
+def execute(kernel, code):
+    """Connects each time: the server drops a client that ignores its pings during the other kernel's turn."""
+    api, kernel_id = kernel
+    channels = api.connect(kernel_id)
+    result = channels.execute(code, timeout=3600)
+    channels.close()
+    assert result.status == "ok", result.messages
+    return result.text
+
+
 def time_cell(kernel, cell):
     """(seconds in all, seconds blocked in autosaves)"""
-    result = kernel.execute(TIMED.format(cell=cell), timeout=3600)
-    assert result.status == "ok", result.messages
-    return tuple(map(float, result.text.split()))
+    return tuple(map(float, execute(kernel, TIMED.format(cell=cell)).split()))
 
 
 def compare(kernels, name, cell, rounds):
@@ -72,12 +80,12 @@ def main():
         for key, server in servers.items():
             server.start()
             api = client(server)
-            kernels[key] = api.connect(api.start_kernel(name="python3"))
+            kernels[key] = api, api.start_kernel(name="python3")
         print("| Cell | Without autosave | Ratio with autosave | Blocked in saves |\n|---|---|---|---|")
         for name, cell in LOOPS.items():
             compare(kernels, name, cell, 21)
         for kernel in kernels.values():
-            assert kernel.execute(MODEL + TRAINING.format(epochs=1), timeout=600).status == "ok"
+            execute(kernel, MODEL + TRAINING.format(epochs=1))
         if args.rounds:
             compare(kernels, "Training 25 million parameters with AdamW", TRAINING.format(epochs=args.epochs),
                     args.rounds)
