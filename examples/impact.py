@@ -1,4 +1,4 @@
-"""A pipeline of three processes, for trying impact analysis (docs/impact.md).
+"""A pipeline of three processes, for trying impact analysis (docs/guides/impact.md).
 
     reitos trace --out run1 -- python3 examples/impact.py
     reitos impact normalize --trace run1

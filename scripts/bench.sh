@@ -1,6 +1,6 @@
 #!/bin/sh
 # `make bench` runs every benchmark; `scripts/bench.sh NAME [ARGUMENT...]` runs one.
-# See docs/benchmarks.md.
+# See docs/reference/benchmarks.md.
 set -eu
 cd "$(dirname "$0")/.."
 names="gpu_sharing many_users pool large_model large_save autosave reclaim repeat repeat_peers compare impact sticky tuning serving run_scaling state_scaling library_state responsiveness dashboard servers state les sim live cluster crowd"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the stages of `make check` and `make check-all`; see docs/testing.md.
+# Runs the stages of `make check` and `make check-all`; see docs/internals/testing.md.
 # shellcheck disable=SC2086  # lists of words
 set -eu
 cd "$(dirname "$0")/.."

@@ -1,4 +1,4 @@
-/* reitos-shim: parent of kernels and keeper of their output (docs/protocol.md). */
+/* reitos-shim: parent of kernels and keeper of their output (docs/internals/protocol.md). */
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -75,7 +75,7 @@ def sticky(setup=None, **options):
 
 
 def tune(objective, n_trials=None, **options):
-    """Runs an Optuna objective on sticky workers and returns the Optuna study. See docs/tuning.md.
+    """Runs an Optuna objective on sticky workers and returns the Optuna study. See docs/guides/tuning.md.
 
         study = reitos.tune(objective, n_trials=200, spaces={"kernel": ["linear", "rbf"]},
                             workers={"gpu": {"gpu": 1}, "cpu": 4}, storage="study.db")
@@ -96,7 +96,9 @@ def tune(objective, n_trials=None, **options):
 
 
 def serve_bench(models, **options):
-    """Measures the peak throughput and cost of sticky contexts within a latency SLA. See docs/serve-bench.md.
+    """Measures the peak throughput and cost of sticky contexts within a latency SLA.
+
+    See docs/guides/serve-bench.md.
 
         reitos.serve_bench({"resnet": (context, classify, image)}, sla="100ms", price=0.35)
 

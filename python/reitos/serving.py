@@ -1,4 +1,4 @@
-"""reitos.serve_bench(): runs `reitos serve-bench` against sticky contexts. See docs/serve-bench.md."""
+"""reitos.serve_bench(): runs `reitos serve-bench` against sticky contexts. See docs/guides/serve-bench.md."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Run as a script by the shim, in any Python environment with ipykernel, which it leaves untouched:
 nothing is installed or written, and this package need not be importable there. Descriptor 3 is a
-SOCK_SEQPACKET socket, one JSON object per packet; docs/protocol.md, "Shim and zygote", describes
+SOCK_SEQPACKET socket, one JSON object per packet; docs/internals/protocol.md, "Shim and zygote", describes
 the messages. Ends when the socket closes. Never prints to stdout.
 
 A forked kernel has to agree with one started by `python -m ipykernel_launcher -f FILE`:
@@ -21,7 +21,7 @@ thread, some versions of OpenBLAS keep others that sleep.
 the scratch process of a trial restore (state/scratch.py).
 
 State: where the environment has REITOS_STATE, the package of this file's folder is put in place as
-`reitos` and attached to the shell before the kernel serves (docs/protocol.md, "State channel").
+`reitos` and attached to the shell before the kernel serves (docs/internals/protocol.md, "State channel").
 
 Words of --preload that begin with "-X" are options of the interpreter, not modules.
 Syntax of Python 3.8.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps the option table of docs/configuration.md in step with src/base/conf.h: checks it, or with
+"""Keeps the option table of docs/reference/configuration.md in step with src/base/conf.h: checks it, or with
 --write rewrites it."""
 import re
 import sys
@@ -25,14 +25,14 @@ def table():
 
 
 def main():
-    path = Path("docs/configuration.md")
+    path = Path("docs/reference/configuration.md")
     text = path.read_text() if path.exists() else f"{BEGIN}\n{END}\n"
     head, rest = text.split(BEGIN)
     wanted = f"{head}{BEGIN}\n{table()}\n{END}{rest.split(END)[1]}"
     if "--write" in sys.argv:
         path.write_text(wanted)
     elif text != wanted:
-        print("docs/configuration.md: options differ from conf.h; run "
+        print("docs/reference/configuration.md: options differ from conf.h; run "
               "scripts/lint/config_docs.py --write")
         return 1
     return 0

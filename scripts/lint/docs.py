@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Documentation in step: every command of the CLI is in docs/cli.md, docs/openapi.yaml has the
-routes of the gateway, tests named in Markdown exist, links lead somewhere, and no file names a
-folder of the machine it was written on."""
+"""Documentation in step: every command of the CLI is in docs/reference/cli.md,
+docs/reference/openapi.yaml has the routes of the gateway, tests named in Markdown exist, links lead
+somewhere, and no file names a folder of the machine it was written on."""
 import re
 import subprocess
 import sys
@@ -42,8 +42,8 @@ def routes():
 
 
 def documented():
-    """(method, path) in docs/openapi.yaml; what lies below a route that ends in * is its own."""
-    path = Path("docs/openapi.yaml")
+    """(method, path) in docs/reference/openapi.yaml; what lies below a route that ends in * is its own."""
+    path = Path("docs/reference/openapi.yaml")
     found, at = set(), ""
     for line in path.read_text().splitlines() if path.exists() else ():
         if m := re.match(r"  (/[^:]*):$", line):
@@ -55,10 +55,10 @@ def documented():
 
 def api():
     code, text = routes(), documented()
-    bad = [f"docs/openapi.yaml: {m} {p} is missing" for m, p in sorted(code - text)]
+    bad = [f"docs/reference/openapi.yaml: {m} {p} is missing" for m, p in sorted(code - text)]
     for method, path in sorted(text - code):
         if not any(method == m and p.endswith("/{}") and path.startswith(p + "/") for m, p in code):
-            bad.append(f"docs/openapi.yaml: nothing serves {method} {path}")
+            bad.append(f"docs/reference/openapi.yaml: nothing serves {method} {path}")
     return bad
 
 
@@ -87,11 +87,11 @@ def broken_links(path):
 
 def main():
     bad = api()
-    guide = Path("docs/cli.md")
+    guide = Path("docs/reference/cli.md")
     text = guide.read_text() if guide.exists() else ""
     for name in commands():
         if f"`reitos {name}" not in text:
-            bad.append(f"docs/cli.md: command reitos {name} is missing")
+            bad.append(f"docs/reference/cli.md: command reitos {name} is missing")
     for path in tracked():
         if path.suffix in (".png", ".ipynb", ".ico", ".woff2"):
             continue

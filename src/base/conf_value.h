@@ -1,5 +1,5 @@
 /* Separates the value of a configuration file entry from its quotes and trailing comment.
- * docs/configuration.md states the rules. Any thread. */
+ * docs/reference/configuration.md states the rules. Any thread. */
 #ifndef REITOS_BASE_CONF_VALUE_H
 #define REITOS_BASE_CONF_VALUE_H
 

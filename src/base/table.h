@@ -1,4 +1,5 @@
-/* Reads CSV tables as pandas, R and spreadsheets write them; docs/csv.md states the rules.
+/* Reads CSV tables as pandas, R and spreadsheets write them; docs/reference/csv.md states the
+ * rules.
  *
  * A table belongs to one thread and borrows its name and text until table_close(). Columns are
  * numbered from 0. Errors are ERR_PARSE and start with "NAME:LINE: ".

@@ -22,8 +22,8 @@ struct value_diff_options {
 bool value_diff_is_ignored(const struct value_diff_options *options, const char *path);
 
 /* Returns a new object:
- *   differences   as in docs/compare.md, each with an `identity` that is the same in all variables
- *                 that share the object. Those beyond the tolerance are preferred.
+ *   differences   as in docs/guides/compare.md, each with an `identity` that is the same in all
+ *                 variables that share the object. Those beyond the tolerance are preferred.
  *   count         of all differences, listed or not
  *   exceeds       whether any is beyond the tolerance
  *   max_relative  the largest relative difference between numbers

@@ -9,6 +9,6 @@ daemon_lib = static_library('daemon',
   'state.c',
   'status.c',
   'usage_export.c',
-  c_args: '-DREITOS_OPENAPI="' + meson.project_source_root() / 'docs/openapi.yaml' + '"',
+  c_args: '-DREITOS_OPENAPI="' + meson.project_source_root() / 'docs/reference/openapi.yaml' + '"',
   dependencies: daemon_deps)
 daemon = declare_dependency(link_with: daemon_lib, dependencies: daemon_deps)

@@ -1,4 +1,4 @@
-/* docs/openapi.yaml, linked into the program; the build says where it lies. */
+/* docs/reference/openapi.yaml, linked into the program; the build says where it lies. */
 #include "daemon/openapi.h"
 
 __asm__(".section .rodata\n"

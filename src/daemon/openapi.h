@@ -1,4 +1,4 @@
-/* docs/openapi.yaml, linked into the program. */
+/* docs/reference/openapi.yaml, linked into the program. */
 #ifndef REITOS_GATEWAY_OPENAPI_H
 #define REITOS_GATEWAY_OPENAPI_H
 

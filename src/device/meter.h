@@ -11,7 +11,8 @@
  *
  * Devices have a counter of their own, processors RAPL (root only, and seldom in a virtual
  * machine): what these say is `measured`. The rest is modelled by utilisation, between idle and
- * busy watts (below; docs/usage.md has their sources). Simulated devices draw nothing.
+ * busy watts (below; docs/administration/usage.md has their sources). Simulated devices draw
+ * nothing.
  *
  * Whose they are:
  * - What a device draws while it is held is its holders', by share, whether it works or not.

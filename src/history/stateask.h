@@ -1,7 +1,7 @@
 /* Questions about a notebook's versions: what REST, command line and magics have in common.
  *
  * A question is a JSON object with `what`; versions in it are numbers, tags, branches, `head`, each
- * with `~N` behind it for the N-th ancestor. docs/openapi.yaml lists questions and answers:
+ * with `~N` behind it for the N-th ancestor. docs/reference/openapi.yaml has the details:
  *   log       {limit}          -> {head, branch, branches, tags, autosaves, count,
  *                                  versions: [newest first]}
  *   show      {version}        -> one version, with all names

@@ -1,8 +1,8 @@
 /* The state channel: kernels hand over what is to be saved, and are given what is to be restored.
  *
- * Kernel processes connect to <data>/run/state.sock (docs/protocol.md, "State channel"). What they
- * send is not trusted: descriptors must be sealed memory files, images are checked record by
- * record, a peer must run under this user. Hashing, compression and disk are the thread pool's
+ * Kernel processes connect to <data>/run/state.sock (docs/internals/protocol.md, "State channel").
+ * What they send is not trusted: descriptors must be sealed memory files, images are checked record
+ * by record, a peer must run under this user. Hashing, compression and disk are the thread pool's
  * work; saves of one kernel are published in order, and the kernel told.
  *
  * Loop thread only.

@@ -1,4 +1,5 @@
-/* Messages between shims and the broker; docs/broker.md lists the operations. Any thread.
+/* Messages between shims and the broker; docs/administration/broker.md lists the operations. Any
+ * thread.
  *
  * Both sides send the whole state of a lease whenever it changes: the shim a report, the broker a
  * decision. Messages are therefore idempotent, and a reconnection only repeats the reports.

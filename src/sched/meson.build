@@ -6,7 +6,7 @@ sched = declare_dependency(link_with: sched_lib, dependencies: base)
 if package == 'wheel'
   subdir_done()
 endif
-# For other programs; see docs/scheduler-library.md.
+# For other programs; see docs/reference/scheduler-library.md.
 sched_map = meson.current_source_dir() / 'sched.map'
 libreitos_sched = shared_library('reitos-sched', link_whole: sched_lib,
   dependencies: [base, cc.find_library('m')], version: meson.project_version(), install: true,

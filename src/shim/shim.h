@@ -1,4 +1,4 @@
-/* The server of reitos-shim (docs/protocol.md): clients, kernels, grace period.
+/* The server of reitos-shim (docs/internals/protocol.md): clients, kernels, grace period.
  * One thread; shim_run() returns when the shim is to end. */
 #ifndef REITOS_KERNEL_SHIM_H
 #define REITOS_KERNEL_SHIM_H

@@ -1,4 +1,4 @@
-/* Zygotes and the kernels that they make ahead (docs/protocol.md, "Shim and zygote").
+/* Zygotes and the kernels that they make ahead (docs/internals/protocol.md, "Shim and zygote").
  *
  * A zygote is keyed by Python interpreter and preload list. One that fails is logged, and not
  * tried again for a minute; its callers spawn plainly. Spares are refilled when no kernel has been

@@ -33,8 +33,8 @@ struct sim {
     int64_t now;
 };
 
-/* H200s with 100 Gbit/s between hosts, 8 GB of each device in use: docs/simulator.md says where
- * each figure comes from. */
+/* H200s with 100 Gbit/s between hosts, 8 GB of each device in use: docs/guides/simulator.md says
+ * where each figure comes from. */
 const struct sim_costs sim_costs = {.warm = 20000,
                                     .restore = 300000,
                                     .move = 100000,

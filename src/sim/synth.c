@@ -1,6 +1,6 @@
 /* Made-up work. Quantities are drawn from quantiles that were measured on a month of interactive
- * training (see docs/simulator.md); between two of them they are spread evenly, so that no function
- * of a mathematical library, which may differ between machines, is needed. */
+ * training (see docs/guides/simulator.md); between two of them they are spread evenly, so that no
+ * function of a mathematical library, which may differ between machines, is needed. */
 #include <string.h>
 
 #include "base/alloc.h"

@@ -27,7 +27,8 @@
  * chunk named: damaged; it is forgotten, so that the next put of the same content writes it anew.
  * ERR_UNSUPPORTED: a newer format.
  *
- * Any thread. Calls block on the disk. The format on disk is specified in docs/state-format.md.
+ * Any thread. Calls block on the disk. The format on disk is specified in
+ * docs/internals/state-format.md.
  */
 #ifndef REITOS_STORE_STORE_H
 #define REITOS_STORE_STORE_H

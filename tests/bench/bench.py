@@ -1,7 +1,7 @@
 """`make bench`: REITOS and a stock Jupyter server side by side, in one run on one machine.
 
 Correctness comes first: each server must give right answers before it is timed. Writes a table,
-build/bench.json, and the block between the markers of docs/benchmarks.md.
+build/bench.json, and the block between the markers of docs/reference/benchmarks.md.
     bench.py [--quick] [--kernels N] [--no-docs]
 """
 import argparse
@@ -283,7 +283,7 @@ def main():
     (REPO / "build/bench.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     print(text)
-    docs = REPO / "docs/benchmarks.md"
+    docs = REPO / "docs/reference/benchmarks.md"
     if not (args.no_docs or args.quick) and docs.exists():
         begin, end = "<!-- bench begin -->", "<!-- bench end -->"
         content = docs.read_text()

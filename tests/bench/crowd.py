@@ -5,7 +5,7 @@ while one node is killed and another one drained.
 
 The cells are real, and so are the kernels and their states; what runs in a cell is a sleep. All pages are
 at the first node, which stays. Writes build/bench-crowd.json and the block between the markers of
-docs/benchmarks.md.
+docs/reference/benchmarks.md.
 """
 
 import argparse
@@ -167,7 +167,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        docs = REPO / "docs/benchmarks.md"
+        docs = REPO / "docs/reference/benchmarks.md"
         begin, end = "<!-- crowd begin -->", "<!-- crowd end -->"
         head, rest = docs.read_text().split(begin)
         docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")

@@ -1,6 +1,6 @@
 """`scripts/bench.sh live`: ten minutes of work in the simulator, and in a daemon with simulated devices.
 
-Writes build/bench-live.json and the block between the markers of docs/benchmarks.md."""
+Writes build/bench-live.json and the block between the markers of docs/reference/benchmarks.md."""
 
 import argparse
 import json
@@ -55,7 +55,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        docs = REPO / "docs/benchmarks.md"
+        docs = REPO / "docs/reference/benchmarks.md"
         begin, end = "<!-- live begin -->", "<!-- live end -->"
         head, rest = docs.read_text().split(begin)
         docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")

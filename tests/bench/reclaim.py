@@ -1,4 +1,4 @@
-"""How much memory an idle kernel releases without exiting; figures for docs/benchmarks.md.
+"""How much memory an idle kernel releases without exiting; figures for docs/reference/benchmarks.md.
 
     build/venv-test/bin/python tests/bench/reclaim.py [--mib MIB]
 

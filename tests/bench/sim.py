@@ -1,7 +1,7 @@
 """`scripts/bench.sh sim`: a month of interactive training under each scheduling policy, and how fast that goes.
 
-Writes build/bench-sim.json and the block between the markers of docs/benchmarks.md. The trace is not part of
-the repository; docs/simulator.md says where it comes from."""
+Writes build/bench-sim.json and the block between the markers of docs/reference/benchmarks.md. The trace
+is not part of the repository; docs/guides/simulator.md says where it comes from."""
 
 import argparse
 import csv
@@ -135,7 +135,7 @@ def main():
     parser.add_argument("--no-docs", action="store_true")
     args, _ = parser.parse_known_args()
     if not args.trace.exists():
-        sys.exit(f"bench: there is no trace {args.trace}; docs/simulator.md says where it comes from")
+        sys.exit(f"bench: there is no trace {args.trace}; docs/guides/simulator.md says where it comes from")
     policies = [word for p in POLICIES for word in ("--policy", p)]
     result = {"machine": machine()}
     sweep = f"hosts={HOSTS[0]}..{HOSTS[-1]}:{HOSTS.step}"
@@ -150,7 +150,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        docs = REPO / "docs/benchmarks.md"
+        docs = REPO / "docs/reference/benchmarks.md"
         begin, end = "<!-- sim begin -->", "<!-- sim end -->"
         head, rest = docs.read_text().split(begin)
         docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")

@@ -3,7 +3,7 @@
 One session of 14 cells under REITOS and under others that save after each cell, each in a real kernel that is
 given all cells at once. What a cell costs is the time until the next one begins, less what the same cell costs
 in the same kind of kernel that saves nothing. Then every kernel is killed and its state restored in another;
-who does not come back with equal names has no figures. docs/benchmarks.md says more.
+who does not come back with equal names has no figures. docs/reference/benchmarks.md says more.
     state.py [--quick] [--rounds N] [--no-docs] [--no-peers] [--only session|sweeps|training|week]
 """
 import argparse
@@ -481,7 +481,7 @@ def main():
     (REPO / "build/bench-state.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     print(text)
-    docs = REPO / "docs/benchmarks.md"
+    docs = REPO / "docs/reference/benchmarks.md"
     if not (args.no_docs or args.no_peers or args.quick or args.only):
         begin, end = "<!-- state begin -->", "<!-- state end -->"
         head, rest = docs.read_text().split(begin)

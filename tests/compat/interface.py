@@ -204,7 +204,8 @@ def probe_interface(checkout, build, daemon):
         if not cell.startswith("%reitos"):
             notebook.calm()
     wait_until(lambda: list(Path(daemon.data).glob("usage/*.jsonl")), "the usage log")
-    facts = {*probe_flags(build), *probe_symbols(build), *probe_specification(checkout / "docs/openapi.yaml"),
+    specification = next(checkout.glob("docs/**/openapi.yaml"))  # its folder differs between releases
+    facts = {*probe_flags(build), *probe_symbols(build), *probe_specification(specification),
              *probe_commands(build, daemon, notebook.kid), *probe_routes(notebook)}
     facts.add(f"reitos kill --all --now -> {run_command(build, daemon, 'kill', '--all', '--now').returncode}")
     facts.add(f"POST api/shutdown -> {notebook.server.api('POST', 'api/shutdown').status_code}")

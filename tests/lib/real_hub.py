@@ -31,8 +31,8 @@ import os; os.chdir("{folder}")
 
 
 def documented_config(page, python=VENV / "bin" / "python"):
-    """The jupyterhub_config.py of a page in docs/, with the programs of this build."""
-    text = re.search(r"```python\n(c\..*?)```", (REPO / "docs" / page).read_text(), re.DOTALL)[1]
+    """The jupyterhub_config.py of a page in docs/administration, with the programs of this build."""
+    text = re.search(r"```python\n(c\..*?)```", (REPO / "docs/administration" / page).read_text(), re.DOTALL)[1]
     for name, path in (("/usr/local/bin/reitosd", BUILD / "reitosd"), ("/opt/reitos-venv/bin/python", python)):
         assert name in text
         text = text.replace(name, str(path))

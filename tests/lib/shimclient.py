@@ -1,4 +1,4 @@
-"""A client of reitos-shim for tests: frames (src/wire/frame.h), operations (docs/protocol.md), and
+"""A client of reitos-shim for tests: frames (src/wire/frame.h), operations (docs/internals/protocol.md), and
 a reader of journals (src/journal/journal.h). Written from the documents, not from the C code."""
 
 import json

@@ -20,9 +20,9 @@ def tree(tmp_path):
     write(tmp_path, "src/base/conf.h", HEADER + 'X(listen, "listen", STR, "", "", "")\n', fmt=False)
     write(tmp_path, "src/base/clean.c", '#include "base/conf.h"\n')
     write(tmp_path, "src/cli/commands/cli.c", 'const struct cli_command cli_ps = {"ps", "", "list"};\n')
-    write(tmp_path, "docs/configuration.md", "<!-- options begin -->\n<!-- options end -->\n")
+    write(tmp_path, "docs/reference/configuration.md", "<!-- options begin -->\n<!-- options end -->\n")
     subprocess.run([tmp_path / "scripts/lint/config_docs.py", "--write"], cwd=tmp_path, check=True)
-    write(tmp_path, "docs/cli.md", "`reitos ps` lists kernels. [more](configuration.md)\n")
+    write(tmp_path, "docs/reference/cli.md", "`reitos ps` lists kernels. [more](configuration.md)\n")
     write(tmp_path, "tests/clean.py", "print(1)\n")
     subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
     return tmp_path
@@ -78,7 +78,7 @@ PLANTED = [
     ("docs.py", "src/cli/commands/new.c", 'struct cli_command n = {\n    "new", ""};\n', "command reitos new"),
     ("docs.py", "src/gateway/core/new.c", 'const struct route new_routes[] = {\n    {METHOD(PUT), "api/new/{}"'
      ", put, NULL, 0},\n};\n", "PUT /api/new/{} is missing"),
-    ("docs.py", "docs/openapi.yaml", "paths:\n  /api/old:\n    get:\n", "serves GET /api/old"),
+    ("docs.py", "docs/reference/openapi.yaml", "paths:\n  /api/old:\n    get:\n", "serves GET /api/old"),
     ("docs.py", "docs/x.md", "[gone](gone.md)\n", "leads nowhere"),
     ("docs.py", "docs/z.md", "`test_a.py::test_b` shows it\n", "no test test_a.py::test_b"),
     ("docs.py", "docs/y.md", "see {tree}/x\n", "private folder"),

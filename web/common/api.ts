@@ -1,4 +1,4 @@
-/** The parts of the HTTP API (docs/openapi.yaml) that both the extension and the dashboard use. */
+/** The parts of the HTTP API (docs/reference/openapi.yaml) that both the extension and the dashboard use. */
 
 export interface Lease {
   kernel?: string;

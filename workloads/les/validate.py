@@ -1,6 +1,6 @@
 """Run the cases and compare them with reference values: validate.py [NAME...]
 
-docs/les-validation.md gives the source of each reference.
+docs/guides/les-validation.md gives the source of each reference.
 """
 
 import argparse

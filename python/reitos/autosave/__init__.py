@@ -1,4 +1,4 @@
-"""Savepoints inside long cells, and continuing a cell from one (docs/long-cells.md).
+"""Savepoints inside long cells, and continuing a cell from one (docs/guides/long-cells.md).
 
 A cell's top-level statements are instrumented as it is compiled (sites.py), so that its *position* can be saved
 with its variables: the statement that runs next, and the state of each loop and `with` block around it. To

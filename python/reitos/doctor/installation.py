@@ -1,4 +1,4 @@
-"""Checks that Jupyter finds REITOS, and that a kernel survives SIGKILL. See docs/doctor.md."""
+"""Checks that Jupyter finds REITOS, and that a kernel survives SIGKILL. See docs/administration/doctor.md."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The GPU checks, described in docs/doctor.md. This process never loads the driver itself."""
+"""The GPU checks, described in docs/administration/doctor.md. This process never loads the driver itself."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The package format (docs/repeat.md): a notebook, and a ZIP file whose digest is in its metadata."""
+"""The package format (docs/guides/repeat.md): a notebook, and a ZIP file whose digest is in its metadata."""
 
 from __future__ import annotations
 

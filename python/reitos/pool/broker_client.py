@@ -1,4 +1,4 @@
-"""One request to the broker's pool, over its Unix socket (docs/broker.md, "Protocol")."""
+"""One request to the broker's pool, over its Unix socket (docs/administration/broker.md, "Protocol")."""
 
 from __future__ import annotations
 

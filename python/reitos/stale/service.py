@@ -1,4 +1,4 @@
-"""Answers `%reitos stale` and the `reitos_stale_request` shell message (docs/protocol.md).
+"""Answers `%reitos stale` and the `reitos_stale_request` shell message (docs/internals/protocol.md).
 
 Runs on the kernel's loop. It reads versions and never runs notebook code.
 """

@@ -3,8 +3,8 @@
     report = save(namespace, fd)     # fd: a file or memfd that is written from its start
     report = load(fd, namespace)     # in another process
 
-Both report, for each name, ("exact", None) or ("missing", why). docs/state-format.md, "Image", describes
-what is in the file. Restoring runs no code of the notebook and opens no file for writing.
+Both report, for each name, ("exact", None) or ("missing", why). docs/internals/state-format.md, "Image",
+describes what is in the file. Restoring runs no code of the notebook and opens no file for writing.
 """
 
 # ruff: noqa: E402

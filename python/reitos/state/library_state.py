@@ -1,7 +1,8 @@
 """Changes to what libraries hold in their modules and classes (reitos.state.baseline), as entries of an image.
 
 An entry is saved like a variable, so it shares objects with variables, and one that cannot be saved is reported
-and prevents sleep. Its value is (module, path, operation, *arguments); docs/state-format.md lists them.
+and prevents sleep. Its value is (module, path, operation, *arguments); docs/internals/state-format.md
+lists them.
 """
 
 from __future__ import annotations

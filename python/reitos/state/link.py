@@ -1,4 +1,6 @@
-"""The kernel's connection to the daemon: made, and made anew when it is lost. See docs/protocol.md."""
+"""The kernel's connection to the daemon: made, and made anew when it is lost.
+
+See docs/internals/protocol.md."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-"""Publishes a kernel's save status in a file that the daemon reads (docs/protocol.md).
+"""Publishes a kernel's save status in a file that the daemon reads (docs/internals/protocol.md).
 
 A file can be read while the kernel is busy or asleep. It is preallocated and mapped, so an update
 needs no system call and works on a full disk.

@@ -1,4 +1,4 @@
-"""Hardware-aware hyperparameter search on Optuna and sticky contexts; see docs/tuning.md.
+"""Hardware-aware hyperparameter search on Optuna and sticky contexts; see docs/guides/tuning.md.
 
 tune.py is the entry point. coordinator.py owns the study, and asks assignment.py which search space a free
 worker should sample. Workers reach their trials through remote_trial.py and trial_server.py. This file imports

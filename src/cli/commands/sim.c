@@ -451,7 +451,7 @@ static int run_sim(struct cli *c, struct err *e)
 }
 
 static const struct cli_option options[] = {
-    {"trace", 0, "FILE", "recorded workload (CSV); docs/simulator.md describes the formats"},
+    {"trace", 0, "FILE", "recorded workload (CSV); docs/guides/simulator.md describes the formats"},
     {"synthetic", 0, "NAME[:SESSIONS]", "synthetic workload: adobe-like, classroom or crunch"},
     {"hosts", 0, "N", "number of hosts"},
     {"gpus", 0, "N", "GPUs per host (default: 8)"},

@@ -1,4 +1,5 @@
-/* GPU time, energy and carbon saved against reservation. docs/dashboard.md states the model. */
+/* GPU time, energy and carbon saved against reservation. docs/guides/dashboard.md states the model.
+ */
 #include <stdlib.h>
 
 #include "base/alloc.h"

@@ -1,4 +1,4 @@
-/* /reitos/api: what Jupyter's API has no words for. docs/openapi.yaml describes it. */
+/* /reitos/api: what Jupyter's API has no words for. docs/reference/openapi.yaml describes it. */
 #include <stdlib.h>
 #include <string.h>
 

@@ -1,4 +1,6 @@
-"""docs/multi-user.md: three Unix users, PAM, JupyterHub 5, a broker, and PyTorch on the CUDA doubles."""
+"""The shared server of docs/administration/multi-user.md.
+
+Three Unix users, PAM, JupyterHub 5, a broker, and PyTorch on the CUDA doubles."""
 
 import contextlib
 import itertools
@@ -61,7 +63,7 @@ class Host:
         (self.cuda.folder / "state").chmod(0o666)  # like /dev/nvidia0
         policy = accounts.folder / "reitos.ini"
         policy.write_text(
-            re.search(r"```ini\n(.*?)```", (REPO / "docs/multi-user.md").read_text(), re.DOTALL)[1]
+            re.search(r"(?s)```ini\n(.*?)```", (REPO / "docs/administration/multi-user.md").read_text())[1]
         )
         env = {name: value for name, value in self.cuda.env.items() if value}
         self.broker = own(Broker(env=env, under=accounts.as_root, config=policy)).start()

@@ -1,0 +1,578 @@
+openapi: 3.0.3
+info:
+  title: REITOS
+  version: 0.1.0
+  description: >-
+    The HTTP API of reitosd: the Jupyter Server API, and REITOS extensions under /reitos/api.
+    Errors are JSON objects {message, reason}. Paths are relative to the base URL.
+security:
+  - token: []
+  - cookie: []
+components:
+  securitySchemes:
+    token: {type: apiKey, in: header, name: Authorization, description: "token X or Bearer X"}
+    cookie: {type: apiKey, in: cookie, name: username-HOST, description: "with X-XSRFToken on writes"}
+paths:
+  /api:
+    get:
+      summary: "Get the API version (no authentication)"
+      security: []
+      responses:
+        "200": {description: "version"}
+  /api/status:
+    get:
+      summary: "Get server activity"
+      responses:
+        "200": {description: "started, last_activity, connections, kernels"}
+  /api/me:
+    get:
+      summary: "Get the user's identity and permissions"
+      responses:
+        "200": {description: "identity, permissions"}
+        "400": {description: "malformed permissions"}
+    patch:
+      summary: "Not supported: the identity comes from the login"
+      responses:
+        "400": {description: "the identity is read-only"}
+  /api/spec.yaml:
+    get:
+      summary: "Get this document"
+      responses:
+        "200": {description: "OpenAPI document"}
+  /api/shutdown:
+    post:
+      summary: "Shut down the server and its kernels"
+      responses:
+        "200": {description: "shutdown started"}
+  /api/security/csp-report:
+    post:
+      summary: "Report a content security policy violation (no authentication)"
+      security: []
+      responses:
+        "204": {description: "logged"}
+  /api/kernelspecs:
+    get:
+      summary: "List kernelspecs"
+      responses:
+        "200": {description: "default, kernelspecs"}
+  /api/kernelspecs/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a kernelspec"
+      responses:
+        "200": {description: "kernelspec"}
+        "404": {description: "no such kernelspec"}
+  /kernelspecs/{name}/{file}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+      - {name: file, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a kernelspec resource, such as a logo or kernel.js"
+      responses:
+        "200": {description: "bytes"}
+        "404": {description: "no such file"}
+  /api/kernels:
+    get:
+      summary: "List kernels"
+      responses:
+        "200": {description: "list of kernels"}
+    post:
+      summary: "Start a kernel: {name, path, env}"
+      responses:
+        "201": {description: "kernel"}
+        "403": {description: "limit reached"}
+        "404": {description: "no such kernelspec"}
+  /api/kernels/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a kernel"
+      responses:
+        "200": {description: "kernel"}
+        "404": {description: "no such kernel"}
+    delete:
+      summary: "Stop a kernel"
+      responses:
+        "204": {description: "stopped"}
+        "404": {description: "no such kernel"}
+  /api/kernels/{id}/interrupt:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Interrupt the running cell"
+      responses:
+        "204": {description: "interrupted"}
+  /api/kernels/{id}/restart:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Restart a kernel, keeping its ID"
+      responses:
+        "200": {description: "kernel"}
+  /api/kernels/{id}/channels:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "WebSocket for Jupyter messages: subprotocol v1.kernel.websocket.jupyter.org, or the legacy framing if none is requested"
+      responses:
+        "101": {description: "WebSocket"}
+        "404": {description: "no such kernel"}
+  /api/sessions:
+    get:
+      summary: "List sessions"
+      responses:
+        "200": {description: "list of sessions"}
+    post:
+      summary: "Open a session: {path, name, type, kernel}"
+      responses:
+        "201": {description: "session"}
+        "400": {description: "path or type missing"}
+  /api/sessions/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a session"
+      responses:
+        "200": {description: "session"}
+        "404": {description: "no such session"}
+    patch:
+      summary: "Rename a session or change its kernel"
+      responses:
+        "200": {description: "session"}
+        "404": {description: "no such session"}
+    delete:
+      summary: "Delete a session and stop its kernel"
+      responses:
+        "204": {description: "deleted"}
+        "404": {description: "no such session"}
+  /api/contents/{path}:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a file, notebook or folder; query: type, format, content, hash"
+      responses:
+        "200": {description: "contents model"}
+        "404": {description: "no such file"}
+    put:
+      summary: "Save a file; upload large files in parts with the body field chunk"
+      responses:
+        "200": {description: "replaced"}
+        "201": {description: "created"}
+    post:
+      summary: "Create or copy a file in a folder"
+      responses:
+        "201": {description: "contents model"}
+    patch:
+      summary: "Rename a file or folder: {path}"
+      responses:
+        "200": {description: "contents model"}
+        "409": {description: "the target exists"}
+    delete:
+      summary: "Delete a file or folder"
+      responses:
+        "204": {description: "deleted"}
+        "404": {description: "no such file"}
+  /api/contents/{path}/checkpoints:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "List checkpoints"
+      responses:
+        "200": {description: "list"}
+    post:
+      summary: "Create a checkpoint"
+      responses:
+        "201": {description: "checkpoint"}
+  /api/contents/{path}/checkpoints/{checkpoint}:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+      - {name: checkpoint, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Restore a checkpoint"
+      responses:
+        "204": {description: "restored"}
+    delete:
+      summary: "Delete a checkpoint"
+      responses:
+        "204": {description: "deleted"}
+  /api/contents/{path}/trust:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Trust a notebook"
+      responses:
+        "201": {description: "trusted"}
+        "400": {description: "not a notebook"}
+        "404": {description: "no such file"}
+  /api/notebooks/{path}:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get: &to_contents
+      summary: "Legacy alias of /api/contents"
+      responses:
+        "302": {description: "redirect to /api/contents"}
+    put: *to_contents
+    post: *to_contents
+    patch: *to_contents
+    delete: *to_contents
+  /api/nbconvert:
+    get:
+      summary: "List export formats; empty if nbconvert is not installed"
+      responses:
+        "200": {description: "formats"}
+  /nbconvert/{format}/{path}:
+    parameters:
+      - {name: format, in: path, required: true, schema: {type: string}}
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Export a notebook; ?download=1 sends it as an attachment"
+      responses:
+        "200": {description: "bytes"}
+        "404": {description: "no such file or format"}
+  /files/{path}:
+    parameters:
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a file's content; supports Range and ?download=1"
+      responses:
+        "200": {description: "bytes"}
+        "206": {description: "partial content"}
+        "404": {description: "no such file"}
+  /proxy/{port}/{path}:
+    parameters:
+      - {name: port, in: path, required: true, schema: {type: integer}}
+      - {name: path, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Relay the request or WebSocket to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    put:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    post:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    patch:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+    delete:
+      summary: "Relay the request to the user's application on a loopback port"
+      responses:
+        "200": {description: "the application's response, with any status"}
+        "403": {description: "the port belongs to another user, or the proxy is disabled"}
+        "502": {description: "no HTTP server on the port"}
+  /api/config/{section}:
+    parameters:
+      - {name: section, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a section of the front-end configuration"
+      responses:
+        "200": {description: "object"}
+    put:
+      summary: "Replace a section"
+      responses:
+        "204": {description: "saved"}
+        "400": {description: "malformed"}
+    patch:
+      summary: "Merge into a section; null deletes"
+      responses:
+        "200": {description: "object"}
+        "400": {description: "malformed"}
+  /api/terminals:
+    get:
+      summary: "List terminals"
+      responses:
+        "200": {description: "list of terminals"}
+    post:
+      summary: "Open a terminal: {name, cwd}"
+      responses:
+        "200": {description: "terminal"}
+        "409": {description: "the name is taken"}
+  /api/terminals/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a terminal"
+      responses:
+        "200": {description: "terminal"}
+        "404": {description: "no such terminal"}
+    delete:
+      summary: "Close a terminal and terminate its processes"
+      responses:
+        "204": {description: "deleted"}
+        "404": {description: "no such terminal"}
+  /terminals/websocket/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "WebSocket: JSON arrays [stdin, text], [set_size, rows, columns], [stdout, text], [disconnect, 1]"
+      responses:
+        "101": {description: "WebSocket"}
+        "404": {description: "no such terminal"}
+  /api/events:
+    post:
+      summary: "Publish an event: {schema_id, version, data}"
+      responses:
+        "204": {description: "published"}
+        "400": {description: "unknown schema"}
+  /api/events/subscribe:
+    get:
+      summary: "WebSocket: one JSON object for each event"
+      responses:
+        "101": {description: "WebSocket"}
+  /metrics:
+    get:
+      summary: "Get metrics in the Prometheus text format"
+      responses:
+        "200": {description: "text"}
+  /reitos:
+    get:
+      summary: "Get the dashboard"
+      responses:
+        "200": {description: "HTML"}
+  /reitos/:
+    get:
+      summary: "Alias of /reitos"
+      responses:
+        "302": {description: "redirect to /reitos"}
+  /reitos/static/{file}:
+    parameters:
+      - {name: file, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a script or style sheet of the dashboard (no authentication)"
+      security: []
+      responses:
+        "200": {description: "bytes"}
+        "404": {description: "no such file"}
+  /reitos/api/kernels:
+    get:
+      summary: "List the shim's kernel models; state can be asleep, and awake gives the reason why an idle kernel cannot sleep"
+      responses:
+        "200": {description: "kernels"}
+  /reitos/api/kernels/{id}:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      summary: "Stop a kernel; the same as DELETE /api/kernels/{id}"
+      responses:
+        "204": {description: "stopped"}
+        "404": {description: "no such kernel"}
+  /reitos/api/kernels/{id}/status:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get a kernel's save status and leases without waking it"
+      responses:
+        "200": {description: "managed (false, and nothing else, for an unknown kernel); state; keeps_state; report (the status file of docs/internals/protocol.md, or null); versions ({lineage, version, branch, pending, failed}, or null without a connected process); empty_history (true if the notebook is known to have no versions); leases (its loans from /reitos/api/devices), gpus and cores (the node's counts), or devices_error"}
+  /reitos/api/overview:
+    get:
+      summary: "List all kernels, and the devices and leases of each reachable node"
+      responses:
+        "200": {description: "now (Unix seconds); kernels: [{id, notebook, user, state, last_activity, node}]; hosts: [{node, and either error or the fields of /reitos/api/devices with history: [{user, kernel, devices, start, end}]}]. node is null for the node that answers"}
+  /reitos/api/savings:
+    get:
+      summary: "Compare this node's GPU usage with reservation"
+      parameters:
+        - {name: days, in: query, schema: {type: integer, minimum: 1, maximum: 366, default: 7}}
+      responses:
+        "200": {description: "device_hours, reserved_device_hours, simulated, kwh, co2e_grams (null without --carbon), idle_gpu_watts, saved: {device_hours, kwh, co2e_grams}"}
+        "400": {description: "invalid days"}
+        "503": {description: "the usage log or the carbon intensity cannot be read"}
+  /reitos/api/kernels/{id}/running:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get the running cell"
+      responses:
+        "200": {description: "msg_id, session, cell_id"}
+        "404": {description: "no cell is running"}
+  /reitos/api/kernels/{id}/versions:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Query a kernel's versions"
+      parameters:
+        - {name: what, in: query, schema: {type: string, enum: [log, show, diff, why, history, verify], default: log}}
+        - {name: version, in: query, description: "number, tag, branch or head; append ~N for the Nth ancestor", schema: {type: string}}
+        - {name: from, in: query, description: "for diff", schema: {type: string}}
+        - {name: to, in: query, description: "for diff", schema: {type: string}}
+        - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
+        - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
+      responses:
+        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
+        "404": {description: "no such version, or nothing saved"}
+    post:
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "for forget: also blank the source of cells that mention the variable"}, force: {type: boolean, description: "for forget: proceed even if other variables are lost"}}}
+      responses:
+        "200": {description: "as for GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
+        "400": {description: "invalid query or name"}
+        "409": {description: "forget: other variables would be lost, or the version is a kernel's current version"}
+        "404": {description: "no such version, or nothing saved"}
+  /reitos/api/kernels/{id}/replay:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get the progress of the last replay"
+      responses:
+        "200": {description: "state (running, done or failed), version, cells, done, seconds (original run time); after a failure also error, source"}
+        "404": {description: "no replay, or no such kernel"}
+    post:
+      summary: "Replay the cells that led to a version, in a kernel without saved state"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {version: {description: "number, tag, branch or head; append ~N for the Nth ancestor; default: the kernel's current version, or the newest"}}}
+      responses:
+        "202": {description: "cells queued; body as for GET"}
+        "400": {description: "the version belongs to another kernelspec"}
+        "404": {description: "no such kernel or version, or no cells"}
+        "409": {description: "the kernel saves its state, or a replay is in progress"}
+        "503": {description: "version history is unavailable"}
+  /reitos/api/kernels/{id}/move:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Migrate a kernel after its current cell; clients stay connected"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {node: {type: string, description: "default: the node with the fewest kernels"}, deadline: {type: integer, default: 60, description: "seconds to wait for a running cell"}}}
+      responses:
+        "200": {description: "kernel, node"}
+        "404": {description: "no such kernel"}
+        "503": {description: "the kernel cannot migrate (see message), or the target node is unavailable"}
+  /reitos/api/kernels/{id}/take:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Internal, between nodes: resume a migrating kernel whose process has exited"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {head: {type: integer, description: "last position of its journal"}}}
+      responses:
+        "200": {description: "resumed"}
+        "404": {description: "the kernel is unknown to this node"}
+  /reitos/api/nodes:
+    get:
+      summary: "List cluster nodes, this one first; empty without --nodes"
+      responses:
+        "200": {description: "name, address, up, version, zone, reason (fault description), load: kernels, busy, idle (seconds), cores, draining, free (with users: devices in thousandths, cores, MiB, share, device-microseconds), has, down, time, under_replicated (kernels), heartbeat_timeout (peers only)"}
+  /reitos/api/nodes/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    delete:
+      summary: "Remove a node that is permanently down; it rejoins if it returns"
+      responses:
+        "200": {description: "removed (the node's name)"}
+        "404": {description: no such node}
+        "409": {description: "a majority of the other nodes can still reach it"}
+  /reitos/api/nodes/{name}/drain:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "List the kernels that remain on a draining node"
+      responses:
+        "200": {description: "node, draining, kernels; each kernel has id, path and the reason why it has not migrated"}
+        "404": {description: "the node is unknown or down"}
+    post:
+      summary: "Migrate all kernels off a node and start none there; on: false returns it to service"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {"on": {type: boolean, default: true}}}
+      responses:
+        "200": {description: "node, draining; GET /reitos/api/nodes reports the remaining kernels"}
+        "404": {description: "the node is unknown or down"}
+  /reitos/api/nodes/{name}/usage:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Read the usage log of a node, or of its broker"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {from: {type: integer, description: "microseconds since 1970"}, to: {type: integer, description: "exclusive"}, skip: {type: integer, description: "number of lines received so far; omit it to list the days that have entries"}}}
+      responses:
+        "200": {description: "days, or lines (about 8 MiB at most) and more; unreadable (a count of lines); broker (its socket, or empty)"}
+        "400": {description: "invalid time"}
+        "404": {description: "the node is unknown or down"}
+  /reitos/api/versions:
+    get:
+      summary: "Query a notebook's versions"
+      parameters:
+        - {name: notebook, in: query, description: "path relative to the root folder", schema: {type: string}}
+        - {name: lineage, in: query, description: "lineage ID from an earlier response, instead of notebook", schema: {type: string}}
+        - {name: what, in: query, schema: {type: string, enum: [log, show, diff, why, history, verify], default: log}}
+        - {name: version, in: query, description: "number, tag, branch or head; append ~N for the Nth ancestor", schema: {type: string}}
+        - {name: from, in: query, description: "for diff", schema: {type: string}}
+        - {name: to, in: query, description: "for diff", schema: {type: string}}
+        - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
+        - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
+      responses:
+        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
+        "404": {description: "no such version, or nothing saved"}
+    post:
+      summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, required: [what], properties: {what: {type: string}, version: {}, from: {}, to: {}, name: {type: string}, names: {type: array}, limit: {type: integer}, sources: {type: boolean, description: "for forget: also blank the source of cells that mention the variable"}, force: {type: boolean, description: "for forget: proceed even if other variables are lost"}}}
+      responses:
+        "200": {description: "as for GET; tag, branch: next, branches, tags; forget: name, versions, lost, held, mentioned, unreadable, elsewhere, freed, remains"}
+        "400": {description: "invalid query or name"}
+        "409": {description: "forget: other variables would be lost, or the version is a kernel's current version"}
+        "404": {description: "no such version, or nothing saved"}
+  /reitos/api/store:
+    get:
+      summary: "Get the store's disk usage"
+      responses:
+        "200": {description: "chunks, packs, bytes, stored, plain, damaged, quota"}
+        "503": {description: "the store is disabled or unavailable"}
+  /reitos/api/notebook-moves:
+    post:
+      summary: "Report that another server renamed or deleted a notebook or folder, so that its history follows"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, required: [from, to], properties: {from: {type: string}, to: {description: "the new path, or null after a deletion"}}}
+      responses:
+        "204": {description: "accepted"}
+        "400": {description: "a path is not absolute"}
+  /reitos/api/store/gc:
+    post:
+      summary: "Prune old versions and collect garbage"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, properties: {exact: {type: boolean, description: "erase every unreferenced byte"}}}
+      responses:
+        "200": {description: "dropped, chunks, bytes, dead_chunks, freed, held, missing, unreadable, stuck"}
+        "503": {description: "the store is disabled or unavailable, or garbage collection is already running"}
+  /reitos/api/devices:
+    get:
+      summary: "List devices, leases and waiting requests"
+      responses:
+        "200": {description: "policy; long_s (las preemption threshold); half_life_s (fair-share); user_limit and group_limit (empty if unset); fault (GPU discovery error, or empty); devices: [{id, name, memory and used (bytes), busy (percent) and celsius (if known), lost (unresponsive), foreign (processes outside REITOS)}]; cores: [number]; memory (bytes); loans (leases): [{kernel, need (resource request), state (waits, runs, paused or idle), until (expiry of %reitos hold, or empty), seconds, devices, cores, before (requests ahead in the queue)}]"}
+        "503": {description: "the shim is starting"}
+  /reitos/api/stats:
+    get:
+      summary: "Get the shim's counters"
+      responses:
+        "200": {description: "object"}
