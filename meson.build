@@ -1,5 +1,6 @@
 project('reitos', 'c',
-  version: '0.1.0',
+  version: run_command('sed', '-n', 's/^__version__ = "\(.*\)"$/\\1/p', files('python/reitos/__init__.py'),
+    check: true).stdout().strip(),
   license: 'Apache-2.0',
   meson_version: '>=1.0.0',
   default_options: ['c_std=gnu11', 'warning_level=2', 'werror=true', 'buildtype=debugoptimized'])

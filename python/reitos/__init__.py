@@ -1,6 +1,7 @@
 """REITOS: notebooks whose kernels start at once and keep their state."""
 
-__version__ = "0.1.0"
+# The only source of the version; docs/internals/releasing.md says how to change it.
+__version__ = "0.2.0"
 
 
 def savepoint(wait=60.0):
