@@ -44,7 +44,7 @@ ALLOWED = {
     "gateway/terminals": "base gateway/core",
     "gateway/lab": "base http gateway/core gateway/auth",
     "cluster": "base store wire meta sched history node gateway/core gateway/auth gateway/kernels",
-    "daemon": f"base store wire device history node {GATEWAY} cluster",
+    "daemon": f"base store wire meta device history node {GATEWAY} cluster",
     "sim": "base device sched",
     "sticky": "base",
     "serving": "base wire sim sticky",
@@ -57,7 +57,7 @@ ALLOWED = {
     "main_dispatcher.c": "base sticky",
     "main_gpu_helper.c": "lease",
     "main_shim.c": "base shim",
-    "main_reitosd.c": f"base meta node {GATEWAY} cluster daemon",
+    "main_reitosd.c": "base gateway/auth daemon",
     "main_reitos.c": "cli/core cli/commands",
 }
 # subfolder -> the layer that it is a part of
