@@ -1,4 +1,4 @@
-#include "cli/commands/site_folder.h"
+#include "cli/provision/site_folder.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -15,8 +15,8 @@
 #include "base/fs.h"
 #include "base/number.h"
 #include "base/sys.h"
-#include "cli/commands/cluster.h"
 #include "cli/core/kern.h"
+#include "cli/provision/cluster.h"
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
 #define ANSWER_MAX ((size_t)1 << 20)

@@ -9,7 +9,7 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
-#include "cli/commands/site_folder.h"
+#include "cli/provision/site_folder.h"
 #include "meta/etcd_admin.h"
 
 #define FIRST_PORT 20000

@@ -11,12 +11,13 @@
 #define REITOS_CLI_SITE_FOLDER_H
 
 #include "base/fs.h"
-#include "cli/commands/cluster_files.h"
+#include "cli/provision/cluster_files.h"
 
 /* etcd also takes a certificate's name as a user name. Host names have no dot, so these differ. */
 #define SITE_BROKER_ACCOUNT "site.broker"
 #define SITE_USER_ACCOUNT "user.%s"
 #define SITE_BROKER_PREFIX "site"
+#define SITE_HOST_FOLDER "/var/lib/reitos-site" /* default destination of `reitos site join` */
 
 struct site_folder {
     struct fs_root root;
@@ -36,6 +37,10 @@ int site_issue_credentials(const struct site_folder *site, const char *account,
                            const char *password, const char *prefix, json_t **ret,
                            struct err *e) WARN_UNUSED;
 json_t *site_new_password(void);
+
+/* site_hosts.c: the actions init and join. */
+int site_run_init(struct cli *c, struct err *e);
+int site_run_join(struct cli *c, struct err *e);
 
 /* site_users.c: the actions enrol and remove. */
 int site_enrol_users(struct cli *c, struct err *e);

@@ -1,4 +1,4 @@
-/* Nodes that come and go: what `reitos cluster` does besides init and join. Blocking. */
+/* The actions of `reitos cluster` that set up nodes. Blocking. */
 #ifndef REITOS_CLI_CLUSTER_H
 #define REITOS_CLI_CLUSTER_H
 
@@ -12,6 +12,8 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
 /* Whether this is the certificate of that cluster's authority. */
 int cluster_is_of(const struct cli *c, const char *authority);
 
+int cluster_run_init(struct cli *c, struct err *e);
+int cluster_run_join(struct cli *c, struct err *e);
 int noderun_run(struct cli *c, struct err *e); /* node: in the foreground (noderun.c) */
 int slurm_up(struct cli *c, struct err *e);    /* up: submits jobs that do that (slurm.c) */
 int slurm_down(struct cli *c, struct err *e);  /* down: lets them end */

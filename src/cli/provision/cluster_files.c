@@ -1,4 +1,4 @@
-#include "cli/commands/cluster_files.h"
+#include "cli/provision/cluster_files.h"
 
 #include <arpa/inet.h>
 #include <assert.h>

@@ -23,9 +23,9 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/sys.h"
-#include "cli/commands/cluster.h"
 #include "cli/core/api.h"
 #include "cli/core/kern.h"
+#include "cli/provision/cluster.h"
 
 #define TICK_MS 500
 #define LOOK_US 2000000       /* between two looks at a node that stays */
