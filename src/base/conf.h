@@ -64,6 +64,8 @@
     X(journal_limit, "journal-limit", INT, "1024", "MIB",                                      \
       "maximum size of the output journal of each kernel")                                     \
     X(state, "state", BOOL, "true", "", "save kernel state as a version after each cell")      \
+    X(resume_kernels, "resume-kernels", BOOL, "true", "",                                      \
+      "start a notebook's kernel with the state it had when its server or host stopped")       \
     X(state_quota, "state-quota", INT, "0", "MIB",                                             \
       "disk quota for saved state; saves fail when it is reached; 0: no limit")                \
     X(history_limit, "history-limit", STR, "auto", "MIB|auto",                                 \
