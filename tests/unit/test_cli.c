@@ -53,7 +53,12 @@ static void test_texts(void **state)
 {
     (void)state;
     autobuf struct buf help = BUF_INIT(1 << 20), man = BUF_INIT(1 << 20), comp = BUF_INIT(1 << 20);
-    cli_help(&help, cli_commands);
+    cli_help(&help, cli_commands, cli_groups);
+    assert_ptr_equal(cli_groups[0].first, cli_commands[0]);
+    for (const struct cli_group *group = cli_groups; group->title; group++) {
+        autofree char *heading = xasprintf("\n\n%s:\n  %s ", group->title, group->first->name);
+        assert_non_null(strstr(buf_str(&help), heading));
+    }
     check_width(buf_str(&help), 100);
     cli_man(&man, cli_commands);
     cli_completion(&comp, cli_commands);

@@ -77,7 +77,7 @@ static int run_help(struct cli *c, struct err *e)
 {
     autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
     if (!c->noperands) {
-        cli_help(&b, cli_commands);
+        cli_help(&b, cli_commands, cli_groups);
         return print_text(&b);
     }
     const struct cli_command *cmd = cli_find(c->operands[0]);
@@ -186,7 +186,7 @@ static int dispatch(struct cli *c, int argc, char **argv, struct err *e)
         return i;
     if (i >= argc) {
         autobuf struct buf b = BUF_INIT(BUF_DEFAULT_MAX);
-        cli_help(&b, cli_commands);
+        cli_help(&b, cli_commands, cli_groups);
         if (!cli_given(c, "help")) {
             fputs(buf_str(&b), stderr);
             return 2;

@@ -122,7 +122,7 @@ const struct cli_command cli_repro = {
 const struct cli_command cli_mlflow_export = {
     .name = "mlflow-export",
     .operands = "NOTEBOOK...",
-    .summary = "mlflow-export recorded runs to MLflow",
+    .summary = "export recorded runs to MLflow",
     .description = "Adds outputs of reitos run --record to a local MLflow store, with their "
                    "parameters, metrics and environment. Requires the MLflow client.",
     .examples = "reitos mlflow-export a.ipynb b.ipynb --out tracking",

@@ -5,48 +5,65 @@
 /* clang-format off */
 const struct cli_command *const cli_commands[] = {
     &cli_up,
+    &cli_status,
+    &cli_ps,
+    &cli_kill,
+    &cli_kernelspec,
+    &cli_kernel_proxy,
+    &cli_doctor,
+
     &cli_run,
     &cli_repeat,
+    &cli_pack,
+    &cli_unpack,
+
     &cli_compare,
     &cli_repro,
     &cli_mlflow_export,
-    &cli_pack,
-    &cli_unpack,
     &cli_trace,
     &cli_impact,
-    &cli_ps,
+
     &cli_log,
     &cli_show,
     &cli_diff,
     &cli_why,
-    &cli_verify,
-    &cli_export,
     &cli_tag,
     &cli_branch,
+    &cli_verify,
+    &cli_export,
     &cli_forget,
     &cli_replay,
-    &cli_kill,
+    &cli_store,
+
     &cli_devices,
     &cli_exec,
+    &cli_usage,
     &cli_broker,
     &cli_pool,
-    &cli_status,
-    &cli_doctor,
-    &cli_usage,
-    &cli_kernelspec,
-    &cli_kernel_proxy,
-    &cli_store,
     &cli_sim,
     &cli_serve_bench,
+
     &cli_cluster,
     &cli_site,
     &cli_nodes,
     &cli_move,
     &cli_drain,
+
     &cli_builtin_help,
     &cli_builtin_version,
     &cli_builtin_completion,
     NULL,
+};
+
+const struct cli_group cli_groups[] = {
+    {"Server and kernels", &cli_up},
+    {"Running notebooks", &cli_run},
+    {"Reproducibility", &cli_compare},
+    {"Versions", &cli_log},
+    {"GPUs and other resources", &cli_devices},
+    {"Clusters", &cli_cluster},
+    {"About this program", &cli_builtin_help},
+    {NULL, NULL},
 };
 /* clang-format on */
 

@@ -1,5 +1,5 @@
 /* The command table, which drives dispatch, help, the man page and shell completion.
- * To add a command, declare it here and list it in table.c. Main thread only. */
+ * To add a command, declare it here and list it in its group in table.c. Main thread only. */
 #ifndef REITOS_CLI_TABLE_H
 #define REITOS_CLI_TABLE_H
 
@@ -49,6 +49,7 @@ extern const struct cli_command cli_verify;
 extern const struct cli_command cli_why;
 
 extern const struct cli_command *const cli_commands[]; /* in help order; NULL-terminated */
+extern const struct cli_group cli_groups[];            /* in the same order */
 
 const struct cli_command *cli_find(const char *name); /* NULL if unknown */
 

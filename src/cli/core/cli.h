@@ -57,6 +57,12 @@ struct cli_command {
     int (*parse_option)(struct cli *c, int argc, char **argv, struct err *e);
 };
 
+/* A heading in the list of commands. It covers those from `first` up to the next heading. */
+struct cli_group {
+    const char *title;
+    const struct cli_command *first;
+};
+
 extern const struct cli_option cli_globals[];
 
 #define CLI_VALUES_MAX 256
@@ -89,8 +95,9 @@ const char *cli_nth(const struct cli *c, const char *option, int n); /* n-th fro
 int cli_number(const struct cli *c, const char *option, int64_t def, int64_t *ret,
                struct err *e) WARN_UNUSED;
 
-/* Texts (cli_text.c). `commands` is NULL-terminated. */
-void cli_help(struct buf *out, const struct cli_command *const *commands);
+/* Texts (cli_text.c). `commands` ends with NULL, and `groups` with an entry of NULLs. */
+void cli_help(struct buf *out, const struct cli_command *const *commands,
+              const struct cli_group *groups);
 void cli_help_command(struct buf *out, const struct cli_command *cmd);
 void cli_man(struct buf *out, const struct cli_command *const *commands);
 void cli_completion(struct buf *out, const struct cli_command *const *commands);

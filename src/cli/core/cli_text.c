@@ -6,7 +6,7 @@
 #include "cli/core/cli.h"
 
 #define WIDTH 96
-#define COMMAND_INDENT 16
+#define COMMAND_INDENT 17
 #define OPTION_INDENT 26
 
 static const char exit_codes[] =
@@ -39,10 +39,15 @@ static void options_help(struct buf *b, const struct cli_option *o)
     }
 }
 
-void cli_help(struct buf *b, const struct cli_command *const *commands)
+void cli_help(struct buf *b, const struct cli_command *const *commands,
+              const struct cli_group *groups)
 {
-    buf_add(b, "Usage: reitos [--data DIR] COMMAND [ARGUMENTS]\n\nCommands:\n");
+    buf_add(b, "Usage: reitos [--data DIR] COMMAND [ARGUMENTS]\n");
     for (size_t i = 0; commands[i]; i++) {
+        if (commands[i] == groups->first) {
+            buf_add(b, "\n%s:\n", groups->title);
+            groups++;
+        }
         size_t from = b->len;
         buf_add(b, "  %s", commands[i]->name);
         pad(b, from, COMMAND_INDENT);
