@@ -5,11 +5,10 @@ __version__ = "0.2.0"
 
 
 def savepoint(wait=60.0):
-    """Publishes a version of the notebook from within a running cell: for long loops.
+    """Saves a version from inside a running cell, and returns its number.
 
-    Arguments: `wait`, seconds until it must be durable; 0 does not wait. Returns the version's number, or
-    None where it was not waited for. Raises RuntimeError when no state is kept in this process, in threads
-    other than the main one, and when the version was not saved in time.
+    Waits up to `wait` seconds for the version to become durable; with 0, returns None at once. Raises
+    RuntimeError if the time runs out, if this process saves no state, or outside the main thread.
 
         for epoch in range(100):
             train(model)
@@ -31,10 +30,10 @@ def lent():
 
 
 def devices():
-    """What the running cell may use: what it says in its first line, as `%%reitos gpu=1 cpu=2`, or any core.
+    """Returns the resources that the running cell may use, as a dict.
 
-    Returns a dict: `devices`, list of ids (as CUDA_VISIBLE_DEVICES takes them, or "sim:0" for simulated ones);
-    and `cores`, list of numbers of the cores that it may run on. Those of a cell that needs some are its alone.
+    `devices` lists GPU IDs as in CUDA_VISIBLE_DEVICES, or such as "sim:0" for simulated ones. `cores` lists
+    core numbers: those that the cell has leased, which no other lease has, or else all that it can run on.
 
         %%reitos cpu=2
         train(model, threads=len(reitos.devices()["cores"]))

@@ -36,9 +36,11 @@ ERROR_PREFIX = "reitos serve-bench: "
 
 @dataclass(frozen=True, repr=False)
 class ServeBenchResult:
-    report: dict[str, Any]  # as from `reitos serve-bench -o json`
+    """The report as from `reitos serve-bench -o json`, the same as text, and SVG plots by name."""
+
+    report: dict[str, Any]
     text: str
-    plots: dict[str, str]  # SVG by name: "latency" and, for two models, "sharing"
+    plots: dict[str, str]  # "latency" and, for two models, "sharing"
 
     def __repr__(self) -> str:
         return self.text

@@ -168,3 +168,20 @@ def test_setup_says_what_cannot_be_had(tree):
                           env={"PATH": str(path)}, capture_output=True, text=True)
     assert done.returncode == 1
     assert "no-such-package-at-all" in done.stderr
+
+
+@pytest.mark.parametrize("path,old,new,message", [
+    ("python/reitos/magics.py", "def do_why", "def do_when", "does not mention %reitos when"),
+    ("python/reitos/magics.py", "list versions,", "list all versions,", "magics.md: out of date"),
+    ("python/reitos/pool/__init__.py", "prune: bool", "trim: bool", "python-api.md: out of date"),
+    ("src/daemon/metrics.c", '"process_open_fds"', '"open_fds"', "metrics.md: out of date"),
+    ("src/broker/metrics.c", '"leases_total"', '"grants_total"', "metrics.md: out of date"),
+])
+def test_generated_reference_follows_its_source(tmp_path, path, old, new, message):
+    for folder in "docs/reference", "python/reitos", "src/daemon", "src/broker":
+        shutil.copytree(REPO / folder, tmp_path / folder)
+    source = tmp_path / path
+    source.write_text(source.read_text().replace(old, new))
+    done = subprocess.run([REPO / "scripts/lint/reference_docs.py"], cwd=tmp_path, text=True, check=False,
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    assert done.returncode == 1 and message in done.stdout

@@ -191,6 +191,7 @@ class StickyContext(Executor):
         self._backend.wait_ready(timeout)
 
     def status(self) -> Status:
+        """Has `workers` (process IDs), `builds`, `build_seconds`, `lost_workers` and `evictions`."""
         return self._backend.status()
 
     def expose(self, function: Callable[[Any, bytes], bytes | None]) -> tuple[str, int]:

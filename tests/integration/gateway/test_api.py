@@ -12,6 +12,7 @@ import websocket
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
+from daemon import REPO
 from jupyter_ws import Server
 from waiting import assert_holds
 
@@ -212,6 +213,9 @@ def test_metrics(client):
     assert 'handler="api/kernels/{}",status_code="404"' in text
     assert int(re.search(r"\nreitos_event_subscribers (\d+)\n", text).group(1)) >= 1
     assert "terminal_currently_running_total 0\n" in text
+    reference = (REPO / "docs/reference/metrics.md").read_text()
+    for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", text, re.M):
+        assert f"| `{name}` | {kind} |" in reference
     count = int(re.search(r'count\{method="GET",handler="metrics",status_code="200"\} (\d+)',
                           client("GET", "metrics").text).group(1))
     assert count >= 1
