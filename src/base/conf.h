@@ -21,6 +21,10 @@
       "folder to serve; the file API is confined to it and to --symlink-targets")              \
     X(data, "data", STR, "", "DIR",                                                            \
       "local folder for journals and saved state (default: $XDG_DATA_HOME/reitos)")            \
+    X(mirror, "mirror", STR, "", "DIR",                                                        \
+      "shared folder for a copy of saved state, or none (default: on a network home only)")    \
+    X(scratch, "scratch", STR, "", "DIR",                                                      \
+      "where the data folder is created on a network home (default: /var/tmp or /tmp)")        \
     X(token, "token", STR, "", "TOKEN",                                                        \
       "access token; 'none' disables login (default: random, printed at startup)")             \
     X(base_url, "base-url", STR, "/", "/PATH/", "prefix of every URL")                         \
