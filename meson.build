@@ -17,13 +17,22 @@ if get_option('b_sanitize') == 'none'
   add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
+# System calls that the headers of Linux 4.18 lack. Their numbers do not depend on the architecture.
+foreach name, number : {'pidfd_send_signal': 424, 'pidfd_open': 434, 'close_range': 436, 'openat2': 437,
+                        'process_madvise': 440}
+  if not cc.has_header_symbol('sys/syscall.h', 'SYS_' + name)
+    add_project_arguments('-DSYS_@0@=@1@'.format(name, number), language: 'c')
+  endif
+endforeach
+
 package = get_option('package')
 if package == 'wheel'
   # A private prefix with the usual layout, so that the programs find their files in the same way.
   py = import('python').find_installation(pure: false)
-  bin_dir = py.get_install_dir() / '_reitos/bin'
-  private_dir = py.get_install_dir() / '_reitos/lib/reitos'
-  share_dir = py.get_install_dir() / '_reitos/share/reitos'
+  wheel_prefix = py.get_install_dir() / '_reitos'
+  bin_dir = wheel_prefix / 'bin'
+  private_dir = wheel_prefix / 'lib/reitos'
+  share_dir = wheel_prefix / 'share/reitos'
 else
   py = import('python').find_installation('/usr/bin/python3')
   bin_dir = get_option('bindir')
@@ -41,9 +50,14 @@ zmq = dependency('libzmq')
 lws = dependency('libwebsockets')
 curl = dependency('libcurl').partial_dependency(includes: true, compile_args: true) # wire/httpc_own.h loads it
 sqlite = dependency('sqlite3')
-inih = dependency('inih')
+# Separate libraries before glibc 2.34.
+libc = [cc.find_library('dl'), cc.find_library('m'), cc.find_library('pthread'), cc.find_library('rt')]
 zstd = dependency('libzstd')
+xxhash = dependency('libxxhash')
 cmocka = dependency('cmocka', required: false)
+# Libraries in a conda environment are not on the loader's path.
+library_dir = uv.get_variable('libdir')
+rpath = library_dir.startswith('/usr/lib') ? '' : library_dir
 
 # One static library per layer; a layer links only itself and the rows above it.
 subdir('src/gate')
@@ -78,14 +92,14 @@ subdir('src/cli')
 
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.
 reitosd = executable('reitosd', 'src/main_reitosd.c', package == 'wheel' ? 'src/http/http_bundled.c' : [],
-  dependencies: daemon, install: true, install_dir: bin_dir)
-executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir)
+  dependencies: daemon, install: true, install_dir: bin_dir, install_rpath: rpath)
+executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir, install_rpath: rpath)
 executable('reitos-dispatcher', 'src/main_dispatcher.c', dependencies: sticky,
-  install: true, install_dir: bin_dir)
+  install: true, install_dir: bin_dir, install_rpath: rpath)
 executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
-  install: true, install_dir: private_dir)
+  install: true, install_dir: private_dir, install_rpath: rpath)
 shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,
-  link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden',
+  link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: libc,
   override_options: ['b_sanitize=none', 'optimization=2'], install: true, install_dir: private_dir)
 shared_library('reitos-audit', audit_sources, include_directories: src, c_args: '-fno-sanitize=all',
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: dependency('dl'),
@@ -94,7 +108,7 @@ shared_library('reitos-trace', trace_sources, include_directories: src, c_args: 
   link_args: ['-fno-sanitize=all', '-Wl,-Bsymbolic', '-Wl,-z,nodelete'], gnu_symbol_visibility: 'hidden',
   dependencies: [dependency('dl'), dependency('threads')], override_options: ['b_sanitize=none'],
   install: true, install_dir: private_dir)
-reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true, install_dir: bin_dir)
+reitos = executable('reitos', 'src/main_reitos.c', dependencies: cli, install: true, install_dir: bin_dir, install_rpath: rpath)
 subdir('python/reitos')
 subdir('packaging')
 if package != 'wheel'

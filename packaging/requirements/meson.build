@@ -1,35 +1,46 @@
-# Reports all missing libraries at once, with the command that installs them.
-missing_packages = []
-foreach module, debian_package : {
-  'inih': 'libinih-dev',
-  'jansson': 'libjansson-dev',
-  'libcurl': 'libcurl4-openssl-dev',
-  'libssl': 'libssl-dev',
-  'libuv': 'libuv1-dev',
-  'libwebsockets': 'libwebsockets-dev libwebsockets-evlib-uv',
-  'libzmq': 'libzmq3-dev',
-  'libzstd': 'libzstd-dev',
-  'sqlite3': 'libsqlite3-dev',
-  'yaml-0.1': 'libyaml-dev',
+# Reports all missing libraries at once, with the commands that install them.
+# pkg-config module: packages for apt, dnf and conda. Conda's .pc files refer to zlib's.
+requirements = {
+  'jansson': ['libjansson-dev', 'jansson-devel', 'jansson'],
+  'libcurl': ['libcurl4-openssl-dev', 'libcurl-devel', 'libcurl zlib'],
+  'libssl': ['libssl-dev', 'openssl-devel', 'openssl'],
+  'libuv': ['libuv1-dev', 'libuv-devel', 'libuv'],
+  'libxxhash': ['libxxhash-dev', 'xxhash-devel', 'xxhash'],
+  'libzmq': ['libzmq3-dev', 'zeromq-devel', 'zeromq'],
+  'libzstd': ['libzstd-dev', 'libzstd-devel', 'zstd'],
+  'sqlite3': ['libsqlite3-dev', 'sqlite-devel', 'libsqlite'],
+  'yaml-0.1': ['libyaml-dev', 'libyaml-devel', 'yaml'],
 }
-  if not dependency(module, method: 'pkg-config', required: false).found()
-    missing_packages += debian_package
-  endif
-endforeach
-foreach header, debian_package : {'csv.h': 'libcsv-dev', 'xxhash.h': 'libxxhash-dev'}
-  if not cc.has_header(header)
-    missing_packages += debian_package
-  endif
-endforeach
+missing = []
 if not find_program('pkg-config', required: false).found()
-  missing_packages += 'pkg-config'
+  missing += [['pkg-config', 'pkgconf-pkg-config', 'pkg-config']]
 endif
+foreach module, packages : requirements
+  if not dependency(module, method: 'pkg-config', required: false).found()
+    missing += [packages]
+  endif
+endforeach
 if not import('fs').exists(py.get_variable('INCLUDEPY') / 'Python.h')
-  missing_packages += 'python' + py.language_version() + '-dev'
+  python_name = 'python' + py.language_version()
+  missing += [[python_name + '-dev', python_name + '-devel', 'python']]
 endif
-if missing_packages.length() > 0
-  error('REITOS needs system libraries that are not installed. On Debian or Ubuntu, run:\n\n' +
-    '    sudo apt-get install ' + ' '.join(missing_packages) + '\n')
+if missing.length() > 0
+  apt = ['sudo apt-get install']
+  dnf = ['sudo dnf install']
+  conda = ['conda install -c conda-forge']
+  foreach packages : missing
+    apt += packages[0]
+    dnf += packages[1]
+    conda += packages[2]
+  endforeach
+  # Only conda's own pkg-config searches the environment.
+  if 'pkg-config' not in conda
+    conda += 'pkg-config'
+  endif
+  error('\n'.join(['REITOS needs packages that are not installed. Run one of these commands:', '',
+    'Debian, Ubuntu:', '    ' + ' '.join(apt),
+    'Fedora, or RHEL and Rocky with the CRB and EPEL repositories:', '    ' + ' '.join(dnf),
+    'Without root, in the active conda environment:', '    ' + ' '.join(conda), '']))
 endif
 
 # `make build` runs this script itself.

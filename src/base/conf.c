@@ -1,13 +1,13 @@
 #include "base/conf.h"
 
 #include <ctype.h>
-#include <ini.h>
 #include <string.h>
 #include <strings.h>
 
 #include "base/alloc.h"
 #include "base/conf_value.h"
 #include "base/fs.h"
+#include "base/ini.h"
 #include "base/log.h"
 #include "base/number.h"
 #include "base/sys.h"
@@ -171,35 +171,9 @@ void conf_free(struct conf *c)
 
 struct ini_source {
     struct conf *c;
-    const char *file, *pos, *end;
-    int line;
-    int failed; /* `e` is set */
-    struct err *e;
+    const char *file;
     bool seen[COUNTOF(options)];
 };
-
-/* Hands the library one line at a time, without its indentation (which would make the line a
- * continuation). So `line` is right in the handler, and no line is ever split silently. */
-static char *ini_line(char *out, int size, void *stream)
-{
-    struct ini_source *s = stream;
-    if (s->pos == s->end || s->failed)
-        return NULL;
-    struct slice line = text_trim(text_next_line(&s->pos, s->end));
-    const char *from = line.data;
-    size_t len = line.len;
-    s->line++;
-    if (len + 2 > (size_t)size || memchr(from, 0, len)) {
-        s->failed = 1;
-        err_set(s->e, ERR_CONFIG, "%s:%d: %s", s->file, s->line,
-                len + 2 > (size_t)size ? "the line is too long" : "the line contains a zero byte");
-        return NULL;
-    }
-    memcpy(out, from, len);
-    out[len] = '\n';
-    out[len + 1] = 0;
-    return out;
-}
 
 static enum conf_syntax syntax_of(const struct option *o)
 {
@@ -221,11 +195,11 @@ static const struct option *find_key(const char *name)
 }
 
 static int set_from_file(struct ini_source *s, const struct option *o, const char *raw,
-                         const char *where)
+                         const char *where, struct err *e)
 {
     struct conf_value value;
-    if (conf_value_parse(raw, syntax_of(o), &value, s->e) < 0)
-        return err_wrap(s->e, "%s", where);
+    if (conf_value_parse(raw, syntax_of(o), &value, e) < 0)
+        return err_wrap(e, "%s", where);
     autofree char *text = value.text;
     if (value.ambiguous)
         log_warn(
@@ -235,27 +209,23 @@ static int set_from_file(struct ini_source *s, const struct option *o, const cha
         log_warn("option is set more than once; only the last value applies", "option", where,
                  NULL);
     s->seen[o - options] = true;
-    return set_value(s->c, o, text, where, s->e);
+    return set_value(s->c, o, text, where, e);
 }
 
-/* The library wants 1 for success. */
-static int ini_pair(void *user, const char *section, const char *name, const char *value)
+static int apply_setting(void *arg, const struct ini_setting *setting, struct err *e)
 {
-    struct ini_source *s = user;
-    autofree char *where = xasprintf("%s:%d: ", s->file, s->line);
-    if (strcasecmp(section, "reitos") != 0) {
-        s->failed = 1;
-        if (*section)
-            err_set(s->e, ERR_CONFIG, "%sunknown section [%.64s]; options belong in [reitos]",
-                    where, section);
-        else
-            err_set(s->e, ERR_CONFIG, "%soption outside a section; put [reitos] above it", where);
-        return 0;
-    }
-    const struct option *o = find_key(name);
-    autofree char *full = xasprintf("%s%.64s", where, name);
-    s->failed = o ? set_from_file(s, o, value, full) < 0 : unknown(where, "", name, s->e) < 0;
-    return !s->failed;
+    struct ini_source *s = arg;
+    autofree char *where = xasprintf("%s:%d: ", s->file, setting->line);
+    if (!*setting->section)
+        return err_set(e, ERR_CONFIG, "%soption outside a section; put [reitos] above it", where);
+    if (strcasecmp(setting->section, "reitos") != 0)
+        return err_set(e, ERR_CONFIG, "%sunknown section [%.64s]; options belong in [reitos]",
+                       where, setting->section);
+    const struct option *o = find_key(setting->name);
+    if (!o)
+        return unknown(where, "", setting->name, e);
+    autofree char *full = xasprintf("%s%.64s", where, setting->name);
+    return set_from_file(s, o, setting->value, full, e);
 }
 
 int conf_parse_ini(struct conf *c, const char *file, const char *text, size_t len, struct err *e)
@@ -265,21 +235,8 @@ int conf_parse_ini(struct conf *c, const char *file, const char *text, size_t le
     struct slice decoded;
     if (text_decode(text, len, &storage, &decoded, &own) < 0)
         return err_set(e, ERR_CONFIG, "%s: %s", file, own.msg);
-    struct ini_source s = {.c = c, .file = file, .pos = decoded.data, .e = e ? e : &own};
-    s.end = s.pos + decoded.len;
-    ini_allow_inline_comments = 0; /* the library ignores quotes; see conf_value_parse() */
-    ini_use_stack = 0; /* the stack buffer has a length fixed when the library was built */
-    ini_max_line = CONF_LINE_MAX;
-    ini_initial_alloc = CONF_LINE_MAX;
-    ini_stop_on_first_error = 1;
-    int r = ini_parse_stream(ini_line, &s, ini_pair, &s);
-    if (s.failed)
-        return s.e->code;
-    if (r < 0)
-        return err_set(e, ERR_MEMORY, "%s: out of memory", file);
-    if (r > 0)
-        return err_set(e, ERR_CONFIG, "%s:%d: expected \"name = value\" or \"[section]\"", file, r);
-    return 0;
+    struct ini_source s = {.c = c, .file = file};
+    return ini_read(file, decoded, CONF_LINE_MAX - 2, apply_setting, &s, e ? e : &own);
 }
 
 static char *home_path(const char *xdg, const char *below_home, const char *name)

@@ -1,9 +1,8 @@
-csv = cc.find_library('csv', has_headers: 'csv.h', static: false) # LGPL: link dynamically
 base_lib = static_library('base',
   'alloc.c', 'buf.c', 'conf.c', 'conf_text.c', 'crypto.c', 'err.c', 'fs.c', 'fs_write.c', 'listener.c',
   'json.c', 'json5.c', 'json_repair.c', 'log.c', 'loop.c', 'number.c', 'outq.c', 'proc.c', 'sys.c', 'utf8.c',
-  'conf_value.c', 'fs_preserve.c', 'table.c', 'table_row.c', 'table_value.c', 'text.c', 'timestamp.c',
+  'conf_value.c', 'ini.c', 'fs_preserve.c', 'table.c', 'table_row.c', 'table_value.c', 'text.c', 'timestamp.c',
   'daemon_lock.c', 'default_python.c', 'detach.c', 'service_notify.c',
-  include_directories: src, dependencies: [uv, jansson, crypto, inih, csv])
+  include_directories: src, dependencies: [uv, jansson, crypto, libc])
 base = declare_dependency(link_with: base_lib, include_directories: src,
-  dependencies: [uv, jansson, crypto, inih, csv])
+  dependencies: [uv, jansson, crypto, libc])

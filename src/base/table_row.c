@@ -1,22 +1,31 @@
-/* Splits text into rows and fields. This is the only file that uses libcsv. */
-#include <csv.h>
+/* Splits text into rows and fields. */
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/table_int.h"
 #include "base/text.h"
 
+enum field_state { FIELD_START, FIELD_PLAIN, FIELD_QUOTED, FIELD_AFTER_QUOTE };
+
 struct row_builder {
     struct table_row *row;
+    char separator;
+    bool strict; /* a stray quote is an error, and not part of the text */
+    enum field_state state;
+    char *field; /* what has been read of the current field */
+    size_t len;
+    size_t quoted_len; /* FIELD_AFTER_QUOTE: `len` before the quote that may close the field */
     bool skip_field, complete, has_content;
     const char *error;
 };
 
-static void on_field(void *data, size_t len, void *arg)
+static void end_field(struct row_builder *b)
 {
-    struct row_builder *b = arg;
     struct table_row *row = b->row;
-    struct slice field = text_trim((struct slice){len ? data : "", len});
+    size_t len = b->state == FIELD_AFTER_QUOTE ? b->quoted_len : b->len;
+    struct slice field = text_trim((struct slice){b->field, len});
+    b->state = FIELD_START;
+    b->len = 0;
     if (b->skip_field) {
         b->skip_field = false;
     } else if (row->count == TABLE_COLUMNS_MAX) {
@@ -33,10 +42,58 @@ static void on_field(void *data, size_t len, void *arg)
     }
 }
 
-static void on_row_end(int terminator, void *arg)
+/* Returns false at a stray quote in a strict row. */
+static bool add_byte(struct row_builder *b, char byte)
 {
-    (void)terminator;
-    ((struct row_builder *)arg)->complete = true;
+    bool is_quote = byte == '"', is_blank = byte == ' ' || byte == '\t';
+    if (b->state != FIELD_QUOTED && (byte == b->separator || byte == '\n')) {
+        end_field(b);
+        b->complete = byte == '\n';
+        return true;
+    }
+    switch (b->state) {
+    case FIELD_START:
+        if (!is_blank)
+            b->state = is_quote ? FIELD_QUOTED : FIELD_PLAIN;
+        if (is_blank || is_quote)
+            return true;
+        break;
+    case FIELD_PLAIN:
+        if (is_quote && b->strict)
+            return false;
+        break;
+    case FIELD_QUOTED:
+        if (is_quote) {
+            b->state = FIELD_AFTER_QUOTE;
+            b->quoted_len = b->len;
+        }
+        break;
+    case FIELD_AFTER_QUOTE:
+        if (is_quote && b->len == b->quoted_len + 1) { /* "" stands for the quote already stored */
+            b->state = FIELD_QUOTED;
+            return true;
+        }
+        if (!is_blank && b->strict)
+            return false;
+        if (is_quote)
+            b->quoted_len = b->len;
+        else if (!is_blank)
+            b->state = FIELD_QUOTED;
+        break;
+    }
+    b->field[b->len++] = byte;
+    return true;
+}
+
+/* The caller has checked the size of the row. Returns false as add_byte() does. */
+static bool add_line(struct row_builder *b, struct slice line)
+{
+    const char *text = line.data;
+    b->field = xrealloc(b->field, b->len + line.len + 1);
+    for (size_t i = 0; i < line.len; i++)
+        if (!add_byte(b, text[i]))
+            return false;
+    return add_byte(b, '\n');
 }
 
 /* Reads at most one byte more than a row may have. */
@@ -50,24 +107,20 @@ static struct slice take_line(struct table_cursor *c)
 /* Only a strictly quoted row may span lines; otherwise a stray quote would swallow later rows. */
 static struct row_builder parse_row(struct table_cursor *c, struct table_row *row, bool strict)
 {
-    struct row_builder b = {.row = row, .skip_field = c->row_names};
-    struct csv_parser parser;
+    struct row_builder b = {
+        .row = row, .separator = c->separator, .strict = strict, .skip_field = c->row_names};
     size_t size = 0;
     buf_clear(&row->text);
     row->count = 0;
-    csv_init(&parser, CSV_REPALL_NL | (strict ? CSV_STRICT : 0));
-    csv_set_delim(&parser, (unsigned char)c->separator);
     do {
         struct slice line = take_line(c);
-        csv_set_blk_size(&parser, size + line.len + 16);
         if (size + line.len > TABLE_ROW_MAX)
             b.error = "the row is longer than 1 MiB; check for a missing closing quote";
-        else if (csv_parse(&parser, line.data, line.len, on_field, on_row_end, &b) != line.len ||
-                 csv_parse(&parser, "\n", 1, on_field, on_row_end, &b) != 1)
+        else if (!add_line(&b, line))
             break;
         size += line.len + 1;
     } while (strict && !b.complete && !b.error && c->pos < c->end);
-    csv_free(&parser);
+    free(STEAL(b.field));
     return b;
 }
 
@@ -115,8 +168,8 @@ void table_write_field(struct buf *out, const char *text)
         buf_add(out, "%s", field);
         return;
     }
-    size_t len = strlen(field), capacity = 2 * len + 2;
-    autofree char *quoted = xmalloc(capacity);
-    len = csv_write(quoted, capacity, field, len);
-    buf_add(out, "%.*s", (int)len, quoted);
+    buf_add(out, "\"");
+    for (const char *p = field; *p; p++)
+        buf_add(out, "%s%c", *p == '"' ? "\"" : "", *p);
+    buf_add(out, "\"");
 }
