@@ -60,6 +60,11 @@ void alloc_setup(void)
 
 void alloc_trim(size_t keep)
 {
-    if (mallinfo2().fordblks > keep)
+#if __GLIBC_PREREQ(2, 33)
+    size_t unused = mallinfo2().fordblks;
+#else
+    size_t unused = (unsigned)mallinfo().fordblks; /* modulo 4 GiB */
+#endif
+    if (unused > keep)
         malloc_trim(0);
 }

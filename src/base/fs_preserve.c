@@ -71,10 +71,21 @@ int fs_copy_acl(int from, int to, struct err *e)
     return 0;
 }
 
-bool fs_is_mount_point(int fd)
+/* Returns -1 without /proc. statx() has the same information only since Linux 5.8. */
+static long mount_id(int fd)
 {
-    struct statx st;
-    return statx(fd, "", AT_EMPTY_PATH, 0, &st) == 0 && (st.stx_attributes & STATX_ATTR_MOUNT_ROOT);
+    static const char label[] = "mnt_id:";
+    autofree char *path = xasprintf("/proc/self/fdinfo/%d", fd);
+    autobuf struct buf info = BUF_INIT(65536);
+    if (fs_read_path(path, info.max, &info, NULL) < 0)
+        return -1;
+    const char *line = strstr(buf_str(&info), label);
+    return line ? strtol(line + strlen(label), NULL, 10) : -1;
+}
+
+bool fs_is_mount_point(int folder, int fd)
+{
+    return mount_id(folder) != mount_id(fd);
 }
 
 int fs_recovery_create(const char *folder, const char *name, char **ret_path, struct err *e)

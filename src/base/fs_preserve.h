@@ -13,8 +13,9 @@ bool fs_copy_metadata(int from, int to);
 /* Gives the new copy `to` the ACL of `from`, if there is one. If `to` cannot store it, removes the
  * group permissions, which in the mode of such a file stand for the ACL mask. */
 int fs_copy_acl(int from, int to, struct err *e) WARN_UNUSED;
-/* Whether the file is bind-mounted, as in a container, and so cannot be replaced by a rename. */
-bool fs_is_mount_point(int fd);
+/* Whether the file `fd` in `folder` is bind-mounted, as in a container, and so cannot be replaced
+ * by a rename. */
+bool fs_is_mount_point(int folder, int fd);
 
 /* Creates an empty, private recovery copy for the file `name` in `folder` (NULL: $TMPDIR, or
  * /var/tmp). Returns its descriptor; *ret_path is a heap string. */

@@ -134,7 +134,7 @@ static int open_temp(struct fs_writer *w, mode_t mode, const char *what, struct 
 static int open_preserving(struct fs_writer *w, const char *what, struct err *e)
 {
     autofd int old = openat(w->dir, w->name, O_RDONLY | O_NONBLOCK | O_NOFOLLOW | O_CLOEXEC);
-    if (old >= 0 && w->st.st_nlink <= 1 && !fs_is_mount_point(old)) {
+    if (old >= 0 && w->st.st_nlink <= 1 && !fs_is_mount_point(w->dir, old)) {
         struct err why = {0};
         int rc = open_temp(w, 0, what, &why);
         if (rc < 0 && rc != ERR_DENIED)

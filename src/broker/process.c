@@ -52,13 +52,15 @@ bool process_descends_from(pid_t pid, const struct process *ancestor)
 static int kill_process(const struct process *p)
 {
     autofd int pidfd = (int)syscall(SYS_pidfd_open, p->pid, 0);
-    if (pidfd < 0)
+    if (pidfd < 0 && errno != ENOSYS)
         return errno == ESRCH ? 0 : errno;
     struct process now = process_identify(p->pid);
     if (!now.pid || now.start != p->start || now.uid != p->uid)
         return 0;
-    return syscall(SYS_pidfd_send_signal, pidfd, SIGKILL, NULL, 0) == 0 || errno == ESRCH ? 0
-                                                                                          : errno;
+    /* Before Linux 5.3, the number could be reused between the check above and the signal. */
+    long rc =
+        pidfd < 0 ? kill(p->pid, SIGKILL) : syscall(SYS_pidfd_send_signal, pidfd, SIGKILL, NULL, 0);
+    return rc == 0 || errno == ESRCH ? 0 : errno;
 }
 
 static void collect_member(void *arg, pid_t pid)

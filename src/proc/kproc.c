@@ -332,6 +332,18 @@ void kproc_signal(pid_t pid, int sig)
         IGNORE_RESULT(kill(pid, sig)); /* before its setsid(); it may have ended by itself */
 }
 
+/* Returns NULL for a real-time signal. sigabbrev_np() would need glibc 2.32. */
+static const char *signal_name(int number)
+{
+#define X(name) [SIG##name] = #name
+    static const char *const names[] = {X(HUP),  X(INT),    X(QUIT), X(ILL),    X(TRAP), X(ABRT),
+                                        X(BUS),  X(FPE),    X(KILL), X(USR1),   X(SEGV), X(USR2),
+                                        X(PIPE), X(ALRM),   X(TERM), X(STKFLT), X(XCPU), X(XFSZ),
+                                        X(PROF), X(VTALRM), X(POLL), X(PWR),    X(SYS)};
+#undef X
+    return (size_t)number < COUNTOF(names) ? names[number] : NULL;
+}
+
 const char *kproc_cause(int status, int oom, char out[KPROC_CAUSE_MAX])
 {
     if (oom)
@@ -339,7 +351,7 @@ const char *kproc_cause(int status, int oom, char out[KPROC_CAUSE_MAX])
     else if (status == KPROC_UNSEEN)
         snprintf(out, KPROC_CAUSE_MAX, "unknown cause");
     else if (WIFSIGNALED(status)) {
-        const char *name = sigabbrev_np(WTERMSIG(status));
+        const char *name = signal_name(WTERMSIG(status));
         snprintf(out, KPROC_CAUSE_MAX, name ? "killed by signal %d (SIG%s)" : "killed by signal %d",
                  WTERMSIG(status), name);
     } else

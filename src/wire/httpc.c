@@ -4,8 +4,10 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/sys.h"
 #include "wire/httpc_own.h"
 
 #define HEADERS_MAX ((size_t)1 << 20)
@@ -96,14 +98,34 @@ static void set_method(CURL *c, const struct httpc_request *q, int copy)
         curl.easy_setopt(c, CURLOPT_CUSTOMREQUEST, q->method);
 }
 
+/* A bundled libcurl does not know where this system keeps its certificates. NULL: its default. */
+static const char *find_trusted_certificates(void)
+{
+    static const char *const bundles[] = {
+        "/etc/ssl/certs/ca-certificates.crt",                /* Debian, Ubuntu, Arch */
+        "/etc/pki/tls/certs/ca-bundle.crt",                  /* RHEL, Rocky, Amazon Linux */
+        "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", /* Fedora */
+        "/etc/ssl/ca-bundle.pem",                            /* SUSE */
+        "/etc/ssl/cert.pem",
+    };
+    const char *chosen = sys.env("SSL_CERT_FILE");
+    if (chosen && *chosen)
+        return chosen;
+    for (size_t i = 0; i < COUNTOF(bundles); i++)
+        if (access(bundles[i], R_OK) == 0)
+            return bundles[i];
+    return NULL;
+}
+
 static void set_tls(CURL *c, const struct httpc_request *q)
 {
     if (q->own) {
         curl.easy_setopt(c, CURLOPT_SSL_VERIFYPEER, 0L);
         curl.easy_setopt(c, CURLOPT_SSL_VERIFYHOST, 0L);
     }
-    if (q->tls && q->tls->ca)
-        curl.easy_setopt(c, CURLOPT_CAINFO, q->tls->ca);
+    const char *ca = q->tls && q->tls->ca ? q->tls->ca : find_trusted_certificates();
+    if (ca)
+        curl.easy_setopt(c, CURLOPT_CAINFO, ca);
     if (q->tls && q->tls->cert) {
         curl.easy_setopt(c, CURLOPT_SSLCERT, q->tls->cert);
         curl.easy_setopt(c, CURLOPT_SSLKEY, q->tls->key);
@@ -117,7 +139,11 @@ static void set_options(struct httpc_easy *h, const struct httpc_request *q, int
                   : q->timeout_ms                ? q->timeout_ms
                                                  : HTTPC_TIMEOUT_MS;
     curl.easy_setopt(c, CURLOPT_URL, q->url);
+#if LIBCURL_VERSION_NUM >= 0x075500
     curl.easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
+#else
+    curl.easy_setopt(c, CURLOPT_PROTOCOLS, (long)(CURLPROTO_HTTP | CURLPROTO_HTTPS));
+#endif
     curl.easy_setopt(c, CURLOPT_NOSIGNAL, 1L); /* timeouts without signals: threads */
     curl.easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)timeout);
     curl.easy_setopt(c, CURLOPT_USERAGENT, "reitos/" REITOS_VERSION);

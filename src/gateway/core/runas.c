@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/syscall.h>
 #include <termios.h>
 #include <unistd.h>
 
@@ -89,7 +90,9 @@ static void become(const char *tty, const char *cwd, const char *shell, char **e
     for (int i = 0; i < 3; i++)
         if (dup2(fd, i) < 0)
             _exit(EXEC_FAILED);
-    close_range(3, ~0U, 0);
+    if (syscall(SYS_close_range, 3, ~0U, 0) < 0) /* before Linux 5.9 */
+        for (int i = 3; i < 65536; i++)
+            close(i);
     char *argv[] = {(char *)shell, (char *)"-l", NULL};
     execve(shell, argv, env);
     _exit(EXEC_FAILED);
