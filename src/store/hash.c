@@ -7,6 +7,7 @@
 #endif
 
 #include "base/crypto.h"
+#include "store/blake3_plain.h"
 
 enum chunk_algo chunk_algo_default(void)
 {
@@ -19,16 +20,18 @@ enum chunk_algo chunk_algo_default(void)
 
 static int digest(enum chunk_algo algo, const struct slice *parts, size_t n, uint8_t *out)
 {
-#ifdef REITOS_BLAKE3
     if (algo == CHUNK_BLAKE3) {
+#ifdef REITOS_BLAKE3
         blake3_hasher h;
         blake3_hasher_init(&h);
         for (size_t i = 0; i < n; i++)
             blake3_hasher_update(&h, parts[i].data, parts[i].len);
         blake3_hasher_finalize(&h, out, CHUNK_ID_BYTES - 1);
+#else
+        blake3_plain(parts, n, out);
+#endif
         return 0;
     }
-#endif
     if (algo != CHUNK_SHA256)
         return ERR_UNSUPPORTED;
     struct sha256 *h = sha256_new();

@@ -23,7 +23,7 @@ struct chunk_id {
 /* The algorithm that this build gives to new chunks. */
 enum chunk_algo chunk_algo_default(void);
 
-/* Digest of the concatenation of `n` slices. ERR_UNSUPPORTED when this build lacks `algo`. */
+/* Digest of the concatenation of `n` slices. ERR_UNSUPPORTED for an unknown `algo`. */
 int chunk_id_of(enum chunk_algo algo, const struct slice *parts, size_t n,
                 struct chunk_id *ret) WARN_UNUSED;
 

@@ -10,6 +10,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "store/blake3_plain.h"
+
 static uint64_t file_bytes(const struct fixture *f)
 {
     struct store_usage u;
@@ -29,20 +31,36 @@ static void test_ids(void **state)
                                                   "b00361a396177a9cb410ff61f20015ad");
     assert_int_equal(chunk_id_parse(text, &back), 0);
     assert_true(chunk_id_equal(&id, &back));
-    if (chunk_algo_default() == CHUNK_BLAKE3) {
-        assert_int_equal(chunk_id_of(CHUNK_BLAKE3, &whole, 1, &id), 0);
-        /* computed with the reference implementation, b3sum */
-        assert_string_equal(chunk_id_text(&id, text), "b3-6437b3ac38465133ffb63b75273a8db5"
-                                                      "48c558465d79db03fd359c6cd5bd9d85");
-    } else {
-        assert_int_equal(chunk_id_of(CHUNK_BLAKE3, &whole, 1, &id), ERR_UNSUPPORTED);
-    }
+    assert_int_equal(chunk_id_of(CHUNK_BLAKE3, &whole, 1, &id), 0);
+    /* computed with the reference implementation, b3sum */
+    assert_string_equal(chunk_id_text(&id, text), "b3-6437b3ac38465133ffb63b75273a8db5"
+                                                  "48c558465d79db03fd359c6cd5bd9d85");
     assert_int_equal(chunk_id_parse("b3-00", &back), ERR_PARSE);
     memcpy(again, text, sizeof again);
     again[10] = 'G';
     assert_int_equal(chunk_id_parse(again, &back), ERR_PARSE);
     again[0] = 'x';
     assert_int_equal(chunk_id_parse(again, &back), ERR_PARSE);
+}
+
+static void test_plain_blake3_equals_the_library(void **state)
+{
+    (void)state;
+    static uint8_t data[70000];
+    if (chunk_algo_default() != CHUNK_BLAKE3)
+        skip();
+    for (size_t i = 0; i < sizeof data; i++)
+        data[i] = (uint8_t)(i % 251);
+    for (size_t blocks = 0; blocks < sizeof data; blocks += blocks < 4096 ? 64 : 1024) {
+        for (size_t len = blocks; len <= blocks + 1; len++) {
+            struct slice parts[] = {{data, len / 3}, {"", 0}, {data + len / 3, len - len / 3}};
+            struct chunk_id id;
+            uint8_t digest[32];
+            assert_int_equal(chunk_id_of(CHUNK_BLAKE3, parts, 3, &id), 0);
+            blake3_plain(parts, 3, digest);
+            assert_memory_equal(digest, id.b + 1, sizeof digest);
+        }
+    }
 }
 
 static void test_put_get(void **state)
@@ -561,6 +579,7 @@ int main(void)
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_ids),
+        cmocka_unit_test(test_plain_blake3_equals_the_library),
         T(test_put_get),
         T(test_compresses),
         T(test_pieces),
