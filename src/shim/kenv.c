@@ -6,6 +6,7 @@
 #include "base/fs.h"
 #include "base/log.h"
 #include "base/sys.h"
+#include "base/text.h"
 #include "proc/kproc.h"
 #include "shimc/kspec.h"
 
@@ -101,17 +102,61 @@ static const char *word(const json_t *argv, size_t i)
     return s ? s : "";
 }
 
-json_t *kenv_kept_argv(json_t *argv, const char *script)
+/* Only tools that run the command in this file system: a container or another host would not find
+ * the script. */
+static bool is_environment_launcher(const json_t *argv)
 {
-    size_t i = 1;
+    const char *program = basename(word(argv, 0));
+    return text_is_one_of(program, strlen(program), "uv|conda|mamba|micromamba|pixi|poetry");
+}
+
+/* Index of the first word after the options of the interpreter at `python`. */
+static size_t skip_python_options(const json_t *argv, size_t python)
+{
+    size_t i = python + 1;
     while (word(argv, i)[0] == '-' && strcmp(word(argv, i), "-m") != 0)
         i += strcmp(word(argv, i), "-X") == 0 || strcmp(word(argv, i), "-W") == 0 ? 2 : 1;
-    if (!*script || !kspec_is_python(word(argv, 0)) || strcmp(word(argv, i), "-m") != 0 ||
-        strcmp(word(argv, i + 1), "ipykernel_launcher") != 0)
+    return i;
+}
+
+static bool runs_module(const json_t *argv, size_t i, const char *module)
+{
+    return !strcmp(word(argv, i), "-m") && !strcmp(word(argv, i + 1), module);
+}
+
+/* Index of the "-m" that starts ipykernel, or 0. *has_python: an interpreter is named before it. */
+static size_t find_kernel_module(const json_t *argv, bool *has_python)
+{
+    *has_python = kspec_is_python(word(argv, 0));
+    if (*has_python) {
+        size_t i = skip_python_options(argv, 0);
+        return runs_module(argv, i, "ipykernel_launcher") ? i : 0;
+    }
+    size_t module = 1, count = is_environment_launcher(argv) ? json_array_size(argv) : 0;
+    while (module < count && !runs_module(argv, module, "ipykernel_launcher") &&
+           !runs_module(argv, module, "ipykernel"))
+        module++;
+    if (module >= count)
+        return 0;
+    for (size_t i = 1; i < module; i++) {
+        bool is_value = !strcmp(word(argv, i - 1), "--python") || !strcmp(word(argv, i - 1), "-p");
+        if (!is_value && kspec_is_python(word(argv, i)) && skip_python_options(argv, i) == module)
+            *has_python = true;
+    }
+    return *has_python || !strcmp(basename(word(argv, 0)), "uv") ? module : 0;
+}
+
+json_t *kenv_kept_argv(json_t *argv, const char *script)
+{
+    bool has_python;
+    size_t i = find_kernel_module(argv, &has_python);
+    if (!*script || !i)
         return json_incref(argv);
     json_t *kept = json_copy(argv);
     json_array_set_new(kept, i, json_string(script));
     json_array_set_new(kept, i + 1, json_string("--kernel"));
+    if (!has_python) /* uv run -m ipykernel */
+        json_array_insert_new(kept, i, json_string("python"));
     return kept;
 }
 

@@ -17,8 +17,9 @@ char **kenv_array(const json_t *env);
 char **kenv_argv(const json_t *argv, const char *connection_file);
 void kenv_free(char **v); /* NULL-safe */
 /* `argv` with "-m ipykernel_launcher", after options of a Python interpreter, replaced by
- * "`script` --kernel" (zygote.py), which starts the same kernel and keeps its state. Any other
- * `argv`, and with "" for `script`: itself. New reference. */
+ * "`script` --kernel" (zygote.py), which starts the same kernel and keeps its state. The
+ * interpreter may follow a launcher such as `uv run` or `conda run`. Any other `argv`, and with ""
+ * for `script`: itself. New reference. */
 json_t *kenv_kept_argv(json_t *argv, const char *script);
 /* What a zygote's kernel gets as arguments: those of `argv` after "-m MODULE", without
  * "-f {connection_file}". New array. */

@@ -3,6 +3,7 @@
 #include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
+#include <stdbool.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -16,15 +17,18 @@
 
 struct dirs {
     char *path[DIRS_MAX];
+    bool is_shared[DIRS_MAX]; /* by all of the user's environments */
     size_t n;
 };
 
-static void dirs_add(struct dirs *d, char *path)
+static void dirs_add(struct dirs *d, char *path, bool is_shared)
 {
-    if (d->n < DIRS_MAX)
-        d->path[d->n++] = path;
-    else
+    if (d->n == DIRS_MAX) {
         free(path);
+        return;
+    }
+    d->is_shared[d->n] = is_shared;
+    d->path[d->n++] = path;
 }
 
 static void dirs_free(struct dirs *d)
@@ -46,11 +50,11 @@ static void dirs_user(struct dirs *d)
     const char *xdg = env_or("XDG_DATA_HOME", NULL);
     const char *home = env_or("HOME", NULL);
     if (own)
-        dirs_add(d, xasprintf("%s/kernels", own));
+        dirs_add(d, xasprintf("%s/kernels", own), true);
     else if (xdg)
-        dirs_add(d, xasprintf("%s/jupyter/kernels", xdg));
+        dirs_add(d, xasprintf("%s/jupyter/kernels", xdg), true);
     else if (home)
-        dirs_add(d, xasprintf("%s/.local/share/jupyter/kernels", home));
+        dirs_add(d, xasprintf("%s/.local/share/jupyter/kernels", home), true);
 }
 
 static void dirs_find(const struct kspec_conf *c, struct dirs *d)
@@ -59,16 +63,16 @@ static void dirs_find(const struct kspec_conf *c, struct dirs *d)
     while (*p) {
         size_t n = strcspn(p, ":");
         if (n)
-            dirs_add(d, xasprintf("%.*s/kernels", (int)n, p));
+            dirs_add(d, xasprintf("%.*s/kernels", (int)n, p), false);
         p += n + (p[n] == ':');
     }
     dirs_user(d);
     if (c->prefix && *c->prefix)
-        dirs_add(d, xasprintf("%s/share/jupyter/kernels", c->prefix));
+        dirs_add(d, xasprintf("%s/share/jupyter/kernels", c->prefix), false);
     if (c->no_system)
         return;
-    dirs_add(d, xstrdup("/usr/local/share/jupyter/kernels"));
-    dirs_add(d, xstrdup("/usr/share/jupyter/kernels"));
+    dirs_add(d, xstrdup("/usr/local/share/jupyter/kernels"), true);
+    dirs_add(d, xstrdup("/usr/share/jupyter/kernels"), true);
 }
 
 /* Lower-case copy, NULL when it is not a kernel's name. */
@@ -206,7 +210,23 @@ static int by_name(const struct dirent **a, const struct dirent **b)
     return strcmp((*a)->d_name, (*b)->d_name);
 }
 
-static void list_dir(const char *base, json_t *all, struct buf *warnings)
+/* Whatever interpreter the caller calls default. */
+static int is_plain_python(const char *s)
+{
+    return !strchr(s, '/') && kspec_is_python(s);
+}
+
+static const char *behind_proxy(const json_t *entry);
+
+static bool starts_other_python(const json_t *entry, const char *python)
+{
+    const json_t *argv = json_object_get(json_object_get(entry, "spec"), "argv");
+    const char *first = json_string_value(json_array_get(argv, 0));
+    return !is_plain_python(first) && strcmp(first, python) != 0 && !behind_proxy(entry);
+}
+
+/* `python`, unless NULL, is the only interpreter that a kernelspec "python3" may start. */
+static void list_dir(const char *base, const char *python, json_t *all, struct buf *warnings)
 {
     struct dirent **names = NULL;
     int n = scandir(base, &names, NULL, by_name);
@@ -215,9 +235,10 @@ static void list_dir(const char *base, json_t *all, struct buf *warnings)
         autofree char *dir = xasprintf("%s/%s", base, names[i]->d_name);
         autofree char *json = xasprintf("%s/kernel.json", dir);
         if (name && !json_object_get(all, name) && access(json, F_OK) == 0) {
-            json_t *e = entry_read(name, dir, warnings);
-            if (e)
-                json_object_set_new(all, name, e);
+            autojson json_t *e = entry_read(name, dir, warnings);
+            bool is_restricted = python && !strcmp(name, "python3");
+            if (e && !(is_restricted && starts_other_python(e, python)))
+                json_object_set(all, name, e);
         }
         free(names[i]);
     }
@@ -239,7 +260,8 @@ json_t *kspec_list(const struct kspec_conf *c, struct buf *warnings)
     autodirs struct dirs d = {.n = 0};
     dirs_find(c, &d);
     for (size_t i = 0; i < d.n; i++)
-        list_dir(d.path[i], all, warnings);
+        list_dir(d.path[i], c->python_is_named && d.is_shared[i] ? c->default_python : NULL, all,
+                 warnings);
     if (!json_object_get(all, "python3") && c->default_python && *c->default_python)
         json_object_set_new(all, "python3", default_entry());
     return all;
@@ -309,12 +331,6 @@ int kspec_is_python(const char *path)
         s += 1 + strspn(s + 1, "0123456789");
     s += *s == 't' || *s == 'd'; /* free-threaded, debug */
     return *s == '\0';
-}
-
-/* Whatever interpreter the caller calls default. */
-static int is_plain_python(const char *s)
-{
-    return !strchr(s, '/') && kspec_is_python(s);
 }
 
 static int is_program(const char *path)

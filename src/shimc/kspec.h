@@ -4,7 +4,8 @@
  * ~/.local/share/jupyter, <prefix>/share/jupyter, /usr/local/share/jupyter, /usr/share/jupyter;
  * each with kernels/<name>/kernel.json. Names are matched lower-case; [a-z0-9._- ] only. Specs that
  * are malformed are left out and reported once by `kspec_list` through `warnings`.
- * When no spec is called "python3" one is made for `default_python`.
+ * When no spec is called "python3" one is made for `default_python`. If the user named that
+ * interpreter, a "python3" in the user's or the system's folders that starts another is ignored.
  * Blocking (small files). One thread.
  */
 #ifndef REITOS_KERNEL_KSPEC_H
@@ -19,6 +20,7 @@ struct kspec_conf {
     int zygote;                 /* fork Python kernels */
     const char *preload;        /* "numpy,pandas" */
     int no_system;              /* leave /usr and /usr/local out */
+    int python_is_named;        /* `default_python` is from --python, not the installation's */
 };
 
 /* {name: {name, spec: {...}, resources: {file: absolute path}, dir}}; new reference. */

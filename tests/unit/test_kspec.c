@@ -57,7 +57,7 @@ static int setup(void **state)
     home = xasprintf("%s/home", root);
     jupyter_path = data_dir = NULL;
     put("venv/bin/python", "#!/bin/sh\n", 0755);
-    conf = (struct kspec_conf){prefix, python, 1, "numpy,pandas", 1};
+    conf = (struct kspec_conf){prefix, python, 1, "numpy,pandas", 1, 0};
     return 0;
 }
 
@@ -132,6 +132,26 @@ static void test_search_order(void **state)
     data_dir = NULL;
     assert_string_equal(display("four"), "four");
     assert_string_equal(display("three"), "three in prefix");
+}
+
+static void test_named_python(void **state)
+{
+    (void)state;
+    static const char shared[] = "home/.local/share/jupyter/kernels/python3/kernel.json";
+    put(shared, SPEC("other"), 0644);
+    put("home/.local/share/jupyter/kernels/r/kernel.json", SPEC("R"), 0644);
+    assert_string_equal(display("python3"), "other");
+    conf.python_is_named = 1;
+    autojson json_t *start = request("python3");
+    assert_string_equal(str_at(json_object_get(start, "argv"), 0), python);
+    assert_string_equal(display("r"), "R");
+    put("venv/share/jupyter/kernels/python3/kernel.json", SPEC("environment"), 0644);
+    assert_string_equal(display("python3"), "environment");
+    put(shared, GOOD, 0644); /* starts the named interpreter */
+    assert_string_equal(display("python3"), "P");
+    jupyter_path = xasprintf("%s/a", root);
+    put("a/kernels/python3/kernel.json", SPEC("explicit"), 0644);
+    assert_string_equal(display("python3"), "explicit");
 }
 
 static void test_names(void **state)
@@ -337,6 +357,7 @@ static void test_zygote(void **state)
 int main(void)
 {
     static const struct CMUnitTest tests[] = {
+        T(test_search_order), T(test_named_python),    T(test_malformed),
         T(test_search_order), T(test_names),           T(test_malformed),
         T(test_resources),    T(test_default),         T(test_default_missing),
         T(test_request),      T(test_missing_program), T(test_zygote),

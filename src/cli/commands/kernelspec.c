@@ -111,6 +111,7 @@ static int install(const struct cli *c, struct err *e)
     paths_find(&p, &c->conf);
     struct kspec_conf kc = {.prefix = p.prefix,
                             .default_python = p.python,
+                            .python_is_named = *c->conf.python,
                             .zygote = c->conf.zygote,
                             .preload = c->conf.preload};
     r = kspec_find(&kc, kernel, &entry, e);

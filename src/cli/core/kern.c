@@ -280,7 +280,8 @@ int kern_is_python(const struct cli *c, const char *spec)
 {
     struct paths p;
     paths_find(&p, &c->conf);
-    struct kspec_conf kc = {.prefix = p.prefix, .default_python = p.python};
+    struct kspec_conf kc = {
+        .prefix = p.prefix, .default_python = p.python, .python_is_named = *c->conf.python};
     autojson json_t *entry = NULL;
     int r = kspec_resolve(&kc, spec ? spec : c->conf.default_kernel, &entry, NULL);
     paths_free(&p);
@@ -294,6 +295,7 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     paths_find(&p, &c->conf);
     struct kspec_conf kc = {.prefix = p.prefix,
                             .default_python = p.python,
+                            .python_is_named = *c->conf.python,
                             .zygote = c->conf.zygote && !conf->no_zygote,
                             .preload = c->conf.preload};
     autojson json_t *entry = NULL;

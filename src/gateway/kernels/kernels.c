@@ -442,6 +442,7 @@ static struct kspec_conf spec_conf(const struct gw *gw)
 {
     return (struct kspec_conf){.prefix = gw->prefix,
                                .default_python = gw->python,
+                               .python_is_named = *gw->conf->python,
                                .zygote = gw->conf->zygote,
                                .preload = gw->conf->preload};
 }

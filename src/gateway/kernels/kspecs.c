@@ -110,6 +110,7 @@ static void look(void *arg)
     const struct gw *gw = a->gw; /* the configuration does not change */
     const struct kspec_conf c = {.prefix = gw->prefix,
                                  .default_python = gw->python,
+                                 .python_is_named = *gw->conf->python,
                                  .zygote = gw->conf->zygote,
                                  .preload = gw->conf->preload};
     a->list = kspec_list(&c, &a->warnings);
