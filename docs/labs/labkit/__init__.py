@@ -1,17 +1,19 @@
-"""Checks for the exercises, and access to the programs of this checkout."""
+"""Checks for the exercises, and access to the programs of REITOS."""
 
 import json
 import os
 import shlex
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from reitos.programs import find_program
 
-REPOSITORY = Path(__file__).resolve().parents[3]
-BUILD = REPOSITORY / "build"
+REITOS = Path(find_program("reitos"))
+REITOSD = Path(find_program("reitosd"))
 
 
 def check(what: str, answer: Any, expected: Any, tolerance: float = 1e-9) -> None:
@@ -37,7 +39,7 @@ def simulate_class(students: int, gpus: int, policy: str = "on-demand", seed: in
     """Run `reitos sim` for a synthetic class that shares one machine."""
     return json.loads(
         run_program(
-            BUILD / "reitos",
+            REITOS,
             "sim",
             "--synthetic",
             f"classroom:{students}",
@@ -55,19 +57,31 @@ def simulate_class(students: int, gpus: int, policy: str = "on-demand", seed: in
     )[0]
 
 
+def _find_scheduler() -> tuple[Path, Path, Path]:
+    """Return the example policy, the folder of the headers and the folder of libreitos-sched."""
+    root = REITOS.parents[1]
+    if (REITOS.parent / "build.ninja").exists():
+        return root / "examples/sched_policy.c", root / "src", REITOS.parent / "src/sched"
+    (library, *_) = (*root.glob("lib*/libreitos-sched.so"), *root.glob("lib/*/libreitos-sched.so"))
+    return Path(__file__).with_name("sched_policy.c"), root / "include/reitos", library.parent
+
+
 def schedule(rank: str, jobs: list[tuple[int, int]]) -> list[float]:
-    """Compile examples/sched_policy.c with the C expression `rank`, and return each job's wait in seconds."""
-    before, after = (REPOSITORY / "examples/sched_policy.c").read_text().split("return (double)c->length;")
-    library = BUILD / "src/sched"
+    """Compile sched_policy.c with the C expression `rank`, and return each job's wait in seconds."""
+    compiler = shlex.split(os.environ.get("CC", "cc"))
+    if not shutil.which(compiler[0]):
+        raise RuntimeError("this lab needs a C compiler; install gcc with your package manager or with conda")
+    example, headers, library = _find_scheduler()
+    before, after = example.read_text().split("return (double)c->length;")
     with tempfile.TemporaryDirectory() as folder:
         source, program = Path(folder, "policy.c"), Path(folder, "policy")
         source.write_text(f"{before}return {rank};{after}")
         run_program(
-            *shlex.split(os.environ.get("CC", "cc")),
+            *compiler,
             source,
             "-o",
             program,
-            f"-I{REPOSITORY}/src",
+            f"-I{headers}",
             f"-L{library}",
             f"-Wl,-rpath,{library}",
             "-lreitos-sched",

@@ -9,6 +9,7 @@ import secrets
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -21,7 +22,7 @@ import psutil
 from jupyter_client.session import Session
 from tornado.websocket import websocket_connect
 
-from . import BUILD, run_program
+from . import REITOS, REITOSD, run_program
 
 TIMEOUT_SECONDS = 90
 
@@ -42,7 +43,7 @@ class Testbed:
 
     def __init__(self, nodes: int = 1) -> None:
         if nodes > 1 and not shutil.which("etcd"):
-            raise RuntimeError("a cluster needs etcd; on Debian, run: sudo apt-get install etcd-server")
+            raise RuntimeError("a cluster needs etcd; install etcd-server with apt, or etcd with conda")
         self._free = free_addresses()
         self._addresses = {f"node{i + 1}": next(self._free) for i in range(nodes)}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -129,7 +130,7 @@ class Testbed:
         if count > 1:
             meta = self._start_etcd()
             run_program(
-                BUILD / "reitos",
+                REITOS,
                 "cluster",
                 "init",
                 "-d",
@@ -142,7 +143,7 @@ class Testbed:
             data = self._folder / name
             options = ["--listen", address, "--root", root, "--data", data, "--spares", 0, "--grace", 0]
             if count > 1:
-                run_program(BUILD / "reitos", "--data", data, "cluster", "join", self._folder / f"{name}.join")
+                run_program(REITOS, "--data", data, "cluster", "join", self._folder / f"{name}.join")
                 options += [
                     "--meta",
                     meta,
@@ -153,7 +154,7 @@ class Testbed:
                     "--heartbeat-timeout",
                     3000,
                 ]  # tolerates a busy laptop
-            self._spawn(name, BUILD / "reitosd", *options)
+            self._spawn(name, REITOSD, "--python", sys.executable, *options)
         self._wait_for("the daemon", lambda: self._api("api"))
         if count > 1:
             self._wait_for(
