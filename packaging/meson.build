@@ -1,6 +1,7 @@
 # Installs the web pages. In a development tree, `make build` builds them.
 web_dir = meson.project_build_root() / 'web'
 if package != 'none'
+  message('building the JupyterLab extension')
   web_build = run_command('../scripts/web.sh', web_dir, check: false)
   if web_build.returncode() != 0
     error('cannot build the JupyterLab extension:\n' + web_build.stdout() + web_build.stderr())
@@ -17,6 +18,7 @@ if package != 'none'
   # In a wheel, datadir is the root of the environment.
   jupyter_dir = get_option('datadir') / (package == 'wheel' ? 'share/jupyter' : 'jupyter')
   install_data(configure_file(input: 'kernel.json.in', output: 'kernel.json', configuration: {'COMMAND': command}),
+    'icon/logo-32x32.png', 'icon/logo-64x64.png', 'icon/logo-svg.svg',
     install_dir: jupyter_dir / 'kernels/reitos-python3')
 endif
 
@@ -28,3 +30,14 @@ if package == 'wheel'
   install_subdir(web_dir / 'jupyter/labextension', strip_directory: true,
     install_dir: jupyter_dir / 'labextensions/@reitos/labextension')
 endif
+
+# Users copy this folder. In a wheel it is below the root of the environment, where they can find it.
+tutorials_dir = get_option('datadir') / (package == 'wheel' ? 'share/reitos' : 'reitos') / 'tutorials'
+install_data('../examples/tour.ipynb', '../examples/tour_colleague.py', install_dir: tutorials_dir)
+foreach lab : ['1-checkpointing', '2-failover', '3-scheduling', '4-oversubscription', '5-energy-and-carbon',
+               '6-reproducibility']
+  install_data('../docs/labs' / lab + '.ipynb', install_dir: tutorials_dir / 'labs')
+endforeach
+install_data('../docs/labs/README.md', install_dir: tutorials_dir / 'labs')
+install_data('../docs/labs/labkit/__init__.py', '../docs/labs/labkit/testbed.py', '../examples/sched_policy.c',
+  install_dir: tutorials_dir / 'labs/labkit')

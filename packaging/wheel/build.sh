@@ -1,32 +1,53 @@
 #!/bin/sh
-# Builds a wheel that contains its shared libraries:  packaging/wheel/build.sh OUTDIR [PIP-OPTION...]
-# PYTHON selects the interpreter that the wheel is for. Run it from the top of the source tree.
+# Builds the portable wheel:  packaging/wheel/build.sh OUTDIR
+# One wheel serves every supported Python, as a kernel's version can differ from the server's.
+# Run it from the top of the source tree. build-wheel/ is kept, so that the next build is incremental.
 set -eu
 out=$1
-shift
-scripts/testenv.sh dist packaging/wheel/requirements.txt
-PATH=$PWD/build/venv-dist/bin:$PATH
+tag=manylinux_2_28_x86_64
+other_pythons="3.11.17 3.12.15 3.13.16 3.14.8"
+[ "$(uname -m)" = x86_64 ] || { echo "dist: the portable wheel is for x86-64; use pip install ." >&2 && exit 1; }
+
+# shellcheck disable=SC2046  # a list of words
+tools=$(scripts/conda-env.sh toolchain $(grep -v '^#' packaging/wheel/conda-packages.txt))
+headers=
+for version in $other_pythons; do
+    abi=cpython # later versions also have free-threaded builds
+    case $version in 3.11.* | 3.12.*) ;; *) abi=cp$(echo "${version%.*}" | tr -d .) ;; esac
+    folder=$(scripts/conda-env.sh "headers-$version" --no-deps "python=$version=*_$abi")
+    headers=$headers${headers:+,}$folder/include/python${version%.*}
+done
+scripts/blake3.sh
+if [ ! -f build/blake3/c/blake3.h ]; then
+    echo "dist: unpack the sources of BLAKE3 so that build/blake3/c/blake3.h exists" >&2
+    exit 1
+fi
+PYTHON=$tools/bin/python scripts/testenv.sh dist packaging/wheel/requirements.txt
+
+prefix=$tools/bin/x86_64-conda-linux-gnu
+unset CPPFLAGS CFLAGS LDFLAGS MESON PKG_CONFIG_PATH
+export CC="$(command -v ccache) $prefix-gcc" AR="$prefix-ar" STRIP="$prefix-strip" CCACHE_NOHASHDIR=1
+export PKG_CONFIG="$tools/bin/pkg-config" PKG_CONFIG_LIBDIR="$tools/lib/pkgconfig"
+PATH=$(realpath build/venv-dist)/bin:$PATH
+
+# Meson keeps the compiler and the libraries that it first found.
+if [ "$(cat build-wheel/.toolchain 2>/dev/null || true)" != "$tools" ]; then
+    rm -rf build-wheel
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" -Cbuild-dir=build-wheel \
+    -Csetup-args=-Dwerror=true -Csetup-args=-Ddebug=false -Csetup-args="-Dpython_headers=$headers" .
+echo "$tools" >build-wheel/.toolchain
 
-python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work/plain" "$@" .
-wheel unpack --dest "$work/tree" "$work"/plain/*.whl >/dev/null
-tree=$(echo "$work"/tree/*)
-
-# auditwheel cannot see libraries that are loaded with dlopen(). Once they are in the wheel, it
-# bundles their dependencies too.
-plugin=$(pkg-config --variable=libdir libwebsockets)/libwebsockets-evlib_uv.so
-curl=$(pkg-config --variable=libdir libcurl)/libcurl.so.4
-mkdir "$tree/reitos.libs"
-cp "$plugin" "$curl" "$tree/reitos.libs"
-
-# The licences of the bundled libraries require their notices. Debian's refer to common-licenses.
-licenses=$(echo "$tree"/*.dist-info)/licenses
-cp -RL /usr/share/common-licenses "$licenses"
-linked=$(ldd "$tree"/_reitos/bin/* "$plugin" "$curl" | awk '$2 == "=>" { print "*/" $1 }' | sort -u)
-for package in libxxhash-dev $(echo "$linked" | xargs dpkg-query --search "$plugin" "$curl" | cut -d: -f1 | sort -u); do
-    cp "/usr/share/doc/$package/copyright" "$licenses/$package.txt"
-done
-
-wheel pack --dest-dir "$work" "$tree" >/dev/null
-auditwheel repair --strip --wheel-dir "$out" "$work"/*.whl 2>"$work/log" || { cat "$work/log" >&2 && exit 1; }
+wheel unpack --dest "$work/tree" "$work"/*.whl >/dev/null
+python packaging/wheel/bundle.py "$work"/tree/* "$tools" "py3-none-$tag"
+mkdir -p "$work/packed" "$out"
+wheel pack --dest-dir "$work/packed" "$work"/tree/* >/dev/null
+auditwheel show "$work"/packed/*.whl >"$work/audit"
+if ! tr '\n' ' ' <"$work/audit" | grep -qE 'platform +tag: +"manylinux_2_(1[0-9]|2[0-8])_x86_64"'; then
+    cat "$work/audit" >&2
+    echo "dist: the wheel does not satisfy $tag" >&2
+    exit 1
+fi
+mv "$work"/packed/*.whl "$out"

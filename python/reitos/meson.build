@@ -23,21 +23,29 @@ extension_files = files(
   '../reitos_state/pause.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
   '../reitos_state/enc_refusal.c', '../reitos_state/watch.c') + state_sources
+xxhash_header = xxhash.partial_dependency(includes: true, compile_args: true)
 py.extension_module('_state', extension_files,
-  include_directories: src, dependencies: py.dependency(),
+  include_directories: src, dependencies: [py.dependency(), xxhash_header],
   install: true, install_dir: package_dir)
+foreach folder : get_option('python_headers')
+  tag = fs.name(folder).replace('python', 'cpython-').replace('.', '')
+  shared_module('_state.@0@-@1@-linux-gnu'.format(tag, host_machine.cpu_family()), extension_files,
+    name_prefix: '', include_directories: [src, include_directories(folder)], dependencies: xxhash_header,
+    gnu_symbol_visibility: 'inlineshidden', install: true, install_dir: package_dir)
+endforeach
 # For other Pythons it is built where they are (extension.py).
 root = meson.project_source_root()
 sources = run_command('sh', '-c', 'cd "$1" && ls python/reitos_state/*.[ch] src/base/*.h src/state/*.h ' +
   'src/state/image.c src/state/pages.c src/state/rec.c src/base/alloc.c src/base/buf.c src/base/err.c src/base/sys.c',
   'sh', root, check: true).stdout().split()
-inputs = files('/usr/include/xxhash.h') # all of it is in there, and a compiler of conda looks in no folder of the system
+xxhash_dir = xxhash.get_variable('includedir')
+inputs = files(xxhash_dir / 'xxhash.h') # the whole library is in this header
 foreach f : sources
   inputs += files(root / f)
 endforeach
 custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
   command: ['tar', '--create', '--file', '@OUTPUT@', '--mtime=@0', '--owner=0', '--group=0', '-C', root, sources,
-    '-C', '/usr/include', 'xxhash.h'],
+    '-C', xxhash_dir, 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
 subdir('autosave')
 subdir('stale')

@@ -3,11 +3,15 @@ sched_lib = static_library('sched', 'choose.c', 'groups.c', 'need.c', 'place.c',
   'policies/reserve.c', dependencies: [base, cc.find_library('m')])
 sched = declare_dependency(link_with: sched_lib, dependencies: base)
 
-if package == 'wheel'
-  subdir_done()
-endif
 # For other programs; see docs/reference/scheduler-library.md.
 sched_map = meson.current_source_dir() / 'sched.map'
+if package == 'wheel' # for lab 3; a wheel cannot hold the symbolic links of a versioned library
+  shared_library('reitos-sched', link_whole: sched_lib, dependencies: base, link_depends: sched_map,
+    link_args: '-Wl,--version-script=' + sched_map, install: true, install_dir: wheel_prefix / 'lib')
+  install_data('sched.h', 'policy.h', 'need.h', install_dir: wheel_prefix / 'include/reitos/sched')
+  install_data('../base/list.h', install_dir: wheel_prefix / 'include/reitos/base')
+  subdir_done()
+endif
 libreitos_sched = shared_library('reitos-sched', link_whole: sched_lib,
   dependencies: [base, cc.find_library('m')], version: meson.project_version(), install: true,
   link_depends: sched_map, link_args: ['-Wl,--version-script=' + sched_map, '-Wl,--as-needed'])
