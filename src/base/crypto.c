@@ -79,6 +79,12 @@ void sha256_hex(const void *data, size_t len, char out[SHA256_HEX])
     sha256_final_hex(h, out);
 }
 
+void sha1(const void *data, size_t len, uint8_t out[SHA1_BYTES])
+{
+    if (!EVP_Digest(data, len, out, NULL, EVP_sha1(), NULL))
+        abort();
+}
+
 /* HMAC by its definition (RFC 2104) on the digest: OpenSSL 3's EVP_MAC costs several times more
  * per short message because it allocates and fetches. */
 void hmac_sha256_hex(const void *key, size_t keylen, const struct slice *parts, size_t n,

@@ -13,6 +13,10 @@
 
 void sha256_hex(const void *data, size_t len, char out[SHA256_HEX]);
 
+/* Only for the WebSocket handshake, which prescribes it. */
+#define SHA1_BYTES 20
+void sha1(const void *data, size_t len, uint8_t out[SHA1_BYTES]);
+
 /* HMAC-SHA256 over the concatenation of `n` slices, as lower-case hex. */
 void hmac_sha256_hex(const void *key, size_t keylen, const struct slice *parts, size_t n,
                      char out[SHA256_HEX]);

@@ -8,7 +8,6 @@
 #include "http/http_int.h"
 
 #define TICK_MS 1000
-#define CLOSING_ROUNDS 3
 
 static void on_tick(uv_timer_t *t)
 {
@@ -66,7 +65,6 @@ static void own_conf(struct http_server *s, const struct http_conf *conf)
 
 static void free_server(struct http_server *s)
 {
-    net_free(s);
     free((char *)(uintptr_t)s->conf.listen);
     free((char *)(uintptr_t)s->conf.base_url);
     free((char *)(uintptr_t)s->conf.tls_cert);
@@ -77,25 +75,18 @@ static void free_server(struct http_server *s)
     free(s);
 }
 
-/* libwebsockets closes its handles in two rounds of the loop, the second begun by callbacks of the
- * first; ours are gone after the first. A handle that is closed again and again outlasts both. */
-static void on_round_over(uv_handle_t *h)
+static void on_timer_closed(uv_handle_t *h)
 {
     struct http_server *s = h->data;
-    if (++s->rounds == CLOSING_ROUNDS) {
+    if (++s->closed_timers == 2)
         free_server(s);
-        return;
-    }
-    uv_timer_init(s->loop, &s->tick);
-    s->tick.data = s;
-    uv_close((uv_handle_t *)&s->tick, on_round_over);
 }
 
 static void release(struct http_server *s)
 {
     net_close(s);
-    uv_close((uv_handle_t *)&s->reap, NULL);
-    uv_close((uv_handle_t *)&s->tick, on_round_over);
+    uv_close((uv_handle_t *)&s->reap, on_timer_closed);
+    uv_close((uv_handle_t *)&s->tick, on_timer_closed);
 }
 
 int http_server_start(uv_loop_t *loop, const struct http_conf *conf, struct http_server **ret,

@@ -6,7 +6,7 @@
  * then a no-op; the request stays valid until http_reply*() was called on it, and must not be
  * touched afterwards.
  *
- * libwebsockets carries bytes and TLS only (in its raw role); the grammar is checked strictly here:
+ * Starting a server makes the process ignore SIGPIPE. The grammar is checked strictly:
  * bare line feeds, folded headers, blanks before a colon, a missing or repeated Host, two kinds of
  * body length and unknown transfer codings are refused, so that a proxy in front and this server
  * never see different requests. '+' in a path stays '+'. permessage-deflate is not offered.

@@ -7,11 +7,11 @@
 #include "base/sys.h"
 #include "http/http_int.h"
 
-struct conn *conn_open(struct http_server *s, struct lws *wsi, const char *peer, int tls)
+struct conn *conn_open(struct http_server *s, struct net_socket *socket, const char *peer, int tls)
 {
     struct conn *c = xcalloc(1, sizeof *c);
     c->s = s;
-    c->wsi = wsi;
+    c->socket = socket;
     c->tls = tls;
     snprintf(c->peer, sizeof c->peer, "%s", peer);
     buf_init(&c->in, HTTP_HEAD_MAX + PIPELINE_MAX + 2 * IO_CHUNK);
@@ -40,7 +40,7 @@ void conn_out_free(struct out *o)
 void conn_closed(struct conn *c)
 {
     struct http_server *s = c->s;
-    c->wsi = NULL;
+    c->socket = NULL;
     list_remove(&c->link);
     list_remove(&c->ready);
     s->nconns--;

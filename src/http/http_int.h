@@ -1,6 +1,7 @@
 /* What the files of the HTTP server share; nobody else includes this.
  *
- *   http_net.c    libwebsockets: accepting, TLS, reading and writing bytes
+ *   http_socket.c reading and writing bytes, with or without TLS
+ *   http_net.c    accepting and polling
  *   http_conn.c   a connection: request heads and bodies in, output queue, deadlines
  *   http_body.c   request bodies
  *   http_req.c    what handlers ask a request
@@ -10,7 +11,7 @@
  *   http.c        server start, stop, clock
  *
  * A connection serves one request at a time; pipelined bytes wait in `in`. Connections are freed
- * only by conn_closed(), which libwebsockets causes when a callback returns -1 or from
+ * only by conn_closed(), which the transport calls when a callback returns -1 or from
  * conn_reap(); code in between marks them with conn_doom(). So no pointer dies under a caller.
  */
 #ifndef REITOS_GATEWAY_HTTP_INT_H
@@ -40,8 +41,8 @@
 #define T_RELAY (3600 * SEC) /* without traffic on a relayed stream or WebSocket */
 #define T_STOP (1 * SEC)
 
-struct lws;
 struct net;
+struct net_socket;
 struct relay;
 
 struct http_server {
@@ -52,7 +53,7 @@ struct http_server {
     struct list conns;
     size_t nconns;
     uv_timer_t tick, reap;
-    int rounds; /* of the loop since the stop */
+    int closed_timers;
     int stopping;
     char *scratch; /* IO_CHUNK bytes */
     int64_t date_s;
@@ -84,16 +85,16 @@ enum conn_state { CONN_HEAD, CONN_HELD, CONN_BODY, CONN_BUSY, CONN_WS, CONN_LING
 struct conn {
     struct list link;
     struct http_server *s;
-    struct lws *wsi;
+    struct net_socket *socket; /* NULL once closed */
     enum conn_state state;
-    int inside; /* depth of libwebsockets callbacks */
+    int inside; /* the transport is serving it */
     int doomed; /* to be closed as soon as possible */
     int paused; /* not reading */
     int tls;
     int served;      /* a request was answered on it */
     int close_after; /* after the current answer */
     int writing;     /* a writeable callback was asked for */
-    size_t flight;   /* bytes that libwebsockets still holds */
+    size_t flight;   /* size of the last write, while the socket has taken only a part */
     struct buf in;
     size_t scan;
     struct list ready; /* in the transport's list of those that may write at once */
@@ -154,18 +155,15 @@ void net_listen_stop(struct http_server *s);
 void net_accept_more(struct http_server *s); /* after a pause for lack of descriptors */
 /* Serves the connections for up to `us` without the loop, until none is left. */
 void net_last_words(struct http_server *s, int64_t us);
-/* Two steps, the second when the loop has closed the handles of the first. */
-void net_close(struct http_server *s);
-void net_free(struct http_server *s);
+void net_close(struct http_server *s); /* when no connection is left */
 void net_want_write(struct conn *c);
 int net_write(struct conn *c, const void *data, size_t len, int *partial) WARN_UNUSED;
 void net_pause(struct conn *c, int pause);
 void net_shutdown(struct conn *c); /* no more output */
 void net_kill(struct conn *c);     /* never from within its own callback */
-void net_sha1(const void *data, size_t len, uint8_t out[20]);
 
 /* http_conn.c; those that return int: negative closes the connection */
-struct conn *conn_open(struct http_server *s, struct lws *wsi, const char *peer, int tls);
+struct conn *conn_open(struct http_server *s, struct net_socket *socket, const char *peer, int tls);
 int conn_rx(struct conn *c, char *data, size_t len) WARN_UNUSED;
 int conn_writable(struct conn *c) WARN_UNUSED;
 void conn_closed(struct conn *c);

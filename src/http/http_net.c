@@ -1,57 +1,42 @@
-/* The transport: the only file that knows libwebsockets.
- *
- * libwebsockets (4.1.6) carries the bytes in its raw role: polling on our libuv loop, TLS, and
- * what a socket did not take. HTTP and WebSocket grammar is ours, because its own parser answers
- * requests that must be refused (bare line feeds, both kinds of length, blanks before a colon),
- * turns '+' in paths into blanks, knows no chunked bodies, and starts to parse a pipelined request
- * over the one that is being served.
- */
-#include "base/listener.h"
-
-#include <arpa/inet.h>
+/* The transport: accepts connections, and decides when each of them reads and writes. */
+#include <assert.h>
 #include <errno.h>
-#include <libwebsockets.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
-#include <openssl/ssl.h>
 #include <poll.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
-#include <sys/un.h>
 
 #include "base/alloc.h"
+#include "base/listener.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "http/http_int.h"
+#include "http/http_socket.h"
 
 #define ACCEPT_BATCH 64
-#define FDS_TABLE 65536 /* libwebsockets allocates 16 bytes per descriptor of the soft limit */
 
 struct net {
     struct http_server *s;
-    struct lws_context *ctx;
-    struct lws_vhost *vhost;
+    struct ssl_ctx_st *tls; /* NULL: plain text */
     struct listener listener;
     uv_poll_t poll;
-    int listening, paused, tls;
+    int listening, paused;
     uv_prepare_t prepare;
+    int handles;       /* how many of the two are not yet closed */
     struct list ready; /* connections that write before the loop sleeps */
     int flushing;
+    char input[IO_CHUNK];
 };
 
-/* libwebsockets reports causes only through its log: the first error since this was cleared */
-static char lws_error[256];
-
-static void lws_log(int level, const char *line)
-{
-    char text[sizeof lws_error];
-    snprintf(text, sizeof text, "%.*s", (int)strcspn(line, "\n"), line);
-    if (level == LLL_ERR && !*lws_error)
-        memcpy(lws_error, text, sizeof text);
-    log_debug("libwebsockets", "text", text, NULL);
-}
+/* A connection's socket. Outlives the connection until the loop has closed `poll`. */
+struct net_socket {
+    uv_poll_t poll;
+    int events; /* what `poll` waits for */
+    struct http_socket io;
+};
 
 /* Name of the peer: an address, or "unix". */
 static void peer_name(int fd, char *out, size_t size)
@@ -65,55 +50,76 @@ static void peer_name(int fd, char *out, size_t size)
         snprintf(out, size, "?");
 }
 
-static int on_adopt(struct lws *wsi)
+/* ---- polling ---- */
+
+static void on_socket(uv_poll_t *p, int status, int events);
+
+static int wanted_events(const struct conn *c)
 {
-    struct net *n = lws_context_user(lws_get_context(wsi));
-    char peer[NI_MAXHOST];
-    peer_name(lws_get_socket_fd(wsi), peer, sizeof peer);
-    lws_set_opaque_user_data(wsi, conn_open(n->s, wsi, peer, n->tls));
-    return 0;
+    const struct http_socket *io = &c->socket->io;
+    int events = 0;
+    if (!c->paused)
+        events |= io->read_needs_write ? UV_WRITABLE : UV_READABLE;
+    if (io->unsent || (c->writing && list_empty(&c->ready)))
+        events |= UV_WRITABLE;
+    return events;
 }
 
-static int guarded(struct conn *c, int rc)
+/* A change costs two system calls, so it waits until the connection's turn is over. */
+static void update_polling(struct conn *c)
 {
-    c->inside--;
-    return rc < 0 || c->doomed ? -1 : 0;
+    struct net_socket *socket = c->socket;
+    int events = wanted_events(c);
+    if (c->inside || events == socket->events)
+        return;
+    socket->events = events;
+    if (uv_poll_start(&socket->poll, events, on_socket) < 0) /* no events: stops */
+        conn_doom(c);
 }
 
-static int callback(struct lws *wsi, enum lws_callback_reasons reason, void *user, void *in,
-                    size_t len)
+static int read_turn(struct conn *c)
 {
-    (void)user;
-    struct conn *c;
-    switch (reason) {
-    case LWS_CALLBACK_RAW_ADOPT:
-        return on_adopt(wsi);
-    case LWS_CALLBACK_RAW_RX:
-        if (!(c = lws_get_opaque_user_data(wsi)))
-            return -1;
-        /* ends the limit that libwebsockets sets when a TLS handshake is done */
-        lws_set_timeout(wsi, NO_PENDING_TIMEOUT, 0);
-        c->inside++;
-        return guarded(c, conn_rx(c, in, len));
-    case LWS_CALLBACK_RAW_WRITEABLE:
-        if (!(c = lws_get_opaque_user_data(wsi)))
-            return -1;
-        c->inside++;
-        c->writing = 0;
-        return guarded(c, conn_writable(c));
-    case LWS_CALLBACK_RAW_CLOSE:
-        if ((c = lws_get_opaque_user_data(wsi)) != NULL) {
-            lws_set_opaque_user_data(wsi, NULL);
-            conn_closed(c);
-        }
+    struct net *n = c->s->net;
+    ssize_t len = http_socket_read(&c->socket->io, n->input, sizeof n->input);
+    return len > 0 ? conn_rx(c, n->input, (size_t)len) : (int)len;
+}
+
+static int write_turn(struct conn *c)
+{
+    if (http_socket_flush(&c->socket->io) < 0)
+        return -1;
+    if (c->socket->io.unsent || !c->writing)
         return 0;
-    default:
-        return 0; /* not lws_callback_http_dummy(): there is no HTTP role */
-    }
+    list_remove(&c->ready);
+    c->writing = 0;
+    return conn_writable(c);
 }
 
-static const struct lws_protocols protocols[] = {{"bytes", callback, 0, 0, 0, NULL, 0},
-                                                 {NULL, NULL, 0, 0, 0, NULL, 0}};
+/* At most one read and one write, so that no connection starves the others. May free `c`. */
+static void serve(struct conn *c, int events)
+{
+    assert(!c->inside);
+    int rc = 0;
+    int can_read = events & (c->socket->io.read_needs_write ? UV_WRITABLE : UV_READABLE);
+    c->inside++;
+    if (can_read && !c->paused)
+        rc = read_turn(c);
+    if (rc >= 0 && (events & UV_WRITABLE))
+        rc = write_turn(c);
+    c->inside--;
+    if (rc < 0 || c->doomed)
+        net_kill(c);
+    else
+        update_polling(c);
+}
+
+static void on_socket(uv_poll_t *p, int status, int events)
+{
+    if (status < 0)
+        net_kill(p->data);
+    else
+        serve(p->data, events);
+}
 
 /* What callbacks of this turn have queued leaves in one go before the loop sleeps: two changes of
  * the descriptor's interest and a wake-up less than by a writeable callback. Who is not done then,
@@ -131,10 +137,7 @@ static void flush_ready(struct net *n)
     while (!list_empty(&now)) {
         struct conn *c = container_of(now.next, struct conn, ready);
         list_remove(&c->ready);
-        c->inside++;
-        c->writing = 0;
-        if (guarded(c, conn_writable(c)) < 0)
-            net_kill(c);
+        serve(c, UV_WRITABLE);
     }
     n->flushing = 0;
 }
@@ -149,11 +152,11 @@ static void before_sleep(uv_prepare_t *p)
 void net_want_write(struct conn *c)
 {
     struct net *n = c->s->net;
-    if (c->writing || !c->wsi)
+    if (c->writing || !c->socket)
         return;
     c->writing = 1;
     if (c->flight || n->flushing) {
-        lws_callback_on_writable(c->wsi);
+        update_polling(c);
         return;
     }
     list_append(&n->ready, &c->ready); /* net_last_words() flushes when the loop no longer does */
@@ -161,55 +164,63 @@ void net_want_write(struct conn *c)
         uv_prepare_start(&n->prepare, before_sleep);
 }
 
-/* libwebsockets keeps what the socket does not take. Until that is gone it neither reads nor waits
- * for less than "readable", so reading must be off meanwhile or it would spin. */
 int net_write(struct conn *c, const void *data, size_t len, int *partial)
 {
-    if (lws_write(c->wsi, (unsigned char *)(uintptr_t)data, len, LWS_WRITE_RAW) < 0)
+    assert(c->inside);
+    if (http_socket_write(&c->socket->io, data, len) < 0)
         return -1;
-    *partial = lws_partial_buffered(c->wsi);
+    *partial = c->socket->io.unsent != NULL;
     return 0;
 }
 
 void net_pause(struct conn *c, int pause)
 {
-    if (c->paused == pause || !c->wsi)
+    if (c->paused == pause || !c->socket)
         return;
     c->paused = pause;
-    lws_rx_flow_control(c->wsi, !pause);
+    update_polling(c);
 }
 
 void net_shutdown(struct conn *c)
 {
-    SSL *ssl = c->tls ? lws_get_ssl(c->wsi) : NULL;
-    if (ssl)
-        IGNORE_RESULT(SSL_shutdown(ssl)); /* the connection ends either way */
-    shutdown(lws_get_socket_fd(c->wsi), SHUT_WR);
+    http_socket_shutdown(&c->socket->io);
+}
+
+static void on_socket_closed(uv_handle_t *poll)
+{
+    free(container_of(poll, struct net_socket, poll));
 }
 
 void net_kill(struct conn *c)
 {
-    lws_set_timeout(c->wsi, PENDING_TIMEOUT_USER_OK, LWS_TO_KILL_SYNC);
+    assert(!c->inside);
+    uv_close((uv_handle_t *)&c->socket->poll, on_socket_closed); /* before its descriptor */
+    http_socket_close(&c->socket->io);
+    conn_closed(c);
 }
 
-void net_sha1(const void *data, size_t len, uint8_t out[20])
-{
-    lws_SHA1(data, len, out);
-}
+/* ---- accepting ---- */
 
-static void adopt(struct net *n, int fd)
+/* Takes `fd`. */
+static int adopt(struct net *n, int fd)
 {
     if (n->listener.port) {
         int one = 1;
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     }
-    lws_adopt_desc_t d = {.vh = n->vhost,
-                          .type = LWS_ADOPT_SOCKET | LWS_ADOPT_ALLOW_SSL,
-                          .fd.sockfd = fd,
-                          .vh_prot_name = protocols[0].name};
-    /* on failure the descriptor is closed and RAW_CLOSE was called */
-    if (!lws_adopt_descriptor_vhost_via_info(&d))
-        log_debug("cannot set up an accepted connection", NULL);
+    autofree struct net_socket *socket = xcalloc(1, sizeof *socket);
+    if (http_socket_open(&socket->io, fd, n->tls) < 0)
+        return -1;
+    if (uv_poll_init(n->s->loop, &socket->poll, fd) < 0) {
+        http_socket_close(&socket->io);
+        return -1;
+    }
+    char peer[NI_MAXHOST];
+    peer_name(fd, peer, sizeof peer);
+    struct conn *c = conn_open(n->s, STEAL(socket), peer, n->tls != NULL);
+    c->socket->poll.data = c;
+    update_polling(c);
+    return 0;
 }
 
 static void pause_accept(struct net *n)
@@ -235,7 +246,8 @@ static void on_connect(uv_poll_t *p, int status, int events)
         }
         int fd = accept4(n->listener.fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
         if (fd >= 0) {
-            adopt(n, fd);
+            if (adopt(n, fd) < 0)
+                log_debug("cannot set up an accepted connection", NULL);
         } else if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
             log_warn("temporarily unable to accept connections", "cause", strerror(errno), NULL);
             pause_accept(n);
@@ -255,78 +267,18 @@ void net_accept_more(struct http_server *s)
     }
 }
 
-static int create_context(struct net *n, struct err *e)
-{
-    void *loops[1] = {n->s->loop};
-    struct lws_context_creation_info info = {0};
-    info.options = LWS_SERVER_OPTION_LIBUV | LWS_SERVER_OPTION_EXPLICIT_VHOSTS;
-    if (n->tls)
-        info.options |= LWS_SERVER_OPTION_DO_SSL_GLOBAL_INIT;
-    info.foreign_loops = loops;
-    info.pt_serv_buf_size = IO_CHUNK;
-    info.user = n;
-    info.port = CONTEXT_PORT_NO_LISTEN_SERVER;
-
-    struct rlimit old, low;
-    int lowered = getrlimit(RLIMIT_NOFILE, &old) == 0 && old.rlim_cur > FDS_TABLE;
-    if (lowered) {
-        low = old;
-        low.rlim_cur = FDS_TABLE;
-        lowered = setrlimit(RLIMIT_NOFILE, &low) == 0;
-    }
-    lws_error[0] = '\0';
-    n->ctx = lws_create_context(&info);
-    if (lowered && setrlimit(RLIMIT_NOFILE, &old) != 0)
-        log_warn("cannot restore the descriptor limit", NULL);
-    if (!n->ctx)
-        return err_set(e, ERR_CONFIG,
-                       "cannot initialize libwebsockets (%s); is the package "
-                       "libwebsockets-evlib-uv installed?",
-                       lws_error);
-    return 0;
-}
-
-static int create_vhost(struct net *n, struct err *e)
-{
-    const struct http_conf *conf = &n->s->conf;
-    struct lws_context_creation_info info = {0};
-    info.port = CONTEXT_PORT_NO_LISTEN_SERVER;
-    info.protocols = protocols;
-    info.timeout_secs = (unsigned)(T_HEAD / SEC);
-    if (n->tls) {
-        if (access(conf->tls_cert, R_OK) != 0)
-            return err_set(e, ERR_CONFIG, "TLS certificate %s: %s", conf->tls_cert,
-                           strerror(errno));
-        if (access(conf->tls_key, R_OK) != 0)
-            return err_set(e, ERR_CONFIG, "TLS key %s: %s", conf->tls_key, strerror(errno));
-        info.options = LWS_SERVER_OPTION_DO_SSL_GLOBAL_INIT;
-        info.ssl_cert_filepath = conf->tls_cert;
-        info.ssl_private_key_filepath = conf->tls_key;
-        info.ssl_options_set =
-            (long)(SSL_OP_NO_TLSv1 | SSL_OP_NO_TLSv1_1 | SSL_OP_NO_RENEGOTIATION);
-        info.alpn = "http/1.1";
-    }
-    lws_error[0] = '\0';
-    n->vhost = lws_create_vhost(n->ctx, &info);
-    if (!n->vhost)
-        return err_set(e, ERR_CONFIG, "TLS certificate %s with key %s cannot be used: %s",
-                       conf->tls_cert, conf->tls_key, lws_error);
-    return 0;
-}
+/* ---- start and stop ---- */
 
 int net_start(struct http_server *s, struct err *e)
 {
     struct net *n = xcalloc(1, sizeof *n);
     n->s = s;
     list_init(&n->ready);
-    n->tls = s->conf.tls_cert != NULL;
     s->net = n;
-    lws_set_log_level(LLL_ERR | LLL_WARN | LLL_NOTICE, lws_log);
+    signal(SIGPIPE, SIG_IGN);
     int rc = listener_open(s->conf.listen, &n->listener, e);
-    if (rc >= 0)
-        rc = create_context(n, e);
-    if (rc >= 0)
-        rc = create_vhost(n, e);
+    if (rc >= 0 && s->conf.tls_cert)
+        rc = http_tls_new(s->conf.tls_cert, s->conf.tls_key, &n->tls, e);
     if (rc < 0)
         return rc; /* the caller goes on with net_close() */
     uv_prepare_init(s->loop, &n->prepare);
@@ -334,6 +286,7 @@ int net_start(struct http_server *s, struct err *e)
     n->prepare.data = n;
     uv_poll_init(s->loop, &n->poll, n->listener.fd);
     n->poll.data = n;
+    n->handles = 2;
     n->listening = 1;
     uv_poll_start(&n->poll, UV_READABLE, on_connect);
     return 0;
@@ -344,57 +297,71 @@ int net_port(const struct http_server *s)
     return s->net->listener.port;
 }
 
+static void on_handle_closed(uv_handle_t *handle)
+{
+    struct net *n = handle->data;
+    if (--n->handles == 0)
+        free(n);
+}
+
 void net_listen_stop(struct http_server *s)
 {
     struct net *n = s->net;
-    if (n->listening) { /* the handles are part of `n`, which outlives them */
-        uv_close((uv_handle_t *)&n->poll, NULL);
-        uv_close((uv_handle_t *)&n->prepare, NULL);
-    }
+    if (n->listening)
+        uv_close((uv_handle_t *)&n->poll, on_handle_closed);
     n->listening = 0;
     listener_close(&n->listener);
 }
 
-static nfds_t fill_pollfds(struct http_server *s, struct pollfd *fds)
+static nfds_t fill_pollfds(struct http_server *s, struct pollfd *fds, struct conn **conns)
 {
     nfds_t count = 0;
     list_foreach(it, &s->conns)
     {
         struct conn *c = container_of(it, struct conn, link);
-        short events = c->paused ? 0 : POLLIN;
-        if (c->writing || c->flight)
+        int wanted = wanted_events(c);
+        short events = wanted & UV_READABLE ? POLLIN : 0;
+        if ((wanted & UV_WRITABLE) || c->writing)
             events |= POLLOUT;
-        fds[count++] = (struct pollfd){.fd = lws_get_socket_fd(c->wsi), .events = events};
+        conns[count] = c;
+        fds[count++] = (struct pollfd){.fd = c->socket->io.fd, .events = events};
     }
     return count;
+}
+
+/* Serving a connection frees no other, so the rest of `conns` stays valid. */
+static void serve_polled(struct conn *c, short revents)
+{
+    int events = (revents & POLLIN ? UV_READABLE : 0) | (revents & POLLOUT ? UV_WRITABLE : 0);
+    if (events)
+        serve(c, events);
+    else if (revents)
+        net_kill(c);
 }
 
 void net_last_words(struct http_server *s, int64_t us)
 {
     int64_t end = sys.mono_us() + us;
     autofree struct pollfd *fds = xcalloc(s->nconns + 1, sizeof *fds);
+    autofree struct conn **conns = xcalloc(s->nconns + 1, sizeof(struct conn *));
     for (int64_t left = us; s->nconns > 0 && left > 0; left = end - sys.mono_us()) {
         flush_ready(s->net);
-        nfds_t count = fill_pollfds(s, fds);
-        int ready = poll(fds, count, (int)(left / 1000) + 1);
+        nfds_t count = fill_pollfds(s, fds, conns);
+        int ready = count ? poll(fds, count, (int)(left / 1000) + 1) : 0;
         for (nfds_t i = 0; i < count && ready > 0; i++)
-            if (fds[i].revents)
-                lws_service_fd(s->net->ctx, &fds[i]);
+            serve_polled(conns[i], fds[i].revents);
         conn_reap(s);
     }
 }
 
 void net_close(struct http_server *s)
 {
+    assert(s->nconns == 0);
     net_listen_stop(s);
-    if (s->net->ctx)
-        lws_context_destroy(s->net->ctx);
-}
-
-void net_free(struct http_server *s)
-{
-    if (s->net->ctx)
-        lws_context_destroy(s->net->ctx);
-    free(s->net);
-    s->net = NULL;
+    struct net *n = STEAL(s->net);
+    http_tls_free(n->tls);
+    if (n->handles)
+        uv_close((uv_handle_t *)&n->prepare, on_handle_closed);
+    else
+        free(n);
 }

@@ -63,10 +63,10 @@ static int handshake_fault(struct http_req *r)
 
 static void accept_key(const char *key, char *out, size_t size)
 {
-    uint8_t digest[20];
+    uint8_t digest[SHA1_BYTES];
     char text[64];
     int n = snprintf(text, sizeof text, "%s" ACCEPT_SUFFIX, key);
-    net_sha1(text, (size_t)n, digest);
+    sha1(text, (size_t)n, digest);
     autobuf struct buf b = BUF_INIT(64);
     IGNORE_RESULT(base64_encode(digest, sizeof digest, &b)); /* 28 characters fit */
     snprintf(out, size, "%s", buf_str(&b));

@@ -1,4 +1,4 @@
-http_deps = [base, lws, ssl]
+http_deps = [base, ssl]
 http_lib = static_library('http',
   'http.c',
   'http_body.c',
@@ -7,6 +7,7 @@ http_lib = static_library('http',
   'http_parse.c',
   'http_reply.c',
   'http_req.c',
+  'http_socket.c',
   'http_ws.c',
   'loopback.c',
   'mime.c',

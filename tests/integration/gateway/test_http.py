@@ -774,6 +774,51 @@ def test_tls_slow_reader(fresh, certificate):
             assert read_all(t).endswith(b"b" * 9_000_000)
 
 
+def handshake(e, *options):
+    """What OpenSSL's client reports; it also offers the versions that Python no longer does."""
+    command = ["openssl", "s_client", "-connect", f"127.0.0.1:{e.port}", *options]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=20)
+    return done.stdout + done.stderr
+
+
+def test_tls_versions_and_chain(fresh, certificate, tmp_path):
+    leaf, key = tmp_path / "leaf", tmp_path / "leaf.key"
+    subprocess.run(
+        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+        + ["-keyout", key, "-out", leaf, "-subj", "/CN=leaf", "-CA", certificate[0], "-CAkey", certificate[1]],
+        check=True,
+        capture_output=True,
+    )
+    with open(certificate[0]) as issuer:
+        leaf.write_text(leaf.read_text() + issuer.read())
+    e = fresh(tls=(str(leaf), str(key)))
+    assert "alert protocol version" in handshake(e, "-tls1_1", "-cipher", "DEFAULT@SECLEVEL=0")
+    assert "New, TLSv1.2" in handshake(e, "-tls1_2")
+    report = handshake(e, "-showcerts", "-alpn", "h2")
+    assert "New, TLSv1.3" in report and "No ALPN negotiated" in report
+    assert report.count("BEGIN CERTIFICATE") == 2
+    wrong_key = subprocess.run(
+        [ECHO, "127.0.0.1:0", "/", "f", leaf, certificate[1]], capture_output=True, text=True, timeout=20
+    )
+    assert wrong_key.returncode == 2 and "key values mismatch" in wrong_key.stderr
+
+
+def test_tls_handshake_has_a_deadline_and_the_stop_is_clean(fresh, certificate):
+    e = fresh(tls=certificate)
+    context = ssl.create_default_context(cafile=certificate[0])
+    with e.raw(b"\x16\x03\x01") as stalled:
+        assert e.get("small", verify=certificate[0]).ok  # so the earlier one has been accepted
+        assert e.get("leap?s=31", verify=certificate[0]).ok
+        assert ends(stalled)
+    with context.wrap_socket(e.raw(), server_hostname="localhost", suppress_ragged_eofs=False) as t:
+        t.sendall(b"GET /hold HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert e.get("small", verify=certificate[0]).ok
+        wait_until_blocked(e.proc.pid)
+        e.proc.send_signal(signal.SIGTERM)
+        assert read_all(t).startswith(b"HTTP/1.1 503 ")
+    assert e.proc.wait(20) == 0
+
+
 def test_bad_certificate(tmp_path, echo):
     bad = tmp_path / "bad"
     bad.write_text("no certificate")

@@ -104,7 +104,7 @@ def test_wheel(dist, venv):
             loaded += re.findall(r"/.*\.so.*", Path(f"/proc/{pid}/maps").read_text())
         names = {Path(path).name for path in loaded if not path.startswith(str(venv))}
         assert [name for name in names if not BASE_LIBRARY.match(name)] == []
-        assert {"libcurl.so.4", "libwebsockets-evlib_uv.so"} <= {Path(path).name for path in loaded}
+        assert "libcurl.so.4" in {Path(path).name for path in loaded}
         command = [venv / "bin/python", *kernel_command(venv)[1:]]  # VS Code substitutes the interpreter
         with closing(VSCodeNotebook(user, "b.ipynb", command)) as notebook:
             check_recovery(user, notebook, venv / "bin/python")
