@@ -47,7 +47,6 @@ jansson = dependency('jansson')
 crypto = dependency('libcrypto')
 ssl = dependency('libssl')
 zmq = dependency('libzmq')
-lws = dependency('libwebsockets')
 curl = dependency('libcurl').partial_dependency(includes: true, compile_args: true) # wire/httpc_own.h loads it
 sqlite = dependency('sqlite3')
 # Separate libraries before glibc 2.34.
@@ -91,7 +90,7 @@ subdir('src/serving')
 subdir('src/cli')
 
 # Declared here, so that the programs are build/reitosd and not build/src/reitosd.
-reitosd = executable('reitosd', 'src/main_reitosd.c', package == 'wheel' ? 'src/http/http_bundled.c' : [],
+reitosd = executable('reitosd', 'src/main_reitosd.c',
   dependencies: daemon, install: true, install_dir: bin_dir, install_rpath: rpath)
 executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir, install_rpath: rpath)
 executable('reitos-dispatcher', 'src/main_dispatcher.c', dependencies: sticky,

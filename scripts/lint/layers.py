@@ -66,11 +66,10 @@ PART_OF = {"sched/policies": "sched"}
 # library header -> files that may include it
 LIBRARIES = {
     r"jansson\.h": r"src/base/json\.h",
-    r"libwebsockets\.h": r"src/http/http\w*\.[ch]",
     r"zmq\w*\.h": r"src/wire/zmq_uv\.[ch]",
     r"curl/.*": r"src/wire/httpc\w*\.[ch]",
     r"sqlite3\.h": r"src/meta/sqlite\.c",
-    r"openssl/.*": r"src/base/crypto\.c|src/wire/link\w*\.c|src/http/http\w*\.c",
+    r"openssl/.*": r"src/base/crypto\.c|src/wire/link\w*\.c|src/http/http_socket\.c",
     r"ini\.h": r"src/base/conf\w*\.c",
     r"zstd\.h|blake3\.h": r"src/(base|store)/\w+\.c",
     r"Python\.h": r"python/.*",

@@ -52,7 +52,7 @@ PLANTED = [
     ("layers.py", "src/wire/side.c", '#include "shim/execq.h"\n', "wire may not include shim"),
     ("layers.py", "src/shim/bare.c", '#include "execq.h"\n', "by its folder"),
     ("layers.py", "src/gateway/core/json.c", "#include <jansson.h>\n", "jansson.h> may be included"),
-    ("layers.py", "src/gateway/core/gw.c", "#include <libwebsockets.h>\n", "libwebsockets.h> may be"),
+    ("layers.py", "src/gateway/core/gw.c", "#include <sqlite3.h>\n", "sqlite3.h> may be"),
     ("layers.py", "src/shim/z.c", "#include <zmq.h>\n", "zmq.h> may be included"),
     ("layers.py", "src/meta/etcd.c", "#include <curl/curl.h>\n", "curl.h> may be included"),
     ("layers.py", "src/gateway/core/db.c", "#include <sqlite3.h>\n", "sqlite3.h> may be included"),
