@@ -33,6 +33,7 @@ CELLS = [
     "%reitos tag first 1", "%reitos tag other head~1", "%reitos tag -d other", "%reitos branch side 1",
     "%reitos verify 1", "%reitos recompute g", "%reitos recompute g --yes", "%reitos exclude x",
     "%reitos include x", "%reitos off", "%reitos on", "%reitos keep on", "%reitos keep off",
+    "%reitos devices", "%reitos usage", "%reitos stale", "%reitos trace --out traced", "%reitos trace off",
     "%reitos need cpu=1", "%reitos need", "%reitos hold 1m cpu=1", "%reitos hold off",
     "%reitos forget secret --sources --force", "x = 2", "%reitos checkout first", "assert x == 1", "y = x = 3",
 ]
@@ -47,6 +48,25 @@ report = load(source=fd, namespace=restored, shell=None, notes=[], into=None, pa
 assert report["a"] == ("exact", None) and restored["a"] == [1]
 """
 
+# Prints the public functions, classes, methods and parameters, with the position of positional ones.
+PYTHON_API = """
+import inspect, reitos, reitos.contexts, reitos.pool, reitos.serving, reitos.tasks
+def describe(name, value):
+    print("python", name)
+    if inspect.isfunction(value):
+        for number, p in enumerate(inspect.signature(value).parameters.values()):
+            if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY): print(f"python {name}({p.name}=)")
+            if p.kind in (p.POSITIONAL_OR_KEYWORD, p.POSITIONAL_ONLY): print(f"python {name}(#{number})")
+    elif inspect.isclass(value):
+        for key in dir(value):
+            if key == "__init__" or not key.startswith("_"): describe(f"{name}.{key}", getattr(value, key))
+for module, extra in [(reitos, "savepoint devices lent compose sticky tune serve_bench"), (reitos.contexts, ""),
+                      (reitos.pool, "list"), (reitos.tasks, ""),
+                      (reitos.serving, "serve_bench ServeBenchResult ServeBenchError")]:
+    for key in [*getattr(module, "__all__", ()), *extra.split()]:
+        describe(f"{module.__name__}.{key}", getattr(module, key))
+"""
+
 COMMANDS = [
     "ps -o json", "status -o json", "status --url", "log a.ipynb -n 100 -o json", "log {kernel} --outputs",
     "log {kernel} --messages", "show a.ipynb 1 -o json", "diff a.ipynb 1 head -o json", "why a.ipynb x -o json",
@@ -57,6 +77,7 @@ COMMANDS = [
     "kernelspec install --prefix prefix --name proxy --display-name Proxy",
     "sim --synthetic classroom:4 --hosts 1 --gpus 2 --policy on-demand --seed 1 -o json",
     "run a.ipynb -o out.ipynb -p n=1 -t 120 -k python3 --allow-errors", "cluster init h1 --dir keys",
+    "repeat a.ipynb --plan --json", "usage --trace -",
 ]
 
 REQUESTS = """
@@ -114,6 +135,9 @@ GET reitos/api/store
 POST reitos/api/store/gc {}
 GET reitos/api/devices
 GET reitos/api/stats
+GET reitos/api/overview
+GET reitos/api/savings?days=1
+GET reitos/api/kernels/{kernel}/status
 POST api/kernels/{kernel}/interrupt
 POST api/kernels/{kernel}/restart
 DELETE api/sessions/{session}
@@ -156,15 +180,16 @@ def probe_flags(build):
 
 
 def probe_symbols(build):
-    table = subprocess.check_output(["nm", "-D", "--defined-only", build / "src/store/libreitos-store.so.0"])
-    return [f"libreitos-store.so.0 {line.split()[-1]}" for line in table.decode().splitlines()]
+    for library in build / "src/store/libreitos-store.so.0", build / "src/sched/libreitos-sched.so.0":
+        table = subprocess.check_output(["nm", "-D", "--defined-only", library], text=True)
+        yield from (f"{library.name} {line.split()[-1]}" for line in table.splitlines())
 
 
 def probe_commands(build, daemon, kernel):
     for command in COMMANDS:
         done = run_command(build, daemon, *command.format(kernel=kernel).split())
         yield f"reitos {command} -> {done.returncode}"
-        if done.returncode == 0 and command.endswith("-o json"):
+        if done.returncode == 0 and command.endswith(("-o json", "--json")):
             yield from describe_json(json.loads(done.stdout), f"reitos {command} ")
 
 
@@ -196,8 +221,8 @@ def probe_specification(path):
 
 def probe_interface(checkout, build, daemon):
     """Return the set of facts. `daemon` runs with DAEMON_OPTIONS, and is shut down at the end."""
-    subprocess.run([daemon.options["python"], "-c", STATE_API], env={"PYTHONPATH": str(build / "python")},
-                   cwd=daemon.root, check=True)
+    python_api = subprocess.check_output([daemon.options["python"], "-c", STATE_API + PYTHON_API], text=True,
+                                         env={"PYTHONPATH": str(build / "python")}, cwd=daemon.root)
     notebook = Notebook(daemon, cells=1)
     for cell in CELLS:
         notebook.run(cell)
@@ -206,7 +231,7 @@ def probe_interface(checkout, build, daemon):
     wait_until(lambda: list(Path(daemon.data).glob("usage/*.jsonl")), "the usage log")
     specification = next(checkout.glob("docs/**/openapi.yaml"))  # its folder differs between releases
     facts = {*probe_flags(build), *probe_symbols(build), *probe_specification(specification),
-             *probe_commands(build, daemon, notebook.kid), *probe_routes(notebook)}
+             *probe_commands(build, daemon, notebook.kid), *probe_routes(notebook), *python_api.splitlines()}
     facts.add(f"reitos kill --all --now -> {run_command(build, daemon, 'kill', '--all', '--now').returncode}")
     facts.add(f"POST api/shutdown -> {notebook.server.api('POST', 'api/shutdown').status_code}")
     assert daemon.process.wait(60) == 0

@@ -2,8 +2,9 @@
 
     build/venv-test/bin/python tests/compat/record_release.py CHECKOUT tests/compat/VERSION
 
-CHECKOUT is a checkout of the release after `make build`. The programs run from a copy in STAGE
-with an empty environment, so that the data folder holds no path or variable of this machine.
+CHECKOUT is a checkout of the release after `make les`. Run it as root, because the broker's client has
+another user ID. The programs run from a copy in STAGE with an empty environment, so that the fixtures
+hold no path or variable of this machine.
 """
 
 import json
@@ -18,9 +19,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 from daemon import REPO, VENV, Daemon  # noqa: E402
 from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
 from live_notebook import Notebook  # noqa: E402
+from record_files import BOOT_ID, record_files, record_images  # noqa: E402
 from waiting import wait_until  # noqa: E402
 
+RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/interface.txt"))
 STAGE = Path("/tmp/reitos-compat")
+PRIVATE = [bytes(REPO), bytes(Path.home()) + b"/.", BOOT_ID]
 HEADERS = ["store/store.h", "store/hash.h", "base/err.h", "base/buf.h"]
 CELLS = [
     """\
@@ -60,10 +64,13 @@ random.seed(7); np.random.seed(7); torch.manual_seed(7); pd.set_option("display.
 step = 4
 print("last cell")""",
 ]
+# A second notebook: a savepoint, a deleted variable, archived inputs and a rename, but no session.
+OTHER_CELLS = ["import reitos\ngone, counts = 0, []", "counts.append(1); reitos.savepoint(); counts.append(2)",
+               "del gone  # " + "x" * 9000, "counts.append(3)"]
 # Commands whose answers must not change when a later build reads the folder.
 QUERIES = ["log a.ipynb", "show a.ipynb plain", "show a.ipynb arrays", "show a.ipynb trained",
            "diff a.ipynb plain trained", "why a.ipynb array", "verify a.ipynb trained",
-           "usage --by notebook --carbon 381"]
+           "usage --by notebook --carbon 381", "log sub/renamed.ipynb", "show sub/renamed.ipynb 2"]
 
 
 class ReleasedDaemon(Daemon):
@@ -74,8 +81,9 @@ class ReleasedDaemon(Daemon):
 def stage_release(checkout):
     shutil.copytree(checkout / "build/python", STAGE / "build/python",
                     ignore=shutil.ignore_patterns("__pycache__", "*.p"))
-    for program in "reitosd", "reitos", "reitos-shim":
+    for program in "reitosd", "reitos", "reitos-shim", "libreitos-audit.so", "libreitos-trace.so":
         shutil.copy(checkout / "build" / program, STAGE / "build")
+    (STAGE / "venv-plain").symlink_to(VENV)
     (STAGE / "venv").symlink_to(REPO / "build/venv-ml")
     for header in HEADERS:
         (STAGE / "client" / header).parent.mkdir(parents=True, exist_ok=True)
@@ -83,12 +91,22 @@ def stage_release(checkout):
     shutil.copy(checkout / "examples/store.c", STAGE / "client")
 
 
+def write_other_notebook(daemon):
+    notebook = Notebook(daemon, "sub/b.ipynb")
+    for cell in OTHER_CELLS:
+        notebook.run(cell, timeout=300)
+        notebook.calm()
+    notebook.server.api("DELETE", f"api/sessions/{notebook.session['id']}", expect=204)
+    notebook.server.api("PATCH", "api/contents/sub/b.ipynb", {"path": "sub/renamed.ipynb"}, expect=200)
+
+
 def write_data_folder():
     daemon = ReleasedDaemon(root=str(STAGE / "root"), python=STAGE / "venv/bin/python", spares=0,
                             simulated_devices=1)
     daemon.data = str(STAGE / "data")
     try:
-        notebook = Notebook(daemon.start(), cells=len(CELLS))
+        write_other_notebook(daemon.start())
+        notebook = Notebook(daemon, cells=len(CELLS))
         for number, (cell, tag) in enumerate(zip(CELLS, ["plain", "arrays", "model", "trained"])):
             notebook.run(cell, cell_id=f"c{number}", timeout=300)
             notebook.calm()
@@ -121,11 +139,27 @@ def record_interface(checkout):
         daemon.close()
 
 
+def is_private(content):
+    return any(word in content for word in PRIVATE)
+
+
+def write_archive(path, folder, names):
+    def anonymize(member):
+        assert not (member.isfile() and is_private((folder / member.name).read_bytes())), member.name
+        member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+        return member
+
+    with tarfile.open(path, "w:xz") as archive:
+        for name in names:
+            archive.add(folder / name, name, filter=anonymize)
+
+
 def main():
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     checkout, output = (Path(argument).resolve() for argument in sys.argv[1:])
     output.mkdir(exist_ok=True)
+    PRIVATE.append(bytes(checkout))
     os.environ.clear()
     os.environ.update(PATH="/usr/bin:/bin", LANG="C.UTF-8")
     STAGE.mkdir()
@@ -133,9 +167,11 @@ def main():
         stage_release(checkout)
         (output / "interface.txt").write_text("\n".join(sorted(record_interface(checkout))) + "\n")
         write_data_folder()
-        with tarfile.open(output / "data.tar.xz", "w:xz") as archive:
-            for name in "data", "root", "client", "recorded.json":
-                archive.add(STAGE / name, name)
+        write_archive(output / "data.tar.xz", STAGE, ["data", "root", "client", "recorded.json"])
+        record_images(checkout, STAGE, STAGE / "images", is_private)
+        record_files(checkout, STAGE, STAGE / "files")
+        for name in "images", "files":
+            write_archive(output / f"{name}.tar.xz", STAGE / name, sorted(os.listdir(STAGE / name)))
     finally:
         shutil.rmtree(STAGE)
 

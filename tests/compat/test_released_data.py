@@ -1,4 +1,4 @@
-"""A data folder that 0.1.0 wrote before it was killed opens whole. record_release.py has its cells."""
+"""A data folder that a release wrote before it was killed opens whole. record_release.py has its cells."""
 
 import json
 import subprocess
@@ -9,9 +9,8 @@ import pytest
 from daemon import BUILD, REPO, Daemon
 from interface import run_command
 from jupyter_ws import Server
-from record_release import QUERIES, STAGE
+from record_release import RELEASES, STAGE
 
-ARCHIVE = Path(__file__).parent / "0.1.0/data.tar.xz"
 CHECK_HEAD = """
 assert step == 4 and type(point) is Point and point.double() == 42 and color is Color.RED and add5(1) == 6
 assert cycle[:4] == ["größe", b"\\0", 2**80, {1, 2}] and cycle[4] is cycle is values["cycle"]
@@ -19,7 +18,7 @@ assert (values["day"], str(values["price"])) == (datetime.date(2020, 2, 29), "1.
 
 expected = np.arange(300_000.0) % 256; expected[200_000] = -1
 assert np.array_equal(array, expected) and np.shares_memory(array, view) and view[0] == 10
-with pd.option_context("mode.string_storage", "python"):  # it was recorded without pyarrow
+with pd.option_context("mode.string_storage", STRINGS):
     pd.testing.assert_frame_equal(frame, pd.DataFrame(
         {"n": pd.array([1, None], dtype="Int64"), "s": ["a", "b"], "c": pd.Categorical(["x", "y"])},
         index=pd.date_range("2020-01-01", periods=2, tz="UTC")))
@@ -38,12 +37,13 @@ step = 5
 """
 
 
-@pytest.fixture
-def daemon():
+@pytest.fixture(params=RELEASES, ids=lambda release: release.name)
+def daemon(request):
     """A daemon, not yet started, on a copy of the folder. `recorded` holds the release's answers."""
     daemon = Daemon(python=REPO / "build/venv-ml/bin/python", spares=0, preload="json", simulated_devices=1)
     home = Path(daemon.home)
-    subprocess.run(["tar", "-xf", ARCHIVE, "--no-same-owner", "-C", home], check=True)
+    subprocess.run(["tar", "-xf", request.param / "data.tar.xz", "--no-same-owner", "-C", home], check=True)
+    daemon.strings = "python" if request.param.name == "0.1.0" else "pyarrow"  # as installed when recording
     daemon.recorded = json.loads((home / "recorded.json").read_text())
     # A real upgrade happens in place. Here the absolute paths must follow the copy.
     (home / "venv").symlink_to(REPO / "build/venv-ml")
@@ -69,8 +69,7 @@ def without_new_fields(current, released):
 
 def test_versions_tags_and_usage_are_unchanged(daemon):
     daemon.start()
-    for query in QUERIES:
-        released = daemon.recorded["answers"][query]
+    for query, released in daemon.recorded["answers"].items():
         assert without_new_fields(json.loads(ask(daemon, query)), released) == released, query
 
 
@@ -99,7 +98,7 @@ def test_kernel_resumes_and_saves_on_top(daemon):
             result = client.execute(cell, timeout=150)
             assert result.status == "ok", (cell, [m["content"] for m in result.messages])
 
-    run(CHECK_HEAD, "%reitos tag upgraded")
+    run(CHECK_HEAD.replace("STRINGS", repr(daemon.strings)), "%reitos tag upgraded")
     ask(daemon, "store gc --exact")
     run("%reitos checkout side", "assert step == 2 and array[200_000] == 64 and 'model' not in globals()",
         "%reitos checkout upgraded", "assert step == 5 and array[200_000] == -1 and tensor[1, 0] == 9")

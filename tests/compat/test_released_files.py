@@ -1,0 +1,147 @@
+"""The images, caches, logs and other files that a release wrote open whole. See record_files.py."""
+
+import hashlib
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from broker import Broker
+from cli import text_of
+from daemon import BUILD, REPO, VENV
+from record_files import BOOT_ID, HASH_SEED, LEASE_UID, RECORDED_BOOT_ID, SOLVER_RUN, Installation
+from record_release import RELEASES, STAGE
+from test_released_data import without_new_fields
+from waiting import wait_until
+
+ML_PYTHON = REPO / "build/venv-ml/bin/python"
+
+
+@pytest.fixture(params=[release for release in RELEASES if (release / "files.tar.xz").exists()],
+                ids=lambda release: release.name)
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def reitos(release, tmp_path_factory):
+    """This build, on a copy of the release's files. `recorded` holds the release's answers."""
+    home = tmp_path_factory.mktemp("r")  # short, for the sockets in it
+    subprocess.run(["tar", "-xf", release / "files.tar.xz", "--no-same-owner", "-C", home], check=True)
+    reitos = Installation(BUILD, home, VENV / "bin/python")
+    reitos.recorded = json.loads((home / "recorded.json").read_text())
+    # A real upgrade happens in place. Here the absolute paths must follow the copy.
+    (cache,) = home.glob("data/repeat/*")
+    cache.rename(cache.with_name(hashlib.sha256(bytes(reitos.work / "study.ipynb")).hexdigest()))
+    with closing(sqlite3.connect(home / "data/meta.db")) as database, database:
+        database.execute("UPDATE kv SET key = CAST(replace(key, ?1, ?2) AS BLOB), "
+                         "value = CAST(replace(value, ?1, ?2) AS BLOB)", [str(STAGE / "files"), str(home)])
+    yield reitos
+    reitos.close()
+
+
+def reused(notebook):
+    return [cell["metadata"]["reitos"]["reused"] for cell in notebook["cells"]]
+
+
+@pytest.mark.parametrize("cases,python", [
+    ("cases", VENV / "bin/python"), pytest.param("torch_cases", ML_PYTHON, marks=pytest.mark.extended),
+], ids=["cases", "torch_cases"])
+def test_images_restore(release, cases, python, tmp_path):
+    """Each gives the same result as the code that made its variables, and lacks only what the release did."""
+    subprocess.run(["tar", "-xf", release / "images.tar.xz", "--no-same-owner", "-C", tmp_path], check=True)
+    source, folder = tmp_path / "selected.py", tmp_path / cases
+    names = sorted(os.listdir(folder))
+    source.write_text(f"import json, {cases}\nCASES = [c for c in {cases}.CASES if c.name in {names}]\n"
+                      "with open(__file__ + '.json', 'w') as f:\n"
+                      "    json.dump({case.name: case.missing for case in CASES}, f)")
+    env = {**os.environ, "PYTHONPATH": f"{BUILD}/python:{tmp_path}", "PYTHONHASHSEED": HASH_SEED}
+    loaded, plain = (
+        json.loads(subprocess.check_output([python, REPO / "tests/state/worker.py", mode, source, folder],
+                                           env=env, timeout=300))
+        for mode in ("load", "plain"))
+    unsaved = json.loads(Path(f"{source}.json").read_text())
+    assert names and sorted(loaded) == names
+    for name in names:
+        missing = {variable for variable, (how, _) in loaded[name]["report"].items() if how != "exact"}
+        assert (loaded[name]["result"], missing) == (plain[name], set(unsaved[name])), name
+
+
+def test_repeat_cache_is_reused(reitos):
+    (reitos.work / "output.txt").unlink()
+    notebook = reitos.read("study.ipynb")
+    notebook["cells"][-1]["source"] = "print(total() + 1)"
+    reitos.notebook("study.ipynb", *notebook["cells"])
+    reitos("repeat", "study.ipynb", "-o", "new.ipynb")
+    assert reused(reitos.read("new.ipynb")) == [True, True, True, False]
+    assert text_of(reitos.read("new.ipynb")["cells"][-1]) == "13\n"
+    assert (reitos.work / "output.txt").read_text() == "12\n"
+
+
+def test_package_is_reused(reitos):
+    shutil.rmtree(reitos.data / "repeat")
+    reitos("unpack", "package.ipynb", "--trust")
+    reitos("repeat", "package/study.ipynb", "-o", "new.ipynb")
+    assert reused(reitos.read("new.ipynb")) == [True] * 4
+    assert text_of(reitos.read("new.ipynb")["cells"][-1]) == "12\n"
+
+
+def test_task_cache_is_reused(reitos):
+    assert reitos.python("tasks.py") == "3 {'reused': 1}\n"
+
+
+def test_killed_run_resumes(reitos):
+    assert "Resuming after cell 2" in reitos("run", "long.ipynb", "--resume").err
+    outputs = [text_of(cell) for cell in reitos.read("long.out.ipynb")["cells"][1:]]
+    assert outputs == ["first\n", "second\n", "[1, 2, 3]\n"]
+
+
+def test_run_records_trace_and_package_give_the_same_reports(reitos):
+    for query, released in reitos.recorded["answers"].items():
+        current = json.loads(reitos(*query.split(), rc=1 if query.startswith("compare") else 0).out)
+        assert without_new_fields(current, released) == released, query
+
+
+@pytest.mark.extended
+def test_data_order_is_replayed(reitos):
+    reitos.env["REITOS_PYTHON"] = str(ML_PYTHON)
+    reitos("run", "shuffled.ipynb", "new.ipynb", "--record", "--seed", 2, "--replay-order", "a.ipynb",
+           timeout=300)
+    a, b, new = (text_of(reitos.read(f"{name}.ipynb")["cells"][-1]) for name in ("a", "b", "new"))
+    assert new == a != b
+
+
+def test_broker_restores_its_ledger_and_pool(reitos):
+    ledger, journal = reitos.home / "broker/leases", reitos.home / "broker/pool-simulated.json"
+    ledger.write_bytes(ledger.read_bytes().replace(RECORDED_BOOT_ID, BOOT_ID))  # other boots are ignored
+    with closing(Broker(pool="simulated")) as broker:
+        broker.data = str(journal.parent)
+        broker.start()
+        released = reitos.recorded["pool"]
+        assert without_new_fields(broker.json("pool", "list"), released) == released
+        # The lease's owner has exited, so the restored lease ends and is logged.
+        wait_until(lambda: any(log.stat().st_size for log in journal.parent.glob("usage/*.jsonl")), "the lease")
+        (lease,) = map(json.loads, next(journal.parent.glob("usage/*.jsonl")).read_text().splitlines())
+        assert (lease["user"], lease["kernel"], lease["devices"]) == (str(LEASE_UID), "recorded", 2)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can apply the compositions of another user")
+def test_pool_snapshot_applies(reitos):
+    layout = json.loads((reitos.home / "layout.json").read_text())
+    with closing(Broker(pool="simulated")) as broker:
+        broker.start().json("pool", "apply", reitos.home / "layout.json")
+        assert without_new_fields(json.loads(broker.run("pool", "snapshot").stdout), layout) == layout
+
+
+def test_solver_resumes(reitos):
+    command = [BUILD / "reitos-les", *SOLVER_RUN, "--until", "20"]
+    resumed, fresh = (json.loads(subprocess.check_output([*command, *out], cwd=reitos.work))
+                      for out in ([], ["--out", "fresh"]))
+    assert 0 < resumed["first_step"] < resumed["steps"] == fresh["steps"]
+    # The initial state depends on the last bit of the machine's math library.
+    assert resumed["w_max"] == pytest.approx(fresh["w_max"], rel=1e-9)
