@@ -23,6 +23,7 @@
 #include "gateway/lab/lab.h"
 #include "gateway/notebooks/merge.h"
 #include "gateway/terminals/terminals.h"
+#include "history/lineage.h"
 #include "meta/meta.h"
 
 #define SHUTDOWN_MS 8000 /* the shim kills what has not ended after six seconds */
@@ -135,6 +136,7 @@ void daemon_fini(struct daemon *d)
         shimc_close(gw->shim);
     auth_free(gw->auth);
     metrics_free(gw->metrics);
+    lineages_flush(gw->lineages);
     if (gw->meta)
         meta_close(gw->meta);
     state_free(gw);

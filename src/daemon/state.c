@@ -385,11 +385,20 @@ static void retry(void *arg)
     begin(arg, 1);
 }
 
+static void on_notebook_written(struct gw *gw, const char *path)
+{
+    lineage_written(gw->lineages, path, false);
+}
+
 void state_begin(struct gw *gw)
 {
     gw->state = xcalloc(1, sizeof *gw->state);
     gw->lineages = lineages_new(gw->meta);
     lineages_watch(gw->lineages, &lineages_ops, gw);
+    /* Each node of a cluster has its own replica of a file, so only the path identifies it. */
+    if (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0)
+        lineages_track_files(gw->lineages, gw->loop, gw->data, gw->root.path);
+    gw->notebook_written = on_notebook_written;
     if (gw->conf->state)
         begin(gw, 0);
 }

@@ -51,6 +51,7 @@ void lineages_free(struct lineages *ls)
     if (!ls)
         return;
     list_foreach(it, &ls->heads) head_free(container_of(it, struct head, link));
+    notebooks_free(ls->notebooks);
     free(ls->node);
     free(ls);
 }
@@ -137,18 +138,32 @@ static void load_lineage(struct head *h, const char *id)
     meta_get(h->ls->m, key, 0, on_lineage, h);
 }
 
-static void on_notebook(void *arg, int rc, const struct meta_kv *kv, size_t n)
+static void on_notebook(void *arg, const struct err *e, const char *lineage, uint64_t at)
 {
     struct head *h = arg;
-    struct err e = {0};
-    struct record r = {0};
-    if (record_read(&r, rc, kv, n, &e) < 0) {
-        load_end(h, &e);
+    (void)at;
+    if (e) {
+        load_end(h, e);
         return;
     }
-    h->bound = r.value != NULL;
-    load_lineage(h, json_get_str(r.value, "lineage", ""));
-    record_free(&r);
+    h->bound = *lineage != '\0';
+    load_lineage(h, lineage);
+}
+
+bool head_lacks_path_record(const struct head *h)
+{
+    return h->path && !h->bound && !h->ls->notebooks;
+}
+
+static void track(const struct head *h)
+{
+    if (h->loaded && h->path && h->kernels.value)
+        notebook_track(h->ls, h->id, h->path, false);
+}
+
+void heads_track(struct lineages *ls)
+{
+    list_foreach(it, &ls->heads) track(container_of(it, struct head, link));
 }
 
 void head_set_text(char **to, const char *text)
@@ -184,8 +199,7 @@ static void on_kernel(void *arg, int rc, const struct meta_kv *kv, size_t n)
             head_set_text(&h->path, json_get_str(v, "path", NULL));
         load_lineage(h, json_get_str(v, "lineage", ""));
     } else if (h->path) {
-        autofree char *key = record_key("notebook", h->path);
-        meta_get(h->ls->m, key, 0, on_notebook, h);
+        notebook_claim(h->ls, h->path, on_notebook, h);
     } else {
         load_lineage(h, "");
     }
@@ -289,7 +303,9 @@ static void on_adopt_lineage(void *arg, int rc, const struct meta_kv *kv, size_t
 {
     struct adopt *a = arg;
     struct record r = {0};
-    if (record_read(&r, rc, kv, n, NULL) == 0 && r.value && !has_begun(a->h)) {
+    if (record_read(&r, rc, kv, n, NULL) == 0 && !has_begun(a->h)) {
+        if (!r.value)
+            r.value = lineage_record_new();
         head_set_text(&a->h->id, a->id);
         record_free(&a->h->lineages);
         a->h->lineages = r;
@@ -300,16 +316,15 @@ static void on_adopt_lineage(void *arg, int rc, const struct meta_kv *kv, size_t
     adopt_end(a);
 }
 
-static void on_adopt_notebook(void *arg, int rc, const struct meta_kv *kv, size_t n)
+static void on_adopt_notebook(void *arg, const struct err *e, const char *lineage, uint64_t at)
 {
     struct adopt *a = arg;
-    struct record r = {0};
-    if (record_read(&r, rc, kv, n, NULL) < 0 || !r.value) {
+    (void)at;
+    if (e || !*lineage) {
         adopt_end(a);
         return;
     }
-    a->id = xstrdup(json_get_str(r.value, "lineage", ""));
-    record_free(&r);
+    a->id = xstrdup(lineage);
     autofree char *key = record_key("lineage", a->id);
     meta_get(a->h->ls->m, key, 0, on_adopt_lineage, a);
 }
@@ -321,8 +336,7 @@ static void adopt(struct head *h)
     h->users++;
     h->loading = 1;
     h->renamed = h->loaded = h->bound = 0; /* the first version tells the notebook its lineage */
-    autofree char *key = record_key("notebook", h->path);
-    meta_get(h->ls->m, key, 0, on_adopt_notebook, a);
+    notebook_claim(h->ls, h->path, on_adopt_notebook, a);
 }
 
 void head_bind(struct lineages *ls, const char *kernel, const char *path)
@@ -365,6 +379,7 @@ void head_close(struct lineages *ls, const char *kernel)
     if (!h)
         return;
     h->held = 0;
+    track(h);
     if (!h->loading && !h->users)
         drop(h);
 }
@@ -687,7 +702,7 @@ void head_reserve(struct head *h, const char *node, head_reserved_cb cb, void *a
     autofree char *ntext = json_text(notebook);
     struct meta_change changes[] = {{key, text, strlen(text), h->kernels.revision},
                                     {nkey, ntext, strlen(ntext), META_ANY}};
-    meta_txn(h->ls->m, changes, h->path && !h->bound ? 2 : 1, on_reserved, r);
+    meta_txn(h->ls->m, changes, head_lacks_path_record(h) ? 2 : 1, on_reserved, r);
 }
 
 static void on_given_back(void *arg, int rc, const struct meta_kv *kv, size_t n)

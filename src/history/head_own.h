@@ -15,6 +15,7 @@ struct head {
     int ended;   /* for good: its record is to say so */
     int users;   /* whoever opened it, and publications under way */
     int bound;   /* the notebook's record names this lineage */
+    int64_t tracked_us; /* when its file was last recorded; monotonic */
     int renamed; /* `path` is news since it was loaded, or began to be */
     struct list waiters;
     char *id;               /* of the lineage */
@@ -38,5 +39,7 @@ json_t *head_record(const struct head *h, uint64_t at, const char *branch, uint6
                     int covered);
 /* Whether a kernel's record names another node. */
 int head_record_is_foreign(const struct head *h, const json_t *record);
+/* Whether the next write of its records must include notebook/<path>. */
+bool head_lacks_path_record(const struct head *h);
 
 #endif

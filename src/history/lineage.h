@@ -15,18 +15,21 @@
  *                         that is about to go on with it; ended: it was stopped there, and a node
  *                         that comes back and still has it is not to go on with it
  *                         autosave: the version that save `seq` left, if that is not the head
- *   notebook/<path>       {lineage}
+ *   file/<lineage id>     the notebook's file, as it was last seen (history/notebook_index.h)
+ *   notebook/<path>       {lineage}, instead of file/ in a cluster and in earlier releases
  *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted,
  *                         autosaves: {name: number}}
  *                         deleted: when its notebook was, in microseconds
  *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced, autosave} number: ten digits;
  *                         time in microseconds; keep: only of versions that are needed for a replay
- * A version is published by one transaction on all four. Nothing is written before the first.
+ * A version is published by one transaction on the records of its kernel, its lineage and itself.
  *
  * Loop thread only. Callbacks run once, and may run inside the call.
  */
 #ifndef REITOS_KERNEL_LINEAGE_H
 #define REITOS_KERNEL_LINEAGE_H
+
+#include <stdbool.h>
 
 #include "base/json.h"
 #include "meta/meta.h"
@@ -34,6 +37,12 @@
 
 struct lineages;
 struct lineages *lineages_new(struct meta *m);
+/* Identifies notebooks by their files from now on, and imports the histories of earlier releases.
+ * Paths may then be absolute, or relative to `root` (absolute; NULL if there is none). Call it
+ * before <data>/served is rewritten, and lineages_flush() before meta_close(). */
+void lineages_track_files(struct lineages *ls, uv_loop_t *loop, const char *data, const char *root);
+/* Records the files of open notebooks, and runs the loop until that is done. NULL-safe. */
+void lineages_flush(struct lineages *ls);
 /* Records of kernels name this node from now on: only it publishes versions of them. */
 void lineages_at(struct lineages *ls, const char *node);
 struct lineages_ops {
@@ -160,6 +169,11 @@ void lineage_of_kernel(struct lineages *ls, const char *prefix, lineage_id_cb cb
  * will keep its state. `at`: 0. */
 void lineage_assign(struct lineages *ls, const char *kernel, const char *path, lineage_id_cb cb,
                     void *arg);
+/* This process has created a notebook, or replaced its contents and thereby its inode. */
+void lineage_written(struct lineages *ls, const char *path, bool created);
+/* Where the notebooks are: {lineage: {path, status}}, borrowed. `status` is "present", "missing",
+ * "deleted" or "earlier". Empty if notebooks are known by path. */
+void lineages_locate(struct lineages *ls, lineage_cb cb, void *arg);
 /* A notebook (or folder) has a new path. */
 void lineage_renamed(struct lineages *ls, const char *from, const char *to);
 /* A notebook (or folder) is gone: the next one of that name begins anew. Its versions go after

@@ -13,6 +13,7 @@ struct lineages {
     char *node;                     /* NULL: there is only one */
     const struct lineages_ops *ops; /* NULL: nobody watches */
     void *arg;
+    struct notebooks *notebooks; /* NULL: notebooks are known by path (notebook_paths.c) */
 };
 
 struct record { /* a control record as it was read */
@@ -35,5 +36,21 @@ char *path_moved(const char *path, const char *from, const char *to);
 void heads_named(struct lineages *ls, const char *lineage, const char *kind, const char *name,
                  uint64_t number); /* 0: not any more */
 void heads_renamed(struct lineages *ls, const char *from, const char *to);
+/* Brings the file records of all kernels that have a notebook up to date. */
+void heads_track(struct lineages *ls);
+
+/* notebooks.c. The lineage for a kernel of this notebook: "" if the kernel is to choose one. */
+void notebook_claim(struct lineages *ls, const char *path, lineage_id_cb cb, void *arg);
+/* A kernel works with this lineage, so its file record is brought up to date. `revive`: it has
+ * published a version, which undoes a deletion. */
+void notebook_track(struct lineages *ls, const char *lineage, const char *path, bool revive);
+void notebooks_free(struct notebooks *nb); /* NULL-safe */
+
+/* The functions of lineage.h for notebooks that are known by path. */
+void paths_find_lineage(struct lineages *ls, const char *path, lineage_id_cb cb, void *arg);
+void paths_assign(struct lineages *ls, const char *kernel, const char *path, lineage_id_cb cb,
+                  void *arg);
+void paths_renamed(struct lineages *ls, const char *from, const char *to);
+void paths_deleted(struct lineages *ls, const char *path, void (*done)(void *arg), void *arg);
 
 #endif

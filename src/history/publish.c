@@ -8,6 +8,7 @@
 #include "base/sys.h"
 #include "history/head_own.h"
 
+#define TRACK_US 10000000
 #define AUTOSAVES_MAX 16 /* names per lineage */
 
 struct publish {
@@ -49,6 +50,16 @@ static void revive(const struct head *h)
     meta_put(h->ls->m, key, text, strlen(text), 0, on_revived, NULL);
 }
 
+/* Other programs save the notebook without telling us. */
+static void track_file(struct head *h, bool revives)
+{
+    int64_t now = sys.mono_us();
+    if (h->tracked_us && now - h->tracked_us < TRACK_US && !revives)
+        return;
+    h->tracked_us = now;
+    notebook_track(h->ls, h->id, h->path, true);
+}
+
 static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct publish *p = arg;
@@ -80,7 +91,9 @@ static void on_published(void *arg, int rc, const struct meta_kv *kv, size_t n)
     h->moved = 0;
     h->covered = json_get_bool(h->kernels.value, "covered", 0);
     h->bound = 1;
-    if (p->revives && h->path)
+    if (h->path && h->ls->notebooks)
+        track_file(h, p->revives);
+    else if (h->path && p->revives)
         revive(h);
     publish_end(p, NULL);
 }
@@ -173,7 +186,7 @@ static void publish_write(struct publish *p)
     c[n++] = (struct meta_change){vkey, version, strlen(version), 0};
     c[n++] = change(lkey, &text[0], p->lineage, h->lineages.revision);
     c[n++] = change(kkey, &text[1], p->kernel, h->kernels.revision);
-    if (h->path && !h->bound)
+    if (head_lacks_path_record(h))
         c[n++] = change(nkey, &text[2], notebook, META_ANY);
     meta_txn(h->ls->m, c, n, on_published, p);
     for (size_t i = 0; i < COUNTOF(text); i++)

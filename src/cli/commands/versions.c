@@ -72,16 +72,6 @@ static void on_lineage(void *arg, const struct err *e, const char *lineage, uint
     }
 }
 
-/* `reitos run` keeps versions under the whole path. */
-static void on_served(void *arg, const struct err *e, const char *lineage, uint64_t at)
-{
-    struct reader *r = arg;
-    if (e && e->code == ERR_NOT_FOUND)
-        lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
-    else
-        on_lineage(r, e, lineage, at);
-}
-
 /* Of kernels the folder is there as long as they are. */
 static int lives(void *arg, const char *kernel)
 {
@@ -109,6 +99,7 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
     static const struct lineages_ops ops = {.lives = lives};
     if (rc >= 0) {
         r->lineages = lineages_new(r->meta);
+        lineages_track_files(r->lineages, &r->loop, c->conf.data, NULL);
         lineages_watch(r->lineages, &ops, (void *)(uintptr_t)c);
     }
     return rc < 0 ? rc : 0;
@@ -143,10 +134,7 @@ static void find_lineage(struct reader *r, const struct cli *c, const char *of)
     IGNORE_RESULT(ask_kernels(c, &kernels, NULL)); /* versions can be read without a shim */
     const char *proxied = served_kernel(kernels, r->at.file);
     r->kernel = xstrdup(proxied ? proxied : served_kernel(kernels, r->at.path));
-    if (r->at.path && !proxied)
-        lineage_of_notebook(r->lineages, r->at.path, on_served, r);
-    else
-        lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
+    lineage_of_notebook(r->lineages, r->at.file, on_lineage, r);
 }
 
 static void on_output(void *arg, const struct err *e, const char *lineage, uint64_t at)
@@ -170,7 +158,7 @@ static int explain(struct reader *r, const char *of, struct err *e)
         return err_set(e, ERR_NOT_FOUND,
                        "%s: no saved versions; reitos run stores its versions under %.*s.out.ipynb",
                        of, stem, of);
-    if (r->at.root && !r->at.path)
+    if (r->at.root && !r->at.path && access(of, F_OK) < 0)
         return err_set(e, ERR_NOT_FOUND, "%s is not in the served folder, %s", of, r->at.root);
     return err_set(e, ERR_NOT_FOUND, "%s: no saved versions", of);
 }

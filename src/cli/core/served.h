@@ -1,4 +1,4 @@
-/* Where a file lies below the folder that the daemon serves: versions are kept under that path. */
+/* Where a file lies below the folder that the daemon serves: sessions go by that path. */
 #ifndef REITOS_CLI_SERVED_H
 #define REITOS_CLI_SERVED_H
 

@@ -23,7 +23,7 @@
 struct keep {
     uv_loop_t *loop;
     const char *data;
-    char kernel[SYS_UUID_MAX], *lineage;
+    char kernel[SYS_UUID_MAX], *lineage, *out;
     struct meta *meta;
     struct store *store;
     struct lineages *lineages;
@@ -92,6 +92,8 @@ int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep
         rc = meta_open(loop, url, &k->meta, e);
     if (rc >= 0) {
         k->lineages = lineages_new(k->meta);
+        lineages_track_files(k->lineages, loop, k->data, NULL);
+        k->out = xstrdup(out);
         lineage_assign(k->lineages, k->kernel, out, on_assigned, k);
         rc = wait_done(k, e);
     }
@@ -208,11 +210,15 @@ void keep_close(struct keep *k)
     statechan_free(k->chan);
     if (k->chan)
         thin(k);
+    if (k->lineage)
+        lineage_written(k->lineages, k->out, false);
+    lineages_flush(k->lineages);
     if (k->meta)
         meta_close(k->meta);
     lineages_free(k->lineages);
     store_close(k->store);
     free(k->lineage);
+    free(k->out);
     free(k);
 }
 

@@ -125,8 +125,18 @@ static void emit(const struct contents_job *j)
     events_emit(j->gw, "https://events.jupyter.org/jupyter_server/contents_service/v1", "1", data);
 }
 
+/* Every write gives a notebook a new inode, by which its history would find it after a move. */
+static void report_notebook_write(const struct contents_job *j)
+{
+    const char *path = json_get_str(j->reply, "path", j->path), *dot = strrchr(path, '.');
+    if (dot && !strcmp(dot, ".ipynb"))
+        lineage_written(j->gw->lineages, path, j->status == 201 || http_method(j->req) == HTTP_GET);
+}
+
 static void make_known(const struct contents_job *j)
 {
+    if (j->changed & (CHANGED_PIN | CHANGED_TRUST))
+        report_notebook_write(j);
     if (j->changed & CHANGED_PIN)
         pins_store(j->env->pins, j->path);
     if (j->changed & CHANGED_TRUST)

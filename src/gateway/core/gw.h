@@ -71,6 +71,8 @@ struct gw {
     const struct cluster_ops *cluster_ops; /* set by kernels_new() */
     /* Called after a request that may have changed files under `root`. May be NULL. */
     void (*files_changed)(struct gw *gw);
+    /* Called after output was merged into a notebook, which replaces its file. May be NULL. */
+    void (*notebook_written)(struct gw *gw, const char *path);
 };
 
 #define METHOD(m) (1u << HTTP_##m)

@@ -265,6 +265,8 @@ static void job_done(void *arg)
     if (j->flushed && j->rc == 0) {
         pins_store(env->pins, j->path);
         trust_store(env->trust);
+        if (m->gw->notebook_written)
+            m->gw->notebook_written(m->gw, j->path);
     }
     report(tk, j);
     acknowledge(tk, j->position - 1, STEAL(j->saved));

@@ -1,0 +1,66 @@
+/* Decides which lineage belongs to a notebook file, from the records file/<lineage>.
+ *
+ * A record describes the file as it was last seen; docs/internals/state-format.md lists its fields
+ * and the rules. When the evidence is in doubt a file starts a new history, and the old one stays.
+ *
+ * An index belongs to one thread at a time. Calls block on the disk. Paths are absolute.
+ */
+#ifndef REITOS_HISTORY_NOTEBOOK_INDEX_H
+#define REITOS_HISTORY_NOTEBOOK_INDEX_H
+
+#include "history/notebook_file.h"
+
+enum notebook_state {
+    NOTEBOOK_PRESENT, /* it owns its path */
+    NOTEBOOK_ABSENT,  /* another file has taken its path */
+    NOTEBOOK_DELETED, /* only its inode brings it back, as from the trash */
+    NOTEBOOK_EARLIER, /* the older of two histories that an earlier release kept for one file */
+};
+
+struct notebook_entry {
+    char *lineage;
+    struct notebook_file file;
+    char *legacy; /* the relative path that an earlier release knew, until a file is found */
+    int64_t seen_us;
+    enum notebook_state state;
+    bool was_deleted; /* when it was loaded */
+    bool dirty;
+};
+
+struct notebook_index {
+    struct notebook_entry **entries;
+    size_t count;
+    const char *home; /* borrowed, with links resolved; may be NULL */
+};
+
+/* ERR_PARSE for a malformed record. */
+int notebook_index_load(struct notebook_index *x, const char *lineage, const char *text,
+                        struct err *e) WARN_UNUSED;
+char *notebook_entry_text(const struct notebook_index *x, const struct notebook_entry *n); /* heap */
+struct notebook_entry *notebook_index_get(const struct notebook_index *x, const char *lineage);
+void notebook_index_free(struct notebook_index *x);
+
+enum notebook_find_flags {
+    FIND_CREATE = 1,   /* an existing file without a lineage gets one */
+    FIND_ANY_CELLS = 2, /* the caller rewrites the file, so its cells are no evidence */
+    FIND_IN_PLACE = 4, /* the caller has just replaced the file, so it has not moved */
+    FIND_FUTURE = 8, /* FIND_CREATE also applies to a file that does not exist yet */
+};
+/* Borrowed; NULL if the file has no lineage. Updates the entries that the search finds outdated. */
+struct notebook_entry *notebook_index_find(struct notebook_index *x, const char *path, int flags);
+/* A kernel works with `lineage` and calls its notebook `path`. `revive` undoes a deletion. */
+void notebook_index_track(struct notebook_index *x, const char *lineage, const char *path,
+                          bool revive);
+/* Whether the entry's file exists, after following it if it has moved nearby. */
+bool notebook_index_follow(struct notebook_index *x, struct notebook_entry *n);
+/* Both apply to a file, or to everything in a folder. */
+void notebook_index_rename(struct notebook_index *x, const char *from, const char *to);
+void notebook_index_delete(struct notebook_index *x, const char *path);
+
+/* Adds a history of an earlier release. `path` is where its file should be, `relative` its old
+ * key (or NULL if that was absolute) and `sources` the hashes of the cells that ran in it, which
+ * are borrowed. Import the most recently used history first. */
+void notebook_index_import(struct notebook_index *x, const char *lineage, const char *path,
+                           const char *relative, json_t *sources);
+
+#endif
