@@ -3,19 +3,17 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <linux/openat2.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/fs_beneath.h"
 #include "base/sys.h"
 #include "base/text.h"
 
 #define FS_DEPTH_MAX 200
-#define FS_RACES_MAX 16
 
 int fs_root_open(const char *path, struct fs_root *ret, struct err *e)
 {
@@ -76,32 +74,9 @@ static int path_error(struct err *e, int errnum, const char *rel)
     case ENXIO:
     case ENODEV:
         return err_set(e, ERR_INVALID, "%s: not a regular file", rel);
-    case ENOSYS:
-        return err_set(
-            e, ERR_UNSUPPORTED,
-            "openat2 is unavailable: it needs Linux 5.6 or later, and must not be blocked "
-            "by seccomp (in a systemd unit, remove RestrictSUIDSGID)");
     default:
         return err_errno(e, errnum, "%s", rel);
     }
-}
-
-/* Returns the fd or -errno. */
-static int open_beneath(int dirfd, const char *rel, int flags, mode_t mode)
-{
-    struct open_how how = {
-        .flags = (uint64_t)(unsigned)(flags | O_CLOEXEC | (flags & O_PATH ? 0 : O_NOCTTY)),
-        .mode = flags & O_CREAT ? mode : 0,
-        .resolve = RESOLVE_BENEATH | RESOLVE_NO_MAGICLINKS,
-    };
-    for (int i = 0; i < FS_RACES_MAX; i++) {
-        long fd = syscall(SYS_openat2, dirfd, *rel ? rel : ".", &how, sizeof how);
-        if (fd >= 0)
-            return (int)fd;
-        if (errno != EAGAIN && errno != EINTR) /* EAGAIN: a rename raced with the walk */
-            return -errno;
-    }
-    return -EAGAIN;
 }
 
 static int has_dotdot(const char *rel)
@@ -161,13 +136,13 @@ static char *without_links(const struct fs_root *r, const char *rel)
 
 int fs_open(const struct fs_root *r, const char *rel, int flags, mode_t mode, struct err *e)
 {
-    int fd = open_beneath(r->fd, rel, flags, mode);
+    int fd = fs_open_beneath(r->fd, rel, flags, mode);
     if (fd == -EXDEV) {
         autofree char *real = without_links(r, rel);
         const char *inside = NULL;
         const struct fs_root *allowed = real ? fs_root_containing(r, real, &inside) : NULL;
         if (allowed)
-            fd = open_beneath(allowed->fd, inside, flags, mode);
+            fd = fs_open_beneath(allowed->fd, inside, flags, mode);
     }
     return fd >= 0 ? fd : path_error(e, -fd, rel);
 }

@@ -1,7 +1,7 @@
 /* The disk seam: files below a root that they cannot leave, and atomic replacement.
  *
  * A `struct fs_root` is an open directory. Every path below it is relative, resolved by
- * openat2(RESOLVE_BENEATH): "..", absolute paths and symbolic links that lead outside give
+ * fs_open_beneath(): "..", absolute paths and symbolic links that lead outside give
  * ERR_NOT_FOUND, without saying whether the target exists. A symbolic link that stays inside the
  * root, or leads into one of its link targets, is followed. "" names the root itself.
  * Blocking calls: daemon code runs those that may take long on the thread pool.

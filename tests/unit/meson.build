@@ -15,6 +15,7 @@ unit_tests = {
   'forget': history,
   'frame': wire,
   'fs': base,
+  'fs_beneath': [base, dependency('threads')],
   'gate': shim,
   'http_parse': http,
   'httpc': wire,

@@ -8,12 +8,16 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mount.h>
+#include <sys/prctl.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
@@ -337,20 +341,40 @@ static void test_plain_paths(void **state)
     assert_null(fs_network_type("/nonexistent"));
 }
 
+/* For the tests that follow. The filter that was installed last decides the error. */
+static void block_openat2(void **state)
+{
+    int error = *(const int *)*state;
+    struct sock_filter code[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_openat2, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | error),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog program = {COUNTOF(code), code};
+    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
+        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) < 0)
+        skip(); /* as under qemu */
+    assert_int_equal(syscall(SYS_openat2, -1, NULL, NULL, 0), -1);
+    assert_int_equal(errno, error);
+}
+
+#define IN_ROOT(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
+#define TESTS_IN_ROOT                                                                       \
+    IN_ROOT(test_read), IN_ROOT(test_escapes), IN_ROOT(test_links_inside),                  \
+        IN_ROOT(test_write_modes), IN_ROOT(test_writer_abort), IN_ROOT(test_rename_unlink), \
+        IN_ROOT(test_remove_tree), IN_ROOT(test_size_limit), IN_ROOT(test_full_disk),       \
+        IN_ROOT(test_plain_paths)
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_root_missing),
-        cmocka_unit_test_setup_teardown(test_read, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_escapes, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_links_inside, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_write_modes, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_writer_abort, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_rename_unlink, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_remove_tree, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_size_limit, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_full_disk, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_plain_paths, setup, teardown),
+        TESTS_IN_ROOT,
+        cmocka_unit_test_prestate(block_openat2, &(int){ENOSYS}),
+        TESTS_IN_ROOT,
+        cmocka_unit_test_prestate(block_openat2, &(int){EPERM}),
+        TESTS_IN_ROOT,
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

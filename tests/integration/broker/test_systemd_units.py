@@ -4,12 +4,10 @@ import contextlib
 import os
 import re
 import socket
-import sys
 
 import pytest
 from broker import Broker
 from daemon import REPO
-from jupyter_ws import Server
 
 UNITS = {path.stem: path.read_text() for path in sorted((REPO / "packaging").glob("*.service.in"))}
 DAEMON_UNITS = ["reitosd.service", "reitosd@.service", "reitos-node@.service", "reitos-site-node@.service"]
@@ -23,13 +21,6 @@ def settings(unit):
 def test_unit_permits_openat2(unit):
     """systemd's seccomp filter blocks openat2 for RestrictSUIDSGID, which DynamicUser implies."""
     assert not {"RestrictSUIDSGID", "DynamicUser", "SystemCallFilter"} & settings(unit).keys()
-
-
-def test_daemon_warns_and_runs_kernels_if_openat2_is_blocked(daemon_factory):
-    daemon = daemon_factory(under=[sys.executable, REPO / "tests/lib/forbid.py", "--openat2"])
-    assert re.search("files cannot be opened or saved.*openat2.*RestrictSUIDSGID", daemon.log)
-    server = Server(daemon.url, daemon.token)
-    assert server.connect(server.start_kernel()).execute("6 * 7").value == "42"
 
 
 @pytest.mark.parametrize("unit", DAEMON_UNITS)

@@ -13,6 +13,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 from pathlib import Path
@@ -20,6 +21,9 @@ from urllib.parse import quote, urlsplit
 
 import pytest
 import requests
+
+from daemon import REPO
+from jupyter_ws import Server
 
 ISO = re.compile(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$")
 KEYS = {"name", "path", "type", "created", "last_modified", "size", "writable", "mimetype",
@@ -87,13 +91,16 @@ def place(request):
     shutil.rmtree(home)
 
 
-@pytest.fixture
-def api(place):
-    api = Api(*place)
+def emptied(api):
     for name in os.listdir(api.root):
         path = api.root / name
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
     return api
+
+
+@pytest.fixture
+def api(place):
+    return emptied(Api(*place))
 
 
 def nb(*cells, minor=5):
@@ -311,6 +318,15 @@ def test_links_inside(api):
     assert api("DELETE", "link.txt").status_code == 204
     assert (api.root / "d/real.txt").read_text() == "two"
     assert api("GET", "loop").status_code == 404
+
+
+def test_without_openat2(daemon_factory):
+    """As on Linux before 5.6, or under a seccomp filter."""
+    daemon = daemon_factory(under=[sys.executable, REPO / "tests/lib/forbid.py", "--openat2"])
+    for test in test_outside_is_not_there, test_same_answer_outside_whether_it_exists, test_links_inside:
+        test(emptied(Api(daemon.url, daemon.token, daemon.root)))
+    server = Server(daemon.url, daemon.token)
+    assert server.connect(server.start_kernel()).execute("6 * 7").value == "42"
 
 
 def test_hidden(api):
