@@ -1,0 +1,48 @@
+name: GPU report
+description: Share the result of `reitos doctor --gpu` on your hardware, whether it passed or failed.
+title: "GPU report: "
+body:
+  - type: markdown
+    attributes:
+      value: |
+        GPU sharing is tested only against mock NVIDIA libraries, so every report from real hardware helps.
+        The checks do not wait in the queue. Select an idle GPU, and an interpreter that has PyTorch:
+
+        ```sh
+        CUDA_VISIBLE_DEVICES=0 reitos doctor --gpu --python /path/to/python -o json
+        ```
+
+        The output can contain paths and device IDs. Remove any that are private.
+  - type: textarea
+    id: report
+    attributes:
+      label: Output of the command
+      render: json
+    validations:
+      required: true
+  - type: textarea
+    id: hardware
+    attributes:
+      label: GPUs and driver
+      description: The output of `nvidia-smi --query-gpu=name,driver_version,memory.total --format=csv`.
+      render: text
+    validations:
+      required: true
+  - type: input
+    id: system
+    attributes:
+      label: System
+      description: Your distribution, and the output of `uname -srm` and `reitos version`.
+    validations:
+      required: true
+  - type: dropdown
+    id: environment
+    attributes:
+      label: Where did it run?
+      multiple: true
+      options: [Directly on the host, In a container, In a virtual machine, In a Slurm job, With MIG, With MPS]
+  - type: textarea
+    id: experience
+    attributes:
+      label: Notebooks
+      description: If you also shared the GPU between notebooks, which libraries did they use, and what happened?

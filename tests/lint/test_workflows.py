@@ -1,0 +1,33 @@
+"""The files in .github, which only GitHub runs."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+REPO = Path(__file__).resolve().parents[2]
+
+
+@pytest.mark.extended  # needs a client of conda-forge
+def test_actionlint_accepts_the_workflows(tmp_path):
+    install = [REPO / "scripts/conda-env.sh", "actionlint", "actionlint=1.7.12", "shellcheck=0.11.0"]
+    tools = Path(subprocess.check_output(install, text=True).strip())
+
+    def lint(*paths):
+        return subprocess.run([tools / "bin/actionlint", "-shellcheck", tools / "bin/shellcheck", *paths],
+                              capture_output=True, text=True, check=False)
+
+    done = lint(*REPO.glob(".github/workflows/*.yml"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    planted = tmp_path / "planted.yml"
+    planted.write_text((REPO / ".github/workflows/wheels.yml").read_text().replace("needs: build", "needs: x"))
+    assert 'needs job "x"' in lint(planted).stdout
+
+
+@pytest.mark.parametrize("name", ["bug", "feature", "gpu-report"])
+def test_issue_form_is_complete(name):
+    form = yaml.safe_load((REPO / f".github/ISSUE_TEMPLATE/{name}.yml").read_text())
+    fields = [field for field in form["body"] if field["type"] != "markdown"]
+    assert form["name"] and form["description"] and all(field["attributes"]["label"] for field in fields)
+    assert len({field["id"] for field in fields}) == len(fields) > 0
