@@ -16,7 +16,7 @@ struct head {
     int users;   /* whoever opened it, and publications under way */
     int bound;   /* the notebook's record names this lineage */
     int64_t tracked_us; /* when its file was last recorded; monotonic */
-    int renamed; /* `path` is news since it was loaded, or began to be */
+    int renamed;        /* `path` is news since it was loaded, or began to be */
     struct list waiters;
     char *id;               /* of the lineage */
     struct record kernels;  /* kernel/<id> */

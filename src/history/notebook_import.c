@@ -105,7 +105,8 @@ static json_t *hash_sources(struct store *store, const struct legacy *l)
         struct err e = {0};
         if (version_get(store, &l->bodies[i], &v, &e) < 0)
             continue; /* a damaged version is no evidence; `reitos log` reports it */
-        notebook_hash_source(sources, json_get_str(json_object_get(v.record, "cell"), "source", ""));
+        notebook_hash_source(sources,
+                             json_get_str(json_object_get(v.record, "cell"), "source", ""));
         version_free(&v);
     }
     return sources;

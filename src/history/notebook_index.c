@@ -232,7 +232,8 @@ static bool has_moved_content(const struct notebook_entry *n, const struct noteb
     if (!known->inode.number || coexisted || is_older || never_renamed)
         return false;
     if (json_array_size(known->ids) && json_array_size(f->ids))
-        return shares_most(known->ids, f->ids) && notebook_hashes_shared(known->sources, f->sources);
+        return shares_most(known->ids, f->ids) &&
+               notebook_hashes_shared(known->sources, f->sources);
     return shares_most(known->sources, f->sources);
 }
 
@@ -297,9 +298,9 @@ static struct notebook_entry *by_path(const struct notebook_index *x, const char
 }
 
 /* The one entry without a file that `matches`; none if there are several. */
-static struct notebook_entry *
-by_evidence(struct notebook_index *x, const struct notebook_file *f,
-            bool (*matches)(const struct notebook_entry *n, const struct notebook_file *f))
+static struct notebook_entry *by_evidence(struct notebook_index *x, const struct notebook_file *f,
+                                          bool (*matches)(const struct notebook_entry *n,
+                                                          const struct notebook_file *f))
 {
     struct notebook_entry *found = NULL;
     for (size_t i = 0; i < x->count; i++) {

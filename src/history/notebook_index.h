@@ -36,15 +36,16 @@ struct notebook_index {
 /* ERR_PARSE for a malformed record. */
 int notebook_index_load(struct notebook_index *x, const char *lineage, const char *text,
                         struct err *e) WARN_UNUSED;
-char *notebook_entry_text(const struct notebook_index *x, const struct notebook_entry *n); /* heap */
+char *notebook_entry_text(const struct notebook_index *x,
+                          const struct notebook_entry *n); /* heap */
 struct notebook_entry *notebook_index_get(const struct notebook_index *x, const char *lineage);
 void notebook_index_free(struct notebook_index *x);
 
 enum notebook_find_flags {
-    FIND_CREATE = 1,   /* an existing file without a lineage gets one */
+    FIND_CREATE = 1,    /* an existing file without a lineage gets one */
     FIND_ANY_CELLS = 2, /* the caller rewrites the file, so its cells are no evidence */
-    FIND_IN_PLACE = 4, /* the caller has just replaced the file, so it has not moved */
-    FIND_FUTURE = 8, /* FIND_CREATE also applies to a file that does not exist yet */
+    FIND_IN_PLACE = 4,  /* the caller has just replaced the file, so it has not moved */
+    FIND_FUTURE = 8,    /* FIND_CREATE also applies to a file that does not exist yet */
 };
 /* Borrowed; NULL if the file has no lineage. Updates the entries that the search finds outdated. */
 struct notebook_entry *notebook_index_find(struct notebook_index *x, const char *path, int flags);

@@ -56,7 +56,7 @@ static void on_assign(void *arg, int rc, const struct meta_kv *kv, size_t n)
 }
 
 void paths_assign(struct lineages *ls, const char *kernel, const char *path, lineage_id_cb cb,
-                    void *arg)
+                  void *arg)
 {
     struct assign *a = xcalloc(1, sizeof *a);
     *a = (struct assign){ls, xstrdup(kernel), xstrdup(path), "", cb, arg};

@@ -21,7 +21,17 @@ struct notebooks {
     struct list queue; /* the first is running */
 };
 
-enum op_kind { OP_FIND, OP_CLAIM, OP_ASSIGN, OP_CREATED, OP_WRITTEN, OP_TRACK, OP_RENAME, OP_DELETE, OP_LOCATE };
+enum op_kind {
+    OP_FIND,
+    OP_CLAIM,
+    OP_ASSIGN,
+    OP_CREATED,
+    OP_WRITTEN,
+    OP_TRACK,
+    OP_RENAME,
+    OP_DELETE,
+    OP_LOCATE
+};
 
 struct op {
     struct list link;
@@ -96,7 +106,8 @@ static void on_recorded(void *arg, int rc, const struct meta_kv *kv, size_t n)
     (void)kv, (void)n;
     if (rc != 0) {
         op->ls->notebooks->imported = false;
-        log_debug("cannot record a notebook's file", "path", op->path, "reason", err_text(rc), NULL);
+        log_debug("cannot record a notebook's file", "path", op->path, "reason", err_text(rc),
+                  NULL);
     }
     one_less(op);
 }
@@ -228,7 +239,8 @@ static void load_index(struct op *op)
             log_warn("a history is not attached to its notebook", "reason", e.msg, NULL);
     }
     /* Without a store there are no versions to import. */
-    if (op->import && notebook_import_apply(op->import, &op->index, nb->data, nb->legacy_root, &e) < 0 &&
+    if (op->import &&
+        notebook_import_apply(op->import, &op->index, nb->data, nb->legacy_root, &e) < 0 &&
         e.code != ERR_NOT_FOUND)
         op->e = e;
 }
@@ -239,7 +251,7 @@ static void decide(void *arg)
                                 [OP_CLAIM] = FIND_CREATE,
                                 [OP_ASSIGN] = FIND_CREATE | FIND_FUTURE | FIND_ANY_CELLS,
                                 [OP_CREATED] = 0,
-[OP_WRITTEN] = FIND_ANY_CELLS | FIND_IN_PLACE};
+                                [OP_WRITTEN] = FIND_ANY_CELLS | FIND_IN_PLACE};
     struct op *op = arg;
     load_index(op);
     if (op->e.code)
@@ -331,7 +343,8 @@ static struct op *submit(struct lineages *ls, enum op_kind kind, const char *pat
  * by the number of notebooks and requests. */
 static struct op *find_waiting(const struct notebooks *nb, enum op_kind kind, const char *path)
 {
-    for (struct list *it = nb->queue.prev; it != &nb->queue && it != nb->queue.next; it = it->prev) {
+    for (struct list *it = nb->queue.prev; it != &nb->queue && it != nb->queue.next;
+         it = it->prev) {
         struct op *op = container_of(it, struct op, link);
         if (op->kind == kind && !strcmp(op->name, path))
             return op;
