@@ -11,6 +11,7 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/cgroup.h"
 #include "base/fs.h"
 #include "base/list.h"
 #include "base/sys.h"
@@ -64,34 +65,23 @@ static int64_t read_oom(const char *path)
     return kproc_parse_oom(buf_str(&b));
 }
 
+static void try_oom_file(void *arg, const struct cgroup *group)
+{
+    (void)arg;
+    if (*st.oom_path || group->is_ancestor)
+        return;
+    snprintf(st.oom_path, sizeof st.oom_path, "%s/%s", group->folder,
+             group->is_v2 ? "memory.events" : "memory.oom_control");
+    st.oom_kills = read_oom(st.oom_path);
+    if (st.oom_kills < 0)
+        st.oom_path[0] = '\0';
+}
+
 /* The memory controller's counter of this process's cgroup, version 2 or 1; none is no fault. */
 static void find_oom_file(void)
 {
-    autobuf struct buf b = BUF_INIT(65536);
-    if (fs_read_path("/proc/self/cgroup", b.max, &b, NULL) < 0 || !b.len)
-        return;
-    for (char *line = b.data, *end; *line; line = end) {
-        end = line + strcspn(line, "\n");
-        if (*end)
-            *end++ = '\0';
-        const char *dir = strrchr(line, ':');
-        if (!dir)
-            continue;
-        const char *form = NULL;
-        if (strncmp(line, "0::", 3) == 0)
-            form = "/sys/fs/cgroup%s/memory.events";
-        else if (strstr(line, ":memory:"))
-            form = "/sys/fs/cgroup/memory%s/memory.oom_control";
-        if (!form)
-            continue;
-        const char *tail = strchr(form, '%') + 2;
-        snprintf(st.oom_path, sizeof st.oom_path, "%.*s%s%s", (int)(tail - 2 - form), form, dir + 1,
-                 tail);
-        st.oom_kills = read_oom(st.oom_path);
-        if (st.oom_kills >= 0)
-            return;
-    }
     st.oom_path[0] = '\0';
+    cgroup_visit("", 0, "memory", try_oom_file, NULL);
 }
 
 static int saw_oom(int status)

@@ -1,12 +1,16 @@
 """Free host memory under control group limits, read from a synthetic /proc and /sys."""
 
+import os
 import runpy
+import sys
+from unittest import mock
 
 import pytest
 
 from lib_state import REPO
 
-MODULE = runpy.run_path(REPO / "python/reitos/state/host_memory.py")
+with mock.patch.object(sys, "path", [str(REPO / "python"), *sys.path]), mock.patch.dict(sys.modules):
+    MODULE = runpy.run_path(REPO / "python/reitos/state/host_memory.py")
 available, free_share = MODULE["available"], MODULE["free_share"]
 MIB = 1 << 20
 
@@ -58,3 +62,13 @@ def test_free_share_counts_all_page_cache(tmp_path, limit, active_cache, expecte
     cgroup = cgroup_v2("job", limit, 950) | {"job/memory.stat": f"active_file {active_cache * MIB}"}
     write_system(tmp_path, "0::/job", cgroup)
     assert free_share(tmp_path) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize("case", ["limit", "limit of an ancestor", "v1", "v1 container"])
+def test_memory_limit(case, tmp_path):
+    write_system(tmp_path, *CASES[case][:2])
+    assert MODULE["cgroup"].memory_limit(tmp_path) == 1000 * MIB
+
+
+def test_memory_limit_without_control_groups(tmp_path):
+    assert MODULE["cgroup"].memory_limit(tmp_path) == os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

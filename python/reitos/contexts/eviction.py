@@ -7,16 +7,15 @@ priority, so that an expensive context which is no longer used eventually goes t
 
 from __future__ import annotations
 
-import contextlib
-import os
 import re
 import threading
 import weakref
 from pathlib import Path
 from typing import Protocol
 
+from reitos import cgroup
+
 DEFAULT_SHARE = 0.8
-CGROUP_LIMIT_FILES = "/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"
 
 
 class Resident(Protocol):
@@ -56,14 +55,6 @@ def register(resident: Resident) -> None:
         _residents.add(resident)
 
 
-def host_memory() -> int:
-    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
-    for path in CGROUP_LIMIT_FILES:
-        with contextlib.suppress(OSError, ValueError):  # absent, or "max"
-            sizes.append(int(Path(path).read_text()))
-    return min(sizes)
-
-
 def process_memory(pid: int) -> int:
     """The proportional set size in bytes, which divides shared pages among their users. 0 if it has exited."""
     try:
@@ -85,7 +76,7 @@ def enforce_limit(newcomer: Resident) -> None:
             used += size
             if size and resident is not newcomer:
                 candidates.append((resident.last_used + sum(workers.values()) / size, size, resident))
-        limit = _limit or DEFAULT_SHARE * host_memory()
+        limit = _limit or DEFAULT_SHARE * cgroup.memory_limit()
         for priority, size, resident in sorted(candidates, key=lambda candidate: candidate[0]):
             if used > limit and resident.evict_if_idle():
                 used -= size

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from reitos import cgroup
+
 RESERVE = 0.1  # fraction of each limit that is left for other allocations
-# limit, usage, and the reclaimable part of usage in memory.stat
-CGROUP_V1 = "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"
-CGROUP_V2 = "memory.max", "memory.current", "inactive_file"
+# usage, and the reclaimable part of usage in memory.stat
+CGROUP_V1 = "memory.usage_in_bytes", "total_inactive_file"
+CGROUP_V2 = "memory.current", "inactive_file"
 
 
 def read_counters(path: Path) -> dict[str, int]:
@@ -19,23 +21,16 @@ def read_counters(path: Path) -> dict[str, int]:
 def cgroup_limits(root: Path, all_cache: bool = False) -> Iterator[tuple[int, int]]:
     """(limit, free) of this process's control group and of each ancestor that has a limit. `all_cache`:
     recently used page cache counts as free too."""
-    for line in (root / "proc/self/cgroup").read_text().splitlines():
-        _, controllers, group = line.split(":", 2)
-        if controllers and "memory" not in controllers.split(","):
-            continue
-        mount = root / "sys/fs/cgroup" / ("memory" if controllers else "")
-        limit_file, usage_file, cache = CGROUP_V1 if controllers else CGROUP_V2
-        leaf = Path(group.lstrip("/"))
-        for folder in (mount / level for level in (leaf, *leaf.parents)):
-            try:
-                limit = int((folder / limit_file).read_text())
-                used = int((folder / usage_file).read_text())
-                counters = read_counters(folder / "memory.stat")
-                used -= counters.get(cache, 0)
-                used -= counters.get(cache.replace("inactive", "active"), 0) if all_cache else 0
-            except (OSError, ValueError):
-                continue  # "max", or a level that this container does not see
-            yield limit, limit - used
+    for group in cgroup.limited_groups(root):
+        usage_file, cache = CGROUP_V2 if group.is_v2 else CGROUP_V1
+        try:
+            used = int((group.folder / usage_file).read_text())
+            counters = read_counters(group.folder / "memory.stat")
+        except (OSError, ValueError):
+            continue  # some sandboxes show only the limit
+        used -= counters.get(cache, 0)
+        used -= counters.get(cache.replace("inactive", "active"), 0) if all_cache else 0
+        yield group.limit, group.limit - used
 
 
 def available(root: Path = Path("/")) -> int:

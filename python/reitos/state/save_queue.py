@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from reitos.cgroup import memory_limit
 from reitos.state.channel import Closed, Descriptor, sealed_json
 from reitos.state.link import WELCOME_S
 from reitos.state.streaming import UNREACHABLE
@@ -41,24 +40,6 @@ class Save:
     def close(self) -> None:
         for file in self.files:
             file.close()
-
-
-def memory_limit() -> int:
-    """Bytes that this process may use: the machine's, or its control group's if that is less."""
-    with Path("/proc/meminfo").open() as f:
-        found = [int(line.split()[1]) * 1024 for line in f if line.startswith("MemTotal:")]
-    with Path("/proc/self/cgroup").open() as f:
-        groups = [line.rstrip("\n").split(":", 2) for line in f]
-    for number, names, path in groups:
-        if number == "0":
-            file = f"/sys/fs/cgroup{path}/memory.max"
-        elif "memory" in names.split(","):
-            file = f"/sys/fs/cgroup/memory{path}/memory.limit_in_bytes"
-        else:
-            continue
-        with contextlib.suppress(OSError, ValueError):
-            found.append(int(Path(file).read_text()))
-    return min(found)
 
 
 class SaveQueue:
