@@ -15,6 +15,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
 from figures import BELOW_NOISE, format_increase, format_machine, percentile  # noqa: E402
+from page import write_block  # noqa: E402
 from servers import (MIB, BareZmq, JupyterServer, PlainKernel, Reitos, client, cpu_ns,  # noqa: E402
                      descriptors, machine, memory, pss)
 
@@ -257,12 +258,17 @@ def resource_rows(r):
 
 def table(r):
     verdict = {None: "", True: ": met", False: ": missed"}
-    lines = ["| Latency | Median | p90 | Samples | Target |", "|---|---|---|---|---|"]
-    for label, s, digits, target, met in latency_rows(r):
-        p90 = "" if s["p90"] is None else f"{s['p90']:.{digits}f} ms"
-        lines.append(f"| {label} | {s['median']:.{digits}f} ms | {p90} | {s['n']} "
-                     f"| {target}{verdict[met]} |")
-    lines += ["", "| Resource | REITOS | Jupyter Server | Target |", "|---|---|---|---|"]
+    lines = []
+    for title, plot in (("Kernel start", ["![Median kernel start](../images/bench-kernel-start.svg)", ""]),
+                        ("Round trip", [])):
+        lines += [f"| {title} | Median | p90 | Samples | Target |", "|---|---|---|---|---|"]
+        for label, s, digits, target, met in latency_rows(r):
+            if label.startswith(title):
+                p90 = "" if s["p90"] is None else f"{s['p90']:.{digits}f} ms"
+                lines.append(f"| {label.removeprefix(title + ': ')} | {s['median']:.{digits}f} ms | {p90} "
+                             f"| {s['n']} | {target}{verdict[met]} |")
+        lines += ["", *plot]
+    lines += ["| Resource | REITOS | Jupyter Server | Target |", "|---|---|---|---|"]
     for label, ours, theirs, target, met in resource_rows(r):
         lines.append(f"| {label} | {ours} | {theirs} | {target}{verdict[met]} |")
     opened = r["many"]
@@ -283,12 +289,8 @@ def main():
     (REPO / "build/bench.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     print(text)
-    docs = REPO / "docs/reference/benchmarks.md"
-    if not (args.no_docs or args.quick) and docs.exists():
-        begin, end = "<!-- bench begin -->", "<!-- bench end -->"
-        content = docs.read_text()
-        head, rest = content.split(begin)
-        docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
+    if not (args.no_docs or args.quick):
+        write_block("bench", text)
 
 
 if __name__ == "__main__":

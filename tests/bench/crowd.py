@@ -26,6 +26,7 @@ sys.path[:0] = [str(TESTS / "bench"), str(TESTS / "integration/cluster")]
 
 import websocket  # noqa: E402
 from figures import format_machine  # noqa: E402
+from page import write_block  # noqa: E402
 from servers import REPO, machine  # noqa: E402
 
 from cluster import Cluster  # noqa: E402
@@ -167,10 +168,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        docs = REPO / "docs/reference/benchmarks.md"
-        begin, end = "<!-- crowd begin -->", "<!-- crowd end -->"
-        head, rest = docs.read_text().split(begin)
-        docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
+        write_block("crowd", text)
 
 
 if __name__ == "__main__":

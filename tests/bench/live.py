@@ -11,6 +11,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
 from figures import format_machine, supports_percentile  # noqa: E402
+from page import write_block  # noqa: E402
 from servers import REPO, VENV, Daemon, machine  # noqa: E402
 
 import shared_work  # noqa: E402
@@ -37,8 +38,7 @@ def table(result):
         a, b = simulator["delay_s"][what], daemon["delay_s"][what]
         lines.append(f"| {what} | {a:.2f} s | {b:.2f} s | {b / a:.2f} |")
     m = result["machine"]
-    off = abs(daemon["delay_s"]["mean"] / simulator["delay_s"]["mean"] - 1)
-    lines += ["", f"Target: means within 10% ({'met' if off <= .1 else 'missed'}). {daemon['cells']} cells of "
+    lines += ["", f"{daemon['cells']} cells of "
               f"{SESSIONS} kernels on {DEVICES} simulated devices, {daemon['wall_s']:.0f} s; "
               f"{daemon['state_losses']} state losses.",
               "", format_machine(m, m["command"])]
@@ -53,12 +53,10 @@ def main():
     result = {"machine": machine(), "rows": run(args.seconds)}
     (REPO / "build/bench-live.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
-    print(text)
+    simulated, measured = (row["delay_s"]["mean"] for row in result["rows"])
+    print(f"{text}\nTarget: means within 10% ({'met' if abs(measured / simulated - 1) <= .1 else 'missed'}).")
     if not args.no_docs:
-        docs = REPO / "docs/reference/benchmarks.md"
-        begin, end = "<!-- live begin -->", "<!-- live end -->"
-        head, rest = docs.read_text().split(begin)
-        docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
+        write_block("live", text)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
 from figures import format_machine  # noqa: E402
+from page import write_block  # noqa: E402
 from servers import REPO, machine  # noqa: E402
 
 HOSTS = range(44, 65, 4)
@@ -121,12 +122,30 @@ def table(result):
                   lambda r: f"{r['users']['jain']:.2f}")
     lines += grid("Mean wait of the lighter; heavier half of users", rows,
                   lambda r: f"{r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s")
-    lines += ["", "| Placement | GPUs allocated at 95% demand | At 100% demand |", "|---|---|---|"]
+    return "\n".join([*lines, "", *placement_table(result)])
+
+
+def summary(result):
+    """The figures for the manual: one cluster size instead of the grids."""
+    lines = ["| Policy | Short cells that start within 1 s | Slowdown of long cells "
+             "| GPU-hours allocated per GPU-hour used | State losses | Fairness (Jain's index) "
+             "| Mean wait of the lighter; heavier half of users |", "|---" * 7 + "|"]
+    lines += [f"| `{r['policy']}` | {r['started_1s_short']:.2%} | {r['stretch_long']:.2%} "
+              f"| {r['gpu_hours_held'] / r['gpu_hours_used']:.2f} | {r['state_losses']} "
+              f"| {r['users']['jain']:.2f} "
+              f"| {r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s |"
+              for r in result["month"] if r["hosts"] == 48]
+    decisions = ", ".join(f"{r['decision_us']['p99']} µs under `{r['policy']}`" for r in result["decisions"])
+    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../images/bench-policies.svg)", "",
+                      f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
+
+
+def placement_table(result):
+    lines = ["| Placement | GPUs allocated at 95% demand | At 100% demand |", "|---|---|---|"]
     lines += [f"| {r['placement']} | {100 * r['at_95']:.1f}% | {100 * r['filled']:.1f}% |"
               for r in result["placements"]]
     m = result["machine"]
-    lines += ["", format_machine(m, m["command"])]
-    return "\n".join(lines)
+    return [*lines, "", format_machine(m, m["command"])]
 
 
 def main():
@@ -150,10 +169,7 @@ def main():
     text = table(result)
     print(text)
     if not args.no_docs:
-        docs = REPO / "docs/reference/benchmarks.md"
-        begin, end = "<!-- sim begin -->", "<!-- sim end -->"
-        head, rest = docs.read_text().split(begin)
-        docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
+        write_block("sim", summary(result))
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
 from figures import format_increase, format_machine, format_overhead  # noqa: E402
+from page import write_block  # noqa: E402
 from servers import REPO, VENV, Daemon, free_port, machine  # noqa: E402
 
 sys.path.insert(0, str(REPO / "tests/lib"))
@@ -481,11 +482,8 @@ def main():
     (REPO / "build/bench-state.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     print(text)
-    docs = REPO / "docs/reference/benchmarks.md"
     if not (args.no_docs or args.no_peers or args.quick or args.only):
-        begin, end = "<!-- state begin -->", "<!-- state end -->"
-        head, rest = docs.read_text().split(begin)
-        docs.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
+        write_block("state", text)
 
 
 if __name__ == "__main__":
