@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/fdpass.h"
 #include "base/list.h"
 #include "base/log.h"
 #include "base/loop.h"
@@ -95,30 +96,13 @@ static void conn_close(struct conn *c)
 
 /* ---- sending ---- */
 
-static int send_packet(int fd, const char *text, const int *fds, size_t nfds)
-{
-    char control[CMSG_SPACE(FILES_MAX * sizeof(int))] = {0};
-    struct iovec iov = {(void *)(uintptr_t)text, strlen(text)};
-    struct msghdr m = {.msg_iov = &iov, .msg_iovlen = 1};
-    if (nfds) {
-        m.msg_control = control;
-        m.msg_controllen = CMSG_SPACE(nfds * sizeof(int));
-        struct cmsghdr *cm = CMSG_FIRSTHDR(&m);
-        cm->cmsg_level = SOL_SOCKET;
-        cm->cmsg_type = SCM_RIGHTS;
-        cm->cmsg_len = CMSG_LEN(nfds * sizeof(int));
-        memcpy(CMSG_DATA(cm), fds, nfds * sizeof(int));
-    }
-    return sendmsg(fd, &m, MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ? -1 : 0;
-}
-
 /* `m` is taken. A kernel that does not read what it asked for is cut off: it comes back, and hears
  * what it missed from the welcome. */
 static void reply(struct conn *c, json_t *m, const int *fds, size_t nfds)
 {
     autofree char *text = json_text(m);
     json_decref(m);
-    if (c->fd < 0 || send_packet(c->fd, text, fds, nfds) == 0)
+    if (c->fd < 0 || fdpass_send(c->fd, (struct slice){text, strlen(text)}, fds, nfds, NULL) == 0)
         return;
     log_warn("kernel does not read its state channel", "kernel", c->kernel, "reason",
              strerror(errno), NULL);
@@ -612,35 +596,19 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
     return -1;
 }
 
-static size_t take_fds(struct msghdr *m, int fds[2])
-{
-    size_t n = 0;
-    for (struct cmsghdr *cm = CMSG_FIRSTHDR(m); cm; cm = CMSG_NXTHDR(m, cm)) {
-        if (cm->cmsg_level != SOL_SOCKET || cm->cmsg_type != SCM_RIGHTS)
-            continue;
-        n = (cm->cmsg_len - CMSG_LEN(0)) / sizeof(int); /* at most 2: there is no more room */
-        memcpy(fds, CMSG_DATA(cm), n * sizeof(int));
-    }
-    return n;
-}
-
 /* 1 a packet was handled, 0 there is none, -1 the connection is to be closed. */
 static int receive(struct conn *c)
 {
-    char control[CMSG_SPACE(2 * sizeof(int))];
-    struct iovec iov = {c->sc->packet, STATECHAN_PACKET_MAX};
-    struct msghdr m = {
-        .msg_iov = &iov, .msg_iovlen = 1, .msg_control = control, .msg_controllen = sizeof control};
+    struct fdpass_receipt receipt;
     int fds[2] = {-1, -1};
-    ssize_t n = recvmsg(c->fd, &m, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    ssize_t n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, 2, &receipt);
     if (n < 0 && errno == ECONNRESET)
         return 1; /* told once where the peer ended with our answers unread: what it sent is next */
     if (n < 0)
         return errno == EAGAIN || errno == EINTR ? 0 : -1;
-    size_t nfds = take_fds(&m, fds);
-    int rc = n == 0 || (m.msg_flags & (MSG_TRUNC | MSG_CTRUNC))
+    int rc = n == 0 || receipt.truncated
                  ? -1
-                 : on_packet(c, c->sc->packet, (size_t)n, fds, nfds);
+                 : on_packet(c, c->sc->packet, (size_t)n, fds, receipt.fd_count);
     if (rc < 0 && n > 0)
         log_warn("malformed message on the state channel", "kernel", c->kernel, NULL);
     for (size_t i = 0; i < 2; i++)

@@ -12,6 +12,7 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
+#include "base/fdpass.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "proc/kproc.h"
@@ -115,33 +116,19 @@ static struct gate_page *map_page(int fd)
     return page == MAP_FAILED ? NULL : page;
 }
 
-static ssize_t receive_packet(int from, struct gate_message *message, int *ret_fd)
-{
-    union {
-        char bytes[CMSG_SPACE(sizeof(int))];
-        struct cmsghdr header;
-    } control = {{0}};
-    struct iovec data = {message, sizeof *message};
-    struct msghdr packet = {.msg_iov = &data,
-                            .msg_iovlen = 1,
-                            .msg_control = &control,
-                            .msg_controllen = CMSG_LEN(sizeof(int))};
-    ssize_t size = recvmsg(from, &packet, MSG_DONTWAIT | MSG_CMSG_CLOEXEC | MSG_TRUNC);
-    if (size >= 0 && control.header.cmsg_type == SCM_RIGHTS)
-        memcpy(ret_fd, CMSG_DATA(&control.header), sizeof *ret_fd);
-    return size;
-}
-
 static void on_readable(uv_poll_t *poll, int status, int events)
 {
     struct gate_process *p = poll->data;
     struct gate_message message;
+    struct fdpass_receipt receipt = {0};
     autofd int fd = -1;
     (void)events;
-    ssize_t size = status < 0 ? 0 : receive_packet(p->fd, &message, &fd);
+    ssize_t size =
+        status < 0 ? 0 : fdpass_receive(p->fd, &message, sizeof message, &fd, 1, &receipt);
     if (size < 0 && (errno == EAGAIN || errno == EINTR))
         return;
-    bool valid = size > 0 && gate_request_valid(&message, (size_t)size, p->page != NULL);
+    bool valid = size > 0 && !receipt.truncated &&
+                 gate_request_valid(&message, (size_t)size, p->page != NULL);
     if (size > 0 && !valid)
         log_warn("invalid message from a CUDA gate; disconnecting it", NULL);
     if (!p->page) {

@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/fdpass.h"
 
 #define TEXT_MAX 512
 #define ANSWER_MS 5000
@@ -24,46 +25,22 @@ struct keeper {
 };
 
 /* Sends to whom `fd` is connected, or to `to`. `port`: -1 for none. */
-static int send_port(int fd, const char *text, int port, const struct sockaddr_un *to, socklen_t n)
+static int send_port(int fd, const char *text, int port, const struct fdpass_address *to)
 {
-    char control[CMSG_SPACE(sizeof port)] = {0};
-    struct iovec iov = {(void *)(uintptr_t)text, strlen(text)};
-    struct msghdr m = {
-        .msg_iov = &iov, .msg_iovlen = 1, .msg_name = (void *)(uintptr_t)to, .msg_namelen = n};
-    if (port >= 0) {
-        m.msg_control = control;
-        m.msg_controllen = sizeof control;
-        struct cmsghdr *cm = CMSG_FIRSTHDR(&m);
-        cm->cmsg_level = SOL_SOCKET;
-        cm->cmsg_type = SCM_RIGHTS;
-        cm->cmsg_len = CMSG_LEN(sizeof port);
-        memcpy(CMSG_DATA(cm), &port, sizeof port);
-    }
-    return sendmsg(fd, &m, MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ? -1 : 0;
+    return fdpass_send(fd, (struct slice){text, strlen(text)}, &port, port >= 0, to);
 }
 
 /* The socket that came with the text, or -1; *ret_len < 0: nothing has come. */
-static int receive_port(int fd, char text[TEXT_MAX], struct sockaddr_un *from, socklen_t *from_len,
-                        ssize_t *ret_len)
+static int receive_port(int fd, char text[TEXT_MAX], struct fdpass_address *from, ssize_t *ret_len)
 {
-    char control[CMSG_SPACE(sizeof(int))];
     int port = -1;
-    struct iovec iov = {text, TEXT_MAX - 1};
-    struct msghdr m = {.msg_iov = &iov,
-                       .msg_iovlen = 1,
-                       .msg_control = control,
-                       .msg_controllen = sizeof control,
-                       .msg_name = from,
-                       .msg_namelen = from ? sizeof *from : 0};
-    *ret_len = recvmsg(fd, &m, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    struct fdpass_receipt receipt;
+    *ret_len = fdpass_receive(fd, text, TEXT_MAX - 1, &port, 1, &receipt);
     if (*ret_len < 0)
         return -1;
     text[*ret_len] = '\0';
-    if (from_len)
-        *from_len = m.msg_namelen;
-    const struct cmsghdr *cm = CMSG_FIRSTHDR(&m);
-    if (cm && cm->cmsg_level == SOL_SOCKET && cm->cmsg_type == SCM_RIGHTS)
-        memcpy(&port, CMSG_DATA(cm), sizeof port);
+    if (from)
+        *from = receipt.sender;
     return port;
 }
 
@@ -94,11 +71,10 @@ static void on_datagram(uv_poll_t *p, int status, int events)
 {
     struct keeper *k = p->data;
     char text[TEXT_MAX];
-    struct sockaddr_un from;
-    socklen_t from_len;
+    struct fdpass_address from;
     ssize_t len;
     (void)status, (void)events;
-    autofd int port = receive_port(k->fd, text, &from, &from_len, &len);
+    autofd int port = receive_port(k->fd, text, &from, &len);
     if (len < 0)
         return;
     if (!strncmp(text, "keep ", 5) && port >= 0) {
@@ -107,8 +83,8 @@ static void on_datagram(uv_poll_t *p, int status, int events)
         k->address = xstrdup(text + 5);
     } else if (!strncmp(text, "get ", 4)) {
         if (k->address && strcmp(k->address, text + 4) != 0)
-            forget(k); /* nobody will serve it any more */
-        IGNORE_RESULT(send_port(k->fd, "port", k->port, &from, from_len)); /* it has gone */
+            forget(k);                                           /* nobody will serve it any more */
+        IGNORE_RESULT(send_port(k->fd, "port", k->port, &from)); /* it has gone */
     }
 }
 
@@ -171,7 +147,7 @@ int keeper_give(const char *data, const char *address, int fd, struct err *e)
     autofd int to = connect_to(data, e);
     if (to < 0)
         return to;
-    return send_port(to, text, fd, NULL, 0) < 0 ? err_errno(e, errno, "reitos-shim") : 0;
+    return send_port(to, text, fd, NULL) < 0 ? err_errno(e, errno, "reitos-shim") : 0;
 }
 
 int keeper_take(const char *data, const char *address)
@@ -180,8 +156,8 @@ int keeper_take(const char *data, const char *address)
     char answer[TEXT_MAX];
     ssize_t len;
     autofd int to = connect_to(data, NULL);
-    if (to < 0 || send_port(to, text, -1, NULL, 0) < 0)
+    if (to < 0 || send_port(to, text, -1, NULL) < 0)
         return -1;
     struct pollfd p = {.fd = to, .events = POLLIN};
-    return poll(&p, 1, ANSWER_MS) > 0 ? receive_port(to, answer, NULL, NULL, &len) : -1;
+    return poll(&p, 1, ANSWER_MS) > 0 ? receive_port(to, answer, NULL, &len) : -1;
 }
