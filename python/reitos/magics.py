@@ -1,6 +1,7 @@
 """%reitos: the versions of a notebook, from within it.
 
     %reitos status                 show the current version and anything that is not saved
+    %reitos details                show the last notice in full
     %reitos log [-n N]             list versions, newest first
     %reitos show [VERSION]         show a version's cell and variables
     %reitos diff [FROM [TO]]       list the variables that differ; TO defaults to head
@@ -161,6 +162,10 @@ class Commands:
                 print(said)
             if restored.mapped:
                 print("  Verifying the checksums of large arrays.")
+
+    def do_details(self):
+        last = self.keeper.notices.last
+        print(last.in_full() if last else "No notice has had further details.")
 
     # ---- versions ----
 

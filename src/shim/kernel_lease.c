@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "lease/residency.h"
 #include "shim/kernel_own.h"
+#include "wire/notice.h"
 
 #define TELL_MS 300 /* who waits for less is not told */
 #define TELL_AGAIN_MS 1000
@@ -25,8 +26,7 @@ void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char 
     const char *cell = jmsg_head(m, &h, NULL) < 0 ? "" : h->msg_id;
     autofree char *id = xasprintf("reitos-%s-%s", what, cell);
     kernel_say(k, JCHAN_IOPUB, again ? "update_display_data" : "display_data", m,
-               json_pack("{s:{s:s},s:{},s:{s:s}}", "data", "text/plain", text, "metadata",
-                         "transient", "display_id", id));
+               notice_content(NOTICE_INFO, text, id));
 }
 
 static void show(struct kernel *k, const char *what, const char *text, int again)

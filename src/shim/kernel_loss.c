@@ -5,6 +5,7 @@
 #include "base/alloc.h"
 #include "journal/cellrun.h"
 #include "shim/kernel_own.h"
+#include "wire/notice.h"
 
 void kernel_notice(struct kernel *k, const char *text)
 {
@@ -18,9 +19,7 @@ static void tell(struct kernel *k, const struct jmsg *request)
     autofree char *text =
         xasprintf("The kernel crashed (%s) and was restarted: ALL VARIABLES ARE GONE.%s%s", cause,
                   k->notice ? " " : "", k->notice ? k->notice : "");
-    kernel_say(
-        k, JCHAN_IOPUB, "display_data", request,
-        json_pack("{s:{s:s},s:{},s:{}}", "data", "text/plain", text, "metadata", "transient"));
+    kernel_say(k, JCHAN_IOPUB, "display_data", request, notice_content(NOTICE_WARNING, text, NULL));
 }
 
 void kernel_loss_ran(struct kernel *k, struct jmsg *m)

@@ -10,6 +10,12 @@ from jupyter_ws import Result, Server
 from waiting import wait_until
 
 
+def notice_in_full(content):
+    details = content["metadata"].get("reitos", {}).get("details")
+    text = content["data"]["text/plain"]
+    return text.removesuffix(" Details: `%reitos details`") + "\n" + details if details else text
+
+
 class Notebook:
     def __init__(self, daemon, name="a.ipynb", cells=0):
         """`cells`: so many empty ones, c0 and on."""
@@ -42,8 +48,8 @@ class Notebook:
         return self.run(code).text.strip()
 
     def shown(self, r):
-        """What a cell's output says that is not its own."""
-        return "\n".join(m["content"]["data"]["text/plain"] for m in r.of("display_data"))
+        """The notices in a cell's output, with their details."""
+        return "\n".join(notice_in_full(m["content"]) for m in r.of("display_data"))
 
     def pid(self):
         return int(self.text("import os; print(os.getpid())"))

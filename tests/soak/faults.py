@@ -51,8 +51,7 @@ class Book:
             assert "is gone" in str(r.messages) or "KernelDied" in str(r.messages), r.messages
             self.lost += 1
             return None
-        *said, counted = r.text.splitlines()  # it may say first that an earlier state was not saved
-        n, total, length, same = counted.split()
+        n, total, length, same = r.text.split()
         n = int(n)
         assert self.durable < n <= self.last + 2, (self.durable, self.last, n, self.said, self.nb.log(8))
         told = any("not saved. Run" in str(m["content"]) for m in r.of("display_data"))

@@ -112,7 +112,7 @@ def said(messages):
         if m["msg_type"] == "stream":
             out.append((m["content"]["name"], m["content"]["text"]))
         elif m["msg_type"] == "display_data":
-            out.append(("display", m["content"]["data"]["text/plain"]))
+            out.append((m["content"]["metadata"]["reitos"]["notice"], m["content"]["data"]["text/plain"]))
     return out
 
 
@@ -203,9 +203,9 @@ def test_failed_saves_are_told_once_and_noted(daemon, start):
         daemon.saved(i + 1)
         daemon.wait(lambda: memory_files(k.pid) == 0)  # it has read the answer
         notices = [text for name, text in said(seen)]
-        assert notices == (["State not saved after [2]: quota: 1 GiB is used.\n"] if i == 2 else [])
+        assert notices == (["State not saved after [2]: quota: 1 GiB is used."] if i == 2 else [])
     seen, _ = k.messages("print('after')")
-    assert said(seen) == [("stderr", "State not saved after [5]: quota: 1 GiB is used.\n"),
+    assert said(seen) == [("warning", "State not saved after [5]: quota: 1 GiB is used."),
                           ("stdout", "after\n")]
     assert daemon.saves[2]["record"]["notes"] == ["the state after [2] is not saved: quota: 1 GiB is used"]
     assert "notes" not in daemon.saves[4]["record"]
@@ -391,9 +391,9 @@ def test_crash_and_restore(daemon, start, kind):
     assert daemon.hellos[1]["restore"] is True and daemon.hellos[1]["process"] != daemon.hellos[0]["process"]
     seen, reply = k.messages("print(c.double(), b.base is a, int(b[0]))")
     (kind_of, notice), output = said(seen)
-    assert kind_of == "display" and output == ("stdout", "42 True 5\n")
-    assert notice.startswith(
-        "The kernel crashed and was restored with 6 variables. Not restored: g (generator). ")
+    assert kind_of == "warning" and output == ("stdout", "42 True 5\n")
+    assert notice == ("The kernel crashed and was restored with 6 variables. Not restored: g (generator).\n"
+                      "Run `%reitos recompute g` to rebuild it.")
     assert reply["execution_count"] == 3
     assert k.run("import random; r = random.random(); random.seed(3)\n"
                  "print(r == random.random(), _2)") == "True 5\n"
@@ -424,7 +424,7 @@ def test_damaged_image_is_told_loudly(daemon, start):
     daemon.image = daemon.versions[0][:200]
     k = start(restore=True)
     seen, _ = k.messages("print('x' in dir())")
-    assert said(seen)[0][0] == "stderr" and "could not be restored" in said(seen)[0][1]
+    assert said(seen)[0][0] == "warning" and "could not be restored" in said(seen)[0][1]
     assert said(seen)[1] == ("stdout", "False\n")
     assert "could not be restored" in daemon.saved(2)[1]["record"]["notes"][0]
 
@@ -492,9 +492,9 @@ def test_not_compared_is_told(daemon, start):
     k.wait()
     k = start(restore=True)
     seen, _ = k.messages("print(a, b)")
-    notice = ("The kernel crashed and was restored with 2 variables. 1 unverified "
-              "(not checked after the last cell): b.")
-    assert said(seen) == [("display", notice), ("stdout", "[1, 3] [2]\n")]
+    notice = "The kernel crashed and was restored with 2 variables (1 unverified). Details: `%reitos details`"
+    assert said(seen) == [("info", notice), ("stdout", "[1, 3] [2]\n")]
+    assert k.run("%reitos details").endswith("Unverified (not checked for changes after the last cell): b.\n")
 
 
 def test_a_request_does_not_wait_for_a_look(daemon, start, tmp_path):

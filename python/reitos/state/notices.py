@@ -1,39 +1,82 @@
-"""Messages from the state machinery to the user and to the kernel's log."""
+"""Messages from the state machinery to the user and to the kernel's log.
+
+A notice is display data. Its HTML shows two lines and folds the rest; its plain text leaves out only the
+details. src/wire/notice.c builds the same output for the shim and the kernel proxy.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import html
 import os
 import traceback
-from typing import Any
+from typing import Any, NamedTuple
+
+VISIBLE_LINES = 2
+DETAILS_HINT = " Details: `%reitos details`"
+# Inline and translucent, so that it needs no extension and suits any theme. The classes keep MathJax from
+# reading dollar signs in the text.
+BOX = ('<div class="reitos-Notice tex2jax_ignore mathjax_ignore" style="border-left: 3px solid rgb({rgb}); '
+       'background-color: rgba({rgb}, 0.1); padding: 4px 8px; margin: 2px 0; font-family: sans-serif; '
+       'font-size: 13px; text-align: left"><b>REITOS</b> {body}</div>')
+COLOURS = {"info": "33, 150, 243", "warning": "245, 124, 0"}
+
+
+class Notice(NamedTuple):
+    """`text` starts with what happened and what to do. A `loud` notice reports a loss or a risk of one."""
+
+    text: str
+    loud: bool = False
+    details: str = ""
+
+    def in_full(self) -> str:
+        return f"{self.text}\n{self.details}".rstrip("\n")
+
+    def content(self) -> dict[str, Any]:
+        """Of a display_data message."""
+        level = "warning" if self.loud else "info"
+        plain = self.text + DETAILS_HINT * bool(self.details)
+        return {"data": {"text/plain": plain, "text/html": BOX.format(rgb=COLOURS[level], body=self._html())},
+                "metadata": {"reitos": {"notice": level, "details": self.details}}, "transient": {}}
+
+    def _html(self) -> str:
+        lines = self.text.split("\n")
+        body = "<br>".join(map(html.escape, lines[:VISIBLE_LINES]))
+        more = lines[VISIBLE_LINES:]
+        folded = "\n".join([*more, self.details]).strip("\n")
+        if not folded:
+            return body
+        title = f"Details and {len(more)} more note{'s' * (len(more) > 1)}" if more else "Details"
+        return (f'{body}<details><summary style="cursor: pointer; display: list-item">{title}</summary>'
+                '<pre style="white-space: pre-wrap; margin: 4px 0; background-color: transparent">'
+                f"{html.escape(folded)}</pre></details>")
 
 
 class Notices:
-    """A `loud` notice goes to the cell's stderr; any other is displayed as plain text."""
+    """`last` is the latest notice that had details."""
 
     def __init__(self, kernel: Any, log_fd: int) -> None:
         self._kernel, self._log_fd = kernel, log_fd
-        self.pending: list[tuple[str, bool]] = []  # (text, loud)
+        self.pending: list[Notice] = []
+        self.last: Notice | None = None
 
-    def tell(self, text: str, loud: bool = False) -> None:
-        """Shows `text` before the output of the next cell."""
-        self.pending.append((text, loud))
-        self.log(text)
+    def tell(self, text: str, loud: bool = False, details: str = "") -> None:
+        """Shows a notice before the output of the next cell."""
+        self.pending.append(Notice(text, loud, details))
+        self.log(self.pending[-1].in_full())
 
     def show_pending(self) -> None:
         pending, self.pending = self.pending, []
-        for text, loud in pending:
-            self.show(text, loud)
+        for notice in pending:
+            self.show(*notice)
 
-    def show(self, text: str, loud: bool) -> None:
-        """Shows `text` in the current cell."""
-        kernel = self._kernel
+    def show(self, text: str, loud: bool, details: str = "") -> None:
+        """Shows a notice in the current cell."""
+        notice = Notice(text, loud, details)
+        if details:
+            self.last = notice
         try:
-            if loud:
-                kernel.send_response(kernel.iopub_socket, "stream", {"name": "stderr", "text": text + "\n"})
-            else:
-                kernel.send_response(kernel.iopub_socket, "display_data",
-                                     {"data": {"text/plain": text}, "metadata": {}, "transient": {}})
+            self._kernel.send_response(self._kernel.iopub_socket, "display_data", notice.content())
         except Exception:
             self.log_error("a notice is not shown")
 

@@ -103,8 +103,8 @@ class Recovery:
             restored.how = woken(self.slept)
         if ambient.excluded:
             restored.notes.append("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
-        self._notice = restored.text()
-        keeper.notices.tell(self._notice, bool(restored.error))
+        self._notice = restored.summary()
+        keeper.notices.tell(self._notice, restored.is_loss(), restored.details())
         if restored.error:
             keeper.queue.notes.append(f"the state before could not be restored: {restored.error}")
         elif missing := restored.missing():

@@ -1,10 +1,26 @@
 """What is said of a state that was restored."""
 
 import re
+import time
 
 SHOWN_MAX = 5      # names in a sentence
 LOST_LINES = 20    # of a lost cell's source
+MISSING_MAX = 100  # variables in the details
+REASON_MAX = 120   # characters
+EXCERPT_MAX = 60   # characters of a lost cell's source
 NOT_RESTORED = " is not restored: "
+
+# Why the previous process ended.
+CAUSES = {"crash": "The kernel crashed",
+          "server-stopped": "The server was stopped",
+          "job-ended": "The job ended",
+          "server-killed": "The server stopped unexpectedly",
+          "idle": "The kernel was stopped because it was idle",
+          "host-restarted": "The host was restarted",
+          "host-lost": "The kernel's host was lost",
+          "migrated": "The kernel migrated to another host",
+          "client-closed": "The kernel's client was closed",
+          "shut-down": "The kernel was shut down"}
 
 
 def shown(name):
@@ -24,6 +40,29 @@ def plural(n, what):
 def abridged(items):
     more = len(items) - SHOWN_MAX
     return ", ".join(items[:SHOWN_MAX]) + f" and {more} more" * (more > 0)
+
+
+def shortened(reason):
+    """A reason starts with the path to the object, which matters less than its end."""
+    return reason if len(reason) <= REASON_MAX else "..." + reason[-REASON_MAX:]
+
+
+def excerpt(source):
+    """Enough of a cell to recognise it."""
+    source = source.strip()
+    start = source.partition("\n")[0][:EXCERPT_MAX]
+    return start + " ..." * (start != source)
+
+
+def describe_cause(cause, detail=None):
+    """Without a full stop. A newer shim may report a cause that this kernel does not know."""
+    return CAUSES.get(cause, "The kernel stopped") + (f" ({detail})" if detail else "")
+
+
+def describe_time(seconds):
+    """Local time, with the date unless it is today."""
+    then = time.localtime(seconds)
+    return time.strftime("%H:%M" if then[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", then)
 
 
 def missing_of(report):
@@ -54,7 +93,10 @@ class Restored:
         self.savepoint_cell = None  # the cell that was running when the version was saved
         self.offer = None  # a sentence on `%reitos continue`, if the last lost cell has an autosave
         self.mapped = False  # large arrays have not been compared with their digests yet
-        self.how = "The kernel crashed and was restored"
+        self.cause = "crash"  # a key of CAUSES
+        self.cause_detail = None  # such as "out of memory"
+        self.saved_at = None  # seconds since the epoch
+        self.how = None  # replaces the cause after sleep; see idle.woken()
         self.left = ()  # names that are not made yet
         self.past = False  # versions have been saved since
 
@@ -77,36 +119,76 @@ class Restored:
         said = "Not restored: " + ", ".join(missing) if missing else ""
         return [text for text in (self.loading(), said) if text]
 
-    def text(self):
+    def headline(self):
+        """The cause, and how much is back."""
         if self.error:
-            return (f"The kernel's state could not be restored: {self.error}. The kernel starts "
-                    "empty; its saved versions are unchanged (see `%reitos log`).")
+            cause = "" if self.cause == "crash" else describe_cause(self.cause, self.cause_detail) + ". "
+            return f"{cause}The kernel's state could not be restored: {self.error}."
+        how = self.how or describe_cause(self.cause, self.cause_detail) + (
+            " and was restored" if self.cause == "crash" else ". The kernel was restored")
+        count = sum(state in ("exact", "unverified") and counted(n) for n, (state, _) in self.report.items())
+        said = f"{how} with {plural(count, 'variable')}"
+        if self.saved_at:
+            said += f" from {describe_time(self.saved_at)}"
+        if doubted := self.doubted():
+            said += f" ({len(doubted)} unverified)"
+        if missing := self.missing():
+            said += ". Not restored: " + abridged([f"{n} ({shortened(why)})" for n, why in missing.items()])
+        return said + "."
+
+    def doubted(self):
+        return [n for n, (how, _) in self.report.items() if how == "unverified" and counted(n)]
+
+    def advice(self):
+        """What to do next, in one line; empty if there is nothing."""
+        if self.error:
+            return "The kernel starts empty; its saved versions are unchanged (see `%reitos log`)."
+        if not self.lost:
+            return self.recompute_advice()
+        first, last, source = self.lost
+        cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
+        if self.offer:
+            return f"{cells} not saved. {self.offer}, or start cell [{last}] again."
+        said = f"{cells} not saved. Run {'them' if first < last else 'it'} again"
+        if not source.strip():
+            return said + "."
+        return said + ". The last one was" * (first < last) + f": {excerpt(source)}"
+
+    def recompute_advice(self):
         missing = self.missing()
-        exact = sum(how == "exact" and counted(n) for n, (how, _) in self.report.items())
-        doubted = [n for n, (how, _) in self.report.items() if how == "unverified" and counted(n)]
-        said = f"{self.how} with {plural(exact + len(doubted), 'variable')}."
-        if doubted:
-            said += f" {len(doubted)} unverified (not checked after the last cell): {abridged(doubted)}."
-        if self.loading():
-            said += " " + self.loading()
-        if missing:
-            name, which = (next(iter(missing)), "it") if len(missing) == 1 else ("NAME", "one")
-            said += (f" Not restored: {abridged([f'{n} ({why})' for n, why in missing.items()])}. "
-                     f"Run `%reitos recompute {name}` to rebuild {which}.")
-        lines = [said, *self.notes]
+        if not missing:
+            return ""
+        name, which = (next(iter(missing)), "it") if len(missing) == 1 else ("NAME", "one")
+        return f"Run `%reitos recompute {name}` to rebuild {which}."
+
+    def summary(self):
+        """Two lines at most, and then one for each way in which the restore was not exact."""
+        lines = [self.headline(), self.advice()]
+        if self.lost and not self.error and self.lost[0] == self.savepoint_cell:
+            lines.append(f"The variables are from a savepoint inside cell [{self.lost[0]}], so running that "
+                         "cell unchanged repeats its work up to there.")
+        return "\n".join(filter(None, [*lines, *self.notes]))
+
+    def details(self):
+        """What the summary leaves out or shortens."""
+        if self.error:
+            return ""
+        lines, missing = [self.loading()], self.missing()
+        if doubted := self.doubted():
+            lines.append(f"Unverified (not checked for changes after the last cell): {abridged(doubted)}.")
+        if len(missing) > SHOWN_MAX or any(why != shortened(why) for why in missing.values()):
+            lines += [f"{n} is not restored: {why}" for n, why in list(missing.items())[:MISSING_MAX]]
         if self.lost:
-            first, last, source = self.lost
-            if first == self.savepoint_cell:
-                lines.append(f"The variables are from a savepoint inside cell [{first}], so running that "
-                             "cell unchanged repeats its work up to there.")
-            if self.offer:
-                cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
-                lines.append(f"{cells} not saved. {self.offer}, or start cell [{last}] again:")
-            elif first < last:
-                lines.append(f"Cells [{first}] to [{last}] were not saved. Run them again. The last one was:")
-            else:
-                lines.append(f"Cell [{last}] was not saved. Run it again:")
-            lines += ["    " + line for line in source.splitlines()[:LOST_LINES]]
+            _, last, source = self.lost
+            lines.append(self.recompute_advice())
+            if source and (self.offer or excerpt(source) != source.strip()):
+                lines += [f"Cell [{last}] was:", *("    " + line for line in source.splitlines()[:LOST_LINES])]
             if source.count("\n") >= LOST_LINES:
                 lines.append("    ...")
-        return "\n".join(lines)
+        return "\n".join(filter(None, lines))
+
+    def is_loss(self):
+        return bool(self.error or self.lost or self.missing())
+
+    def text(self):
+        return f"{self.summary()}\n{self.details()}".rstrip("\n")

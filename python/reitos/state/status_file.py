@@ -58,7 +58,7 @@ class StatusFile:
             return
         self._unrestored = _abridge(restored.missing())
         if keeper.recovery.slept is None or restored.error or restored.lost:
-            self._recovery = {"id": keeper.process, "version": restored.version,
+            self._recovery = {"id": keeper.process, "version": restored.version, "cause": restored.cause,
                               "error": restored.error and restored.error[:MAX_CHARACTERS],
                               "lost_cells": restored.lost and restored.lost[:2]}
 

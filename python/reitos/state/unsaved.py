@@ -2,25 +2,20 @@
 
 A save follows its cell's reply, so the notice is late output, like that of a background thread. Notebook
 clients add it to the cell; programs that run notebooks have moved on and ignore it. Some ZeroMQ clients
-reject late output, so `reitos kernel-proxy` drops the notice if the request names no cell.
+reject late output, so if the request names no cell, `reitos kernel-proxy` shows the notice with the next one.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from reitos.state.restored import abridged, missing_of
+from reitos.state.notices import Notice
+from reitos.state.restored import abridged, missing_of, shortened
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
 
-REASON_MAX = 120  # characters
 POSTPONED = "left for when the kernel is idle"  # ends the reason for a slow object that is saved in a moment
-
-
-def shortened(reason: str) -> str:
-    """A reason starts with the path to the object, which matters less than its end."""
-    return reason if len(reason) <= REASON_MAX else "..." + reason[-REASON_MAX:]
 
 
 class UnsavedNotice:
@@ -49,6 +44,6 @@ class UnsavedNotice:
         self._reported.update(new)
         listed = abridged([f"{name} ({shortened(missing[name])})" for name in new])
         text = f"Not saved: {listed}. A crash would lose {'it' if len(new) == 1 else 'them'}."
-        content = {"data": {"text/plain": text}, "metadata": {}, "transient": {}}
+        content = Notice(text, loud=True).content()
         metadata = {} if "cellId" in (self._request.get("metadata") or {}) else {"reitos_stray": True}
         kernel.session.send(kernel.iopub_socket, "display_data", content, self._request, metadata=metadata)

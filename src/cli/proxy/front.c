@@ -1,5 +1,6 @@
 #include "cli/proxy/front.h"
 
+#include <stdbool.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -10,6 +11,7 @@
 
 #define IOPUB_PENDING_MAX ((size_t)4 << 20) /* beyond it the journal, on disk, is the queue */
 #define IDENTITY_MAX 255
+#define LATE_NOTICES_MAX 8
 
 enum { SOCK_SHELL, SOCK_CONTROL, SOCK_STDIN, SOCK_IOPUB, SOCK_HB, SOCK_COUNT };
 
@@ -24,6 +26,8 @@ struct front {
     char *key;
     char session[SYS_UUID_MAX];
     struct routes *routes;
+    json_t *late_notices; /* array of contents, for the next cell */
+    bool interactive;     /* the running request is a user's cell */
     front_cb cb;
     void *arg;
 };
@@ -161,6 +165,43 @@ static int is_stray_notice(const struct jmsg *m, const struct jhead *h)
            json_get_bool(metadata, "reitos_stray", 0);
 }
 
+/* Publishes `content`, which is borrowed, as output of the same request as `output`. */
+static void publish_beside(struct front *f, struct jmsg *output, const char *type, json_t *content)
+{
+    autojson json_t *parent = NULL;
+    if (!content || jmsg_json(output, JPART_PARENT, &parent, NULL) < 0)
+        return;
+    autojmsg struct jmsg *request = jmsg_from_json(JCHAN_SHELL, parent, NULL, NULL, NULL);
+    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, type, f->session, request, content);
+    publish(f, m);
+}
+
+/* Batch tools allow no input. A notice in their output would belong to the wrong cell. */
+static bool is_interactive(const struct jmsg *request)
+{
+    autojson json_t *content = NULL;
+    return jmsg_json(request, JPART_CONTENT, &content, NULL) == 0 &&
+           json_get_bool(content, "allow_stdin", 1) && json_get_bool(content, "store_history", 1);
+}
+
+static void deliver_output(struct front *f, struct jmsg *m, const struct jhead *h)
+{
+    if (is_stray_notice(m, h)) {
+        json_t *content = NULL;
+        if (json_array_size(f->late_notices) == LATE_NOTICES_MAX)
+            json_array_remove(f->late_notices, 0);
+        if (jmsg_json(m, JPART_CONTENT, &content, NULL) == 0)
+            json_array_append_new(f->late_notices, content);
+        return;
+    }
+    publish(f, m);
+    if (!f->interactive || strcmp(h->msg_type, "execute_input") != 0)
+        return;
+    for (size_t i = 0; i < json_array_size(f->late_notices); i++)
+        publish_beside(f, m, "display_data", json_array_get(f->late_notices, i));
+    json_array_clear(f->late_notices);
+}
+
 void front_deliver(struct front *f, struct jmsg *m)
 {
     const struct jhead *h;
@@ -174,10 +215,11 @@ void front_deliver(struct front *f, struct jmsg *m)
         if (!strcmp(h->msg_type, "iopub_welcome") ||
             (!strcmp(h->msg_type, "status") && !strcmp(h->parent_type, "kernel_info_request")))
             return;
-        if (!is_stray_notice(m, h))
-            publish(f, m);
+        deliver_output(f, m, h);
         return;
     }
+    if (!strcmp(h->msg_type, "execute_request"))
+        f->interactive = is_interactive(m);
     /* The journal holds execute requests too; those are not for clients. */
     if (m->channel != JCHAN_STDIN && ends_with(h->msg_type, "_request"))
         return;
@@ -195,12 +237,7 @@ void front_status(struct front *f, struct jmsg *request, const char *state)
 void front_warn(struct front *f, struct jmsg *output, const char *text)
 {
     autojson json_t *content = json_pack("{s:s,s:s}", "name", "stderr", "text", text);
-    autojson json_t *parent = NULL;
-    if (!content || jmsg_json(output, JPART_PARENT, &parent, NULL) < 0)
-        return;
-    autojmsg struct jmsg *request = jmsg_from_json(JCHAN_SHELL, parent, NULL, NULL, NULL);
-    autojmsg struct jmsg *m = jmsg_make(JCHAN_IOPUB, "stream", f->session, request, content);
-    publish(f, m);
+    publish_beside(f, output, "stream", content);
 }
 
 void front_reply(struct front *f, struct jmsg *request, const char *type, json_t *content)
@@ -270,6 +307,7 @@ int front_open(uv_loop_t *loop, const json_t *file, front_cb cb, void *arg, stru
     f->ctx = zctx_new();
     f->key = xstrdup(json_get_str(file, "key", ""));
     f->routes = routes_new(FRONT_ROUTES_MAX);
+    f->late_notices = json_array();
     f->cb = cb;
     f->arg = arg;
     sys_uuid(f->session);
@@ -292,6 +330,7 @@ struct front *front_close(struct front *f)
         zsock_close(f->socks[i].z);
     zctx_free(f->ctx);
     routes_free(f->routes);
+    json_decref(f->late_notices);
     free(f->key);
     free(f);
     return NULL;

@@ -458,10 +458,16 @@ def test_bad_connection_files(cli):
     cli("kernel-proxy", "-f", cli.home / "none.json", rc=1)
 
 
-def test_late_notice_reaches_only_notebook_cells(own):
-    for source, metadata in ("a = (i for i in 'a')", {}), ("b = (i for i in 'b')", {"cellId": "c"}), ("", {}):
-        request = own.kc.session.msg("execute_request", {"code": source, "silent": False}, metadata=metadata)
+def test_late_notice_without_a_cell_id_waits_for_the_next_interactive_cell(own):
+    requests = []
+    for source, allow_stdin, metadata in [("a = (i for i in 'a')", True, {}), ("pass", False, {}),
+                                          ("b = (i for i in 'b')", True, {"cellId": "c"}), ("", True, {})]:
+        content = {"code": source, "silent": False, "allow_stdin": allow_stdin}
+        request = own.kc.session.msg("execute_request", content, metadata=metadata)
         own.kc.shell_channel.send(request)
-    while (message := own.kc.get_iopub_msg(timeout=SECONDS))["msg_type"] != "display_data":
-        pass
-    assert message["content"]["data"]["text/plain"].startswith("Not saved: b (generator).")
+        requests.append(request["header"]["msg_id"])
+    for name in "ab":
+        while (message := own.kc.get_iopub_msg(timeout=SECONDS))["msg_type"] != "display_data":
+            pass
+        assert message["content"]["data"]["text/plain"].startswith(f"Not saved: {name} (generator).")
+        assert message["parent_header"]["msg_id"] == requests[2]

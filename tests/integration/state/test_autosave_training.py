@@ -155,7 +155,7 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
     nb.run_until_killed(cell)
     continued = nb.run("%reitos continue", timeout=300)
     assert "Continuing cell" in nb.shown(continued), continued.text
-    assert "same order" not in continued.text
+    assert "same order" not in nb.shown(continued)
     assert nb.value(WEIGHTS) == expected
     assert "widgets" not in nb.text("import gc; gc.collect()\n%reitos status")  # finished progress bars
 
@@ -175,5 +175,5 @@ def test_order_that_cannot_be_reproduced_is_reported(nb):
            "        return iter(sorted(range(24), key=lambda _: os.urandom(8)))\n"
            "loader = DataLoader(loader.dataset, batch_size=4, sampler=Unseeded(range(24)))")
     nb.run_until_killed(EPOCHS)
-    assert "The data is not in the same order" in nb.text("%reitos continue")
+    assert "The data is not in the same order" in nb.shown(nb.run("%reitos continue"))
     assert nb.value("len(seen)") == "18"

@@ -118,7 +118,7 @@ def test_name_that_nobody_has_foreseen(nb):
     nb.die()
     source = "print(getattr(P, '__sub' + 'classes__')()[0]().run())"
     r = nb.c.execute(source)
-    assert r.reply["ename"] == "NameError" and "a had not been loaded yet" in r.text
+    assert r.reply["ename"] == "NameError" and "a had not been loaded yet" in nb.shown(r)
     assert nb.text(source) == "a"
 
 

@@ -722,8 +722,7 @@ def test_quota_is_said(daemon_factory):
     n.run("big = os.urandom(8 << 20)")
     n.wait_log("State not saved")
     r = n.run("print('works')")
-    said = "".join(m["content"]["text"] for m in r.of("stream"))
-    assert "works" in said and "State not saved after [2]" in said and "quota" in said
+    assert r.text == "works\n" and "State not saved after [2]" in n.shown(r) and "quota" in n.shown(r)
     n.run("del big")
     n.settle(2)
     assert "[3] was NOT saved" in n.text("%reitos status") or "[2] was NOT saved" in n.text("%reitos status")
@@ -797,11 +796,12 @@ def test_damaged_array_is_told(daemon_factory):
         f.seek(at)
         f.write(b"\xff")
     n.kill(pid)
-    said, deadline = n.text("print(len(a), int(b[5]))"), time.monotonic() + 20
-    assert f"{1 << 19} 6" in said
+    r = n.run("print(len(a), int(b[5]))")
+    said, deadline = n.shown(r), time.monotonic() + 20
+    assert r.text == f"{1 << 19} 6\n"
     while "DAMAGED" not in said:
         assert time.monotonic() < deadline
-        said += n.text("pass")
+        said += n.shown(n.run("pass"))
     assert "a is DAMAGED on disk" in said and "b is" not in said
 
 

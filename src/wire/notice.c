@@ -1,0 +1,40 @@
+#include "wire/notice.h"
+
+#include <assert.h>
+
+#include "base/buf.h"
+
+static const struct {
+    const char *name, *rgb;
+} levels[] = {
+    [NOTICE_INFO] = {"info", "33, 150, 243"},
+    [NOTICE_WARNING] = {"warning", "245, 124, 0"},
+};
+
+static void add_text(struct buf *html, const char *text)
+{
+    for (; *text; text++) {
+        if (*text == '\n')
+            buf_add(html, "<br>");
+        else if (*text == '<' || *text == '>' || *text == '&')
+            buf_add(html, "&#%d;", *text);
+        else
+            buf_add(html, "%c", *text);
+    }
+}
+
+json_t *notice_content(enum notice_level level, const char *text, const char *display_id)
+{
+    assert(level == NOTICE_INFO || level == NOTICE_WARNING);
+    autobuf struct buf html = BUF_INIT(BUF_DEFAULT_MAX);
+    buf_add(&html,
+            "<div class=\"reitos-Notice tex2jax_ignore mathjax_ignore\" style=\"border-left: 3px "
+            "solid rgb(%s); background-color: rgba(%s, 0.1); padding: 4px 8px; margin: 2px 0; "
+            "font-family: sans-serif; font-size: 13px; text-align: left\"><b>REITOS</b> ",
+            levels[level].rgb, levels[level].rgb);
+    add_text(&html, text);
+    buf_add(&html, "</div>");
+    return json_pack("{s:{s:s,s:s},s:{s:{s:s,s:s}},s:{s:s*}}", "data", "text/plain", text,
+                     "text/html", buf_str(&html), "metadata", "reitos", "notice",
+                     levels[level].name, "details", "", "transient", "display_id", display_id);
+}

@@ -1,0 +1,16 @@
+/* Notices: what REITOS itself writes into a cell's output, styled apart from the cell's own.
+ * python/reitos/state/notices.py builds the same output in a kernel. Thread-safe.
+ */
+#ifndef REITOS_WIRE_NOTICE_H
+#define REITOS_WIRE_NOTICE_H
+
+#include "base/json.h"
+
+enum notice_level { NOTICE_INFO, NOTICE_WARNING };
+
+/* A new reference to the content of a display_data message; NULL if `text` is not UTF-8. `text`
+ * is plain text, and stays text in the HTML. With a `display_id`, which may be NULL,
+ * update_display_data can replace the notice. */
+json_t *notice_content(enum notice_level level, const char *text, const char *display_id);
+
+#endif
