@@ -3,6 +3,7 @@ unit_tests = {
   'autosave': cli,
   'carbon': device,
   'cellrun': journal,
+  'child': base,
   'cli': cli,
   'compare': compare,
   'conf': base,

@@ -1,18 +1,13 @@
 /* `reitos doctor`: installation checks. The GPU checks are in python/reitos/doctor. */
 #include <errno.h>
-#include <fcntl.h>
 #include <libgen.h>
-#include <poll.h>
-#include <signal.h>
-#include <spawn.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/child.h"
 #include "base/fs.h"
-#include "base/sys.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
 #include "gate/protocol.h"
@@ -61,8 +56,9 @@ static void add_result(struct doctor *d, const char *name, bool ok, char *messag
     free(message);
 }
 
-static void consume_lines(struct doctor *d, struct buf *output)
+static void consume_lines(void *arg, struct buf *output)
 {
+    struct doctor *d = arg;
     for (const char *end; (end = memchr(buf_str(output), '\n', output->len));) {
         size_t length = (size_t)(end - buf_str(output)) + 1;
         autojson json_t *check = NULL;
@@ -75,53 +71,21 @@ static void consume_lines(struct doctor *d, struct buf *output)
     }
 }
 
-/* Reads until the child exits. On failure the child is still running. */
-static int read_checks(struct doctor *d, int fd, pid_t pid, int64_t seconds, int *ret_status,
-                       struct err *e)
-{
-    autobuf struct buf output = BUF_INIT(OUTPUT_MAX);
-    struct pollfd source = {.fd = fd, .events = POLLIN};
-    for (int64_t deadline = sys.mono_us() + seconds * 1000000; sys.mono_us() < deadline;) {
-        char bytes[4096];
-        if (source.fd < 0 && waitpid(pid, ret_status, WNOHANG) != 0)
-            return 0;
-        if (poll(&source, 1, 20) <= 0)
-            continue;
-        ssize_t n = read(fd, bytes, sizeof bytes);
-        if (n <= 0)
-            source.fd = -1;
-        else if (buf_append(&output, bytes, (size_t)n) < 0)
-            return err_set(e, ERR_INVALID, "%s printed too much output", d->python);
-        consume_lines(d, &output);
-    }
-    return err_set(e, ERR_UNAVAILABLE, "%s did not finish within %lld s", d->python,
-                   (long long)seconds);
-}
-
 /* Runs a Python program that prints one check per line. */
 static int run_python(struct doctor *d, const char *const *argv, int64_t seconds, struct err *e)
 {
-    int ends[2], status = 0;
-    pid_t pid;
-    posix_spawn_file_actions_t actions;
+    autobuf struct buf output = BUF_INIT(OUTPUT_MAX);
+    struct child child = {.argv = argv,
+                          .output = &output,
+                          .on_output = consume_lines,
+                          .arg = d,
+                          .timeout_s = seconds};
     size_t before = json_array_size(d->checks);
-    if (pipe2(ends, O_CLOEXEC) < 0)
-        return err_set(e, ERR_UNAVAILABLE, "cannot create a pipe: %s", strerror(errno));
-    autofd int output = ends[0];
-    posix_spawn_file_actions_init(&actions);
-    int r = posix_spawn_file_actions_adddup2(&actions, ends[1], STDOUT_FILENO);
-    if (!r)
-        r = posix_spawnp(&pid, d->python, &actions, NULL, (char *const *)argv, environ);
-    posix_spawn_file_actions_destroy(&actions);
-    close(ends[1]);
-    if (r)
-        return err_set(e, ERR_UNAVAILABLE, "cannot run %s: %s", d->python, strerror(r));
-    r = read_checks(d, output, pid, seconds, &status, e);
-    if (r < 0)
-        kill(pid, SIGKILL);
-    else if (status || json_array_size(d->checks) == before)
-        r = err_set(e, ERR_UNAVAILABLE, "%s exited without completing the checks", d->python);
-    return r;
+    int status = 0;
+    int rc = child_run(&child, &status, e);
+    if (rc == 0 && (status || json_array_size(d->checks) == before))
+        rc = err_set(e, ERR_UNAVAILABLE, "%s exited without completing the checks", d->python);
+    return rc;
 }
 
 /* Looks beside this program (a build tree), then in the installation. Heap, or NULL. */

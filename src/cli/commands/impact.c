@@ -1,11 +1,8 @@
 /* `reitos impact`: lists the functions that a change can affect in a recorded run. */
-#include <errno.h>
-#include <fcntl.h>
-#include <spawn.h>
 #include <string.h>
-#include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/child.h"
 #include "base/fs.h"
 #include "cli/commands/table.h"
 #include "cli/core/installed.h"
@@ -14,27 +11,7 @@
 #include "impact/selection.h"
 
 #define CHANGES_MAX ((size_t)64 << 20)
-
-/* Runs a program to its end and collects its output. */
-static int capture_output(char *const *argv, struct buf *out, struct err *e)
-{
-    int fds[2], status = 0;
-    pid_t pid;
-    if (pipe2(fds, O_CLOEXEC) < 0)
-        return err_errno(e, errno, "cannot create a pipe");
-    posix_spawn_file_actions_t actions;
-    posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
-    int error = posix_spawnp(&pid, argv[0], &actions, NULL, argv, environ);
-    posix_spawn_file_actions_destroy(&actions);
-    close(fds[1]);
-    int rc = error ? err_errno(e, error, "cannot start %s", argv[0])
-                   : fs_read_fd(fds[0], CHANGES_MAX, out, e);
-    close(fds[0]);
-    if (!error && (waitpid(pid, &status, 0) < 0 || status != 0) && rc >= 0)
-        return err_set(e, ERR_IO, "%s failed", argv[0]);
-    return rc;
-}
+#define CHANGES_TIMEOUT_S 600
 
 /* Sets *ret to the reply of python/reitos/trace/changes.py. */
 static int read_changes(const struct cli *c, const char *revision, json_t **ret, struct err *e)
@@ -47,7 +24,11 @@ static int read_changes(const struct cli *c, const char *revision, json_t **ret,
     struct paths paths;
     paths_find(&paths, &c->conf);
     const char *argv[] = {paths.python, "-I", script, revision, NULL};
-    rc = capture_output((char *const *)argv, &text, e);
+    struct child child = {.argv = argv, .output = &text, .timeout_s = CHANGES_TIMEOUT_S};
+    int status = 0;
+    rc = child_run(&child, &status, e);
+    if (rc == 0 && status)
+        rc = err_set(e, ERR_IO, "%s failed", argv[0]);
     paths_free(&paths);
     if (rc < 0 || (rc = json_parse(buf_str(&text), text.len, ret, e)) < 0)
         return err_wrap(e, "--diff");

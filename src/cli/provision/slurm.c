@@ -1,17 +1,16 @@
 /* reitos cluster up, down --slurm: nodes of a cluster as jobs of Slurm, each a batch script that
  * runs `reitos cluster node` (noderun.c). Slurm is asked by its commands. */
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/wait.h>
 #include <unistd.h>
 #include <wordexp.h>
 
 #include "base/alloc.h"
+#include "base/child.h"
 #include "base/fs.h"
 #include "base/number.h"
 #include "base/sys.h"
@@ -20,6 +19,7 @@
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
 #define ANSWER_MAX ((size_t)1 << 20)
+#define ANSWER_S 600 /* sbatch retries for minutes while the controller is busy */
 #define POLL_MIN_MS 500
 #define POLL_MAX_MS 15000 /* each poll is a request to the site's controller */
 #define DIRECTIVE "\n#SBATCH "
@@ -27,47 +27,36 @@
 
 /* ---- Slurm's commands ---- */
 
-/* SQUEUE_* variables would hide jobs from squeue. For the child process only. */
-static void drop_squeue_filters(void)
+/* SQUEUE_* variables would hide jobs from squeue. The array is on the heap; its strings are not. */
+static char **environ_without_squeue_filters(void)
 {
-    char **kept = environ;
+    size_t count = 0;
+    while (environ[count])
+        count++;
+    char **kept = xcalloc(count + 1, sizeof *kept), **end = kept;
     for (char **entry = environ; *entry; entry++) {
         if (strncmp(*entry, "SQUEUE_", 7) != 0)
-            *kept++ = *entry;
+            *end++ = *entry;
     }
-    *kept = NULL;
-}
-
-static void become(const char *const *argv, int in, int out)
-{
-    if (dup2(in, 0) < 0 || dup2(out, 1) < 0 || dup2(out, 2) < 0)
-        _exit(127);
-    if (!strcmp(argv[0], "squeue"))
-        drop_squeue_filters();
-    execvp(argv[0], (char *const *)(uintptr_t)argv);
-    _exit(errno == ENOENT ? 126 : 127);
+    return kept;
 }
 
 /* What the command says, without the line's end; heap. It reads from the file `in`. */
 static int ask(const char *const *argv, const char *in, char **ret, struct err *e)
 {
-    int ends[2], status = 0;
+    int status = 0;
     autobuf struct buf said = BUF_INIT(ANSWER_MAX);
-    autofd int file = open(in, O_RDONLY | O_CLOEXEC);
-    if (file < 0 || pipe2(ends, O_CLOEXEC) < 0)
-        return err_errno(e, errno, "%s", in);
-    pid_t pid = fork();
-    if (pid == 0)
-        become(argv, file, ends[1]);
-    close(ends[1]);
-    int rc =
-        pid < 0 ? err_errno(e, errno, "%s", argv[0]) : fs_read_fd(ends[0], ANSWER_MAX, &said, e);
-    close(ends[0]);
-    while (pid > 0 && waitpid(pid, &status, 0) < 0 && errno == EINTR) {
-    }
+    autofree char **envp = strcmp(argv[0], "squeue") ? NULL : environ_without_squeue_filters();
+    struct child child = {.argv = argv,
+                          .envp = envp,
+                          .input = in,
+                          .output = &said,
+                          .merge_errors = true,
+                          .timeout_s = ANSWER_S};
+    int rc = child_run(&child, &status, e);
     while (said.len && said.data[said.len - 1] == '\n')
         said.data[--said.len] = '\0';
-    if (rc == 0 && WIFEXITED(status) && WEXITSTATUS(status) == 126)
+    if (rc == ERR_NOT_FOUND)
         return err_set(e, ERR_UNAVAILABLE,
                        "%s: not found; run this command on a host with the Slurm client tools",
                        argv[0]);

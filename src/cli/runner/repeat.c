@@ -1,13 +1,12 @@
 #include "cli/runner/repeat.h"
 
 #include <errno.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/child.h"
 #include "base/crypto.h"
 #include "base/fs.h"
 #include "base/sys.h"
@@ -175,28 +174,25 @@ int repeat_end_step(struct repeat *r, size_t first, struct err *e)
     return (int)json_array_size(reused);
 }
 
-static int run_program(char *const *argv, json_t *env, struct err *e)
+static int run_program(const char *const *argv, json_t *env, struct err *e)
 {
     autofree char **entries = xcalloc(json_object_size(env) + 1, sizeof *entries);
     const char *name;
     json_t *value;
     size_t count = 0;
-    pid_t pid;
-    int status;
+    int status = 0;
     json_object_foreach(env, name, value)
     {
         if (json_is_string(value))
             entries[count++] = xasprintf("%s=%s", name, json_string_value(value));
     }
-    int error = posix_spawnp(&pid, argv[0], NULL, NULL, argv, entries);
+    /* Hashing takes as long as the inputs require, and Ctrl-C stops both processes. */
+    struct child child = {.argv = argv, .envp = entries, .timeout_s = CHILD_NO_DEADLINE};
+    int rc = child_run(&child, &status, e);
     while (count)
         free(entries[--count]);
-    if (error)
-        return err_errno(e, error, "cannot start %s", argv[0]);
-    /* No deadline: hashing takes as long as the inputs require, and Ctrl-C stops both processes. */
-    while (waitpid(pid, &status, 0) < 0)
-        if (errno != EINTR)
-            return err_errno(e, errno, "cannot wait for %s", argv[0]);
+    if (rc < 0)
+        return rc;
     return status ? err_set(e, ERR_KERNEL, "cannot use the cache; see the error above") : 0;
 }
 
@@ -211,7 +207,7 @@ static int run_planner(struct repeat *r, const struct cli *c, const struct kern_
     const char *python = json_string_value(json_array_get(json_object_get(start, "argv"), 0));
     if (!python || !kspec_is_python(python))
         return 0;
-    char *argv[] = {(char *)python, r->launcher, action, r->exchange.path, NULL};
+    const char *argv[] = {python, r->launcher, action, r->exchange.path, NULL};
     if ((rc = exchange_write(&r->exchange, r->job, e)) < 0 ||
         (rc = run_program(argv, json_object_get(start, "env"), e)) < 0)
         return rc;
