@@ -68,6 +68,12 @@ def size(n):
         n /= 1024
 
 
+def value_change(variable):
+    """Of a diff's row."""
+    before, value = variable.get("before"), variable.get("value")
+    return f"{before} -> {value or '?'}" if before and before != value else value or ""
+
+
 def options(words, letter, value):
     """(value of the option `letter` or None, other words)"""
     found, rest = None, list(words)
@@ -191,7 +197,7 @@ class Commands:
                 v["summary"])
 
     def names(self, rows, title=None):
-        titles = ("NAME", "TYPE", "SIZE", "") if title is None else ("NAME", title, "TYPE", "SIZE", "")
+        titles = ("NAME", "TYPE", "SIZE", "") if title is None else ("NAME", title, "TYPE", "SIZE", "VALUE")
         table(rows, titles, ("SIZE",))
 
     def do_show(self, version=None):
@@ -207,7 +213,7 @@ class Commands:
         if len(versions) > 2:
             raise UsageError("%reitos diff [FROM [TO]]")
         d = self.ask("diff", **dict(zip(("from", "to"), versions)))
-        rows = [(n["name"], change, n["type"], size(n["bytes"]), n.get("reason", ""))
+        rows = [(n["name"], change, n["type"], size(n["bytes"]), n.get("reason") or value_change(n))
                 for change in ("added", "changed", "removed") for n in d[change] if n["kind"] != "ambient"]
         print(f"from {d['from'] or 'nothing'} to {d['to']}: {plural(len(rows), 'variable')}")
         if rows:

@@ -27,7 +27,7 @@ ALLOWED = {
     "http": "base",
     "journal": "base wire",
     "proc": "base device",
-    "history": "base store state meta",
+    "history": "base store state compare meta",
     "shimc": "base wire proc",
     "lease": "gate base wire device sched proc",
     "pool": "base wire",

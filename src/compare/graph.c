@@ -30,7 +30,8 @@ int graph_open(struct store *store, const struct chunk_id *tree, struct graph *r
         return rc;
     if (names.n)
         tree_link(names.memory);
-    *ret = (struct graph){store, names, xcalloc(names.n + 1, sizeof *ret->segments), {0}};
+    *ret =
+        (struct graph){store, names, xcalloc(names.n + 1, sizeof *ret->segments), {0}, UINT64_MAX};
     return 0;
 }
 
@@ -155,8 +156,15 @@ static const struct tree_name *entry_of(const struct graph *g, uint32_t segment)
 static const struct graph_segment *find_segment(struct graph *g, uint32_t index)
 {
     struct graph_segment *s = &g->segments[index];
-    if (!s->bytes && !g->error.code && load_segment(g->store, entry_of(g, index), s, &g->error) < 0)
+    const struct tree_name *name = entry_of(g, index);
+    if (s->bytes || g->error.code)
+        return s->bytes ? s : NULL;
+    if (name->len > g->budget)
+        err_set(&g->error, ERR_TOO_LARGE, "its objects are too large to read here");
+    else if (load_segment(g->store, name, s, &g->error) < 0)
         segment_free(s);
+    else
+        g->budget -= name->len;
     return s->bytes ? s : NULL;
 }
 

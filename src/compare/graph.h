@@ -17,6 +17,7 @@ struct graph {
     struct state_tree_names names;
     struct graph_segment *segments; /* one for each name */
     struct err error;
+    uint64_t budget; /* bytes of records that may still be loaded; unlimited when opened */
 };
 
 /* `tree` NULL gives a state without variables. Errors are those of state_tree_names(). */

@@ -1,5 +1,6 @@
-history_deps = [meta, state]
+history_deps = [meta, state, compare]
 history_lib = static_library('history',
+  'diff_values.c',
   'forget.c',
   'head.c',
   'limit.c',

@@ -9,6 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/loop.h"
+#include "history/diff_values.h"
 #include "history/forget.h"
 #include "state/tree.h"
 #include "state/version.h"
@@ -316,6 +317,7 @@ static void do_diff(struct ask *a)
                               from ? json_integer((json_int_t)from->number) : json_null(), "to",
                               (json_int_t)to->number, "added", added, "removed", removed, "changed",
                               changed);
+        diff_values_add(a->conf.store, from ? &from->body : NULL, &to->body, a->answer);
     }
     state_tree_names_free(&old);
     state_tree_names_free(&new);

@@ -264,14 +264,14 @@ int versions_log(struct cli *c, struct err *e)
     return 0;
 }
 
-static void print_names(const struct cli *c, json_t *names)
+/* Only a diff has `values`, the last two columns. */
+static void print_names(const struct cli *c, json_t *names, int values)
 {
-    static const struct cli_column columns[] = {{"name", "NAME", 0},
-                                                {"change", "CHANGE", 0},
-                                                {"type", "TYPE", 0},
-                                                {"bytes", "BYTES", 1},
-                                                {"reason", "MISSING", 0}};
-    cli_print_rows(c, names, columns, COUNTOF(columns));
+    static const struct cli_column columns[] = {{"name", "NAME", 0},      {"change", "CHANGE", 0},
+                                                {"type", "TYPE", 0},      {"bytes", "BYTES", 1},
+                                                {"reason", "MISSING", 0}, {"before", "BEFORE", 0},
+                                                {"value", "VALUE", 0}};
+    cli_print_rows(c, names, columns, COUNTOF(columns) - (values ? 0 : 2));
 }
 
 static int run_show(struct cli *c, struct err *e)
@@ -295,7 +295,7 @@ static int run_show(struct cli *c, struct err *e)
                json_get_str(answer, "kernel", ""), c->operands[0],
                (long long)json_get_int(answer, "version", 0));
     else
-        print_names(c, json_object_get(answer, "names"));
+        print_names(c, json_object_get(answer, "names"), 0);
     return 0;
 }
 
@@ -342,7 +342,7 @@ static int run_diff(struct cli *c, struct err *e)
     add_changes(rows, answer, "added");
     add_changes(rows, answer, "changed");
     add_changes(rows, answer, "removed");
-    print_names(c, rows);
+    print_names(c, rows, 1);
     return 0;
 }
 
@@ -381,7 +381,7 @@ static int run_verify(struct cli *c, struct err *e)
         printf("version %lld: %lld variables read\n", (long long)json_get_int(answer, "version", 0),
                (long long)json_get_int(answer, "names", 0));
         if (json_array_size(missing))
-            print_names(c, missing);
+            print_names(c, missing, 0);
     }
     return json_array_size(missing) ? 1 : 0;
 }

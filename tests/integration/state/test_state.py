@@ -714,6 +714,32 @@ def test_killed_while_the_daemon_is_away(daemon_factory):
     assert n.text("print(a)") == "{'x': [1]}"
 
 
+SUMMARIES = {
+    "0.01": "0.01", "None": "None", "'<b>\\n'": "'<b>\\n'", "'é' * 100": "'" + "é" * 22 + "...",
+    "bytearray(10**6)": "1000000 bytes", "[1, 'a']": "[1, 'a']", "(1,)": "(1,)", "{'lr': 0.5}": "{'lr': 0.5}",
+    "set()": "0 items", "list(range(1000))": "1000 items", "[[1]]": "1 item", "2**70": None, "object()": None,
+    "np.zeros((300, 200), 'f4')": "float32 (300, 200)", "np.arange(9)[::2]": "int64 (5,)",
+    "np.float64(0.25)": "0.25", "np.array([None, 1])": "(2,)", "np.array(['a', 'b'])[:1]": "(1,)",
+    "pd.DataFrame({'a': range(5), 'b': list('vwxyz')})": "5 rows x 2 columns",
+    "pd.DataFrame(np.ones((9, 3))).iloc[[1, 2, 7, 8]]": "4 rows x 3 columns",
+    "pd.DataFrame({'a': 1}, index=pd.date_range('2020', periods=7))": "7 rows x 1 column",
+    "pd.DataFrame({'a': [1, 1, 2], 'b': [1, 1, 3], 'c': 0}).set_index(['a', 'b'])": "3 rows x 1 column",
+    "pd.Series(list('aab'), dtype='category')": "3 rows", "pd.Series([1, 2], index=['a', 'b'])": "2 rows",
+    "[0.5] * 4_000_000": None,  # too large to read for a diff
+}
+
+
+def test_diff_shows_short_values_and_shapes(nb):
+    nb.run("import numpy as np, pandas as pd; rate = 0.1; gone = 'old'")
+    nb.run("rate = 0.01; del gone\n" + "\n".join(f"v{i} = {source}" for i, source in enumerate(SUMMARIES)))
+    nb.settle(2)
+    diff = nb.server.api("GET", f"reitos/api/kernels/{nb.kid}/versions?what=diff&from=1&to=2").json()
+    values = {row["name"]: row.get("value") for row in diff["added"]}
+    assert {source: values[f"v{i}"] for i, source in enumerate(SUMMARIES)} == SUMMARIES
+    table = nb.text("%reitos diff 1 2")
+    assert "0.1 -> 0.01" in table and "'old'" in table
+
+
 def test_quota_is_said(daemon_factory):
     d = daemon_factory(python=PYTHON, state_quota=6)
     n = Notebook(d)
