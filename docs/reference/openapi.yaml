@@ -398,6 +398,19 @@ paths:
       responses:
         "200": {description: "msg_id, session, cell_id"}
         "404": {description: "no cell is running"}
+  /reitos/api/kernels/{id}/outputs:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    get:
+      summary: "Get the output of each cell's last execution from the journal"
+      parameters:
+        - {name: from, in: query, description: "next of an earlier answer; by default, the last 8 to 16 MiB of the journal and the running cell", schema: {type: integer}}
+        - {name: head, in: query, description: "head of that answer; cells is empty if the journal has not grown", schema: {type: integer}}
+        - {name: since_us, in: query, description: "omit cells that finished before this time, in microseconds since the epoch", schema: {type: integer}}
+      responses:
+        "200": {description: "cells (id, msg_id, outputs, execution_count, done), next, head, idle (no cell is running or queued), truncated (a cell's output was cut at 64 MiB)"}
+        "400": {description: "a parameter is not a whole number"}
+        "404": {description: "no such kernel runs on this node"}
   /reitos/api/kernels/{id}/versions:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}
@@ -411,7 +424,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
+        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed, whose variables may have value and before (a short value or a shape); why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
@@ -526,7 +539,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed; why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
+        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed, whose variables may have value and before (a short value or a shape); why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"

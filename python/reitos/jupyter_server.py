@@ -20,6 +20,7 @@ from jupyter_server.utils import ensure_async, url_path_join
 from tornado import web
 
 from reitos.daemon_client import DaemonUnavailable, Response, request
+from reitos.missed_output.server import keep_missed_output
 from reitos.programs import find_program
 
 CONTENTS_EVENTS = "https://events.jupyter.org/jupyter_server/contents_service/v1"
@@ -119,6 +120,7 @@ def _jupyter_server_extension_points() -> list[dict[str, str]]:
 
 
 def _load_jupyter_server_extension(app: ServerApp) -> None:
+    keep_missed_output(app, ask_daemon)
     route = url_path_join(re.escape(app.base_url), "(reitos|reitos/.*)")
     app.web_app.add_handlers(".*$", [(route, ForwardHandler)])
     follow_renames(app)

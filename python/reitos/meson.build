@@ -48,6 +48,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
     '-C', xxhash_dir, 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
 subdir('autosave')
+subdir('missed_output')
 subdir('stale')
 subdir('state')
 subdir('package')

@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "gateway/kernels/kernels.h"
+#include "gateway/kernels/outputs.h"
 #include "history/statechan.h"
 #include "journal/journal.h"
 
@@ -96,6 +97,7 @@ static void get_devices(struct gw *gw, struct http_req *r, const char *const *p)
 const struct route reitos_routes[] = {
     {METHOD(GET), "reitos/api/kernels", list_models, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/kernels/{}/running", get_running, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(GET), "reitos/api/kernels/{}/outputs", outputs_get, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/stats", get_stats, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/devices", get_devices, NULL, ROUTE_NO_ACTIVITY},
     {0, NULL, NULL, NULL, 0},

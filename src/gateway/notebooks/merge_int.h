@@ -23,15 +23,16 @@ struct exec {
     unsigned epoch;       /* track.epoch at the request */
     struct nb_cell *fold; /* NULL: empty */
     size_t base;
-    int count;      /* execution count, 0 unknown */
-    int started;    /* it has reached the kernel's code */
-    int done;       /* the kernel said idle */
-    int dirty;      /* the file does not have all of it */
-    int gap;        /* there was a time without a client since the request */
-    int seen;       /* a client was given the file with all of it */
-    int clear_wait; /* clear_output(wait=True) while part of the outputs is in the file */
-    int verdict;    /* of the save in progress: VERDICT_* */
-    size_t saved;   /* outputs that the save in progress leaves in the cell */
+    int64_t changed_us; /* wall clock of its last message */
+    int count;          /* execution count, 0 unknown */
+    int started;        /* it has reached the kernel's code */
+    int done;           /* the kernel said idle */
+    int dirty;          /* the file does not have all of it */
+    int gap;            /* there was a time without a client since the request */
+    int seen;           /* a client was given the file with all of it */
+    int clear_wait;     /* clear_output(wait=True) while part of the outputs is in the file */
+    int verdict;        /* of the save in progress: VERDICT_* */
+    size_t saved;       /* outputs that the save in progress leaves in the cell */
 };
 
 enum { VERDICT_NONE, VERDICT_WRITTEN, VERDICT_CLIENT };

@@ -204,7 +204,7 @@ static void on_output(struct track *t, struct exec *x, struct jmsg *m, const cha
         update_displays(t, x, m);
 }
 
-static void feed(struct track *t, struct jmsg *m)
+static void feed(struct track *t, struct jmsg *m, int64_t wall_us)
 {
     const struct jhead *h;
     if (jmsg_head(m, &h, NULL) < 0)
@@ -214,6 +214,8 @@ static void feed(struct track *t, struct jmsg *m)
         return;
     }
     struct exec *x = *h->parent_id ? by_request(t, h->parent_id) : NULL;
+    if (x)
+        x->changed_us = wall_us;
     if (m->channel == JCHAN_SHELL && x && strcmp(h->msg_type, "execute_reply") == 0)
         on_reply(t, x, m);
     if (m->channel != JCHAN_IOPUB)
@@ -233,12 +235,13 @@ int track_advance(struct track *t, size_t budget, struct err *e)
         return rc;
     for (size_t used = 0; used < budget;) {
         autojmsg struct jmsg *m = NULL;
-        rc = jreader_next(t->reader, &m, NULL, e);
+        int64_t wall_us = 0;
+        rc = jreader_next(t->reader, &m, &wall_us, e);
         if (rc <= 0)
             return rc;
         t->next = m->seq + 1;
         used += jmsg_bytes(m) + 256;
-        feed(t, m);
+        feed(t, m, wall_us);
     }
     return 1;
 }

@@ -1,0 +1,5 @@
+missed_output_files = files('__init__.py', 'notebooks.py', 'server.py', 'watcher.py')
+foreach f : missed_output_files
+  fs.copyfile(f)
+endforeach
+install_data(missed_output_files, install_dir: package_dir / 'missed_output')

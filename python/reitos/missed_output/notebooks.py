@@ -1,0 +1,165 @@
+"""Writes missed output into notebook files, and reconciles it with what clients read and save."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import weakref
+from dataclasses import dataclass, field
+from typing import Any
+
+import nbformat
+from jupyter_server.utils import ensure_async
+
+Model = dict[str, Any]
+
+
+@dataclass
+class WrittenCell:
+    """A cell whose outputs in the file are ahead of some tab's."""
+
+    execution_count: int | None
+    done: bool
+    seen: bool  # a tab has had the complete output, so a cell without output was cleared on purpose
+
+
+@dataclass
+class Written:
+    """`visible` holds the time and hash that clients get while the file's time is `modified`."""
+
+    visible: Model = field(default_factory=dict)
+    modified: Any = None
+    revision: int = 0
+    cells: dict[str, WrittenCell] = field(default_factory=dict)
+
+
+def code_cells(notebook: Any) -> dict[str, Any]:
+    """By ID. A client's notebook has not been validated yet."""
+    cells = notebook.get("cells") if isinstance(notebook, dict) else None
+    return {cell["id"]: cell for cell in (cells if isinstance(cells, list) else ())
+            if isinstance(cell, dict) and cell.get("cell_type") == "code" and isinstance(cell.get("id"), str)}
+
+
+def set_outputs(cell: Model, outputs: list[Model], execution_count: int | None) -> None:
+    """JupyterLab, too, trusts a cell that the user has run."""
+    cell.update(outputs=outputs, execution_count=execution_count,
+                metadata={**(cell.get("metadata") or {}), "trusted": True})
+
+
+class Notebooks:
+    """Paths are the contents API's, without a leading slash. Runs on the server's loop."""
+
+    def __init__(self, settings: dict[str, Any]) -> None:
+        self._settings = settings
+        self._written: dict[str, Written] = {}
+        self._locks: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
+        self._revisions = itertools.count(1)
+
+    def _lock(self, path: str) -> asyncio.Lock:
+        """Held between reading a file and writing it back."""
+        return self._locks.setdefault(path, asyncio.Lock())
+
+    @property
+    def manager(self) -> Any:
+        """Extensions such as jupytext replace it while they load."""
+        return self._settings["contents_manager"]
+
+    async def _read(self, path: str) -> Model:
+        try:
+            return await ensure_async(self.manager.get(path, type="notebook", require_hash=True))
+        except TypeError:  # a manager written before Jupyter Server 2.11
+            return await ensure_async(self.manager.get(path, type="notebook"))
+
+    def _find(self, path: str, model: Model) -> Written | None:
+        """None if another program has changed the file, which clients must see as a conflict."""
+        written = self._written.get(path)
+        if written and written.modified != model["last_modified"]:
+            del self._written[path]
+            return None
+        return written
+
+    async def write(self, path: str, executions: list[Model], shown: set[str]) -> None:
+        """`executions` are the daemon's; those of cells that the file lacks are dropped. A tab shows the
+        output of the cells in `shown` itself."""
+        async with self._lock(path):
+            model = await self._read(path)
+            cells = code_cells(model["content"])
+            executions = [execution for execution in executions if execution["id"] in cells]
+            if not executions:
+                return
+            written = self._find(path, model) or Written()
+            written.visible = written.visible or {key: model.get(key) for key in ("last_modified", "hash")}
+            for execution in executions:
+                outputs = nbformat.from_dict(execution["outputs"])
+                set_outputs(cells[execution["id"]], outputs, execution["execution_count"])
+            update = {"type": "notebook", "content": model["content"]}
+            saved = await ensure_async(self.manager.save(update, path))
+            written.modified, written.revision = saved["last_modified"], next(self._revisions)
+            for execution in executions:
+                cell_id, done = execution["id"], execution["done"]
+                written.cells[cell_id] = WrittenCell(execution["execution_count"], done, done and cell_id in shown)
+            self._written[path] = written
+
+    async def get(self, path: str, **options: Any) -> Model:
+        """For a client."""
+        async with self._lock(path):
+            model = await ensure_async(self.manager.get(path=path, **options))
+            if written := self._find(path, model):
+                model.update({name: value for name, value in written.visible.items() if model.get(name)})
+                if options.get("content"):
+                    self.mark_seen(path)
+            return model
+
+    async def save(self, model: Model, path: str) -> Model:
+        """For a client. Its cells keep the outputs that it has not had."""
+        async with self._lock(path):
+            kept = await self._keep_outputs(path, model) if path in self._written else {}
+            saved = await ensure_async(self.manager.save(model, path))
+            written = self._written.pop(path, None)
+            if written and kept:
+                self._written[path] = Written({}, saved["last_modified"], written.revision, kept)
+            return saved
+
+    async def _keep_outputs(self, path: str, model: Model) -> dict[str, WrittenCell]:
+        try:
+            disk = await self._read(path)
+        except Exception:  # the client's save replaces whatever cannot be read
+            self.manager.log.warning("REITOS cannot read the outputs in %s", path, exc_info=True)
+            return {}
+        written, on_disk = self._find(path, disk), code_cells(disk["content"])
+        kept = {}
+        for cell_id, cell in code_cells(model.get("content")).items():
+            ahead = written.cells.get(cell_id) if written else None
+            count = cell.get("execution_count")
+            if not ahead or cell_id not in on_disk or (ahead.seen and count is None and not cell.get("outputs")):
+                continue
+            set_outputs(cell, on_disk[cell_id]["outputs"], ahead.execution_count)
+            if not ahead.seen or count != ahead.execution_count:
+                kept[cell_id] = ahead
+        return kept
+
+    async def changes(self, path: str, revision: int) -> Model:
+        """The written cells for a tab that last had `revision`; none if it is up to date."""
+        async with self._lock(path):
+            written = self._written.get(path)
+            if not written or written.revision == revision:
+                return {"revision": written.revision if written else 0, "cells": []}
+            model = await self._read(path)
+            ahead = written.cells if self._find(path, model) else {}
+            cells = [{"id": cell_id, "outputs": cell["outputs"], "execution_count": cell["execution_count"],
+                      "done": ahead[cell_id].done}
+                     for cell_id, cell in code_cells(model["content"]).items() if cell_id in ahead]
+            self.mark_seen(path)
+            return {"revision": written.revision, "cells": cells}
+
+    def mark_seen(self, path: str) -> None:
+        for cell in self._written[path].cells.values() if path in self._written else ():
+            cell.seen = cell.done
+
+    def has_cell(self, cell_id: str) -> bool:
+        return any(cell_id in written.cells for written in self._written.values())
+
+    def forget_cell(self, cell_id: str, path: str) -> None:
+        """A tab runs the cell again."""
+        if path in self._written:
+            self._written[path].cells.pop(cell_id, None)

@@ -1,0 +1,99 @@
+"""Under an unmodified Jupyter Server, output reaches the notebook when the tab that ran the cell is gone."""
+
+import json
+import signal
+from contextlib import closing
+
+import pytest
+from cli import code, text_of
+from stock_jupyter import StockServer, new_user
+from waiting import code_waiting_for, wait_until
+
+
+@pytest.fixture(scope="module")
+def server():
+    with closing(new_user()) as user:
+        yield StockServer(user)
+
+
+class Tab:
+    """Holds a copy of a notebook with three cells, as JupyterLab does."""
+
+    def __init__(self, server, name):
+        self.server, self.name, self.file = server, name, server.user.work / name
+        self.file.write_text(json.dumps({"cells": [code("", id=f"c{i}") for i in range(3)], "metadata": {},
+                                         "nbformat": 4, "nbformat_minor": 5}))
+        self.model = self.read()
+        self.kernel = server.open(name)
+
+    def read(self, content=1):
+        return self.server.api("GET", f"api/contents/{self.name}?content={content}&hash=1", expect=200).json()
+
+    def save(self):
+        self.server.api("PUT", f"api/contents/{self.name}",
+                        {"type": "notebook", "format": "json", "content": self.model["content"]}, expect=200)
+
+    def start_and_leave(self):
+        """Leaves the second cell running and the third queued. Returns the file that lets them finish."""
+        channels, flag = self.kernel.channels, self.file.with_suffix(".go")
+        channels.execute("print('seen')", cell_id="c0")
+        channels.execute_async(f"print('start', flush=True)\n{code_waiting_for(flag)}print('end')", cell_id="c1")
+        channels.execute_async("6 * 7", cell_id="c2")
+        channels.close()
+        return flag
+
+    def on_disk(self):
+        return [text_of(cell) for cell in json.loads(self.file.read_text())["cells"]]
+
+    def wait_on_disk(self, *texts):
+        wait_until(lambda: self.on_disk() == list(texts), f"{texts} in the file")
+
+
+def test_output_is_written_and_survives_the_save_of_a_stale_tab(server):
+    tab = Tab(server, "stale.ipynb")
+    flag = tab.start_and_leave()
+    tab.wait_on_disk("", "start\n", "")  # the first cell's output was the user's to save
+    flag.touch()
+    tab.wait_on_disk("", "start\nend\n", "42")
+    now = tab.read(content=0)
+    assert (now["hash"], now["last_modified"]) == (tab.model["hash"], tab.model["last_modified"])
+    tab.model["content"]["cells"][0]["source"] = "edited"
+    tab.save()
+    assert tab.on_disk() == ["", "start\nend\n", "42"] and "edited" in tab.file.read_text()
+    assert [cell["execution_count"] for cell in tab.read()["content"]["cells"]] == [None, 2, 3]
+    tab.save()  # it has read the outputs now, so their absence means that the user cleared them
+    assert tab.on_disk() == ["", "", ""]
+    for query in "from=x", "since_us=-1", "head=" + "9" * 30:
+        server.api("GET", f"reitos/api/kernels/{tab.kernel.kid}/outputs?{query}", expect=400)
+    tab.kernel.close()
+
+
+def test_a_new_run_and_another_program_take_precedence(server):
+    tab = Tab(server, "rerun.ipynb")
+    tab.start_and_leave().touch()
+    tab.wait_on_disk("", "start\nend\n", "42")
+    tab.kernel.channels = server.connect(tab.kernel.kid, v1=False)
+    tab.kernel.channels.execute("print('new')", cell_id="c2")
+    tab.model["content"]["cells"][2].update(
+        execution_count=4, outputs=[{"output_type": "stream", "name": "stdout", "text": "new\n"}])
+    tab.save()
+    assert tab.on_disk() == ["", "start\nend\n", "new\n"]
+    tab.file.write_text(tab.file.read_text().replace("end", "changed by git"))
+    tab.save()
+    assert tab.on_disk() == ["", "", "new\n"]
+    tab.kernel.close()
+
+
+def test_stopping_the_server_writes_the_last_output(server):
+    """Last, because it stops the shared server."""
+    tab = Tab(server, "night.ipynb")
+    tab.start_and_leave().touch()
+
+    def finished():
+        cells = server.api("GET", f"reitos/api/kernels/{tab.kernel.kid}/outputs").json()["cells"]
+        return [cell["done"] for cell in cells] == [True] * 3
+
+    wait_until(finished, "the cells to finish")
+    server.process.send_signal(signal.SIGTERM)
+    server.process.wait(120)
+    assert tab.on_disk() == ["", "start\nend\n", "42"]
