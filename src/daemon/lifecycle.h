@@ -9,6 +9,7 @@
 struct daemon {
     uv_loop_t loop;
     struct conf conf;
+    char *temporary_data; /* the data folder in use while the configured one is full, or NULL */
     struct gw gw;
     struct agreement *agreement;
     uv_signal_t signals[4];

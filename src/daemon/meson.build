@@ -2,6 +2,7 @@ daemon_deps = [cluster, device]
 daemon_lib = static_library('daemon',
   'background.c',
   'dispatch.c',
+  'full_disk.c',
   'grid.c',
   'metrics.c',
   'notebook_moves.c',

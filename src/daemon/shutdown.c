@@ -10,6 +10,7 @@
 #include "base/sys.h"
 #include "cluster/agree.h"
 #include "cluster/cluster.h"
+#include "daemon/full_disk.h"
 #include "daemon/grid.h"
 #include "daemon/lifecycle.h"
 #include "daemon/metrics.h"
@@ -148,6 +149,9 @@ void daemon_fini(struct daemon *d)
     fs_root_close(&gw->root);
     if (d->lock_fd >= 0) /* before the role locks, which the next daemon waits for */
         close(d->lock_fd);
+    if (!d->detach)
+        full_disk_remove(d->temporary_data);
+    free(d->temporary_data);
     free(gw->data);
     free(d->base_url);
     free(d->program_dir);

@@ -10,12 +10,14 @@
 
 #include "base/alloc.h"
 #include "base/default_python.h"
+#include "base/disk_reserve.h"
 #include "base/log.h"
 #include "base/loop.h"
 #include "base/sys.h"
 #include "cluster/agree.h"
 #include "cluster/cluster.h"
 #include "daemon/dispatch.h"
+#include "daemon/full_disk.h"
 #include "daemon/grid.h"
 #include "daemon/lifecycle.h"
 #include "daemon/metrics.h"
@@ -226,6 +228,7 @@ int daemon_serve(struct daemon *d, struct err *e)
 {
     int rc;
     find_programs(d);
+    d->temporary_data = full_disk_prepare(&d->conf);
     d->gw = (struct gw){.loop = &d->loop,
                         .quotas = d->gw.quotas,
                         .conf = &d->conf,
@@ -241,6 +244,7 @@ int daemon_serve(struct daemon *d, struct err *e)
     if ((rc = served_root_open(&d->conf, &d->gw.root, e)) < 0 || (rc = lock_data(d, e)) < 0 ||
         (rc = start_modules(d, e)) < 0)
         return rc;
+    disk_reserve_keep(d->gw.data);
     d->trim = loop_timer_start(&d->loop, TRIM_MS, TRIM_MS, on_trim, d);
     wait_for_kernels(d);
     if (!d->stopping && ((rc = start_http(d, e)) < 0 || (rc = announce(d, e)) < 0 ||

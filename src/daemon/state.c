@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/disk_reserve.h"
 #include "base/log.h"
 #include "base/loop.h"
 #include "cluster/cluster.h"
@@ -11,6 +12,7 @@
 #include "gateway/core/gw.h"
 #include "gateway/kernels/kernels.h"
 #include "history/forget.h"
+#include "history/histories.h"
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
@@ -27,6 +29,7 @@
 struct state {
     struct loop_timer *thin, *retry;
     struct history_limit limit;
+    bool over_limit;        /* at the start, and not checked since */
     uint64_t checked_bytes; /* statechan_saved_bytes() at the last check of the limit */
     int flushing;           /* requests that wait for deferred saves */
 };
@@ -257,12 +260,77 @@ static void post_gc(struct gw *gw, struct http_req *r, const char *const *p)
     http_reply_err(r, &e);
 }
 
+struct listing {
+    struct gw *gw;
+    struct http_req *r;
+};
+
+/* The path below the root, or null. In a cluster, paths are relative already. */
+static json_t *served_path(const struct gw *gw, const char *path)
+{
+    size_t n = strcmp(gw->root.path, "/") ? strlen(gw->root.path) : 0;
+    if (path && *path != '/')
+        return json_string(path);
+    if (!path || strncmp(path, gw->root.path, n) != 0 || path[n] != '/')
+        return json_null();
+    return json_string(path + n + 1);
+}
+
+static void on_histories(void *arg, const struct err *e, const json_t *answer)
+{
+    autofree struct listing *l = arg;
+    struct store_usage usage;
+    if (e) {
+        http_reply_err(l->r, e);
+        return;
+    }
+    json_t *rows = json_deep_copy(answer), *row;
+    size_t i;
+    json_array_foreach(rows, i, row)
+    {
+        json_object_set_new(row, "notebook", served_path(l->gw, json_get_str(row, "path", NULL)));
+    }
+    store_usage(l->gw->store, &usage);
+    http_reply_json(l->r, 200,
+                    json_pack("{s:I,s:I,s:o}", "stored", (json_int_t)usage.bytes, "limit",
+                              (json_int_t)l->gw->state->limit.bytes, "histories", rows));
+}
+
+static bool require_store(const struct gw *gw, struct http_req *r)
+{
+    if (!gw->store)
+        http_reply_status(r, 503, "the state of kernels is not kept");
+    return gw->store != NULL;
+}
+
+static void get_histories(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    (void)p;
+    if (!require_store(gw, r))
+        return;
+    struct retention_conf c = retention(gw);
+    struct listing *l = xmalloc(sizeof *l);
+    *l = (struct listing){gw, r};
+    histories_list(&c, on_histories, l);
+}
+
+static void delete_history(struct gw *gw, struct http_req *r, const char *const *p)
+{
+    if (!require_store(gw, r))
+        return;
+    struct retention_conf c = retention(gw);
+    disk_reserve_use(gw->data); /* deleting records is a write, too */
+    histories_delete(&c, p[0], gc_done, r);
+}
+
 const struct route state_routes[] = {
     {METHOD(GET) | METHOD(POST), "reitos/api/kernels/{}/versions", ask_kernel, NULL,
      ROUTE_NO_ACTIVITY},
     {METHOD(GET) | METHOD(POST), "reitos/api/versions", ask_notebook, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(GET), "reitos/api/store", get_store, NULL, ROUTE_NO_ACTIVITY},
     {METHOD(POST), "reitos/api/store/gc", post_gc, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(GET), "reitos/api/store/histories", get_histories, NULL, ROUTE_NO_ACTIVITY},
+    {METHOD(DELETE), "reitos/api/store/histories/{}", delete_history, NULL, 0},
     {0, NULL, NULL, NULL, 0},
 };
 
@@ -286,8 +354,9 @@ static void enforce_limit(struct gw *gw)
         return;
     uint64_t saved = statechan_saved_bytes(gw->statechan);
     uint64_t step = s->limit.bytes ? s->limit.bytes / LIMIT_CHECKS : RETENTION_STEP_BYTES;
-    if (saved - s->checked_bytes < step)
+    if (saved - s->checked_bytes < step && !s->over_limit)
         return;
+    s->over_limit = false;
     s->checked_bytes = saved;
     struct retention_conf c = retention(gw);
     c.only_over_limit = 1;
@@ -305,6 +374,7 @@ static void thin(void *arg)
 {
     const struct gw *gw = arg;
     struct retention_conf c = retention(gw);
+    disk_reserve_keep(gw->data);
     retention_run(&c, thinned, arg);
 }
 
@@ -376,6 +446,10 @@ static void begin(struct gw *gw, int waiting)
             node_use_store(cluster_node(gw), gw->store);
         log_info("the state of kernels is kept from now on", NULL);
     }
+    /* Short sessions reach neither the hourly run nor a step of the limit. */
+    struct store_usage usage;
+    store_usage(gw->store, &usage);
+    s->over_limit = s->limit.bytes && usage.stored > s->limit.bytes;
     s->thin = loop_timer_start(gw->loop, THIN_MS, THIN_MS, thin, gw);
 }
 
@@ -413,7 +487,7 @@ void state_stop(struct gw *gw)
     gw->statechan = NULL;
     while (gw->following)
         uv_run(gw->loop, UV_RUN_ONCE);
-    while (!retention_idle() || !forget_idle() || gw->state->flushing)
+    while (!retention_idle() || !forget_idle() || !histories_idle() || gw->state->flushing)
         uv_run(gw->loop, UV_RUN_ONCE);
 }
 

@@ -249,6 +249,29 @@ void lineages_watch(struct lineages *ls, const struct lineages_ops *ops, void *a
     ls->arg = arg;
 }
 
+static int has_folder(void *data, const char *kernel)
+{
+    autofree char *folder = xasprintf("%s/kernels/%s", (const char *)data, kernel);
+    return access(folder, F_OK) == 0;
+}
+
+void lineages_watch_folders(struct lineages *ls, const char *data)
+{
+    static const struct lineages_ops ops = {.lives = has_folder};
+    lineages_watch(ls, &ops, (void *)(uintptr_t)data);
+}
+
+bool heads_use(const struct lineages *ls, const char *lineage)
+{
+    list_foreach(it, (struct list *)&ls->heads)
+    {
+        const struct head *h = container_of(it, struct head, link);
+        if (h->id && !strcmp(h->id, lineage))
+            return true;
+    }
+    return false;
+}
+
 void lineages_rewritten(struct lineages *ls, const char *lineage)
 {
     list_foreach(it, &ls->heads)

@@ -13,10 +13,11 @@
 #define MIB_MAX ((int64_t)1 << 40)
 #define FILE_MAX 4096
 
-static int write_default(const char *path, struct err *e)
+static int write_default(const char *path, const struct history_limit *limit, struct err *e)
 {
-    autofree char *text = xasprintf("{\"mib\": %d, \"since\": %lld}\n", HISTORY_LIMIT_DEFAULT_MIB,
-                                    (long long)sys.wall_us());
+    autofree char *text = xasprintf("{\"mib\": %llu, \"since\": %lld, \"runs_since\": %lld}\n",
+                                    (unsigned long long)(limit->bytes >> 20),
+                                    (long long)limit->since_us, (long long)limit->runs_since_us);
     return fs_write_path(path, text, strlen(text), 0600, e);
 }
 
@@ -30,7 +31,7 @@ static int read_default(const char *path, struct history_limit *ret, struct err 
     autobuf struct buf text = BUF_INIT(FILE_MAX);
     autojson json_t *value = NULL;
     if (is_absent(path)) {
-        *ret = (struct history_limit){0};
+        *ret = (struct history_limit){.runs_since_us = -1};
         return 0;
     }
     int rc = fs_read_path(path, FILE_MAX, &text, e);
@@ -40,7 +41,8 @@ static int read_default(const char *path, struct history_limit *ret, struct err 
     int64_t mib = json_get_int(value, "mib", -1);
     if (rc < 0 || mib < 0 || mib > MIB_MAX)
         return err_set(e, ERR_INVALID, "%s is malformed; remove it or set --history-limit", path);
-    *ret = (struct history_limit){(uint64_t)mib << 20, json_get_int(value, "since", 0)};
+    *ret = (struct history_limit){(uint64_t)mib << 20, json_get_int(value, "since", 0),
+                                  json_get_int(value, "runs_since", -1)};
     return 0;
 }
 
@@ -49,16 +51,27 @@ int history_limit_load(const char *data, const char *option, struct history_limi
 {
     autofree char *path = xasprintf("%s/history-limit.json", data);
     autofree char *store = xasprintf("%s/store/format", data);
-    int rc = is_absent(store) && is_absent(path) ? write_default(path, e) : 0;
+    int64_t now = sys.wall_us();
+    struct history_limit stored = {(uint64_t)HISTORY_LIMIT_DEFAULT_MIB << 20, now, now};
+    int rc = is_absent(store) && is_absent(path) ? write_default(path, &stored, e) : 0;
     if (rc < 0)
         return rc;
-    if (!strcmp(option, "auto"))
-        return read_default(path, ret, e);
+    bool automatic = !strcmp(option, "auto");
     char *end;
     long long mib = strtoll(option, &end, 10);
-    if (end == option || *end || mib < 0 || mib > MIB_MAX)
+    if (!automatic && (end == option || *end || mib < 0 || mib > MIB_MAX))
         return err_set(e, ERR_INVALID, "--history-limit must be a number of MiB or auto");
-    *ret = (struct history_limit){.bytes = (uint64_t)mib << 20};
+    rc = read_default(path, &stored, e); /* an explicit limit overrides a malformed file */
+    if (rc < 0 && automatic)
+        return rc;
+    *ret = stored;
+    if (!automatic)
+        *ret = (struct history_limit){(uint64_t)mib << 20, 0, stored.runs_since_us};
+    if (ret->bytes && stored.runs_since_us < 0) {
+        ret->runs_since_us = stored.runs_since_us = now;
+        /* After a failure the next start records a later time, which only keeps more. */
+        IGNORE_RESULT(write_default(path, &stored, NULL));
+    }
     return 0;
 }
 

@@ -12,16 +12,20 @@
 
 #include "store/store.h"
 
-#define HISTORY_LIMIT_DEFAULT_MIB 8192
+/* Garbage in packs can double this, and latest states come on top. It suits a 10 GiB home. */
+#define HISTORY_LIMIT_DEFAULT_MIB 2048
 
 struct history_limit {
     uint64_t bytes; /* 0: no limit */
     /* Older versions are exempt, so a new node does not prune the past of an existing cluster. */
     int64_t since_us;
+    /* The last states of runs before this time are exempt: earlier releases promised to keep them.
+     */
+    int64_t runs_since_us;
 };
 
-/* Resolves `option`: MiB, or "auto" for the default in <data>/history-limit.json. That file is
- * created only in a data folder without a store, so call this before store_open(). Errors:
+/* Resolves `option`: MiB, or "auto" for the default in <data>/history-limit.json. That file
+ * gets a limit only in a data folder without a store, so call this before store_open(). Errors:
  * ERR_INVALID for a malformed option or file, and those of the disk. */
 int history_limit_load(const char *data, const char *option, struct history_limit *ret,
                        struct err *e) WARN_UNUSED;

@@ -313,9 +313,11 @@ static void on_lookup(void *arg, int rc, const struct meta_kv *kv, size_t n)
     if (rc == 0 && n == 0)
         rc = err_set(&e, ERR_NOT_FOUND, "%s: no version of it has been saved", l->what);
     else if (rc == 0 && n > 1)
-        rc = err_set(&e, ERR_INVALID, "%s: more than one kernel matches; give more of the id",
-                     l->what);
-    l->cb(l->arg, rc ? &e : NULL, json_get_str(r.value, "lineage", ""),
+        rc = err_set(&e, ERR_INVALID, "%s: more than one %s matches; give more of the id", l->what,
+                     *kv->key == 'k' ? "kernel" : "history");
+    bool is_own = rc == 0 && !strncmp(kv->key, "lineage/", strlen("lineage/"));
+    l->cb(l->arg, rc ? &e : NULL,
+          is_own ? kv->key + strlen("lineage/") : json_get_str(r.value, "lineage", ""),
           (uint64_t)json_get_int(r.value, "head", 0));
     record_free(&r);
     free(l->what);
@@ -334,6 +336,11 @@ static void look_up(struct lineages *ls, const char *kind, const char *what, int
 void paths_find_lineage(struct lineages *ls, const char *path, lineage_id_cb cb, void *arg)
 {
     look_up(ls, "notebook", path, 0, cb, arg);
+}
+
+void lineage_by_id(struct lineages *ls, const char *prefix, lineage_id_cb cb, void *arg)
+{
+    look_up(ls, "lineage", prefix, 1, cb, arg);
 }
 
 void lineage_of_kernel(struct lineages *ls, const char *prefix, lineage_id_cb cb, void *arg)

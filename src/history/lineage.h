@@ -54,6 +54,9 @@ struct lineages_ops {
     int (*left_by)(void *arg, const char *kernel, const char *node);
 };
 void lineages_watch(struct lineages *ls, const struct lineages_ops *ops, void *arg);
+/* For a process that has no list of kernels: one lives while it has a folder in `data`, which must
+ * outlive `ls`. */
+void lineages_watch_folders(struct lineages *ls, const char *data);
 /* Another process has published versions meanwhile: heads are read again. Nobody has one open. */
 void lineages_refresh(struct lineages *ls);
 /* The versions of a lineage have other chunks now. */
@@ -165,6 +168,8 @@ void lineage_name(struct lineages *ls, const char *lineage, const char *kind, co
 typedef void (*lineage_id_cb)(void *arg, const struct err *e, const char *lineage, uint64_t at);
 void lineage_of_notebook(struct lineages *ls, const char *path, lineage_id_cb cb, void *arg);
 void lineage_of_kernel(struct lineages *ls, const char *prefix, lineage_id_cb cb, void *arg);
+/* The one lineage whose id begins with `prefix`. Errors as above. */
+void lineage_by_id(struct lineages *ls, const char *prefix, lineage_id_cb cb, void *arg);
 /* Writes down that the versions of a kernel that does not run yet belong to a notebook, for whoever
  * will keep its state. `at`: 0. */
 void lineage_assign(struct lineages *ls, const char *kernel, const char *path, lineage_id_cb cb,

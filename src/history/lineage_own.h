@@ -36,6 +36,7 @@ char *path_moved(const char *path, const char *from, const char *to);
 void heads_named(struct lineages *ls, const char *lineage, const char *kind, const char *name,
                  uint64_t number); /* 0: not any more */
 void heads_renamed(struct lineages *ls, const char *from, const char *to);
+bool heads_use(const struct lineages *ls, const char *lineage);
 /* Brings the file records of all kernels that have a notebook up to date. */
 void heads_track(struct lineages *ls);
 

@@ -43,9 +43,10 @@ size_t retention_plan(const struct version_ref *v, size_t n, const unsigned char
 
 struct run {
     struct retention_conf conf;
-    json_t *names; /* of versions: lineage -> {branches, tags} */
-    json_t *heads; /* versions that kernels stand on: lineage -> [number] */
-    json_t *used;  /* lineages of kernels that are there */
+    json_t *names;     /* of versions: lineage -> {branches, tags} */
+    json_t *revisions; /* of those records */
+    json_t *heads;     /* where kernels stand: lineage -> [{key, revision, head, lives}] */
+    json_t *used;      /* lineages of kernels that are there */
     /* With a size limit, a first pass over the metadata only measures. That takes time, so the pass
      * that prunes reads tags and heads again. */
     int measuring;
@@ -90,6 +91,7 @@ static void run_end(struct run *r)
     uv_close((uv_handle_t *)r->wake, close_async);
     uv_sem_destroy(&r->given);
     json_decref(r->names);
+    json_decref(r->revisions);
     json_decref(r->heads);
     json_decref(r->used);
     json_decref(r->keys);
@@ -193,19 +195,32 @@ static int is_named(const json_t *names, uint64_t number)
     return 0;
 }
 
-static int is_pinned(const struct run *r, const char *lineage, uint64_t number)
+/* As opposed to a branch that a user has named. */
+static bool is_run_branch(const char *name)
+{
+    return !strncmp(name, "run-", 4) && name[4] && !name[4 + strspn(name + 4, "0123456789")];
+}
+
+/* `ended_runs`: whether the last state of a run counts although its kernel is gone. */
+static bool is_pinned(const struct run *r, const char *lineage, uint64_t number, bool ended_runs)
 {
     const json_t *names = json_object_get(r->names, lineage);
-    const json_t *heads = json_object_get(r->heads, lineage);
+    const char *name;
     size_t i;
     json_t *v;
-    json_array_foreach(heads, i, v)
+    json_array_foreach(json_object_get(r->heads, lineage), i, v)
     {
-        if ((uint64_t)json_integer_value(v) == number)
-            return 1;
+        if ((uint64_t)json_get_int(v, "head", 0) == number &&
+            (ended_runs || json_get_bool(v, "lives", 0)))
+            return true;
     }
-    return is_named(json_object_get(names, "branches"), number) ||
-           is_named(json_object_get(names, "tags"), number) ||
+    json_object_foreach(json_object_get(names, "branches"), name, v)
+    {
+        if ((uint64_t)json_integer_value(v) == number && (ended_runs || !is_run_branch(name)))
+            return true;
+    }
+    return is_named(json_object_get(names, "tags"), number) ||
+           (uint64_t)json_get_int(json_object_get(names, "last_run"), "version", 0) == number ||
            lineages_stand_on(r->conf.lineages, lineage, number);
 }
 
@@ -256,7 +271,9 @@ static void drop_one(struct run *r, struct family *f, size_t at)
 /* The lineage's record goes with the last versions, in the same transaction. */
 static void drop_all(struct run *r, const struct family *f)
 {
-    autofree char *key = record_key("lineage", f->lineage);
+    autofree char *key = record_key("lineage", f->lineage), *file = record_key("file", f->lineage);
+    r->writing++;
+    meta_put(r->conf.lineages->m, file, NULL, 0, META_ANY, on_dropped, r);
     for (size_t i = 0, n; i < f->n; i += n) {
         struct meta_change c[CHANGES_MAX];
         for (n = 0; i + n < f->n && n < CHANGES_MAX - 1; n++)
@@ -285,11 +302,17 @@ static int is_current_autosave(const struct run *r, const char *lineage,
 
 /* Heap. A pinned version that is coalesced also pins its ancestors up to one with state, and a
  * pinned autosave the state before its cell. */
-static unsigned char *find_pinned(const struct run *r, const struct family *f)
+static unsigned char *find_pinned(const struct run *r, const struct family *f, bool ended_runs)
 {
     unsigned char *pinned = xcalloc(f->n + 1, 1);
+    size_t newest = f->n - 1;
+    while (newest > 0 && f->v[newest].autosave)
+        newest--;
+    pinned[newest] = !f->v[newest].autosave;
     for (size_t i = f->n; i-- > 0;) {
-        pinned[i] = pinned[i] || f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number) ||
+        bool counts_runs = ended_runs || f->v[i].time_us < r->conf.limit.runs_since_us;
+        pinned[i] = pinned[i] || f->v[i].keep ||
+                    is_pinned(r, f->lineage, f->v[i].number, counts_runs) ||
                     is_current_autosave(r, f->lineage, &f->v[i]);
         const struct version_ref *parent = version_ref_find(f->v, i, f->v[i].parent);
         if (pinned[i] && (f->v[i].coalesced || f->v[i].autosave) && parent)
@@ -298,25 +321,69 @@ static unsigned char *find_pinned(const struct run *r, const struct family *f)
     return pinned;
 }
 
+static bool stays(const struct family *f, const json_t *number)
+{
+    const struct version_ref *v =
+        version_ref_find(f->v, f->n, (uint64_t)json_integer_value(number));
+    return v && !f->drop[v - f->v];
+}
+
+/* Removes the branches and kernel records of runs whose last state is gone. After a conflict the
+ * next pass does it. */
+static void drop_runs(struct run *r, const struct family *f)
+{
+    struct meta *m = r->conf.lineages->m;
+    autojson json_t *record = json_deep_copy(json_object_get(r->names, f->lineage));
+    json_t *branches = json_object_get(record, "branches"), *v;
+    size_t before = json_object_size(branches), i;
+    const char *name;
+    void *next;
+    json_object_foreach_safe(branches, next, name, v)
+    {
+        if (is_run_branch(name) && !stays(f, v))
+            json_object_del(branches, name);
+    }
+    if (json_object_size(branches) < before) {
+        autofree char *key = record_key("lineage", f->lineage), *text = json_text(record);
+        r->writing++;
+        meta_put(m, key, text, strlen(text), (uint64_t)json_get_int(r->revisions, f->lineage, 0),
+                 on_dropped, r);
+    }
+    if (r->conf.lineages->node) /* a node that comes back must still find that its kernel ended */
+        return;
+    json_array_foreach(json_object_get(r->heads, f->lineage), i, v)
+    {
+        if (json_get_bool(v, "lives", 0) || !json_get_int(v, "head", 0) ||
+            stays(f, json_object_get(v, "head")))
+            continue;
+        r->writing++;
+        meta_put(m, json_get_str(v, "key", ""), NULL, 0, (uint64_t)json_get_int(v, "revision", 0),
+                 on_dropped, r);
+    }
+}
+
 static void thin_family(struct run *r, struct family *f)
 {
     if (is_deleted(r, f->lineage)) {
         drop_all(r, f);
         return;
     }
-    autofree unsigned char *pinned = find_pinned(r, f);
+    autofree unsigned char *pinned = find_pinned(r, f, true);
+    autofree unsigned char *exempt = find_pinned(r, f, false);
     retention_plan(f->v, f->n, pinned, sys.wall_us(), f->drop);
     for (size_t i = 0; i < f->n; i++)
-        if (!pinned[i] && json_object_get(r->excess, f->kv[i].key))
+        if (!exempt[i] && json_object_get(r->excess, f->kv[i].key))
             f->drop[i] = 1;
     for (size_t i = 0; i < f->n; i++)
         if (f->drop[i])
             drop_one(r, f, i);
+    drop_runs(r, f);
 }
 
 static void add_items(struct run *r, const struct family *f)
 {
-    autofree unsigned char *pinned = find_pinned(r, f);
+    autofree unsigned char *pinned = find_pinned(r, f, true);
+    autofree unsigned char *kept = find_pinned(r, f, false);
     size_t first = json_array_size(r->keys);
     r->items = xrealloc(r->items, (first + f->n) * sizeof *r->items);
     for (size_t i = 0; i < f->n; i++) {
@@ -324,7 +391,7 @@ static void add_items(struct run *r, const struct family *f)
             json_object_set_new(r->excess, f->kv[i].key, json_true());
             continue;
         }
-        int exempt = pinned[i] || f->v[i].time_us < r->conf.limit.since_us;
+        int exempt = kept[i] || f->v[i].time_us < r->conf.limit.since_us;
         r->items[json_array_size(r->keys)] =
             (struct history_item){.body = f->v[i].body, .lineage = first, .exempt = exempt};
         json_array_append_new(r->keys, json_string(f->kv[i].key));
@@ -393,9 +460,12 @@ static void on_heads(void *arg, int rc, const struct meta_kv *kv, size_t n)
         const char *lineage = json_get_str(kernel.value, "lineage", "");
         if (!json_object_get(r->heads, lineage))
             json_object_set_new(r->heads, lineage, json_array());
-        json_array_append_new(json_object_get(r->heads, lineage),
-                              json_integer((json_int_t)json_get_int(kernel.value, "head", 0)));
-        if (!ops || ops->lives(r->conf.lineages->arg, kv[i].key + strlen("kernel/")))
+        int lives = !ops || ops->lives(r->conf.lineages->arg, kv[i].key + strlen("kernel/"));
+        json_array_append_new(
+            json_object_get(r->heads, lineage),
+            json_pack("{s:s,s:I,s:I,s:b}", "key", kv[i].key, "revision", (json_int_t)kv[i].revision,
+                      "head", (json_int_t)json_get_int(kernel.value, "head", 0), "lives", lives));
+        if (lives)
             json_object_set_new(r->used, lineage, json_true());
     }
     record_free(&kernel);
@@ -412,8 +482,11 @@ static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n)
     rc = rc ? meta_failed(rc, &r->e) : 0;
     for (size_t i = 0; i < n && rc == 0; i++) {
         rc = record_read(&lineage, 0, &kv[i], 1, &r->e);
-        if (rc == 0)
-            json_object_set(r->names, kv[i].key + strlen("lineage/"), lineage.value);
+        if (rc != 0)
+            break;
+        const char *id = kv[i].key + strlen("lineage/");
+        json_object_set(r->names, id, lineage.value);
+        json_object_set_new(r->revisions, id, json_integer((json_int_t)lineage.revision));
     }
     record_free(&lineage);
     if (rc != 0)
@@ -427,6 +500,7 @@ void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
     struct run *r = xcalloc(1, sizeof *r);
     *r = (struct run){
         .conf = *c, .names = json_object(), .heads = json_object(), .cb = cb, .arg = arg};
+    r->revisions = json_object();
     r->used = json_object();
     r->keys = json_array();
     r->excess = json_object();

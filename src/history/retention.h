@@ -1,11 +1,12 @@
 /* Which versions stay, and the collection of what only the others held.
  *
- * Kept for ever: what a branch or tag names, and where a kernel stands. Of the rest: all of the
- * last day and the newest RETENTION_NEWEST of each lineage; then the last one of each hour for a
- * week; then the last one of each day. Versions whose parent goes get the nearest ancestor that
- * stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing stays. Versions that are
- * not kept for ever must also fit the size limit (history/limit.h). An autosave stays while it
- * is current, for at most RETENTION_AUTOSAVE_US.
+ * Kept for ever: what a tag or a user's branch names, where a live kernel stands, and the latest
+ * state of each lineage. The last state of every other run (a branch `run-N`) stays at any age. Of
+ * the rest: all of the last day and the newest RETENTION_NEWEST of each lineage; then the last one
+ * of each hour for a week; then the last one of each day. Versions whose parent goes get the
+ * nearest ancestor that stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing
+ * stays. Versions that are not kept for ever must also fit the size limit (history/limit.h). An
+ * autosave stays while it is current, for at most RETENTION_AUTOSAVE_US.
  */
 #ifndef REITOS_KERNEL_RETENTION_H
 #define REITOS_KERNEL_RETENTION_H

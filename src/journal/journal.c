@@ -12,11 +12,13 @@
 #include "base/sys.h"
 #include "journal/fold.h"
 #include "journal/segment.h"
+#include "journal/spill.h"
 
 #define TEMP_NAME "folding.tmp"
 
 struct piece {
     uint64_t first, bytes;
+    bool spilled;
 };
 
 struct journal {
@@ -35,7 +37,7 @@ static void add_piece(struct journal *j, uint64_t first, uint64_t bytes)
 {
     if (j->n == j->cap)
         j->pieces = xrealloc(j->pieces, (j->cap = j->cap ? 2 * j->cap : 16) * sizeof *j->pieces);
-    j->pieces[j->n++] = (struct piece){first, bytes};
+    j->pieces[j->n++] = (struct piece){first, bytes, spill_is(j->dirfd, first)};
     j->total += bytes;
 }
 
@@ -85,17 +87,28 @@ static int load(struct journal *j, struct err *e)
 {
     autofree uint64_t *firsts = NULL;
     size_t n = 0;
+    uint64_t lost = 0;
     int rc = segment_list(j->dirfd, &firsts, &n, e);
     for (size_t i = 0; rc == 0 && i < n; i++) {
         char name[SEGMENT_NAME_MAX];
         struct stat st;
-        if (fstatat(j->dirfd, segment_name(firsts[i], name), &st, 0) < 0)
-            return err_errno(e, errno, "journal segment %s/%s", j->dir, name);
+        bool found = fstatat(j->dirfd, segment_name(firsts[i], name), &st, 0) == 0;
+        int why = errno;
+        if (spill_is(j->dirfd, firsts[i]) && (!found || st.st_uid != geteuid())) {
+            lost = firsts[i]; /* with a reboot */
+            unlinkat(j->dirfd, name, 0);
+            continue;
+        }
+        if (!found)
+            return err_errno(e, why, "journal segment %s/%s", j->dir, name);
         add_piece(j, firsts[i], (uint64_t)st.st_size);
     }
-    if (rc < 0 || n == 0)
-        return rc;
-    return recover_last(j, e);
+    if (rc == 0 && j->n)
+        rc = recover_last(j, e);
+    /* Positions are never reused, and each lost record had more than one byte. */
+    if (lost > j->head)
+        j->head = lost + JOURNAL_SPILL_MAX;
+    return rc;
 }
 
 int journal_open(const char *dir, uint64_t limit, struct journal **ret, struct err *e)
@@ -177,8 +190,7 @@ static void enforce_limit(struct journal *j)
 {
     size_t gone = 0;
     while (j->total > j->limit && gone + 1 < j->n && j->pieces[gone + 1].first <= j->acked + 1) {
-        char name[SEGMENT_NAME_MAX];
-        if (unlinkat(j->dirfd, segment_name(j->pieces[gone].first, name), 0) < 0 && errno != ENOENT)
+        if (spill_unlink(j->dirfd, j->pieces[gone].first) < 0 && errno != ENOENT)
             break;
         j->total -= j->pieces[gone++].bytes;
     }
@@ -227,7 +239,7 @@ static int write_record(struct journal *j, const struct jmsg *m, size_t len, str
 
 static int begin_segment(struct journal *j, uint64_t seq, struct err *e)
 {
-    if (j->fd >= 0 && j->pieces[j->n - 1].bytes >= JOURNAL_SEGMENT)
+    if (j->fd >= 0 && !j->pieces[j->n - 1].spilled && j->pieces[j->n - 1].bytes >= JOURNAL_SEGMENT)
         seal(j);
     if (j->fd >= 0)
         return 0;
@@ -239,9 +251,77 @@ static int begin_segment(struct journal *j, uint64_t seq, struct err *e)
     return rc;
 }
 
+uint64_t journal_spilled(const struct journal *j)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < j->n; i++)
+        bytes += j->pieces[i].spilled ? j->pieces[i].bytes : 0;
+    return bytes;
+}
+
+/* Ends the last segment early. If it is empty, the next one still needs a name of its own. */
+static void end_segment(struct journal *j)
+{
+    if (j->fd >= 0)
+        close(j->fd);
+    j->fd = -1;
+    j->foldable = 0;
+    if (j->n && j->pieces[j->n - 1].first > j->head)
+        j->head = j->pieces[j->n - 1].first;
+}
+
+static int begin_spill(struct journal *j, uint64_t bytes, struct err *e)
+{
+    end_segment(j);
+    int fd = spill_create(j->dirfd, j->head + 1, bytes, e);
+    if (fd < 0)
+        return fd;
+    j->fd = fd;
+    add_piece(j, j->head + 1, 0);
+    return 0;
+}
+
 int journal_append(struct journal *j, struct jmsg *m, struct err *e)
 {
-    return journal_copy(j, m, j->head + 1, sys.wall_us(), e);
+    bool spilling = j->fd >= 0 && j->pieces[j->n - 1].spilled;
+    int rc = spilling ? ERR_FULL : journal_copy(j, m, j->head + 1, sys.wall_us(), e);
+    if (rc != ERR_FULL)
+        return rc;
+    if (journal_spilled(j) + jmsg_bytes(m) > JOURNAL_SPILL_MAX)
+        return err_set(e, ERR_FULL, "writing the journal %s: the disk is full", j->dir);
+    rc = spilling ? 0 : begin_spill(j, jmsg_bytes(m), e);
+    return rc < 0 ? rc : journal_copy(j, m, j->head + 1, sys.wall_us(), e);
+}
+
+int journal_unspill(struct journal *j, struct err *e)
+{
+    for (size_t i = 0; i < j->n; i++) {
+        struct piece *p = &j->pieces[i];
+        if (!p->spilled)
+            continue;
+        int rc = spill_return(j->dirfd, p->first, p->bytes, e);
+        if (rc < 0)
+            return rc;
+        p->spilled = false;
+        if (i + 1 < j->n)
+            continue;
+        /* Readers still have the old file open, so its copy must never grow. */
+        end_segment(j);
+        return begin_segment(j, j->head + 1, e);
+    }
+    return 0;
+}
+
+void journal_remove_spilled(const char *dir)
+{
+    autofree uint64_t *firsts = NULL;
+    size_t n = 0;
+    autofd int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0 || segment_list(fd, &firsts, &n, NULL) < 0)
+        return;
+    for (size_t i = 0; i < n; i++)
+        if (spill_is(fd, firsts[i]))
+            spill_unlink(fd, firsts[i]);
 }
 
 int journal_copy(struct journal *j, struct jmsg *m, uint64_t seq, int64_t wall_us, struct err *e)

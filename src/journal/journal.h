@@ -30,13 +30,15 @@
 #include "wire/jmsg.h"
 
 #define JOURNAL_SEGMENT ((size_t)8 << 20)
+#define JOURNAL_SPILL_MAX ((uint64_t)48 << 20)
 #define JOURNAL_LIMIT ((uint64_t)1 << 30)
 
 struct journal;
 /* Creates the directory (0700) or continues after its last whole record. */
 int journal_open(const char *dir, uint64_t limit, struct journal **ret, struct err *e) WARN_UNUSED;
 struct journal *journal_close(struct journal *j); /* NULL-safe, returns NULL; files stay */
-/* Gives m->seq. On failure (full disk) the message has no position and e says so. */
+/* Gives m->seq. On failure the message has no position and e says so. While the disk is full, up
+ * to JOURNAL_SPILL_MAX bytes go to segments elsewhere (journal/spill.h). */
 int journal_append(struct journal *j, struct jmsg *m, struct err *e) WARN_UNUSED;
 /* The same for a copy of another journal: at position `seq`, beyond all that it has, and with the
  * time at which it was written there. */
@@ -46,7 +48,12 @@ void journal_skip(struct journal *j, uint64_t n);  /* leaves a gap behind the he
 uint64_t journal_head(const struct journal *j);    /* seq of the last record, 0 when empty */
 void journal_ack(struct journal *j, uint64_t seq); /* the daemon has merged up to here */
 uint64_t journal_acked(const struct journal *j);
-uint64_t journal_bytes(const struct journal *j); /* on disk */
+uint64_t journal_bytes(const struct journal *j);   /* on disk */
+uint64_t journal_spilled(const struct journal *j); /* bytes that are elsewhere */
+/* Moves them back. ERR_FULL while the disk has no space for them. */
+int journal_unspill(struct journal *j, struct err *e) WARN_UNUSED;
+/* Removes such segments, before the directory itself is removed. */
+void journal_remove_spilled(const char *dir);
 
 /* Where the last one or two segments begin: the newest 8 to 16 MiB. 1 when there are no more. */
 uint64_t journal_tail(const char *dir);

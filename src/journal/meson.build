@@ -5,5 +5,6 @@ journal_lib = static_library('journal',
   'journal.c',
   'jreader.c',
   'segment.c',
+  'spill.c',
   dependencies: journal_deps)
 journal = declare_dependency(link_with: journal_lib, dependencies: journal_deps)

@@ -6,6 +6,7 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/disk_reserve.h"
 #include "base/log.h"
 #include "shim/kenv.h"
 #include "shim/kernel_own.h"
@@ -175,6 +176,7 @@ void kernel_launch(struct kernel *k)
 {
     struct err e = {0};
     kernel_move(k, KSTATE_LAUNCHING);
+    disk_reserve_use(k->host->data); /* if that is not enough, the launch reports it */
     k->asked = ASKED_NOT;
     k->interrupt_wanted = k->interrupted = 0;
     k->no_reply = loop_timer_stop(k->no_reply);

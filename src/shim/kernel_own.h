@@ -82,6 +82,8 @@ struct kernel {
     struct list backlog;
     size_t backlog_bytes, backlog_lost;
     struct loop_timer *retry;
+    struct loop_timer *unspill; /* while part of the journal is off its full disk */
+    bool told_full, told_dropped;
     int64_t active_us;
     int64_t execution_count;
     int interrupt_wanted, interrupted;

@@ -1,13 +1,17 @@
-/* What goes into the journal of a kernel, from it or on its behalf. While the disk takes nothing,
- * messages wait in memory, in order. */
+/* What goes into the journal of a kernel, from it or on its behalf. On a full disk the journal
+ * continues elsewhere, so cells finish. While nothing can be written at all, messages wait in
+ * memory, in order. */
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/log.h"
 #include "shim/kernel_own.h"
+#include "wire/notice.h"
 
 #define BACKLOG_MAX ((size_t)64 << 20)
 #define RETRY_MS 500
+/* The rest of JOURNAL_SPILL_MAX is for the messages that end cells. */
+#define SPILLED_OUTPUT_MAX ((uint64_t)32 << 20)
 
 struct unwritten {
     struct list link;
@@ -80,13 +84,68 @@ static void wait_for_disk(struct kernel *k, struct jmsg *m)
     k->backlog_bytes += jmsg_bytes(m);
 }
 
+static void on_unspill(void *arg)
+{
+    struct kernel *k = arg;
+    if (journal_unspill(k->journal, NULL) < 0 && journal_spilled(k->journal))
+        return;
+    k->unspill = loop_timer_stop(k->unspill);
+    k->told_full = false;
+    log_info("kernel journal is on its disk again", "kernel", k->id, NULL);
+}
+
+static bool is_output(struct jmsg *m)
+{
+    return jmsg_is(m, "stream") || jmsg_is(m, "display_data") || jmsg_is(m, "execute_result") ||
+           jmsg_is(m, "update_display_data") || jmsg_is(m, "comm_msg");
+}
+
+/* Bypasses the limit on output. Returns whether there is a cell to show it in. */
+static bool tell_cell(struct kernel *k, const char *text)
+{
+    struct jmsg *request = execq_running(k->queue);
+    if (!request || k->retry)
+        return false;
+    autojson json_t *content = notice_content(NOTICE_WARNING, text, NULL);
+    autojmsg struct jmsg *m =
+        jmsg_make(JCHAN_IOPUB, "display_data", kconn_session(), request, content);
+    return append(k, m, NULL) == 0;
+}
+
+static void report_full_disk(struct kernel *k, struct jmsg *m)
+{
+    if (!k->unspill) {
+        log_warn("the disk is full; a kernel's output is kept in memory", "kernel", k->id, NULL);
+        k->unspill = loop_timer_start(k->host->loop, RETRY_MS, RETRY_MS, on_unspill, k);
+    }
+    if (jmsg_is(m, "execute_input"))
+        k->told_dropped = false;
+    if (!k->told_full && (jmsg_is(m, "execute_input") || is_output(m)))
+        k->told_full = tell_cell(k, "The disk is full. Cells still run, but variables and the "
+                                    "notebook cannot be saved until you delete some files.");
+}
+
+static bool drop_output(struct kernel *k, struct jmsg *m)
+{
+    if (!is_output(m) || journal_spilled(k->journal) + jmsg_bytes(m) <= SPILLED_OUTPUT_MAX)
+        return false;
+    if (!k->told_dropped)
+        k->told_dropped = tell_cell(k, "The disk is full, so output of this cell was discarded.");
+    return true;
+}
+
 void kernel_record(struct kernel *k, struct jmsg *m)
 {
     struct err e = {0};
     if (m == k->gpu_wait.cell)
         return; /* recorded when its wait was shown */
+    if (k->unspill && drop_output(k, m))
+        return;
     if (!k->retry) {
-        if (append(k, m, &e) == 0)
+        int rc = append(k, m, &e);
+        if (rc == 0 && journal_spilled(k->journal))
+            report_full_disk(k, m);
+        if (rc == 0 || (rc == ERR_FULL && drop_output(k, m)))
             return;
         log_error("journal of a kernel not written", "kernel", k->id, "reason", e.msg, NULL);
         set_error(k, e.msg);
@@ -123,5 +182,6 @@ void kernel_record_free(struct kernel *k)
     while (!list_empty(&k->backlog))
         take_first(k);
     loop_timer_stop(k->retry);
+    loop_timer_stop(k->unspill);
     free(k->journal_error);
 }

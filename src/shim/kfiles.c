@@ -10,6 +10,7 @@
 #include "base/fs.h"
 #include "base/log.h"
 #include "base/sys.h"
+#include "journal/journal.h"
 
 #define LOG_MAX ((off_t)16 << 20)
 #define TAIL_BYTES 4096
@@ -194,6 +195,8 @@ void kfiles_trim_log(const struct kfiles *f)
 
 void kfiles_remove_tree(const char *dir)
 {
+    autofree char *journal = xasprintf("%s/journal", dir);
+    journal_remove_spilled(journal);
     struct fs_root parent;
     autofree char *up = xstrdup(dir);
     char *name = strrchr(up, '/');

@@ -6,11 +6,12 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "cli/commands/store_histories.h"
 #include "cli/core/api.h"
 #include "cli/core/cli.h"
 #include "store/store.h"
 
-static int du(const struct cli *c, struct store *s)
+static int du(const struct cli *c, struct store *s, struct err *e)
 {
     static const struct cli_column columns[] = {
         {"chunks", "CHUNKS", 1}, {"packs", "PACKS", 1}, {"bytes", "BYTES", 1},
@@ -22,13 +23,19 @@ static int du(const struct cli *c, struct store *s)
         json_pack("{s:I,s:I,s:I,s:I,s:I,s:I}", "chunks", (json_int_t)u.chunks, "packs",
                   (json_int_t)u.packs, "bytes", (json_int_t)u.bytes, "stored", (json_int_t)u.stored,
                   "plain", (json_int_t)u.plain, "damaged", (json_int_t)u.damaged);
+    autojson json_t *histories = NULL;
+    int rc = c->noperands == 1 ? store_histories_list(c, s, &histories, e) : 0;
+    if (rc < 0)
+        return rc;
     if (c->json) {
+        json_object_set(row, "histories", histories);
         cli_print_json(row);
         return 0;
     }
     autojson json_t *rows = json_array();
     json_array_append(rows, row);
     cli_print_rows(c, rows, columns, COUNTOF(columns));
+    store_histories_print(c, histories);
     return 0;
 }
 
@@ -115,15 +122,18 @@ static int run_store(struct cli *c, struct err *e)
     struct store *s;
     if (strcmp(action, "gc") == 0 && c->noperands == 1)
         return gc(c, e);
+    if (strcmp(action, "delete") == 0)
+        return store_histories_delete(c, e);
     if (!verifies && strcmp(action, "du") != 0)
         return err_set(e, ERR_INVALID,
-                       "unknown action %.40s; use du, verify or gc (gc takes no FOLDER)", action);
+                       "unknown action %.40s; use du, verify, delete or gc (gc takes no FOLDER)",
+                       action);
     autofree char *own = xasprintf("%s/store", c->conf.data);
     int r = store_open(c->noperands > 1 ? c->operands[1] : own,
                        &(struct store_options){.read_only = 1}, &s, e);
     if (r < 0)
         return r;
-    r = verifies ? verify(c, s, e) : du(c, s);
+    r = verifies ? verify(c, s, e) : du(c, s, e);
     store_close(s);
     return r;
 }
@@ -135,17 +145,21 @@ static const struct cli_option options[] = {
 
 const struct cli_command cli_store = {
     .name = "store",
-    .operands = "du|verify|gc [FOLDER]",
-    .summary = "inspect, verify or garbage-collect a chunk store",
+    .operands = "du|verify|gc [FOLDER] | delete NOTEBOOK|ID",
+    .summary = "show, verify or free the disk space of saved versions",
     .description =
         "FOLDER defaults to the store in the data folder, which holds the saved versions.\n"
         "du reports the number of chunks, the size of the files, the compressed and uncompressed "
-        "size of the chunks, and damaged regions.\n"
+        "size of the chunks, and damaged regions. Without FOLDER it also lists the history of each "
+        "notebook, with its size and ID.\n"
+        "delete removes all versions of a notebook, or of the history whose ID begins with ID, "
+        "tags included. It cannot be undone, and leaves the notebook file alone.\n"
         "verify checks the hash and references of every chunk, and exits with code 1 if it finds "
         "errors. du and verify are read-only and can run while another process writes.\n"
         "gc asks the daemon to prune versions according to its retention policy and free "
         "unreferenced chunks.",
-    .examples = "reitos store du\nreitos store verify /srv/states -o json\nreitos store gc",
+    .examples = "reitos store du\nreitos store delete old.ipynb\nreitos store verify /srv/states "
+                "-o json\nreitos store gc",
     .options = options,
     .min = 1,
     .max = 2,

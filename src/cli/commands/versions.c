@@ -23,6 +23,7 @@ struct reader {
     const json_t *question;
     json_t *answer;
     int erases;
+    const char *id; /* of a kernel or a history, as it was given */
     struct served at;
     char *kernel;    /* that runs for the notebook, or NULL */
     char *lineage;   /* of the notebook */
@@ -72,14 +73,6 @@ static void on_lineage(void *arg, const struct err *e, const char *lineage, uint
     }
 }
 
-/* Of kernels the folder is there as long as they are. */
-static int lives(void *arg, const char *kernel)
-{
-    const struct cli *c = arg;
-    autofree char *folder = xasprintf("%s/kernels/%s", c->conf.data, kernel);
-    return access(folder, F_OK) == 0;
-}
-
 static int reader_open(struct reader *r, const struct cli *c, struct err *e)
 {
     autofree char *db = xasprintf("%s/meta.db", c->conf.data);
@@ -96,11 +89,10 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
     int rc = store_open(store, &(struct store_options){.read_only = !r->erases}, &r->store, e);
     if (rc >= 0 || (r->erases && rc == ERR_BUSY))
         rc = meta_open(&r->loop, url, &r->meta, e);
-    static const struct lineages_ops ops = {.lives = lives};
     if (rc >= 0) {
         r->lineages = lineages_new(r->meta);
         lineages_track_files(r->lineages, &r->loop, c->conf.data, NULL);
-        lineages_watch(r->lineages, &ops, (void *)(uintptr_t)c);
+        lineages_watch_folders(r->lineages, c->conf.data);
     }
     return rc < 0 ? rc : 0;
 }
@@ -123,12 +115,23 @@ int versions_is_notebook(const char *name)
     return n > 6 && !strcmp(name + n - 6, ".ipynb");
 }
 
+/* A history without a notebook is named by the ID that `reitos store du` shows. */
+static void on_kernel_or_history(void *arg, const struct err *e, const char *lineage, uint64_t at)
+{
+    struct reader *r = arg;
+    if (e && e->code == ERR_NOT_FOUND)
+        lineage_by_id(r->lineages, r->id, on_lineage, r);
+    else
+        on_lineage(r, e, lineage, at);
+}
+
 static void find_lineage(struct reader *r, const struct cli *c, const char *of)
 {
     autojson json_t *kernels = NULL;
     served_find(c, of, &r->at);
     if (!versions_is_notebook(of) && (!r->at.path || access(of, F_OK) < 0)) {
-        lineage_of_kernel(r->lineages, of, on_lineage, r);
+        r->id = of;
+        lineage_of_kernel(r->lineages, of, on_kernel_or_history, r);
         return;
     }
     IGNORE_RESULT(ask_kernels(c, &kernels, NULL)); /* versions can be read without a shim */

@@ -93,6 +93,7 @@ int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep
     if (rc >= 0) {
         k->lineages = lineages_new(k->meta);
         lineages_track_files(k->lineages, loop, k->data, NULL);
+        lineages_watch_folders(k->lineages, k->data);
         k->out = xstrdup(out);
         lineage_assign(k->lineages, k->kernel, out, on_assigned, k);
         rc = wait_done(k, e);
