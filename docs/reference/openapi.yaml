@@ -530,7 +530,7 @@ paths:
     get:
       summary: "Query a notebook's versions"
       parameters:
-        - {name: notebook, in: query, description: "path relative to the root folder", schema: {type: string}}
+        - {name: notebook, in: query, description: "path relative to the root folder, or absolute", schema: {type: string}}
         - {name: lineage, in: query, description: "lineage ID from an earlier response, instead of notebook", schema: {type: string}}
         - {name: what, in: query, schema: {type: string, enum: [log, show, diff, why, history, verify], default: log}}
         - {name: version, in: query, description: "number, tag, branch or head; append ~N for the Nth ancestor", schema: {type: string}}
@@ -557,6 +557,22 @@ paths:
       summary: "Get the store's disk usage"
       responses:
         "200": {description: "chunks, packs, bytes, stored, plain, damaged, quota"}
+        "503": {description: "the store is disabled or unavailable"}
+  /reitos/api/store/histories:
+    get:
+      summary: "List the histories of notebooks by size. This reads the store, so do not poll it"
+      responses:
+        "200": {description: "stored (bytes of the store); limit (bytes; 0 for none); histories, largest first: [{lineage, path (null without a notebook), notebook (relative to the root folder, or null), status (present, missing, deleted or earlier), versions, tags (counts), last_saved, bytes (shared data counts for each history; null if damaged), in_use}]"}
+        "503": {description: "the store is disabled or unavailable"}
+  /reitos/api/store/histories/{lineage}:
+    delete:
+      summary: "Delete all versions of a history, tags included, and collect garbage"
+      parameters:
+        - {name: lineage, in: path, required: true, schema: {type: string}}
+      responses:
+        "200": {description: "lineage, versions, freed (bytes), remains (null, or why some space was not freed)"}
+        "404": {description: "no such history"}
+        "409": {description: "a kernel is using the history"}
         "503": {description: "the store is disabled or unavailable"}
   /reitos/api/notebook-moves:
     post:
