@@ -146,6 +146,12 @@ static size_t find_kernel_module(const json_t *argv, bool *has_python)
     return *has_python || !strcmp(basename(word(argv, 0)), "uv") ? module : 0;
 }
 
+bool kenv_uses_launcher(const json_t *argv)
+{
+    bool has_python;
+    return is_environment_launcher(argv) && find_kernel_module(argv, &has_python);
+}
+
 json_t *kenv_kept_argv(json_t *argv, const char *script)
 {
     bool has_python;

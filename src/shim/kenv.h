@@ -2,6 +2,8 @@
 #ifndef REITOS_KERNEL_KENV_H
 #define REITOS_KERNEL_KENV_H
 
+#include <stdbool.h>
+
 #include "base/json.h"
 
 /* The whole environment of a kernel: this process's without REITOS_TOKEN, PYTHONHASHSEED of the
@@ -21,6 +23,8 @@ void kenv_free(char **v); /* NULL-safe */
  * interpreter may follow a launcher such as `uv run` or `conda run`. Any other `argv`, and with ""
  * for `script`: itself. New reference. */
 json_t *kenv_kept_argv(json_t *argv, const char *script);
+/* Whether `argv` starts ipykernel through such a launcher. */
+bool kenv_uses_launcher(const json_t *argv);
 /* What a zygote's kernel gets as arguments: those of `argv` after "-m MODULE", without
  * "-f {connection_file}". New array. */
 json_t *kenv_zygote_args(const json_t *argv);

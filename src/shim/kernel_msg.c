@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "shim/kenv.h"
 #include "shim/kernel_need.h"
 #include "shim/kernel_own.h"
 
@@ -303,7 +304,9 @@ void kernel_signal_interrupt(struct kernel *k)
         gpu_tenant_interrupt(&k->gpu, execq_running(k->queue) != NULL);
         return;
     }
-    if (strcmp(json_get_str(k->spec, "interrupt", "signal"), "message") == 0) {
+    /* A signal to the process group would end `conda run`, and the kernel with it. */
+    if (strcmp(json_get_str(k->spec, "interrupt", "signal"), "message") == 0 ||
+        kenv_uses_launcher(json_object_get(k->spec, "argv"))) {
         autojson json_t *content = json_object();
         struct err e = {0};
         if (kconn_request(k->conn, "interrupt_request", content, &e) < 0)
