@@ -7,7 +7,7 @@ export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in anothe
 
 quick_stages="setup lint unit integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-thirdparty extended-e2e extended-pythons"
+    extended-thirdparty extended-e2e extended-pythons extended-aarch64"
 other_pythons="3.10 3.12 3.14"
 results=build/check
 # Most tests spend about half of their time waiting.
@@ -200,6 +200,11 @@ stage_extended_pythons() {
             $tests || status=1
     done
     return "$status"
+}
+
+stage_extended_aarch64() {
+    scripts/cross.sh
+    run_unit_tests build-aarch64 unit
 }
 
 mkdir -p "$results"

@@ -33,12 +33,14 @@ PATH=$(realpath build/venv-dist)/bin:$PATH
 # Meson keeps the compiler and the libraries that it first found.
 if [ "$(cat build-wheel/.toolchain 2>/dev/null || true)" != "$tools" ]; then
     rm -rf build-wheel
+    mkdir build-wheel
+    echo "$tools" >build-wheel/.toolchain
 fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" -Cbuild-dir=build-wheel \
-    -Csetup-args=-Dwerror=true -Csetup-args=-Ddebug=false -Csetup-args="-Dpython_headers=$headers" .
-echo "$tools" >build-wheel/.toolchain
+python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" \
+    --config-settings=build-dir=build-wheel --config-settings=setup-args="-Dpython_headers=$headers" \
+    --config-settings=setup-args=-Dwerror=true --config-settings=setup-args=-Ddebug=false .
 
 wheel unpack --dest "$work/tree" "$work"/*.whl >/dev/null
 python packaging/wheel/bundle.py "$work"/tree/* "$tools" "py3-none-$tag"

@@ -1,7 +1,7 @@
 """Adds shared libraries and their licences to an unpacked wheel:  bundle.py TREE TOOLCHAIN TAG
 
-`auditwheel repair` would miss libcurl, which is loaded with dlopen(), and would leave libstdc++ to the system,
-whose version can be too old for libzmq.
+`auditwheel repair` would miss libcurl, which is loaded with dlopen(), and would leave libstdc++ and zlib to
+the system.
 """
 
 import json
@@ -78,7 +78,8 @@ def relink(path: Path, libraries: Path, toolchain: Path) -> None:
 def find_license_files(package: dict[str, Any], toolchain: Path) -> list[Path]:
     if package["license"] not in LICENSES:
         sys.exit(f"dist: review the licence of {package['name']}: {package['license']}")
-    files = [path for path in Path(package["extracted_package_dir"], "info/licenses").rglob("*") if path.is_file()]
+    folder = Path(package["extracted_package_dir"], "info/licenses")
+    files = [path for path in folder.rglob("*") if path.is_file()]
     files += [toolchain / name for name in package["files"] if name.startswith("share/licenses/")]
     if package["license"].startswith("GPL-3.0"):  # the package has only the exception
         files.append(Path("/usr/share/common-licenses/GPL-3"))

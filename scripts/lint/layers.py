@@ -70,7 +70,6 @@ LIBRARIES = {
     r"curl/.*": r"src/wire/httpc\w*\.[ch]",
     r"sqlite3\.h": r"src/meta/sqlite\.c",
     r"openssl/.*": r"src/base/crypto\.c|src/wire/link\w*\.c|src/http/http_socket\.c",
-    r"ini\.h": r"src/base/conf\w*\.c",
     r"zstd\.h|blake3\.h": r"src/(base|store)/\w+\.c",
     r"Python\.h": r"python/.*",
 }

@@ -13,6 +13,9 @@
 #include "base/fs.h"
 #include "proc/kproc.h"
 
+#ifndef MADV_PAGEOUT
+#define MADV_PAGEOUT 21 /* Linux 5.4 */
+#endif
 #define PIECE ((uintptr_t)32 << 20) /* at a time: a slow disk takes a third of a second for it */
 #define MEMINFO_MAX ((size_t)1 << 16)
 #define MAPS_MAX ((size_t)64 << 20)

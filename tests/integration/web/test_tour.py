@@ -1,13 +1,10 @@
 """examples/tour.ipynb does what its text says, cell by cell."""
 
-import re
 import shutil
 
-import nbformat
 import pytest
 from daemon import REPO
-from live_notebook import Notebook
-from waiting import wait_until
+from tour import check_tour
 
 
 @pytest.mark.parametrize("resource", ["cpu", pytest.param("gpu", marks=pytest.mark.extended)])
@@ -15,26 +12,4 @@ def test_tour(daemon_factory, resource):
     options = {"simulated_devices": 2, "user_limit": "gpu=1 cpu=1"} if resource == "gpu" else {}
     daemon = daemon_factory(env={"OPENBLAS_NUM_THREADS": "1"}, **options)
     shutil.copy(REPO / "examples/tour_colleague.py", daemon.root)
-    nb, output = Notebook(daemon, "tour.ipynb"), {}
-
-    def has_recovered():
-        status = nb.server.api("GET", f"reitos/api/kernels/{nb.kid}/status").json()
-        return (status["report"] or {}).get("recovery")
-
-    for cell in nbformat.read(REPO / "examples/tour.ipynb", 4).cells:
-        source = cell.source.replace("seconds=10", "seconds=0.5").replace("cpu=1", f"{resource}=1")
-        if cell.id == "crash":
-            assert nb.run(source, status="error").reply["ename"] == "KernelDied"
-            wait_until(has_recovered, "the recovery", 120)
-        elif cell.cell_type == "code":
-            result = nb.run(source, timeout=120)
-            output[cell.id] = result.text + nb.shown(result)
-
-    def accuracy(cell_id, epoch):
-        return float(re.search(rf"epoch {epoch}: accuracy ([\d.]+)%", output[cell_id])[1])
-
-    assert accuracy("train", 10) < accuracy("continue", 30)
-    assert accuracy("mistake", 60) < 50 and re.search(r"model +changed", output["diff"])
-    assert accuracy("retrain", 40) > 90 and accuracy("queue", 41) > 90
-    assert "running" in output["colleague"] and f"Waiting for {resource}=1" in output["queue"]
-    assert "colleague.ipynb" in output["usage"]
+    check_tour(daemon, REPO / "examples/tour.ipynb", resource)
