@@ -5,11 +5,13 @@ need no translation, because the kernel proxy adopts the server's.
 """
 
 import asyncio
+import contextvars
 import functools
 import json
 import os
 import re
 import subprocess
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -115,6 +117,37 @@ def follow_renames(app: ServerApp) -> None:
     app.event_logger.add_listener(schema_id=CONTENTS_EVENTS, listener=report)
 
 
+def report_culling(app: ServerApp) -> None:
+    """Lets the kernel proxy tell the culler's shutdown request from the user's (src/cli/proxy/client_end.h)."""
+    manager = app.kernel_manager
+    cull, shut_down = manager.cull_kernel_if_idle, manager.shutdown_kernel
+    culling = contextvars.ContextVar("culling", default=False)
+
+    async def cull_kernel_if_idle(kernel_id: str) -> None:
+        token = culling.set(True)
+        try:
+            await cull(kernel_id)
+        finally:
+            culling.reset(token)
+
+    async def shut_down_idle(kernel_id: str) -> None:
+        marker = Path(manager.get_kernel(kernel_id).connection_file + ".idle")
+        try:
+            marker.touch()
+        except OSError as error:
+            app.log.warning("REITOS will not resume the idle kernel %s: %s", kernel_id, error)
+        try:
+            await ensure_async(shut_down(kernel_id))
+        finally:
+            marker.unlink(missing_ok=True)
+
+    def shutdown_kernel(kernel_id: str, *args: Any, **options: Any) -> Any:
+        return shut_down_idle(kernel_id) if culling.get() else shut_down(kernel_id, *args, **options)
+
+    if not app.gateway_config.gateway_enabled:  # remote kernels have no connection file here
+        vars(manager).update(cull_kernel_if_idle=cull_kernel_if_idle, shutdown_kernel=shutdown_kernel)
+
+
 def _jupyter_server_extension_points() -> list[dict[str, str]]:
     return [{"module": __name__}]
 
@@ -124,3 +157,4 @@ def _load_jupyter_server_extension(app: ServerApp) -> None:
     route = url_path_join(re.escape(app.base_url), "(reitos|reitos/.*)")
     app.web_app.add_handlers(".*$", [(route, ForwardHandler)])
     follow_renames(app)
+    report_culling(app)

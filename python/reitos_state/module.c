@@ -12,6 +12,7 @@
 #include "mapping.h"
 #include "np.h"
 #include "remap.h"
+#include "termination.h"
 #include "watch.h"
 
 static PyObject *make(const char *module, const char *cls, PyObject *globals)
@@ -623,6 +624,8 @@ static PyMethodDef methods[] = {
      "memory_file(name): descriptor of one that can be sealed"},
     {"effects", state_effects, METH_O,
      "effects(dict or None): notes what is done outside the process as keys (event, what)."},
+    {"catch_termination", state_catch_termination, METH_VARARGS,
+     "catch_termination(fd, seconds): see termination.h"},
     {"gate", state_gate, METH_O,
      "gate(function or None): is called before code objects run (effects.h)."},
     {NULL, NULL, 0, NULL},

@@ -228,7 +228,7 @@ static int check_record(struct takeover *t, const struct meta_kv *kv)
     const char *node = json_get_str(record, "node", "");
     struct host *by = cluster_host(t->gw, node);
     if (strcmp(node, node_name(t->n)) != 0 && json_get_bool(record, "ended", 0))
-        kernels_stop(k, "kernel was stopped while this node was unreachable");
+        kernels_stop(k, "kernel was stopped while this node was unreachable", STOP_SHUT_DOWN);
     else if (by && !withdraw(t, k, record))
         kernels_move(k, by);
     else

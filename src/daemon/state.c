@@ -13,6 +13,7 @@
 #include "gateway/kernels/kernels.h"
 #include "history/forget.h"
 #include "history/histories.h"
+#include "history/last_run.h"
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
@@ -404,6 +405,14 @@ static void fetch(void *arg, const struct chunk_id *body,
     cluster_fetch(arg, body, done, done_arg);
 }
 
+static enum statechan_life life(void *arg, const char *kernel)
+{
+    const struct kernel *k = kernels_find(arg, kernel);
+    if (k && *json_get_str(k->model, "stop_cause", ""))
+        return STATECHAN_STOPPING;
+    return k && json_get_int(k->model, "pid", 0) ? STATECHAN_RUNNING : STATECHAN_GONE;
+}
+
 static int open_store(struct gw *gw, struct err *e)
 {
     autofree char *path = xasprintf("%s/store", gw->data);
@@ -421,6 +430,7 @@ static int open_store(struct gw *gw, struct err *e)
                                .saved = on_saved,
                                .spread = spread,
                                .fetch = fetch,
+                               .life = life,
                                .arg = gw};
     return rc < 0 ? rc : statechan_new(&c, &gw->statechan, e);
 }
@@ -485,7 +495,7 @@ void state_stop(struct gw *gw)
     gw->state->retry = loop_timer_stop(gw->state->retry);
     statechan_free(gw->statechan);
     gw->statechan = NULL;
-    while (gw->following)
+    while (gw->following || last_run_is_writing(gw->lineages, NULL))
         uv_run(gw->loop, UV_RUN_ONCE);
     while (!retention_idle() || !forget_idle() || !histories_idle() || gw->state->flushing)
         uv_run(gw->loop, UV_RUN_ONCE);

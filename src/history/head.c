@@ -319,7 +319,7 @@ static void adopt_end(struct adopt *a)
 
 static int has_begun(const struct head *h)
 {
-    return h->kernels.value != NULL || h->users > 2; /* its connection, and we */
+    return h->kernels.value != NULL || h->users - h->run.writes > 2; /* its connection, and we */
 }
 
 static void on_adopt_lineage(void *arg, int rc, const struct meta_kv *kv, size_t n)
@@ -461,10 +461,16 @@ static uint64_t base_version(const struct head *h)
     return h->autosave ? h->autosave : h->at;
 }
 
+int head_has_process(const struct head *h, const char *process)
+{
+    return h->process && !strcmp(h->process, process);
+}
+
 uint64_t head_begin(struct head *h, const char *process, int restore, uint64_t at)
 {
-    if (h->process && !strcmp(h->process, process))
+    if (head_has_process(h, process))
         return h->seq;
+    h->run.cause[0] = '\0';
     head_set_text(&h->process, process);
     h->seq = 0;
     h->moved = 0;

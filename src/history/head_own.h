@@ -3,6 +3,7 @@
 #ifndef REITOS_HISTORY_HEAD_OWN_H
 #define REITOS_HISTORY_HEAD_OWN_H
 
+#include "base/stop_cause.h"
 #include "history/lineage_own.h"
 
 struct head {
@@ -28,6 +29,12 @@ struct head {
     struct chunk_id body; /* of that save's version, when it is known: its first byte is not 0 */
     int covered;
     char *branch, *process;
+    struct {
+        bool tracked;
+        char cause[STOP_CAUSE_MAX]; /* empty until the kernel is being stopped */
+        int64_t cell;
+        int writes; /* under way */
+    } run;          /* last_run.c */
 };
 
 /* Replaces the heap string *to with a copy of `text`, which may be NULL. */

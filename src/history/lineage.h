@@ -20,6 +20,7 @@
  *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted,
  *                         autosaves: {name: number}}
  *                         deleted: when its notebook was, in microseconds
+ *                         last_run: see history/last_run.h
  *   version/<id>/<number> {chunk, parent, time, keep, gap, coalesced, autosave} number: ten digits;
  *                         time in microseconds; keep: only of versions that are needed for a replay
  * A version is published by one transaction on the records of its kernel, its lineage and itself.
@@ -86,6 +87,7 @@ uint64_t head_seq(const struct head *h); /* the last save that was published */
  * begins at no version; one that only comes back (`process` is known, or `at` is not 0) goes on
  * where it was. Returns the last save of this process that was published. */
 uint64_t head_begin(struct head *h, const char *process, int restore, uint64_t at);
+int head_has_process(const struct head *h, const char *process); /* as of head_begin() */
 void head_move(struct head *h, uint64_t version); /* checked out: parent of the next version */
 /* The kernel has the state of another version, and counts that as its save `seq`. Calls back when
  * that is written down: a process that follows it begins there. */

@@ -7,6 +7,7 @@
 #include "base/json.h"
 #include "base/sys.h"
 #include "history/head_own.h"
+#include "history/last_run.h"
 
 #define TRACK_US 10000000
 #define AUTOSAVES_MAX 16 /* names per lineage */
@@ -157,6 +158,8 @@ static void plan(struct publish *p)
     } else {
         plan_new_head(p);
     }
+    last_run_plan(h, p->lineage, (uint64_t)json_get_int(p->kernel, "head", 0),
+                  json_get_bool(p->kernel, "covered", 0));
 }
 
 static struct meta_change change(const char *key, char **text, const json_t *v, uint64_t revision)

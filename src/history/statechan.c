@@ -15,7 +15,9 @@
 #include "base/list.h"
 #include "base/log.h"
 #include "base/loop.h"
+#include "base/stop_cause.h"
 #include "base/sys.h"
+#include "history/last_run.h"
 #include "history/stateask.h"
 #include "history/statechan_own.h"
 #include "history/statecheck.h"
@@ -44,6 +46,8 @@ struct conn {
     uv_poll_t *poll;
     char *kernel, *process; /* from its hello */
     int restore;
+    int resume;  /* it wants the state of the notebook's last kernel */
+    json_t *run; /* the run that it resumes, or restores (history/last_run.h); NULL: none */
     uint64_t at; /* what it says it stands at */
     struct head *head;
     struct list jobs; /* the first one is at work */
@@ -77,6 +81,7 @@ static void conn_free(struct conn *c)
     free(c->kernel);
     free(c->process);
     free(c->failure);
+    json_decref(c->run);
     free(c);
 }
 
@@ -272,12 +277,23 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
+    if (c->run)
+        json_object_set_new(m, "last_run", last_run_describe(c->run));
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
 static int will_pass(int code)
 {
     return code == ERR_UNAVAILABLE || code == ERR_BUSY || code == ERR_TIMEOUT || code == ERR_MEMORY;
+}
+
+/* Ends a hello unanswered. The kernel sends another one. */
+static void retry_hello(struct statejob *j)
+{
+    struct conn *c = j->owner;
+    if (c->fd >= 0)
+        shutdown(c->fd, SHUT_RDWR); /* shows up in its poll */
+    job_end(c, j);
 }
 
 /* 1: records or versions cannot be had now, and the job has ended. The kernel says hello again, for
@@ -290,9 +306,7 @@ static int put_off(struct statejob *j, const struct err *e)
     if (sys.mono_us() - c->sc->told_us > TELL_US)
         log_warn("a kernel waits for its state", "kernel", c->kernel, "reason", e->msg, NULL);
     c->sc->told_us = sys.mono_us();
-    if (c->fd >= 0)
-        shutdown(c->fd, SHUT_RDWR); /* shows up in its poll */
-    job_end(c, j);
+    retry_hello(j);
     return 1;
 }
 
@@ -306,6 +320,21 @@ static void on_checked(void *arg, const char *kernel, json_t *damaged)
         if (c->kernel && !strcmp(c->kernel, kernel))
             reply(c, json_pack("{s:s,s:O}", "op", "checked", "damaged", damaged), NULL, 0);
     }
+}
+
+static void on_written(void *arg)
+{
+    struct statejob *j = arg;
+    job_end(j->owner, j);
+}
+
+/* The kernel has the state of a version that it has not saved itself. */
+static void check_out(struct statejob *j, uint64_t version, uint64_t seq)
+{
+    struct conn *c = j->owner;
+    head_move(c->head, version);
+    last_run_claim(c->head);
+    head_checkout(c->head, version, seq, on_written, j);
 }
 
 static void on_restored(void *arg)
@@ -323,7 +352,10 @@ static void on_restored(void *arg)
         c->sc->checks++;
         statecheck(c->sc->conf.loop, c->sc->conf.store, &j->body, c->kernel, on_checked, c->sc);
     }
-    job_end(c, j);
+    if (c->resume && head_version(c->head)) /* otherwise the next kernel tries again */
+        check_out(j, head_version(c->head), 0);
+    else
+        job_end(c, j);
 }
 
 static void on_here(void *arg, const struct err *e)
@@ -372,6 +404,60 @@ static void restore_head(void *arg)
                     j);
 }
 
+static enum statechan_life life_of(const struct conn *asking, const char *kernel)
+{
+    const struct statechan_conf *conf = &asking->sc->conf;
+    if (!strcmp(kernel, asking->kernel)) /* Jupyter Server reuses the ID */
+        return STATECHAN_GONE;
+    enum statechan_life life = conf->life ? conf->life(conf->arg, kernel) : STATECHAN_GONE;
+    list_foreach(it, &asking->sc->conns)
+    {
+        const struct conn *c = container_of(it, struct conn, link);
+        if (life == STATECHAN_GONE && c->njobs && c->kernel && !strcmp(c->kernel, kernel))
+            return STATECHAN_STOPPING; /* its last saves are not published yet */
+    }
+    return life;
+}
+
+static void on_last_run(void *arg, const struct err *e, const json_t *run)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    if (put_off(j, e))
+        return;
+    if (e) {
+        j->e = *e;
+        on_restored(j);
+        return;
+    }
+    bool resumes = run && stop_cause_resumes(last_run_cause(run));
+    enum statechan_life life = resumes ? life_of(c, json_get_str(run, "kernel", "")) : 0;
+    if (life == STATECHAN_STOPPING ||
+        last_run_is_writing(c->sc->conf.lineages, head_lineage(c->head))) {
+        retry_hello(j);
+        return;
+    }
+    if (resumes && life == STATECHAN_GONE) {
+        c->run = json_deep_copy(run);
+        last_run_adopt(c->head, run);
+    }
+    if (c->run && !head_version(c->head)) /* it was stopped in its first cell */
+        last_run_claim(c->head);
+    restore_head(j);
+}
+
+/* Returns the last save of this process that was published. */
+static uint64_t begin_process(struct conn *c)
+{
+    bool is_new = !head_has_process(c->head, c->process);
+    uint64_t seq = head_begin(c->head, c->process, c->restore, c->at);
+    if (c->restore)
+        c->run = json_deep_copy(last_run_own(c->head));
+    if (is_new && !c->resume)
+        last_run_new_process(c->head, c->restore || c->at);
+    return seq;
+}
+
 static void on_head(void *arg, const struct err *e, struct head *h)
 {
     struct statejob *j = arg;
@@ -384,8 +470,14 @@ static void on_head(void *arg, const struct err *e, struct head *h)
         return;
     }
     c->head = h;
-    uint64_t seq = head_begin(h, c->process, c->restore, c->at);
-    if (c->restore && head_is_reserved(h)) {
+    if (c->resume && !last_run_is_tracked(h)) { /* the shim has yet to report its notebook */
+        retry_hello(j);
+        return;
+    }
+    uint64_t seq = begin_process(c);
+    if (c->resume) {
+        last_run_read(h, on_last_run, j);
+    } else if (c->restore && head_is_reserved(h)) {
         head_take(h, restore_head, j);
     } else if (c->restore && head_version(h)) {
         restore_head(j);
@@ -431,12 +523,6 @@ static void on_base(void *arg, const struct err *e, const struct chunk_id *body)
     loop_work(c->sc->conf.loop, statejob_save, on_stored, j);
 }
 
-static void on_written(void *arg)
-{
-    struct statejob *j = arg;
-    job_end(j->owner, j);
-}
-
 /* `h` is the connection's: it is opened once more since it may just be learning its notebook. */
 static void start_job(void *arg, const struct err *e, struct head *h)
 {
@@ -455,8 +541,7 @@ static void start_job(void *arg, const struct err *e, struct head *h)
     } else if (j->kind == STATEJOB_ASK) {
         start_ask(c, j);
     } else {
-        head_checkout(c->head, j->seq, (uint64_t)json_get_int(j->question, "seq", 0), on_written,
-                      j);
+        check_out(j, j->seq, (uint64_t)json_get_int(j->question, "seq", 0));
     }
     head_release(h);
 }
@@ -509,6 +594,7 @@ static int on_hello(struct conn *c, const json_t *m)
     c->kernel = xstrdup(kernel);
     c->process = xstrdup(process);
     c->restore = json_get_bool(m, "restore", 0);
+    c->resume = !c->restore && json_get_bool(m, "resume", 0);
     int64_t at = json_get_int(m, "head", 0);
     c->at = at > 0 ? (uint64_t)at : 0;
     supersede(c);

@@ -16,6 +16,8 @@
 #include "history/lineage.h"
 #include "store/store.h"
 
+enum statechan_life { STATECHAN_GONE, STATECHAN_RUNNING, STATECHAN_STOPPING };
+
 struct statechan;
 struct statechan_conf {
     uv_loop_t *loop;
@@ -32,6 +34,8 @@ struct statechan_conf {
                    void (*done)(void *done_arg, const struct err *e), void *done_arg);
     void (*fetch)(void *arg, const struct chunk_id *body,
                   void (*done)(void *done_arg, const struct err *e), void *done_arg);
+    /* Whether a kernel has a process, on any node. May be NULL: none has. */
+    enum statechan_life (*life)(void *arg, const char *kernel);
     void *arg;
 };
 int statechan_new(const struct statechan_conf *c, struct statechan **ret,

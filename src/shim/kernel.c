@@ -97,6 +97,9 @@ json_t *kernel_model(const struct kernel *k)
                         k->info ? json_boolean(kernel_keeps_state(k)) : json_null());
     json_object_set_new(model, "user", json_string(json_get_str(k->spec, "user", "")));
     json_object_set_new(model, "reset", json_integer((json_int_t)k->reset));
+    json_object_set_new(model, "stop_cause", json_string(k->stop_cause));
+    json_object_set_new(model, "stop_cell", json_integer(k->stop_cell));
+    json_object_set_new(model, "leaves", json_boolean(k->leaves));
     char lacks[NEED_TEXT_MAX] = "";
     if (k->lack.timer)
         need_text(&k->lack.need, lacks);
@@ -236,6 +239,8 @@ int kernel_start(const struct kernel_host *host, const json_t *request, struct k
     if (json_is_object(after))
         kernel_take(k, after);
     json_object_del(k->spec, "after");
+    if (!k->restore && json_get_bool(request, "resume", 0))
+        k->resume = RESUME_WANTED;
     kernel_save(k);
     kernel_launch(k);
     *ret = k;

@@ -11,6 +11,7 @@
 
 #include "base/json.h"
 #include "base/list.h"
+#include "base/stop_cause.h"
 #include "shim/kstate.h"
 #include "shim/zygote.h"
 #include "wire/jmsg.h"
@@ -66,11 +67,13 @@ void kernel_wait(struct kernel *k, enum kernel_event what, kernel_cb cb, void *a
 /* Its model was given out: a failed start leaves it as dead instead of removing it. */
 void kernel_shown(struct kernel *k);
 
-/* `cwd`: its folder from now on; NULL: as before. */
-void kernel_restart(struct kernel *k, const char *cwd);
+/* `cwd`: its folder from now on; NULL: as before. `resume`: the new process asks for the state of
+ * the notebook's last kernel, and otherwise starts empty. */
+void kernel_restart(struct kernel *k, const char *cwd, bool resume);
 void kernel_interrupt(struct kernel *k);
-/* `keep`: leave the folder when messages in it were not acknowledged. */
-void kernel_stop(struct kernel *k, int now, int keep);
+/* `keep`: leave the folder when messages in it were not acknowledged. `cause`: see
+ * base/stop_cause.h; for one that resumes, a running cell may take a savepoint first. */
+void kernel_stop(struct kernel *k, int now, int keep, const char *cause);
 void kernel_annotate(struct kernel *k, json_t *annotation); /* borrowed */
 /* What follows the news that variables are gone, should its process die; NULL: nothing. */
 void kernel_notice(struct kernel *k, const char *text);

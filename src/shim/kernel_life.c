@@ -1,6 +1,7 @@
 /* The process of a kernel: launching, readiness, exit, restart, stop. */
 #include <errno.h>
 #include <signal.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
@@ -18,7 +19,9 @@
 #define DRAIN_MS 10 /* a kernel that has ended is silent when nothing came for so long */
 #define DRAIN_TICKS 300
 #define DEFERRED_SAVE_MS 5000 /* instead of the ASK times, to capture a coalesced save */
+#define SAVE_MS 5000          /* instead of STOP_ASK_MS, for a kernel whose notebook will resume */
 #define BACKOFF_MS 200
+#define MARK_RESUMING "resuming" /* as in python/reitos/state/recovery.py */
 
 static void finish_stop(struct kernel *k);
 static void crashed(struct kernel *k);
@@ -121,6 +124,10 @@ static json_t *kernel_environment(const struct kernel *k)
         json_object_set_new(env, "REITOS_RESTORE", json_string("1"));
     else
         json_object_del(env, "REITOS_RESTORE");
+    json_object_del(env, "REITOS_STATE_RESUME");
+    if (k->resume != RESUME_NOT)
+        json_object_set_new(env, "REITOS_STATE_RESUME",
+                            json_string(k->resume == RESUME_WANTED ? "wanted" : "crashed"));
     return env;
 }
 
@@ -216,6 +223,7 @@ void kernel_on_ready(struct kernel *k)
         kernel_status(k, "idle");
     k->ready_once = 1;
     k->slept = 0;
+    k->resume = RESUME_NOT;
     k->missed_beats = 0;
     kernel_set_reason(k, "");
     zygotes_busy(k->host->zygotes);
@@ -325,7 +333,7 @@ static void go_dead(struct kernel *k)
     log_warn("kernel is dead", "kernel", k->id, "reason", k->reason, NULL);
     if (!k->ready_once && !k->shown) {
         kernel_tell(k, KERNEL_READY, &e);
-        kernel_stop(k, 1, 0); /* nobody has seen it: leave nothing behind */
+        kernel_stop(k, 1, 0, STOP_CRASH); /* nobody has seen it: leave nothing behind */
         return;
     }
     if (!k->ready_once && *tail) {
@@ -344,8 +352,27 @@ static void relaunch(void *arg)
     kernel_launch(k);
 }
 
+/* A state that kills the process which loads it must not keep its notebook from having a kernel. */
+static bool retry_without_resuming(struct kernel *k)
+{
+    if (k->resume != RESUME_WANTED)
+        return false;
+    autofree char *mark = kfiles_mark(&k->files);
+    if (strcmp(mark, MARK_RESUMING) != 0)
+        return false;
+    log_warn("kernel died while resuming; starting it empty", "kernel", k->id, "reason", k->reason,
+             NULL);
+    k->resume = RESUME_CRASHED;
+    kernel_set_reason(k, "");
+    kernel_move(k, KSTATE_RESTARTING);
+    kernel_launch(k);
+    return true;
+}
+
 static void crashed(struct kernel *k)
 {
+    if (retry_without_resuming(k))
+        return;
     long ready = k->ready_us ? (long)(sys.mono_us() - k->ready_us) : 0;
     k->ready_us = 0;
     k->quiet = k->asked != ASKED_NOT;
@@ -398,9 +425,13 @@ static void end_process(struct kernel *k, int now, int restart, unsigned ask_ms)
         return;
     }
     kernel_lease_thaw(k);
-    if (execq_running(k->queue))
-        kproc_signal(k->pid, SIGINT);
     autojson json_t *content = json_pack("{s:b}", "restart", restart);
+    if (*k->stop_cause && stop_cause_resumes(k->stop_cause) && kernel_keeps_state(k)) {
+        json_object_set_new(content, "reitos_save", json_true()); /* it ends the cell itself */
+        ask_ms = SAVE_MS;
+    } else if (execq_running(k->queue)) {
+        kproc_signal(k->pid, SIGINT);
+    }
     struct err e = {0};
     if (!k->conn || kconn_request(k->conn, "shutdown_request", content, &e) < 0) {
         k->escalation = 1;
@@ -419,13 +450,17 @@ static void finish_later(void *arg)
     ended(k);
 }
 
-void kernel_stop(struct kernel *k, int now, int keep)
+void kernel_stop(struct kernel *k, int now, int keep, const char *cause)
 {
     if (k->state == KSTATE_STOPPING) {
         if (now && k->pid)
             end_process(k, 1, 0, 0);
         return;
     }
+    snprintf(k->stop_cause, sizeof k->stop_cause, "%s",
+             k->asked == ASKED_SHUTDOWN ? STOP_SHUT_DOWN : cause);
+    if (execq_running(k->queue) && execq_started(k->queue))
+        k->stop_cell = k->execution_count;
     k->keep = keep;
     k->restore = 0;
     kernel_move(k, KSTATE_STOPPING);
@@ -438,8 +473,8 @@ void kernel_stop(struct kernel *k, int now, int keep)
     }
 }
 
-/* A kernel that is starting or restarting is fresh already, or will be. */
-void kernel_restart(struct kernel *k, const char *cwd)
+/* A kernel that is restarting already launches its next process as it is told here. */
+void kernel_restart(struct kernel *k, const char *cwd, bool resume)
 {
     if (k->state == KSTATE_STOPPING)
         return;
@@ -447,8 +482,14 @@ void kernel_restart(struct kernel *k, const char *cwd)
         json_object_set_new(k->spec, "cwd", json_string(cwd));
     kernel_drop_held(k);
     k->restarts.crashes = 0;
+    bool launches_empty = !k->restore && k->resume != RESUME_WANTED;
     k->restore = k->slept = 0;
-    if (k->state == KSTATE_READY || k->state == KSTATE_CONNECTING || k->state == KSTATE_DROWSY) {
+    k->resume = resume ? RESUME_WANTED : RESUME_NOT;
+    if (k->state == KSTATE_LAUNCHING && (resume || !launches_empty)) {
+        k->restart_asked = 1; /* on_forked() kills the process, which has the wrong environment */
+        kernel_move(k, KSTATE_RESTARTING);
+    } else if (k->state == KSTATE_READY || k->state == KSTATE_CONNECTING ||
+               k->state == KSTATE_DROWSY) {
         k->restart_asked = 1;
         kernel_move(k, KSTATE_RESTARTING);
         execq_ready(k->queue, 0);

@@ -43,6 +43,9 @@ struct kernel {
     int escalation; /* next: 0 SIGTERM, 1 SIGKILL */
     int ready_once, shown, keep, restart_asked;
     int restore; /* the next process takes the place of one that crashed */
+    enum { RESUME_NOT, RESUME_WANTED, RESUME_CRASHED } resume; /* until a process is ready */
+    char stop_cause[STOP_CAUSE_MAX];                           /* empty until it is being stopped */
+    int64_t stop_cell; /* execution count of the cell that was running then; 0: none */
 
     /* of a kernel that does not keep its state */
     int ran;        /* this process has run cells */

@@ -241,7 +241,7 @@ void kernel_wake(struct kernel *k)
 static void shut_down(struct kernel *k)
 {
     if (k->asked == ASKED_RESTART) {
-        kernel_restart(k, NULL);
+        kernel_restart(k, NULL, false);
         return;
     }
     kernel_move(k, KSTATE_DEAD);

@@ -82,11 +82,17 @@ static void on_changed(void *arg, struct kernel *k, int urgent)
     raise_to(&((struct kernel_link *)(void *)k)->changed, urgent);
 }
 
+static int tell(struct shim *s, struct kernel_link *l);
+
 static void on_gone(void *arg, struct kernel *k)
 {
     struct shim *s = arg;
     struct kernel_link *l = (struct kernel_link *)(void *)k;
     list_remove(&l->link);
+    if (l->changed) { /* clients must learn the cause */
+        l->changed = 2;
+        tell(s, l);
+    }
     autojson json_t *head =
         json_pack("{s:s, s:s, s:b}", "op", "gone", "k", kernel_id(k), "left", kernel_left(k));
     shim_broadcast(s, head);
@@ -227,7 +233,7 @@ static void on_end_late(void *arg)
 {
     struct shim *s = arg;
     s->end = loop_timer_stop(s->end);
-    list_foreach(it, &s->kernels) kernel_stop(kernel_of(it), 1, 0);
+    list_foreach(it, &s->kernels) kernel_stop(kernel_of(it), 1, 0, STOP_SERVER);
 }
 
 void shim_end(struct shim *s, int now, int keep)
@@ -238,7 +244,7 @@ void shim_end(struct shim *s, int now, int keep)
         IGNORE_RESULT(unlink(s->socket_path)); /* a client that comes now starts another shim */
         s->end = loop_timer_start(&s->loop, END_MS, 0, on_end_late, s);
     }
-    list_foreach(it, &s->kernels) kernel_stop(kernel_of(it), now, keep);
+    list_foreach(it, &s->kernels) kernel_stop(kernel_of(it), now, keep, STOP_SERVER);
     shim_check_idle(s);
 }
 

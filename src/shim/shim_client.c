@@ -28,7 +28,7 @@ static void stop_owned(struct client *c)
     {
         struct kernel *k = shim_find(c->shim, json_string_value(id));
         if (k)
-            kernel_stop(k, 0, 0);
+            kernel_stop(k, 0, 0, STOP_CRASH);
     }
     json_decref(c->owned);
     c->owned = NULL;

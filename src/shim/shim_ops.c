@@ -245,12 +245,15 @@ static int op_start(struct op_call *o, struct err *e)
 
 static int op_stop(struct op_call *o, struct err *e)
 {
-    (void)e;
+    const char *cause = json_get_str(o->r, "cause", STOP_SHUT_DOWN);
+    size_t length = strspn(cause, "abcdefghijklmnopqrstuvwxyz-");
+    if (!length || cause[length] || length >= STOP_CAUSE_MAX)
+        return err_set(e, ERR_INVALID, "stop: cause must be a word such as %s", STOP_SERVER);
     struct answer *a = answer_later(o->client, o->id, o->kernel);
     kernel_wait(o->kernel, KERNEL_GONE, on_kernel_gone, a);
     if (json_get_bool(o->r, "left", 0))
         kernel_abandon(o->kernel);
-    kernel_stop(o->kernel, json_get_bool(o->r, "now", 0), 0);
+    kernel_stop(o->kernel, json_get_bool(o->r, "now", 0), 0, cause);
     return 1;
 }
 
@@ -288,7 +291,7 @@ static int op_restart(struct op_call *o, struct err *e)
 {
     if (kernel_state(o->kernel) == KSTATE_STOPPING)
         return err_set(e, ERR_GONE, "kernel %s is being stopped", kernel_id(o->kernel));
-    kernel_restart(o->kernel, json_get_str(o->r, "cwd", NULL));
+    kernel_restart(o->kernel, json_get_str(o->r, "cwd", NULL), json_get_bool(o->r, "resume", 0));
     answer_when_ready(o->client, o->r, o->id, o->kernel);
     return 1;
 }

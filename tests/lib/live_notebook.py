@@ -17,15 +17,16 @@ def notice_in_full(content):
 
 
 class Notebook:
-    def __init__(self, daemon, name="a.ipynb", cells=0):
-        """`cells`: so many empty ones, c0 and on."""
+    def __init__(self, daemon, name="a.ipynb", cells=0, create=True):
+        """`cells`: so many empty ones, c0 and on. Without `create` the file must exist."""
         self.d, self.name = daemon, name
         path = os.path.join(daemon.disk, name)
         os.makedirs(os.path.dirname(path), exist_ok=True)
-        with open(path, "w") as f:
+        if create:
             empty = [{"id": f"c{i}", "cell_type": "code", "metadata": {}, "source": "", "outputs": [],
                       "execution_count": None} for i in range(cells)]
-            json.dump({"cells": empty, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}, f)
+            with open(path, "w") as f:
+                json.dump({"cells": empty, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}, f)
         self.server = Server(daemon.url, daemon.token)
         self.session = self.server.start_session(name)
         self.kid = self.session["kernel"]["id"]

@@ -29,14 +29,14 @@ def new_user(**env):
 class StockServer(Server):
     """Serves `user.work` until `user` is closed. `installed`: `python` has the wheel."""
 
-    def __init__(self, user, python=TEST_PYTHON, app="jupyter_server", installed=False):
+    def __init__(self, user, python=TEST_PYTHON, app="jupyter_server", installed=False, options=()):
         port, env = free_port(), dict(user.env)
         super().__init__(f"http://127.0.0.1:{port}/base/", "stock")
         self.user = user
         # Unix sockets, because parallel tests could take a TCP port before the kernel binds it.
         command = [python, "-m", app, "--allow-root", "--no-browser", f"--port={port}", "--port-retries=0",
                    "--ServerApp.base_url=/base/", "--IdentityProvider.token=stock", "--transport=ipc",
-                   "--KernelRestarter.time_to_dead=0.3"]
+                   "--KernelRestarter.time_to_dead=0.3", *options]
         if app == "jupyterlab":
             command.append("--LabApp.extension_manager=readonly")  # the default one queries PyPI
         if not installed:
@@ -44,6 +44,10 @@ class StockServer(Server):
             command.append("--ServerApp.jpserver_extensions=reitos.jupyter_server=True")
         self.process = subprocess.Popen(command, env=env, cwd=user.work, stdin=subprocess.DEVNULL)
         wait_until(self.is_listening, "Jupyter Server to start", 170)
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(60) == 0
 
     def is_listening(self):
         assert self.process.poll() is None
@@ -82,19 +86,20 @@ class VSCodeNotebook:
     """Launches a kernel as src/kernels/raw/launcher/kernelProcess.node.ts of microsoft/vscode-jupyter
     does: with --f="FILE" for -f FILE, without JPY_ variables, and with hidden start-up code."""
 
-    def __init__(self, user, name, argv=None):
+    def __init__(self, user, name, argv=None, under=()):
         argv = argv or json.loads((user.home / "jupyter/kernels" / KERNEL / "kernel.json").read_text())["argv"]
         ports = {f"{channel}_port": free_port() for channel in ("shell", "iopub", "stdin", "hb", "control")}
         file, _ = write_connection_file(str(user.home / f"kernel-v3 {os.urandom(8).hex()}.json"), key=b"k",
                                         ip="127.0.0.1", **ports)
         at = argv.index("{connection_file}")
-        self.process = subprocess.Popen([*argv[:at - 1], *argv[at + 1:], f'--f="{file}"'], env=user.env,
-                                        cwd=user.work)
+        self.process = subprocess.Popen([*under, *argv[:at - 1], *argv[at + 1:], f'--f="{file}"'],
+                                        env=user.env, cwd=user.work)
         self.client = BlockingKernelClient(connection_file=file)
         self.client.load_connection_file()
         self.client.start_channels(hb=False)
         self.client.wait_for_ready(timeout=120)
-        self.run(f'pass\n__vsc_ipynb_file__ = "{user.notebook(name)}"\n', store_history=False)
+        path = user.work / name if (user.work / name).exists() else user.notebook(name)
+        self.run(f'pass\n__vsc_ipynb_file__ = "{path}"\n', store_history=False)
 
     def run(self, code, **options):
         seen = []

@@ -71,7 +71,8 @@ class RunningCell:
         self.starting_magic: MagicSite | None = None
         self.has_saved = False
         self._block: Block | None = None
-        self._saving = False
+        self.saving = False
+        self._exit: Callable[[], None] | None = None  # ends the process after the final save
         self._lost_before = {path for parts in keeper.changes.lost.values() for path in parts}
         self._obstacles: dict[tuple[int, ...], str] = {}  # found by saving, for the statements at these indexes
         self._last_obstacle = INSIDE_FUNCTION
@@ -145,6 +146,11 @@ class RunningCell:
             loop.probe.due = True
         return due
 
+    def request_final_save(self, exit_process: Callable[[], None]) -> None:
+        """From any thread. exit_process() is called after the best save that the cell can take."""
+        self._exit, self.schedule.urgent = exit_process, True
+        self.poll()
+
     def offer(self, capture_position: Callable[[], Position], where: str) -> None:
         """The cell is at a point from which it may be able to continue."""
         if self.schedule.resumable_is_due():
@@ -175,23 +181,29 @@ class RunningCell:
             return
         self._save(position, where)
 
+    def is_in_loop(self) -> bool:
+        return any(loop.is_running() for loop in self.loops) or any(t.is_running() for t in self.trainers)
+
     def _save_snapshot(self, where: str) -> None:
-        in_loop = any(loop.is_running() for loop in self.loops) or any(t.is_running() for t in self.trainers)
-        if self.schedule.snapshot_is_due(in_loop) and self._can_save(waiting_max=0):
+        if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
             self._save(None, where)
 
     def _can_save(self, waiting_max: int) -> bool:
         """waiting_max: how many earlier saves the daemon may still be writing."""
         keeper = self._keeper
         in_main_thread = keeper.link.mine() and threading.current_thread() is threading.main_thread()
-        if not in_main_thread or self._saving or keeper.off:
+        if not in_main_thread or self.saving or keeper.off:
             return False
-        return keeper.saver.can_autosave() and len(keeper.queue.waiting) <= waiting_max
+        if not keeper.saver.can_autosave():
+            return False
+        return len(keeper.queue.waiting) <= waiting_max or self.schedule.urgent
 
     def _save(self, position: Position | None, where: str) -> None:
         keeper, started = self._keeper, time.monotonic()
         record = AutosaveRecord(self, where, lambda: self._find_obstacle(position))
-        self._saving = self.has_saved = True
+        self.saving = self.has_saved = True
+        if self._exit is not None:
+            self.guarded(sys.stdout.flush)
         with keeper.cells.unfinished(self.count), keeper.cells.shielded(in_cell=True):
             try:
                 if position is not None:
@@ -203,7 +215,9 @@ class RunningCell:
                 keeper.queue.record_failure(record, text_of(error))
             finally:
                 self.namespace.pop(VARIABLE, None)
-                self._saving = False
+                if self._exit is not None and (record.resumable or not self.is_in_loop()):
+                    self._exit()
+                self.saving = False
             keeper.cells.watch_libraries()
             self.schedule.record_save(started, record.resumable)
 

@@ -20,15 +20,19 @@ class Schedule:
         self.interval, self._clock = interval, clock
         self._started = self._last_resumable = self._last_save = clock()
         self._spent = self._last_cost = 0.0
+        self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
 
     def _is_affordable(self, now: float, share: float) -> bool:
         return self._spent + self._last_cost <= share * (now - self._started)
 
     def resumable_is_due(self) -> bool:
         now = self._clock()
-        return now - self._last_resumable >= self.interval and self._is_affordable(now, RESUMABLE_SHARE)
+        is_time = now - self._last_resumable >= self.interval
+        return self.urgent or is_time and self._is_affordable(now, RESUMABLE_SHARE)
 
     def snapshot_is_due(self, in_loop: bool) -> bool:
+        if self.urgent:
+            return not in_loop
         now, wait = self._clock(), self.interval * (1 + LOOP_GRACE * in_loop)
         return now - self._last_save >= wait and self._is_affordable(now, SNAPSHOT_SHARE)
 

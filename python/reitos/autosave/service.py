@@ -8,6 +8,7 @@ import math
 import os
 import re
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from IPython.core.error import UsageError
@@ -139,6 +140,16 @@ class Autosaver:
                                      for name in autosave_names(source)}
             self._obsolete.clear()
 
+    def request_final_save(self, exit_process: Callable[[], None]) -> RunningCell | None:
+        """From any thread. Returns the running cell if it may reach a savepoint."""
+        cell, hooks = _active, _step_hooks()
+        if cell is None or not (cell.trainers or hooks is not None or cell.is_in_loop()):
+            return None
+        cell.request_final_save(exit_process)
+        if not hooks:  # as in _on_timer()
+            self._add_step_hook()
+        return cell
+
     # ---- the timer ----
 
     def _set_timer(self) -> None:
@@ -170,6 +181,13 @@ class Autosaver:
             # After a failover, the source is that of the request, before on_request() has replaced it.
             if found and lost_source and (found.source.startswith(lost_source) or is_command(lost_source)):
                 self.offered = found if continuation.belongs_to_head(ask, found) else None
+        return self.offered
+
+    def find_unfinished(self, version: int | None) -> Autosave | None:
+        """After a resume: the savepoint of a cell that started from `version` and did not end."""
+        with contextlib.suppress(Refusal, Closed):  # as above
+            found = continuation.find_latest(self._keeper.link.ask)
+            self.offered = found if found and (found.parent or None) == version else None
         return self.offered
 
     def arm(self, autosave: Autosave) -> None:

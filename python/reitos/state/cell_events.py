@@ -129,6 +129,7 @@ class CellEvents:
         keeper, only_reads = self._keeper, bool(magics.ONLY.fullmatch(info.raw_cell))
         self.source, self.began = info.raw_cell, (time.time(), time.monotonic())
         self.silent = False
+        keeper.final_save.catch_sigterm()
         keeper.autosave.on_cell_start(info)  # first, because it may replace the state
         if keeper.changes.late is not None:
             keeper.changes.late.passive = only_reads
@@ -166,7 +167,7 @@ class CellEvents:
                 self.busy = False
             if not magics.ONLY.fullmatch(source):
                 saver.ran.append(source)
-                if source.strip() and not keeper.off:
+                if source.strip() and not keeper.off and not keeper.recovery.would_hide_state(result):
                     saver.due = Cell(source, self.began, result, self._shell)
                     keeper.autosave.retire_with(saver.due)
                     gate.set_save_pending(True)

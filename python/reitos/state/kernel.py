@@ -25,6 +25,7 @@ from reitos.state.background_check import BackgroundCheck
 from reitos.state.cell_events import CellEvents
 from reitos.state.changes import Changes
 from reitos.state.channel import Closed, close_all
+from reitos.state.final_save import FinalSave
 from reitos.state.idle import Idle
 from reitos.state.kernel_hooks import KernelHooks
 from reitos.state.link import WELCOME_S, Link, Refusal
@@ -64,6 +65,7 @@ class Keeper:
         self.recovery = Recovery(self, restore)
         self.autosave = Autosaver(self)
         self.status_file = StatusFile(self)
+        self.final_save = FinalSave(self)
         self.idle = None
 
     @property
@@ -141,10 +143,10 @@ class Keeper:
     def start(self):
         """Connects, restores, and takes its place in the shell. FileNotFoundError: there is no daemon."""
         with contextlib.suppress(Closed):
-            if self.recovery.pending:
+            if self.recovery.pending and not self.recovery.resuming:
                 self.link.arrive(time.monotonic() + RESTORE_S)
             elif self.link.reach(FileNotFoundError):
-                self.link.arrive(time.monotonic() + WELCOME_S)
+                self.link.arrive(time.monotonic() + (RESTORE_S if self.recovery.resuming else WELCOME_S))
         if self.link.refused:
             return
         if self.recovery.pending:
@@ -166,7 +168,9 @@ class Keeper:
     def hello(self):
         version = ".".join(map(str, sys.version_info[:3]))
         return {"op": "hello", "kernel": self.kernel, "process": self.process, "pid": os.getpid(),
-                "restore": self.recovery.pending, "head": self.version or 0, "python": version,
+                "restore": self.recovery.pending and not self.recovery.resuming,
+                "resume": self.recovery.pending and self.recovery.resuming,
+                "head": self.version or 0, "python": version,
                 "abi": sys.implementation.cache_tag, "format": 1}
 
     def hear(self, message, files):

@@ -46,6 +46,7 @@ class KernelHooks:
             self._wrap([shell, control], READING_REQUESTS, self._after_loading)
             keeper.loop.call_later(keeper.background.first_delay, keeper.recovery.load_slice)
         keeper.autosave.install()
+        keeper.final_save.install()
         os.register_at_fork(after_in_child=self._detach_child)
         self._advertise_feature(type(kernel))
 
@@ -116,6 +117,8 @@ class KernelHooks:
             saver.flush_large_saves()
 
         async def handle(*args: Any) -> Any:
+            if (args[-1].get("content") or {}).get("reitos_save"):
+                await keeper.final_save.before_shutdown()
             saver.stopping = True
             if saver.deferred or saver.coalescer.seq and not keeper.cells.busy:  # it may be deferring right now
                 deadline = time.monotonic() + CAPACITY_WAIT_S

@@ -12,6 +12,7 @@ state_files = files(
   'coalesce.py',
   'effects.py',
   'errors.py',
+  'final_save.py',
   'fingerprint.py',
   'hooks.py',
   'host_memory.py',

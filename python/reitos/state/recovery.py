@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import os
 import sys
+import types
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state, state
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 
 SLICE_PAUSE_S = 0.005  # for requests and threads, between slices of lazy loading
 ERROR_PAUSE_S = 300
+MARK_RESUMING = "resuming"  # as in src/shim/kernel_life.c
+PYTHON = "{}.{}".format(*sys.version_info)
 
 
 class Recovery:
@@ -31,7 +35,13 @@ class Recovery:
 
     def __init__(self, keeper: Keeper, pending: bool) -> None:
         self._keeper, self._shell, self._changes = keeper, keeper.shell, keeper.changes
-        self.pending = pending
+        resume = os.environ.pop("REITOS_STATE_RESUME", None)
+        self.resuming = resume == "wanted"  # it asks for the state of the notebook's last kernel
+        self.pending = pending or self.resuming
+        self._last_run: dict[str, Any] | None = None  # how that kernel, or our last process, ended
+        if resume == "crashed":
+            keeper.notices.tell("The kernel crashed while loading the notebook's saved state, and starts "
+                                "empty. The saved versions are unchanged (see `%reitos log`).", True)
         self.slept = os.environ.pop("REITOS_SLEPT", None)  # see idle.woken(); None after a crash
         self.restored: Any = None
         self._notice = ""
@@ -48,7 +58,8 @@ class Recovery:
     def capture(self) -> dict[str, Any]:
         """Additions to the ambient state, with which the next restore detects what changed on disk."""
         readers = {"packages": self.imports.capture, "module_summaries": reloaded.capture,
-                   "folder_identity": moved_folder.identity, "unloaded": self.unloaded.capture}
+                   "folder_identity": moved_folder.identity, "unloaded": self.unloaded.capture,
+                   "python": lambda: PYTHON}
         return {name: part for name, read in readers.items() if (part := capture_setting(name, read))}
 
     # ---- messages from the daemon ----
@@ -56,6 +67,8 @@ class Recovery:
     def on_welcome(self, message: dict[str, Any], files: list[int]) -> None:
         """Removes the descriptors that it keeps from `files`."""
         self._read_error = message.get("failed")
+        if self.pending:
+            self._last_run = message.get("last_run")
         if len(files) > 1 and self.pending:
             record = read_json(files.pop(0))
             self._image = files[:]
@@ -89,16 +102,23 @@ class Recovery:
         keeper, shell = self._keeper, self._shell
         self.pending = False
         if self._image is None and keeper.version is None and keeper.link.welcomed and not self._read_error:
-            if self.slept is None:
+            if self.resuming:
+                self._offer_first_cell()
+            elif self.slept is None:
                 self._tell_empty()
             return
+        if self.resuming:
+            keeper.mark.set_request(MARK_RESUMING)
         restored = self.restored = self._load()
+        keeper.mark.set_request("-")
         # Only a savepoint holds the source of a cell that the saved execution count does not include.
         if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
             restored.savepoint_cell = shell.execution_count
         restored.lost = keeper.cells.adopt_lost_cells()
         if restored.lost and (autosave := keeper.autosave.find_offer(restored.lost[2])):
             restored.offer = autosave.offer()
+        if self._last_run and self.slept is None:
+            self._describe_last_run(restored, self._last_run)
         if self.slept is not None:
             restored.how = woken(self.slept)
         if ambient.excluded:
@@ -110,6 +130,35 @@ class Recovery:
         elif missing := restored.missing():
             keeper.queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
         self._report_damage()
+
+    def _describe_last_run(self, restored: Any, run: dict[str, Any]) -> None:
+        # Without a recorded end, a kernel that keeps its ID on the same boot has crashed.
+        if self.resuming or run["cause"] not in ("server-killed", "host-lost", "job-ended"):
+            restored.cause = run["cause"]
+        restored.saved_at = datetime.datetime.fromisoformat(run["saved"].replace("Z", "+00:00")).timestamp()
+        if not self.resuming or restored.error:
+            return
+        if autosave := self._keeper.autosave.find_unfinished(restored.version):
+            restored.lost, restored.offer = (autosave.count, autosave.count, autosave.source), autosave.offer()
+        elif run["cell"] and run["cell"] >= self._shell.execution_count:
+            restored.lost = run["cell"], run["cell"], ""
+        elif run["cell"]:
+            restored.notes.append(f"Cell [{run['cell']}] was interrupted, and its changes so far are included.")
+
+    def _offer_first_cell(self) -> None:
+        keeper = self._keeper
+        if self._last_run and (autosave := keeper.autosave.find_unfinished(None)):
+            self._notice = f"The last kernel ended during its first cell. {autosave.offer()}."
+            keeper.notices.tell(self._notice)
+
+    def would_hide_state(self, result: Any) -> bool:
+        """Whether a cell has only found that the kernel is empty. Saved, it would replace the notebook's
+        useful state as `head`."""
+        keeper = self._keeper
+        if keeper.version or keeper.queue.seq or not (result and isinstance(result.error_in_exec, NameError)):
+            return False
+        values = state.user_names(self._shell.user_ns, self._shell).values()
+        return all(isinstance(value, types.ModuleType) for value in values)
 
     def _tell_empty(self) -> None:
         keeper = self._keeper
@@ -150,6 +199,10 @@ class Recovery:
 
     def _keep_unloaded(self, restored: Any, report: Any) -> None:
         self.unloaded.adopt(restored.version, report)
+        if (saved_by := report.ambient.get("python", PYTHON)) != PYTHON:
+            restored.notes.append(f"The state was saved by Python {saved_by}, and this is Python {PYTHON}. "
+                                  f"Functions and classes of the notebook load only under {saved_by}: run "
+                                  "their cells again.")
         if kept := {name: why for name, why in self.unloaded.reasons().items() if name.isidentifier()}:
             restored.report.update({name: ("missing", why) for name, why in kept.items()})
             restored.notes.append(f"Still saved, and restored once the cause is fixed: {abridged(list(kept))}.")

@@ -11,6 +11,7 @@
 #include "base/fs.h"
 #include "base/log.h"
 #include "base/loop.h"
+#include "base/stop_cause.h"
 #include "base/sys.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
@@ -74,14 +75,29 @@ static void on_stopped(void *arg)
     finish(arg);
 }
 
-static void stop(struct proxy *p, int code)
+/* `cause`: see base/stop_cause.h. */
+static void stop(struct proxy *p, const char *cause)
 {
     if (p->stopping)
         return;
     p->stopping = 1;
-    p->code = code;
-    identity_release(&p->identity);
-    kern_stop(p->kern, 0, on_stopped, p);
+    identity_release(&p->identity, !strcmp(cause, STOP_RESTARTED));
+    kern_stop_because(p->kern, identity_is_interactive(&p->identity) ? cause : STOP_SHUT_DOWN,
+                      on_stopped, p);
+}
+
+/* The client has ended the kernel, or has gone, without a request. */
+static void stop_with_client(struct proxy *p)
+{
+    stop(p, p->parent ? STOP_SERVER : STOP_CLIENT);
+}
+
+/* Jupyter Server interrupts a kernel before it shuts it down, and a cell could then no longer take
+ * a savepoint. */
+static void interrupt(struct proxy *p)
+{
+    if (!p->stopping && !client_end_by_server(&p->identity.end))
+        kern_interrupt(p->kern);
 }
 
 /* --- requests ------------------------------------------------------------------------------ */
@@ -95,13 +111,14 @@ static void on_shutdown(struct proxy *p, struct jmsg *m)
     front_status(p->front, m, "busy");
     front_reply(p->front, m, "shutdown_reply", json_pack("{s:b}", "restart", restart));
     front_status(p->front, m, "idle");
-    stop(p, 0);
+    const char *cause = restart ? STOP_RESTARTED : client_end_by_server(&p->identity.end);
+    stop(p, cause ? cause : STOP_SHUT_DOWN);
 }
 
 static void on_interrupt(struct proxy *p, struct jmsg *m)
 {
     front_status(p->front, m, "busy");
-    kern_interrupt(p->kern);
+    interrupt(p);
     front_reply(p->front, m, "interrupt_reply", json_object());
     front_status(p->front, m, "idle");
 }
@@ -112,8 +129,10 @@ static void on_request(void *arg, struct jmsg *m)
     if (p->stopping || !p->kern)
         return;
     struct err e = {0};
-    if (p->has_daemon && !p->has_state && identity_observe(&p->identity, m, &e) < 0)
+    int resumed = p->has_daemon && !p->has_state ? identity_observe(&p->identity, m, &e) : 0;
+    if (resumed < 0)
         log_warn("cannot find the notebook's history", "reason", e.msg, NULL);
+    p->has_state |= resumed > 0;
     if (jmsg_is(m, "shutdown_request"))
         on_shutdown(p, m);
     else if (jmsg_is(m, "interrupt_request"))
@@ -214,7 +233,7 @@ static void on_ended(void *arg, const struct err *why)
     fprintf(stderr, "reitos kernel-proxy: %s\n", why->msg);
     p->code = err_exit(why->code);
     if (!kern_lost_shim(p->kern))
-        identity_release(&p->identity);
+        identity_release(&p->identity, false);
     p->stopping = 1;
     p->doubt = loop_timer_stop(p->doubt);
     finish(p);
@@ -226,7 +245,7 @@ static void on_poll(void *arg)
 {
     struct proxy *p = arg;
     if (p->parent && getppid() != p->parent)
-        stop(p, 0);
+        stop_with_client(p);
     if (p->has_daemon && !p->stopping)
         autostart_poll(&p->autostart);
 }
@@ -235,9 +254,9 @@ static void on_signal(uv_signal_t *s, int signum)
 {
     struct proxy *p = s->data;
     if (signum == SIGINT)
-        kern_interrupt(p->kern);
+        interrupt(p);
     else
-        stop(p, 0);
+        stop_with_client(p);
 }
 
 static void watch_signals(struct proxy *p)
@@ -297,6 +316,7 @@ static int start_kernel(struct proxy *p, const struct cli *c, const char *path, 
                            .id = p->identity.id,
                            .annotation = p->identity.annotation,
                            .restore = p->identity.restore,
+                           .resume = p->identity.resume,
                            .recovers = p->has_daemon ? can_recover : NULL,
                            .env = env,
                            .args = c->operands,
@@ -308,7 +328,7 @@ static int serve(struct proxy *p, const struct cli *c, const char *path, const j
                  struct err *e)
 {
     p->parent = sys.env("JPY_PARENT_PID") ? getppid() : 0;
-    identity_init(&p->identity, c, json_get_str(file, "kernel_name", ""));
+    identity_init(&p->identity, c, json_get_str(file, "kernel_name", ""), path);
     int r = front_open(&p->loop, file, on_request, p, &p->front, e);
     if (r >= 0)
         r = start_kernel(p, c, path, e);

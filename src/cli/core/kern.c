@@ -9,6 +9,7 @@
 #include "base/alloc.h"
 #include "base/default_python.h"
 #include "base/loop.h"
+#include "base/stop_cause.h"
 #include "base/sys.h"
 #include "device/usage.h"
 #include "journal/journal.h"
@@ -319,6 +320,8 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     json_object_set_new(request, "env_complete", json_boolean(conf->env));
     if (conf->restore)
         json_object_set_new(request, "after", json_pack("{s:b}", "restore", 1));
+    if (conf->resume)
+        json_object_set_new(request, "resume", json_true());
     json_object_set_new(request, "own", json_true()); /* also when we are killed */
     *ret = request;
     return 0;
@@ -372,13 +375,24 @@ static void on_stopped(void *arg, const struct err *e, json_t *reply)
     k->stopped(k->stopped_arg);
 }
 
-void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg)
+static void stop(struct kern *k, int now, const char *cause, void (*done)(void *arg), void *arg)
 {
     k->stopping = 1;
     k->stopped = done;
     k->stopped_arg = arg;
-    shimc_call(k->shim, json_pack("{s:s,s:s,s:b}", "op", "stop", "k", k->id, "now", now), STOP_MS,
-               on_stopped, k);
+    shimc_call(k->shim,
+               json_pack("{s:s,s:s,s:b,s:s}", "op", "stop", "k", k->id, "now", now, "cause", cause),
+               STOP_MS, on_stopped, k);
+}
+
+void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg)
+{
+    stop(k, now, STOP_SHUT_DOWN, done, arg);
+}
+
+void kern_stop_because(struct kern *k, const char *cause, void (*done)(void *arg), void *arg)
+{
+    stop(k, 0, cause, done, arg);
 }
 
 void kern_close(struct kern *k)

@@ -47,6 +47,7 @@ struct kern_conf {
     int needs_python; /* refuse kernels of other languages, ERR_UNSUPPORTED */
     int no_zygote;    /* start a new interpreter */
     int restore;      /* start with the last saved state of an earlier kernel with this id */
+    int resume;       /* otherwise, ask for the state of the notebook's last kernel */
     /* Whether to continue in a new process after a crash; asked once the messages from before the
      * crash are delivered. NULL: never. */
     int (*recovers)(void *arg);
@@ -63,6 +64,8 @@ void kern_send(struct kern *k, struct jmsg *m); /* borrowed */
 void kern_interrupt(struct kern *k);
 /* Stops the kernel (at once with `now`), then calls `done`, also when that failed. */
 void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg);
+/* The same, not at once, and for a cause of base/stop_cause.h. */
+void kern_stop_because(struct kern *k, const char *cause, void (*done)(void *arg), void *arg);
 void kern_resume(struct kern *k);
 int kern_keeps_state(const struct kern *k);
 int kern_lost_shim(const struct kern *k);                  /* whether that is why it ended */

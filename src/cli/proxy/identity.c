@@ -3,17 +3,20 @@
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 
 #include "base/alloc.h"
 #include "base/log.h"
+#include "base/stop_cause.h"
 #include "cli/core/api.h"
 #include "cli/core/ask.h"
 #include "cli/core/served.h"
 #include "cli/proxy/launch.h"
 
 #define SHIM_MS 15000
+#define RESTARTED_SUFFIX ".restarted"
 
 /* Consoles and unsaved notebooks have a name but no file, and get a history of their own. */
 static bool set_notebook(struct identity *i, const char *name)
@@ -29,15 +32,22 @@ static bool set_notebook(struct identity *i, const char *name)
            json_object_set(i->annotation, "path", path) == 0;
 }
 
-void identity_init(struct identity *i, const struct cli *c, const char *kernel_name)
+void identity_init(struct identity *i, const struct cli *c, const char *kernel_name,
+                   const char *connection_file)
 {
     const char *session = sys.env("JPY_SESSION_NAME");
     *i = (struct identity){.cli = c};
     sys_uuid(i->id);
+    client_end_init(&i->end, connection_file);
     i->annotation = json_pack("{s:s,s:s,s:s}", "path", "", "owner", "reitos kernel-proxy",
                               "kernel_name", kernel_name);
     if (session && !set_notebook(i, session))
         json_object_set_new(i->annotation, "path", json_string(session));
+}
+
+bool identity_is_interactive(const struct identity *i)
+{
+    return json_get_bool(i->annotation, "interactive", 0);
 }
 
 int identity_claim(struct identity *i, const char *connection_file, struct err *e)
@@ -48,7 +58,8 @@ int identity_claim(struct identity *i, const char *connection_file, struct err *
         return 0;
     assert(strlen(id) + 1 == sizeof i->id && !i->marker);
     memcpy(i->id, id, sizeof i->id);
-    int rc = ask_shim(i->cli, json_pack("{s:s,s:s}", "op", "stop", "k", id), SHIM_MS, &reply, e);
+    json_t *stop = json_pack("{s:s,s:s,s:s}", "op", "stop", "k", id, "cause", STOP_CRASH);
+    int rc = ask_shim(i->cli, stop, SHIM_MS, &reply, e);
     if (rc < 0 && rc != ERR_NOT_FOUND && rc != ERR_UNAVAILABLE)
         return err_wrap(e, "cannot stop the previous kernel %s", id);
     i->marker = xasprintf("%s/run/proxy-%s", i->cli->conf.data, id);
@@ -56,7 +67,30 @@ int identity_claim(struct identity *i, const char *connection_file, struct err *
     if (fd < 0 && errno != EEXIST)
         return err_errno(e, errno, "%s", i->marker);
     i->restore = fd < 0;
+    autofree char *restarted = xasprintf("%s" RESTARTED_SUFFIX, i->marker);
+    bool is_restart = unlink(restarted) == 0;
+    /* Batch tools may name the notebook too, but only a server puts an ID in the file's name. */
+    if (json_object_get(i->annotation, "notebook")) {
+        json_object_set_new(i->annotation, "interactive", json_true());
+        i->resume = i->cli->conf.resume_kernels && !is_restart;
+    }
     return 0;
+}
+
+/* A process asks for the state when it starts, and this one started before its notebook was known.
+ */
+static int restart_to_resume(struct identity *i, struct err *e)
+{
+    autojson json_t *status = NULL, *reply = NULL;
+    autofree char *route = xasprintf("reitos/api/kernels/%s/status", i->id);
+    int rc = api_call(i->cli, "GET", route, NULL, &status, e);
+    const char *cause = json_get_str(json_object_get(status, "restorable"), "cause", NULL);
+    if (rc < 0 || !cause || !stop_cause_resumes(cause))
+        return rc < 0 ? rc : 0;
+    json_t *restart =
+        json_pack("{s:s,s:s,s:b,s:i}", "op", "restart", "k", i->id, "resume", 1, "wait_s", 0);
+    rc = ask_shim(i->cli, restart, SHIM_MS, &reply, e);
+    return rc < 0 ? rc : 1;
 }
 
 int identity_observe(struct identity *i, struct jmsg *request, struct err *e)
@@ -68,6 +102,8 @@ int identity_observe(struct identity *i, struct jmsg *request, struct err *e)
     autofree char *path = launch_vscode_notebook(json_get_str(content, "code", ""));
     if (!path || !set_notebook(i, path))
         return 0;
+    json_object_set_new(i->annotation, "interactive", json_true());
+    bool is_restart = client_end_is_restart(&i->end, i->cli->conf.data, path);
     json_t *annotate =
         json_pack("{s:s,s:s,s:O}", "op", "annotate", "k", i->id, "annotation", i->annotation);
     int rc = ask_shim(i->cli, annotate, SHIM_MS, &reply, e);
@@ -77,13 +113,18 @@ int identity_observe(struct identity *i, struct jmsg *request, struct err *e)
      * query after it has looked that history up. */
     autofree char *route = xasprintf("reitos/api/kernels/%s/versions?limit=1", i->id);
     rc = api_call(i->cli, "GET", route, NULL, &versions, e);
-    return rc == ERR_NOT_FOUND ? 0 : rc;
+    if (rc < 0 || is_restart || !i->cli->conf.resume_kernels)
+        return rc < 0 && rc != ERR_NOT_FOUND ? rc : 0;
+    return restart_to_resume(i, e);
 }
 
-void identity_release(struct identity *i)
+void identity_release(struct identity *i, bool restart)
 {
     autofree char *marker = STEAL(i->marker);
-    if (marker && unlink(marker) < 0 && errno != ENOENT)
+    if (!marker)
+        return;
+    autofree char *restarted = xasprintf("%s" RESTARTED_SUFFIX, marker);
+    if ((restart ? rename(marker, restarted) : unlink(marker)) < 0 && errno != ENOENT)
         log_warn("cannot remove a file", "path", marker, "reason", strerror(errno), NULL);
 }
 
@@ -91,4 +132,5 @@ void identity_free(struct identity *i)
 {
     json_decref(i->annotation);
     free(i->marker);
+    client_end_free(&i->end);
 }

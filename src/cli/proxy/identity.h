@@ -7,6 +7,7 @@
 
 #include "base/sys.h"
 #include "cli/core/cli.h"
+#include "cli/proxy/client_end.h"
 #include "wire/jmsg.h"
 
 struct identity {
@@ -15,16 +16,22 @@ struct identity {
     json_t *annotation;
     char *marker; /* a file that exists until the kernel is stopped on purpose; may be NULL */
     bool restore; /* the previous proxy with this ID was killed, or lost its shim */
+    bool resume;  /* the kernel is to ask for the state of the notebook's last one */
+    struct client_end end;
 };
 
 /* Assigns a random ID, and the notebook that JPY_SESSION_NAME names. */
-void identity_init(struct identity *i, const struct cli *c, const char *kernel_name);
+void identity_init(struct identity *i, const struct cli *c, const char *kernel_name,
+                   const char *connection_file);
 /* Takes the ID from the file's name if it has one, and stops a leftover kernel with that ID. */
 int identity_claim(struct identity *i, const char *connection_file, struct err *e) WARN_UNUSED;
-/* Binds the kernel to its notebook if `request` is VS Code's start-up code. */
+/* Binds the kernel to its notebook if `request` is VS Code's start-up code. Returns 1 if it has
+ * restarted the kernel so that it resumes. */
 int identity_observe(struct identity *i, struct jmsg *request, struct err *e) WARN_UNUSED;
-/* Makes the next kernel with this ID start empty. */
-void identity_release(struct identity *i);
+/* Whether a person works with the kernel in a notebook, rather than a batch tool or a console. */
+bool identity_is_interactive(const struct identity *i);
+/* The kernel is stopped on purpose. After a `restart`, the next one with this ID starts empty. */
+void identity_release(struct identity *i, bool restart);
 void identity_free(struct identity *i);
 
 #endif

@@ -5,6 +5,7 @@
 #include "base/loop.h"
 #include "gateway/dashboard/dashboard.h"
 #include "gateway/kernels/kernels.h"
+#include "history/last_run.h"
 #include "history/statechan.h"
 
 #define STATUS_FILE_BYTES 65536 /* as in python/reitos/state/status_file.py */
@@ -71,7 +72,9 @@ static void query_devices(struct status_call *call)
 static void on_lineage(void *arg, const struct err *e, const json_t *record)
 {
     struct status_call *call = arg;
-    (void)record;
+    const json_t *run = e ? NULL : json_object_get(record, "last_run");
+    if (json_get_int(run, "version", 0))
+        json_object_set_new(call->reply, "restorable", last_run_describe(run));
     if (e && e->code == ERR_NOT_FOUND)
         json_object_set_new(call->reply, "empty_history", json_true());
     query_devices(call);

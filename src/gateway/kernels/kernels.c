@@ -13,6 +13,7 @@
 #include "gateway/kernels/quotas.h"
 #include "gateway/kernels/resume.h"
 #include "gateway/notebooks/merge.h"
+#include "history/last_run.h"
 #include "history/lineage.h"
 #include "shimc/kspec.h"
 
@@ -152,6 +153,17 @@ static void bind_proxy_notebook(const struct kernel *k, const json_t *model)
         head_bind(k->gw->lineages, k->id, path);
 }
 
+/* Kernels that migrate or are stale do not end their notebook's run. */
+static void follow_run(const struct kernel *k)
+{
+    const json_t *annotation = json_object_get(k->model, "annotation");
+    const char *cause = json_get_str(k->model, "stop_cause", "");
+    if (kernel_notebook(k) || json_get_bool(annotation, "interactive", 0))
+        last_run_track(k->gw->lineages, k->id);
+    if (*cause && !json_get_bool(k->model, "leaves", 0))
+        last_run_end(k->gw->lineages, k->id, cause, json_get_int(k->model, "stop_cell", 0));
+}
+
 /* A report that the shim sent before it received our annotation must not undo a session change. */
 static void keep_pending_annotation(struct kernel *k, json_t *model)
 {
@@ -203,6 +215,7 @@ static void apply_model(struct kernel *k, json_t *model)
         kernel_forget_heard(k, json_get_str(model, "heard", ""));
     if (k->found)
         return;
+    follow_run(k);
     merge_outputs_into(k, notebook_path(kernel_sessions(k)));
     cells_grown(k);
     k->gw->cluster_ops->journal_grown(k); /* `grown` may say nothing new after this */
@@ -571,6 +584,31 @@ static json_t *start_env(const struct kernel_start *s)
     return env;
 }
 
+/* JupyterLab creates a session as FOLDER/UUID with the file's name, and sets the path later. Heap;
+ * NULL if the kernel has no notebook. */
+static char *starting_notebook(const struct gw *gw, json_t *sessions)
+{
+    const char *path = notebook_path(sessions);
+    const char *name = json_get_str(json_array_get(sessions, 0), "name", "");
+    struct stat st;
+    if (!path || fs_stat(&gw->root, path, &st, NULL) >= 0)
+        return xstrdup(path);
+    autofree char *named = xasprintf("%.*s%s", (int)(basename(path) - path), path, name);
+    bool exists = fs_stat(&gw->root, named, &st, NULL) >= 0 && S_ISREG(st.st_mode);
+    return exists ? STEAL(named) : xstrdup(path);
+}
+
+static void bind_history(struct gw *gw, const struct kernel_start *s, const char *id, json_t *req)
+{
+    autofree char *path = starting_notebook(gw, s->sessions);
+    if (!path)
+        return;
+    head_bind(gw->lineages, id, path);
+    last_run_track(gw->lineages, id);
+    if (s->resume && gw->conf->resume_kernels && gw->statechan)
+        json_object_set_new(req, "resume", json_true());
+}
+
 void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, void *arg)
 {
     struct err e = {0};
@@ -598,9 +636,7 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     if (strcasecmp(name, json_get_str(req, "name", "")) != 0) /* a proxy's kernelspec */
         json_object_set_new(req, "name", json_string(name));
     const char *id = s->id ? s->id : sys_uuid(fresh);
-    const char *path = notebook_path(s->sessions);
-    if (path)
-        head_bind(gw->lineages, id, path);
+    bind_history(gw, s, id, req);
     json_object_set_new(req, "k", json_string(id));
     json_object_set_new(req, "user", json_string(s->user));
     autofree char *cwd = start_cwd(gw, s->path);
@@ -819,15 +855,15 @@ const struct route kernels_routes[] = {
 
 /* ---- culling ---- */
 
-void kernels_stop(struct kernel *k, const char *why)
+void kernels_stop(struct kernel *k, const char *why, const char *cause)
 {
     log_info(why, "kernel", k->id, "last_activity", k->last_activity, NULL);
     if (!k->found) {
         merge_kernel_stops(k->gw, k->id);
         cells_stops(k);
     }
-    shimc_call(k->gw->shim, json_pack("{s:s,s:s}", "op", "stop", "k", k->id), OP_TIMEOUT_MS, NULL,
-               NULL);
+    shimc_call(k->gw->shim, json_pack("{s:s,s:s,s:s}", "op", "stop", "k", k->id, "cause", cause),
+               OP_TIMEOUT_MS, NULL, NULL);
 }
 
 /* A dead kernel can be restarted and its output read; nobody has done so for long. */
@@ -855,9 +891,9 @@ static void cull(void *arg)
         if (k->host->name)
             continue;
         if (is_forgotten(k, idle_us))
-            kernels_stop(k, "removing a dead kernel");
+            kernels_stop(k, "removing a dead kernel", STOP_CRASH);
         else if (is_idle(k, idle_us))
-            kernels_stop(k, "stopping an idle kernel");
+            kernels_stop(k, "stopping an idle kernel", STOP_IDLE);
     }
 }
 

@@ -8,6 +8,7 @@
 #define REITOS_GATEWAY_KERNELS_H
 
 #include "base/list.h"
+#include "base/stop_cause.h"
 #include "base/sys.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/cluster_ops.h"
@@ -67,8 +68,9 @@ extern const struct shimc_ops kernels_shim_ops; /* `arg` is the struct host */
 void kernels_lost(struct host *h);              /* its node or shim is gone */
 /* Its node or shim is gone, and nobody goes on with it. */
 void kernels_forget(struct kernel *k, const char *why);
-void kernels_stop(struct kernel *k, const char *why); /* one of ours */
-void kernels_keep(struct kernel *k);                  /* it was found here, and is ours */
+/* One of ours. `why` is logged; `cause`: see base/stop_cause.h. */
+void kernels_stop(struct kernel *k, const char *why, const char *cause);
+void kernels_keep(struct kernel *k); /* it was found here, and is ours */
 /* Another host runs it now; this node's process of it, if there is one, ends. */
 void kernels_move(struct kernel *k, struct host *to);
 /* Its end here was part of that: 1, and it goes on there. */
@@ -108,6 +110,7 @@ struct kernel_start {
     const char *after; /* the node that has run it until now, and is gone; NULL: none */
     int restore;       /* with its state from there */
     int left;          /* it has left that node, and nothing was lost */
+    int resume;        /* with the state of its notebook's last kernel, if that was not shut down */
 };
 void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, void *arg);
 /* Starts the zygote of the default kernel and its spares. */

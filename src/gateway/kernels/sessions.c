@@ -241,7 +241,8 @@ static void start_for(struct gw *gw, struct http_req *r, json_t *record, const c
     struct kernel_start s = {.user = http_principal(r)->user,
                              .name = kernel_name,
                              .path = json_get_str(record, "path", NULL),
-                             .sessions = sessions};
+                             .sessions = sessions,
+                             .resume = !replaces};
     kernels_start(gw, &s, on_started, c);
 }
 

@@ -1,0 +1,30 @@
+/* Why a kernel ended. The words appear in the shim's protocol, the metadata store and the API. */
+#ifndef REITOS_BASE_STOP_CAUSE_H
+#define REITOS_BASE_STOP_CAUSE_H
+
+#include <stdbool.h>
+#include <string.h>
+
+#define STOP_CAUSE_MAX 32 /* bytes, with the NUL */
+
+/* Requested by the user: the notebook's next kernel starts empty. */
+#define STOP_SHUT_DOWN "shut-down"
+#define STOP_RESTARTED "restarted"
+
+#define STOP_SERVER "server-stopped"
+#define STOP_CLIENT "client-closed"
+#define STOP_IDLE "idle"
+#define STOP_CRASH "crash"
+
+/* Derived from where the kernel ran (history/last_run.h). */
+#define STOP_JOB "job-ended"
+#define STOP_HOST_LOST "host-lost"
+#define STOP_HOST_RESTARTED "host-restarted"
+#define STOP_SERVER_KILLED "server-killed"
+
+static inline bool stop_cause_resumes(const char *cause)
+{
+    return strcmp(cause, STOP_SHUT_DOWN) != 0 && strcmp(cause, STOP_RESTARTED) != 0;
+}
+
+#endif

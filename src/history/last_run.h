@@ -1,0 +1,48 @@
+/* The last interactive kernel of a notebook, from which the next one resumes.
+ *
+ * The lineage's record has the field
+ *   last_run  {kernel, version, covered, time, host, boot, job, ended, cell}
+ * where `time` is that of the last save in microseconds, `job` tells that the kernel ran in a batch
+ * scheduler's job, `ended` is the cause of its end (base/stop_cause.h) and `cell` the execution
+ * count of a cell that it was running then. A kernel that was killed leaves no `ended`, so
+ * everything but an explicit request of the user resumes. Kernels of batch tools leave no record.
+ *
+ * Loop thread only. A failed write is logged; the next version repeats it.
+ */
+#ifndef REITOS_HISTORY_LAST_RUN_H
+#define REITOS_HISTORY_LAST_RUN_H
+
+#include <stdbool.h>
+
+#include "history/lineage.h"
+
+/* A person works with this kernel. Holds its head until head_close(). */
+void last_run_track(struct lineages *ls, const char *kernel);
+/* The kernel is being stopped. `cell`: the one that it runs, or 0. The first cause counts. */
+void last_run_end(struct lineages *ls, const char *kernel, const char *cause, int64_t cell);
+bool last_run_is_tracked(const struct head *h);
+/* Whether a write for this lineage is under way; NULL: for any. None may be at meta_close(). */
+bool last_run_is_writing(const struct lineages *ls, const char *lineage);
+
+/* A new process serves the kernel, with its earlier state if `restored`, and otherwise empty. */
+void last_run_new_process(struct head *h, bool restored);
+/* The kernel has the state of head_version() now, without having saved it. */
+void last_run_claim(struct head *h);
+/* Updates `record`, the lineage's, for a save that leaves the kernel at `version`. */
+void last_run_plan(const struct head *h, json_t *record, uint64_t version, bool covered);
+
+/* Reads the record anew. `run` is borrowed, and NULL if there is none. No publication of `h` may be
+ * under way. The callback never runs inside the call. */
+typedef void (*last_run_cb)(void *arg, const struct err *e, const json_t *run);
+void last_run_read(struct head *h, last_run_cb cb, void *arg);
+/* Moves the head to the run's version. */
+void last_run_adopt(struct head *h, const json_t *run);
+/* What was last read of the record, if it is about this kernel; otherwise NULL. Borrowed. */
+const json_t *last_run_own(const struct head *h);
+
+/* The recorded cause, or else the one that follows from where the kernel ran. Borrowed. */
+const char *last_run_cause(const json_t *run);
+/* {version, saved, cause, cell}, with `saved` in ISO 8601. New reference. */
+json_t *last_run_describe(const json_t *run);
+
+#endif
