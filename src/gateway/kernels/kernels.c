@@ -12,6 +12,7 @@
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/quotas.h"
 #include "gateway/kernels/resume.h"
+#include "gateway/kernels/session_root.h"
 #include "gateway/notebooks/merge.h"
 #include "history/last_run.h"
 #include "history/lineage.h"
@@ -182,6 +183,7 @@ static void keep_pending_annotation(struct kernel *k, json_t *model)
 static void apply_model(struct kernel *k, json_t *model)
 {
     keep_pending_annotation(k, model);
+    session_root_rebase(k->gw, model);
     bind_proxy_notebook(k, model);
     int work_ended = is_at_work(k->model) && !is_at_work(model) && !has_just_started(k);
     json_decref(k->model);
@@ -243,6 +245,9 @@ static struct kernel *add_kernel(struct host *h, const char *id, json_t *model)
     k->found = !h->name && gw->cluster && !is_starting(gw, id);
     touch(k);
     apply_model(k, model);
+    /* A kernel of an earlier daemon that has saved nothing has no record of its notebook. */
+    if (!gw->cluster && !is_starting(gw, id) && kernel_notebook(k))
+        head_bind(gw->lineages, id, kernel_notebook(k));
     return k;
 }
 
@@ -649,7 +654,7 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     else
         json_object_set(req, "env", env);
     json_t *sessions = s->sessions ? json_incref(s->sessions) : json_array();
-    json_object_set_new(req, "annotation", json_pack("{s:o}", "sessions", sessions));
+    json_object_set_new(req, "annotation", session_root_annotation(gw, sessions));
     if (s->after)
         json_object_set_new(
             req, "after",
@@ -663,7 +668,7 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
 
 void kernel_set_sessions(struct kernel *k, json_t *sessions)
 {
-    json_t *annotation = json_pack("{s:o}", "sessions", sessions);
+    json_t *annotation = session_root_annotation(k->gw, sessions);
     json_object_set(k->model, "annotation", annotation);
     json_decref(k->pending_annotation.value);
     k->pending_annotation.value = json_incref(annotation);

@@ -256,3 +256,47 @@ def test_run_resumes_after_a_move_and_shares_the_history(daemon_factory):
     done = reitos(daemon, "run", root / "moved/in.ipynb", root / "moved/result.ipynb", "--resume")
     assert done.returncode == 0, done.stderr
     assert work(daemon.start(), "moved/result.ipynb", "%reitos checkout 3", "print(token)") == token.strip()
+
+
+@pytest.mark.parametrize("move", ["rename", pytest.param("copy and delete", marks=pytest.mark.extended)])
+def test_working_directory_moves_with_the_notebook(daemon_factory, move):
+    daemon = daemon_factory(python=PYTHON, spares=0)
+    old, new = Path(daemon.root, "a/draft"), Path(daemon.root, "b/final")
+    create(old / "n.ipynb", "x = 1")
+    (old / "data").mkdir()
+    (old / "data/text").write_text("mine")
+    work(daemon, "a/draft/n.ipynb", "import os; os.chdir('data')", "%reitos tag here")
+    new.parent.mkdir()
+    if move == "rename":
+        old.rename(new)
+    else:
+        shutil.copytree(old, new)
+        shutil.rmtree(old)
+    assert work(daemon, "b/final/n.ipynb", "%reitos checkout here", "print(open('text').read())") == "mine"
+
+
+def test_sessions_that_survive_a_crash_stay_with_their_files(daemon_factory):
+    daemon = daemon_factory(start=False, python=PYTHON, spares=0)
+    top = Path(daemon.root)
+    for name in "thesis", "course":
+        create(top / name / "train.ipynb")
+
+    def serve(root):
+        daemon.root = str(root)
+        return Server(daemon.start().url, daemon.token)
+
+    def sessions(server):
+        return {s["path"]: s["kernel"]["id"] for s in server.api("GET", "api/sessions").json()}
+
+    server = serve(top / "thesis")
+    thesis = server.start_session("train.ipynb")["kernel"]["id"]
+    assert server.connect(thesis).execute("project = 'thesis'").status == "ok"
+    daemon.kill()
+    server = serve(top / "course")
+    assert sessions(server) == {}
+    course = server.start_session("train.ipynb")["kernel"]["id"]
+    assert server.connect(course).execute("print('project' in dir())").text == "False\n"
+    daemon.kill()
+    server = serve(top)
+    assert sessions(server) == {"thesis/train.ipynb": thesis, "course/train.ipynb": course}
+    assert server.connect(thesis).execute("print(project)").text == "thesis\n"
