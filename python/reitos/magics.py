@@ -21,7 +21,7 @@
                                    Not erased: the notebook file, IPython's history file and
                                    the kernel's output journal (until the kernel is deleted)
     %reitos exclude [NAME...]      exclude variables from saving
-    %reitos include NAME...        save excluded variables again
+    %reitos include NAME...        save excluded variables again, or save secrets to disk
     %reitos off, %reitos on        disable or enable saving
     %reitos keep [on|off]          keep the kernel's process running while it is idle
     %reitos trace --out DIR        record function calls for `reitos impact`; `trace off` stops
@@ -48,7 +48,7 @@ import time
 from IPython.core.error import UsageError
 
 from reitos import lent, resource_reports, resource_requests, stale
-from reitos.state import ambient
+from reitos.state import ambient, secret_values
 from reitos.state.channel import Closed
 from reitos.state.checkout import checkout
 from reitos.state.link import Refusal
@@ -384,14 +384,19 @@ class Commands:
             if not name.isidentifier():
                 raise UsageError(f"{name} is not a valid variable name")
         ambient.excluded.update(names)
+        secret_values.included.difference_update(names)
         if ambient.excluded:
             print("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         else:
             print("No variables are excluded.")
 
     def do_include(self, *names):
+        secrets = set(names) - ambient.excluded
         ambient.excluded.difference_update(names)
+        secret_values.included.update(secrets)
         self.do_exclude()
+        if secrets:
+            print("Saved to disk even if they hold secrets: " + ", ".join(sorted(secret_values.included)))
 
     def do_off(self):
         self.keeper.off = True

@@ -22,7 +22,8 @@ extension_files = files(
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
   '../reitos_state/pause.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
-  '../reitos_state/enc_refusal.c', '../reitos_state/watch.c') + state_sources
+  '../reitos_state/enc_refusal.c', '../reitos_state/enc_secrets.c',
+  '../reitos_state/watch.c') + state_sources
 xxhash_header = xxhash.partial_dependency(includes: true, compile_args: true)
 py.extension_module('_state', extension_files,
   include_directories: src, dependencies: [py.dependency(), xxhash_header],

@@ -397,8 +397,11 @@ static int enc_str(struct enc *e, PyObject *v)
         n = (size_t)PyBytes_GET_SIZE(bytes);
     }
     struct out *o = &e->cur->out;
-    int rc;
-    if (n >= STATE_BUFFER_MIN) {
+    /* An interned string is a name or a literal, which is in the source anyway. */
+    int rc = e->secrets && !PyUnicode_CHECK_INTERNED(v) ? enc_secret(e, v, p, n) : 0;
+    if (rc != 0) {
+        rc = rc < 0;
+    } else if (n >= STATE_BUFFER_MIN) {
         rc = enc_long_str(e, v, bytes, p, n) < 0;
     } else if (chars > 1 && PyUnicode_CHECK_INTERNED(v)) {
         rc = out_op(o, SOP_NAME, n) < 0 || out_bytes(o, p, n) < 0 ||
@@ -482,6 +485,9 @@ static int enc_bytes(struct enc *e, PyObject *v, const char *p, size_t n, bool m
     uint32_t buffer;
     if (mutable && e->tensors && enc_reserve_memory(e, v) < 0)
         return -1;
+    int concealed = mutable ? 0 : enc_secret(e, v, p, n);
+    if (concealed)
+        return concealed < 0 ? -1 : 0;
     if (n >= STATE_BUFFER_MIN) {
         if (enc_keep(e, v) < 0 || enc_buffer(e, p, p, n, false, &buffer) < 0 ||
             out_op(o, mutable ? SOP_BIGBYTEARRAY : SOP_BIGBYTES, buffer) < 0)

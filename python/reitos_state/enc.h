@@ -117,6 +117,8 @@ struct enc {
     PyObject *streaming;       /* borrowed (buffer_stream.h); NULL: buffers go into the image */
     PyObject *slow;            /* dict {address: (weak reference, or type, and seconds)} of
                                   objects whose reducers took long; NULL: none is noted */
+    PyObject *secrets;         /* borrowed: tuple of the secrets as UTF-8; NULL: there are none */
+    PyObject *conceal;         /* borrowed: see enc_secret() */
     bool patient;              /* they are written all the same, within limits */
     int stop_fd;               /* readable: stop, with BlockingIOError; -1: never */
     uint32_t nsegs, segs_cap, nnames, nbuffers, buffers_cap, nundo, undo_cap, gen;
@@ -155,6 +157,16 @@ int enc_object(struct enc *e, PyObject *v); /* everything that is not a plain bu
 int enc_library_object(struct enc *e, PyObject *v);
 int enc_reduce(struct enc *e, PyObject *v);
 int enc_id(struct enc *e, PyObject *v, PyObject *of); /* the number v is id(of) */
+/* Writes the string v as `reduced`, a function and its arguments. */
+int enc_local_reduce(struct enc *e, PyObject *v, PyObject *reduced);
+
+/* enc_secrets.c */
+/* Takes the option "secrets", (secrets, conceal), which may be NULL. */
+int enc_secrets_option(struct enc *e, PyObject *option);
+/* If the n bytes at p, which are the str or bytes v, contain one of e->secrets, calls
+ * conceal(v, variable, whether v is its value). A result other than None is written in place of v.
+ * Returns 1 then, and 0 if v is to be written as it is. */
+int enc_secret(struct enc *e, PyObject *v, const char *p, size_t n);
 
 /* enc_refusal.c */
 /* Where in a name's value the walk is, such as "x['a'].file". New reference. */

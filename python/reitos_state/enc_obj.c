@@ -127,6 +127,15 @@ static int put_reduce(struct enc *e, PyObject *v, PyObject *r)
     return rc ? -1 : 0;
 }
 
+int enc_local_reduce(struct enc *e, PyObject *v, PyObject *reduced)
+{
+    struct out *o = &e->cur->out;
+    int rc = enc_keep(e, reduced) < 0 || out_byte(o, SOP_REDUCE) < 0 || out_byte(o, 0) < 0 ||
+             out_number(o, 0) < 0 || out_number(o, 0) < 0 || enc_local(e, v) < 0 ||
+             enc_push(e, FRAME_HIDDEN, reduced, 2) < 0;
+    return rc ? -1 : 0;
+}
+
 /* v stands for another object, which may be known, and is made as its handler says otherwise. */
 static int put_alias(struct enc *e, PyObject *v, PyObject *how)
 {

@@ -162,7 +162,8 @@ static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *o
                     .slow = given(options, "slow"),
                     .patient = given(options, "patient") == Py_True,
                     .stop_fd = stop ? (int)PyLong_AsLong(stop) : -1};
-    if (!globals || PyErr_Occurred() || (known && !(e.known = buffers_of(known))))
+    if (!globals || PyErr_Occurred() || (known && !(e.known = buffers_of(known))) ||
+        enc_secrets_option(&e, given(options, "secrets")) < 0)
         return NULL;
     if (memo_init(&e.memo) < 0 || memo_init(&e.types) < 0)
         PyErr_NoMemory();
@@ -575,7 +576,7 @@ static PyMethodDef methods[] = {
      "encode(names, fd, options=None) -> {name: ('exact', None) or ('missing', reason)}\n\n"
      "Writes an image of the values of `names` into the file fd, from its start.\n"
      "Options: 'globals', the live namespace; 'ambient', a value that is no name's; 'stop', a\n"
-     "descriptor: BlockingIOError once it is readable.\n\n"
+     "descriptor: BlockingIOError once it is readable; 'secrets' (enc.h).\n\n"
      "Only what differs from the last image: 'buffers', as buffers() made them, are compared;\n"
      "'only' is a set of the names that are written, the others being as they were. The result is\n"
      "None when values of others turned up, whose names are added to the set 'met'; or when\n"

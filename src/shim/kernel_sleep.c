@@ -45,8 +45,9 @@ static void ask(struct kernel *k, int now)
 {
     struct err e = {0};
     k->asked_us = sys.mono_us();
-    autojson json_t *content = json_pack("{s:b, s:b, s:f}", "now", now, "wanted", k->renews,
-                                         "until", (double)(k->asked_us + ANSWER_MS * 900) / 1e6);
+    autojson json_t *content =
+        json_pack("{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->renews, "leaves", k->leaves,
+                  "until", (double)(k->asked_us + ANSWER_MS * 900) / 1e6);
     if (kconn_request(k->conn, ASK, content, &e) < 0)
         log_warn("a kernel cannot be asked to sleep", "kernel", k->id, "reason", e.msg, NULL);
 }

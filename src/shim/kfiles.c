@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/un.h>
 
@@ -33,12 +34,18 @@ int kfiles_init(struct kfiles *f, const char *data, const char *id, struct err *
     f->journal = xasprintf("%s/journal", dir);
     f->dir = STEAL(dir);
     f->ip = STEAL(ip);
+    f->vault_fd = memfd_create("reitos-vault", MFD_CLOEXEC);
+    if (f->vault_fd >= 0) /* without it, a kernel that has secrets does not sleep */
+        f->vault = xasprintf("/proc/%d/fd/%d", getpid(), f->vault_fd);
     sys_random_hex(f->key, KFILES_KEY / 2);
     return 0;
 }
 
 void kfiles_free(struct kfiles *f)
 {
+    if (f->vault)
+        close(f->vault_fd);
+    free(f->vault);
     free(f->dir);
     free(f->connection);
     free(f->log);

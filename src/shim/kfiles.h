@@ -15,6 +15,10 @@ struct kfiles {
     char *journal;            /* <dir>/journal */
     char *ip;                 /* path prefix of the sockets */
     char key[KFILES_KEY + 1]; /* signs messages */
+    /* A memory file in which the kernel keeps secrets for its next process, and the path by which
+     * it opens it (python/reitos/state/vault.py). NULL if it could not be created. */
+    char *vault;
+    int vault_fd;
 };
 
 /* Paths and a fresh key; makes the folder (0700). ERR_INVALID when a socket path is too long. */

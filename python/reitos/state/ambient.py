@@ -29,9 +29,9 @@ import threading
 import time
 import warnings
 
-from reitos.state import (cell_files, cuda_random, input_history, jax_parts, modules, names, settings, tensors,
-                          torch_options, traits)
-from reitos.state.errors import SECRET_NAME, SECRET_VALUE, capture_errors, capture_setting
+from reitos.state import (cell_files, cuda_random, input_history, jax_parts, modules, names, secret_values,
+                          settings, tensors, torch_options, traits)
+from reitos.state.errors import capture_errors, capture_setting
 from reitos.state.mark import import_module
 from reitos.state.reflection import class_name, find
 
@@ -188,18 +188,20 @@ def restore_folder(path):
     os.chdir(path)
 
 
-@while_same(lambda: {"start": _start["environ"], "now": getattr(os.environ, "_data", os.environ)})
+@while_same(lambda: {"start": _start["environ"], "now": getattr(os.environ, "_data", os.environ),
+                     "included": dict.fromkeys(secret_values.included)})
 def capture_environment():
     start, changed, secret = _start["environ"], {}, []
     for name, value in os.environ.items():
         if start.get(name) == value or OURS.fullmatch(name):
             continue
-        if SECRET_NAME.search(name) or SECRET_VALUE.search(value):
+        if secret_values.is_secret_variable(name, value):
             secret.append(name)
         else:
             changed[name] = value
     removed = [name for name in start if name not in os.environ and not OURS.fullmatch(name)]
-    return {"changed": changed, "removed": removed, "secret": secret}
+    held = {"held": {name: secret_values.hold_variable(name) for name in secret}} if secret else {}
+    return {"changed": changed, "removed": removed, "secret": secret, **held}
 
 
 def given(name, value):
@@ -217,6 +219,9 @@ def restore_environment(state):
     os.environ.update(state["changed"])
     for name in state["removed"]:
         os.environ.pop(name, None)
+    for name, key in state.get("held", {}).items():
+        if (value := secret_values.held_value(key)) is not None:
+            os.environ[name] = value
     gone = [name for name in state["secret"] if name not in os.environ]
     if gone:
         return "Environment variables that look like secrets are not saved; set them again: " + ", ".join(gone)
@@ -647,6 +652,15 @@ def restore_excluded(names):
     excluded.update(names)
 
 
+def capture_included():
+    return sorted(secret_values.included) or None
+
+
+def restore_included(names):
+    secret_values.included.clear()
+    secret_values.included.update(names)
+
+
 def capture_kept():
     return kept or None
 
@@ -663,7 +677,7 @@ RELEASED = "keras", "keras_precision"  # in older images; library state has them
 PARTS = ("failures",  # captured last
          "modules", "own_modules", "running", "warnings", "logging", "decimal", "interpreter", "process",
          "random", "numpy_random", "torch_random", "cuda_random", "cuda_seeds", "tensorflow_random",
-         "nested_loops", "settings", "excluded", "kept")
+         "nested_loops", "settings", "excluded", "included", "kept")
 CAPTURES = {part: globals()["capture_" + part]  # random numbers not beside what each cell changes
             for part in (*EARLY, *OPTIONS, *reversed(PARTS))}
 

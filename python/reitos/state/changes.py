@@ -12,7 +12,7 @@ import re
 import sys
 import types
 
-from reitos.state import device_memory, library_state, modules
+from reitos.state import device_memory, library_state, modules, secret_values
 from reitos.state.coalesce import SaveTooLarge
 from reitos.state.mentions import mentions
 from reitos.state.reflection import own_modules
@@ -200,6 +200,7 @@ class Changes:
         """(report or None, info, names that are needed too)"""
         from reitos import _state
         info, more, self.just_lost = {}, set(), {}
+        concealer = secret_values.Concealer()
 
         def go():
             if only is not None:
@@ -208,14 +209,17 @@ class Changes:
 
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
-                   "lost": self.just_lost}
+                   "lost": self.just_lost, "secrets": concealer.option()}
         if self.streaming is not None:
             options["streaming"] = self.streaming
         if stop is not None:
             options["stop"] = stop
         self.encoding = True
         try:
-            return _state.encode(names, fd, options), info, more
+            report = _state.encode(names, fd, options)
+            if report is not None:
+                concealer.commit(info)
+            return report, info, more
         finally:
             self.encoding = False
 

@@ -4,7 +4,7 @@ import re
 
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|.)?|[\0-\x08\x0b-\x1f\x7f]")
 SECRET_NAME = re.compile(
-    "TOKEN(?!I[SZ])|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH|COOKIE|_PAT$"
+    "TOKEN(?!I[SZ])|SECRET|PASSW|PASSPHRASE|CREDENTIAL|PRIVATE|API_?KEY|ACCESS_?KEY|AUTH(?!OR_)|COOKIE|_PAT$"
     "|_KEY$|_PWD$|DSN|CONNECTION_?STRING|DATABASE_URL|WEBHOOK", re.I)
 SECRET_VALUE = re.compile(
     r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY|^eyJ"

@@ -22,7 +22,7 @@ import types
 from io import open  # the notebook may wrap the builtin one
 
 from reitos.state import (ambient, autograd, device_memory, http_pools, modules, progress_bars, reclaim,
-                          settings, workers)
+                          secret_values, settings, workers)
 from reitos.state.names import user_names
 from reitos.state.parts import waits_for_work
 from reitos.state.restore_check import RestoreCheck
@@ -86,6 +86,7 @@ class Idle:
         # What the last cell saw, options of NumPy among it; None when all has been saved since. The save
         # after a cell is not all: what it left behind may have run on.
         self.context = None
+        self.leaves_host = False  # the last request was for a migration
         self.looked = (), []  # threads, and what running() says of them
         ambient.running = self.running
         self.check = RestoreCheck(keeper)
@@ -109,6 +110,7 @@ class Idle:
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
+        self.leaves_host = content.get("leaves", False)
         try:
             if self.keeper.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
                 return {"reason": "", "saving": True}
@@ -193,8 +195,8 @@ class Idle:
             yield f"{name} is not saved: {why}"
         for name in sorted(ambient.excluded & user_names(self.shell.user_ns, self.shell).keys()):
             yield f"{name} is not saved: excluded by %reitos exclude"
-        for name in ambient.capture_environment()["secret"]:
-            yield f"environment variable {name} is not saved: it looks like a secret"
+        yield from secret_values.obstacles(keeper.changes.names, ambient.capture_environment().get("held", {}),
+                                           self.leaves_host)
         for name, cell in settings.said(settings.start.unkept):
             yield f"library state set by {name} in cell [{cell}] is not saved"
 

@@ -20,7 +20,7 @@ import time
 
 from reitos import gate, magics, state
 from reitos.autosave.service import Autosaver
-from reitos.state import ambient
+from reitos.state import ambient, secret_values
 from reitos.state.background_check import BackgroundCheck
 from reitos.state.cell_events import CellEvents
 from reitos.state.changes import Changes
@@ -145,7 +145,7 @@ class Keeper:
         with contextlib.suppress(Closed):
             if self.recovery.pending and not self.recovery.resuming:
                 self.link.arrive(time.monotonic() + RESTORE_S)
-            elif self.link.reach(FileNotFoundError):
+            elif os.environ.pop("REITOS_STATE_EXPECTED", "") or self.link.reach(FileNotFoundError):
                 self.link.arrive(time.monotonic() + (RESTORE_S if self.recovery.resuming else WELCOME_S))
         if self.link.refused:
             return
@@ -202,6 +202,8 @@ def attach(app, path, restore, log_fd):
     """Called once, before an initialised kernel serves. True when state is kept from now on."""
     global keeper
     made = Keeper(app, path, restore, log_fd)
+    secret_values.begin()
+    secret_values.watch_getpass(app.kernel)
     ambient.begin()  # without the variables that were for us
     try:
         made.start()

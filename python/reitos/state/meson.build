@@ -46,11 +46,13 @@ state_files = files(
   'save_queue.py',
   'saver.py',
   'scratch.py',
+  'secret_values.py',
   'status_file.py',
   'streaming.py',
   'substitutes.py',
   'unloaded.py',
   'unsaved.py',
+  'vault.py',
 )
 foreach f : state_files
   fs.copyfile(f)

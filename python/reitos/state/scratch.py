@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos import state
-from reitos.state import ambient
+from reitos.state import ambient, secret_values
 from reitos.state.fingerprint import Fingerprint
 from reitos.state.restore_check import NO_GPU
 from reitos.state.restored import missing_of
@@ -71,6 +71,7 @@ def main(job_fd: int, start_kernel: Callable[[list[str]], Any]) -> None:
         if job["lock"]:
             fcntl.flock(os.open(job["lock"], os.O_RDONLY | os.O_CREAT, 0o600), fcntl.LOCK_EX)
         try:
+            secret_values.begin()  # the sandbox cannot reach the shim's files
             Sandbox(job["folder"]).enter()
             app = start_kernel(kernel_arguments(job["folder"]))
             hide_gpus()

@@ -141,7 +141,7 @@ REASONS = {
              "builtins.f.close(); del builtins.f"),
     "name": ("g = (i for i in [1])", "g is not saved: generator", "del g"),
     "excluded": ("mine = 1\n%reitos exclude mine", "mine is not saved: excluded", "%reitos include mine"),
-    "secret": ("import os; os.environ['MY_API_KEY'] = 'x'", "MY_API_KEY is not saved",
+    "secret": ("import os; os.environ['MY_API_KEY'] = 'x' * 2**20", "MY_API_KEY is not saved",  # too large
                "del os.environ['MY_API_KEY']"),
     "off": ("%reitos off", "saving is off", "%reitos on"),
     "keep": ("%reitos keep on", "%reitos keep is on", "%reitos keep off"),

@@ -15,7 +15,7 @@ import sys
 import weakref
 from io import open  # the notebook may wrap the builtin one
 
-from reitos.state import autograd, cuda_random, device_memory, pinned_memory
+from reitos.state import autograd, cuda_random, device_memory, pinned_memory, secret_values
 from reitos.state.errors import Unsaveable, restore_notes
 from reitos.state.save import AS_ALIAS, AS_GLOBAL, AS_REDUCE, Memory, make, slots_of
 
@@ -45,7 +45,7 @@ def from_raw(data):
 
 def take_notes(namespace=None):
     """Sentences on what was restored otherwise than it was. `namespace`: by default the notebook's."""
-    notes = sorted(restore_notes)
+    notes = sorted(restore_notes) + secret_values.take_notes()
     restore_notes.clear()
     namespace = vars(sys.modules["__main__"]) if namespace is None else namespace
     return [*device_memory.take_notes(), *autograd.take_notes(namespace), *notes]
