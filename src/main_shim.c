@@ -12,10 +12,11 @@
 
 static const char usage[] =
     "usage: reitos-shim --data DIR [--grace SECONDS] [--journal-limit MIB] [--log text|json]\n"
+    "                   [--runtime DIR]\n"
     "Started by reitosd and reitos; not meant to be started by hand.\n";
 
 struct options {
-    const char *data, *log;
+    const char *data, *runtime, *log;
     int grace, journal_limit;
 };
 
@@ -38,6 +39,8 @@ static int parse(int argc, char **argv, struct options *o)
             return -1;
         if (strcmp(name, "--data") == 0)
             o->data = value;
+        else if (strcmp(name, "--runtime") == 0)
+            o->runtime = value;
         else if (strcmp(name, "--log") == 0)
             o->log = value;
         else if (strcmp(name, "--grace") == 0)
@@ -88,8 +91,11 @@ int main(int argc, char **argv)
         fprintf(stderr, "reitos-shim: %s: no such folder\n", o.data);
         return 2;
     }
-    struct shim_conf conf = {
-        .data = data, .zygote = zygote, .grace_s = o.grace, .journal_limit = o.journal_limit};
+    struct shim_conf conf = {.data = data,
+                             .runtime = o.runtime ? o.runtime : data,
+                             .zygote = zygote,
+                             .grace_s = o.grace,
+                             .journal_limit = o.journal_limit};
     struct err e = {0};
     int rc = shim_run(&conf, &e);
     if (rc < 0) {

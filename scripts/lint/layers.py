@@ -48,8 +48,8 @@ ALLOWED = {
     "sim": "base device sched",
     "sticky": "base",
     "serving": "base wire sim sticky",
-    "cli/core": "base wire device journal shimc",
-    "cli/runner": "base wire history shimc cli/core",
+    "cli/core": "base wire device journal proc shimc",
+    "cli/runner": "base wire sched history shimc cli/core",
     "cli/proxy": "base wire cli/core",
     "cli/provision": "base wire meta cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "

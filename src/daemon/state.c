@@ -7,6 +7,7 @@
 #include "base/disk_reserve.h"
 #include "base/log.h"
 #include "base/loop.h"
+#include "base/private_shim.h"
 #include "cluster/cluster.h"
 #include "daemon/state.h"
 #include "gateway/core/gw.h"
@@ -381,7 +382,8 @@ static void thin(void *arg)
 
 static int lives(void *arg, const char *kernel)
 {
-    return kernels_find(arg, kernel) != NULL;
+    struct gw *gw = arg;
+    return kernels_find(gw, kernel) || private_shim_has_kernel(gw->data, kernel);
 }
 
 static int left_by(void *arg, const char *kernel, const char *node)

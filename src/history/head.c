@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/json.h"
 #include "base/log.h"
+#include "base/private_shim.h"
 #include "base/sys.h"
 
 struct waiter {
@@ -252,7 +253,7 @@ void lineages_watch(struct lineages *ls, const struct lineages_ops *ops, void *a
 static int has_folder(void *data, const char *kernel)
 {
     autofree char *folder = xasprintf("%s/kernels/%s", (const char *)data, kernel);
-    return access(folder, F_OK) == 0;
+    return access(folder, F_OK) == 0 || private_shim_has_kernel(data, kernel);
 }
 
 void lineages_watch_folders(struct lineages *ls, const char *data)

@@ -114,8 +114,8 @@ static int start_server(struct gpu_host *host, struct err *e)
     static const struct gate_server_ops ops = {on_hello, on_changed};
     autofree char *library = find_component(GATE_LIBRARY);
     autofree char *helper = find_component(CHECKPOINT_HELPER);
-    autofree char *path = xasprintf("%s/run/gate.sock", host->data);
-    autofree char *log = xasprintf("%s/run/gpu-helper.log", host->data);
+    autofree char *path = xasprintf("%s/run/gate.sock", host->runtime);
+    autofree char *log = xasprintf("%s/run/gpu-helper.log", host->runtime);
     if (!library || !helper)
         return err_set(e, ERR_NOT_FOUND, "%s is missing; reinstall REITOS",
                        library ? CHECKPOINT_HELPER : GATE_LIBRARY);
@@ -178,10 +178,11 @@ bool gpu_host_owns_pid(void *host, int64_t pid)
     return server && gate_server_has_pid(server, pid);
 }
 
-struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data)
+struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data,
+                              const char *runtime)
 {
     struct gpu_host *host = xcalloc(1, sizeof *host);
-    *host = (struct gpu_host){.loop = loop, .lend = lend, .data = data};
+    *host = (struct gpu_host){.loop = loop, .lend = lend, .data = data, .runtime = runtime};
     list_init(&host->tenants);
     return host;
 }

@@ -7,8 +7,8 @@
 
 struct gpu_host {
     uv_loop_t *loop;
-    struct lend *lend; /* borrowed */
-    const char *data;  /* the data folder; borrowed */
+    struct lend *lend;          /* borrowed */
+    const char *data, *runtime; /* the data folder; borrowed */
     struct list tenants;
     /* NULL until gpu_host_enable() */
     struct gate_server *server;
@@ -17,7 +17,9 @@ struct gpu_host {
     char *fault; /* why gpu_host_enable() failed */
 };
 
-struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data);
+/* Borrows both folders: `data` has the usage log, and `runtime` the sockets. */
+struct gpu_host *gpu_host_new(uv_loop_t *loop, struct lend *lend, const char *data,
+                              const char *runtime);
 void gpu_host_free(struct gpu_host *host); /* after the kernels' tenants are closed */
 /* Starts listening for gates. A repeated call only changes the timeout. */
 int gpu_host_enable(struct gpu_host *host, int64_t checkpoint_timeout_s, struct err *e) WARN_UNUSED;

@@ -291,6 +291,8 @@ static void child_setup(const struct kproc_spec *s, pid_t parent)
     if (syscall(SYS_close_range, first, ~0U, 0) < 0)
         for (int fd = (int)first; fd < 65536; fd++)
             close(fd);
+    if (s->attributes)
+        proc_attributes_apply(s->attributes);
     if (s->cwd && chdir(s->cwd) < 0)
         die("folder", s->cwd, errno);
 }

@@ -13,6 +13,7 @@
 #include <uv.h>
 
 #include "base/err.h"
+#include "proc/attributes.h"
 
 #define KPROC_MARK "REITOS_KERNEL_ID" /* environment variable that names a process's kernel */
 
@@ -20,8 +21,9 @@ struct kproc_spec {
     char *const *argv; /* argv[0] is looked up in the PATH of envp */
     char *const *envp;
     const char *cwd;
-    const char *log; /* stdout and stderr are appended to this file */
-    int keep_fd;     /* becomes descriptor 3; -1: none */
+    const char *log;                          /* stdout and stderr are appended to this file */
+    int keep_fd;                              /* becomes descriptor 3; -1: none */
+    const struct proc_attributes *attributes; /* NULL: those of this process */
 };
 
 /* Becomes subreaper and begins to reap on SIGCHLD. Once per process. */

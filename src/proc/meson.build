@@ -1,5 +1,6 @@
 proc_deps = [base]
 proc_lib = static_library('proc',
+  'attributes.c',
   'host_memory.c',
   'kproc.c',
   'kproc_sweep.c',

@@ -1,5 +1,8 @@
 #include "shim/kenv.h"
 
+#include <errno.h>
+#include <stdbool.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -183,18 +186,35 @@ json_t *kenv_zygote_args(const json_t *argv)
     return args;
 }
 
+static bool read_seed(const char *path, struct buf *b)
+{
+    buf_clear(b);
+    return fs_read_path(path, b->max, b, NULL) == 0 && b->len > 0 &&
+           strspn(b->data, "0123456789") == b->len;
+}
+
 char *kenv_hash_seed(const char *data)
 {
     autofree char *path = xasprintf("%s/hashseed", data);
     autobuf struct buf b = BUF_INIT(16);
-    if (fs_read_path(path, b.max, &b, NULL) == 0 && b.len > 0 &&
-        strspn(b.data, "0123456789") == b.len)
+    if (read_seed(path, &b))
         return buf_steal(&b);
     uint32_t r;
     sys.random(&r, sizeof r);
     char *seed = xasprintf("%u", r);
     struct err e = {0};
-    if (fs_write_path(path, seed, strlen(seed), 0600, &e) < 0)
+    autofree char *draft = xasprintf("%s.%s", path, seed);
+    if (fs_write_path(draft, seed, strlen(seed), 0600, &e) < 0) {
         log_warn("cannot save the hash seed", "reason", e.msg, NULL);
+        return seed;
+    }
+    /* Of shims that start at the same time, the first one decides. */
+    if (link(draft, path) < 0 && errno == EEXIST && read_seed(path, &b)) {
+        free(seed);
+        seed = buf_steal(&b);
+    } else if (rename(draft, path) < 0) { /* the file is damaged, or there are no hard links */
+        log_warn("cannot save the hash seed", "reason", strerror(errno), NULL);
+    }
+    IGNORE_RESULT(unlink(draft)); /* it may have been renamed */
     return seed;
 }

@@ -230,7 +230,7 @@ int kernel_start(const struct kernel_host *host, const json_t *request, struct k
     k->spec = json_deep_copy(request);
     k->annotation = object_or_new(json_object_get(request, "annotation"));
     k->started_us = k->active_us = sys.wall_us();
-    if ((rc = kfiles_init(&k->files, host->data, k->id, e)) < 0 ||
+    if ((rc = kfiles_init(&k->files, host->runtime, k->id, e)) < 0 ||
         (rc = journal_open(k->files.journal, host->journal_limit, &k->journal, e)) < 0) {
         kernel_free(k);
         return rc;
@@ -254,7 +254,7 @@ int kernel_recover(const struct kernel_host *host, const char *id, struct kernel
         return err_set(e, ERR_INVALID, "%s: not a kernel", id);
     struct kernel *k = kernel_new(host, id);
     autojson json_t *record = NULL;
-    int rc = kfiles_init(&k->files, host->data, id, e);
+    int rc = kfiles_init(&k->files, host->runtime, id, e);
     if (rc == 0)
         rc = kfiles_load(k->files.dir, &record, e);
     if (rc == 0)

@@ -22,12 +22,12 @@ struct lend;
 struct kernel_host {
     uv_loop_t *loop;
     struct zctx *zctx;
-    const char *data, *hash_seed;
-    char *carbon;           /* what the grid emits, see device/carbon.h; NULL */
-    uint64_t journal_limit; /* bytes */
-    int others;             /* there are other nodes, to which a kernel can go */
-    int64_t sleep_s;        /* the process of a kernel idle for so long is dropped; 0: never */
-    int64_t reclaim_s;      /* a kernel idle for so long releases memory; 0: never */
+    const char *data, *runtime, *hash_seed; /* the folders are as in struct shim_conf */
+    char *carbon;                           /* what the grid emits, see device/carbon.h; NULL */
+    uint64_t journal_limit;                 /* bytes */
+    int others;                             /* there are other nodes, to which a kernel can go */
+    int64_t sleep_s;   /* the process of a kernel idle for so long is dropped; 0: never */
+    int64_t reclaim_s; /* a kernel idle for so long releases memory; 0: never */
     struct zygotes *zygotes;
     struct lend *lend;
     struct gpu_host *gpus;

@@ -102,8 +102,11 @@ static void pin(struct kernel *k)
 
 static void unpin(struct kernel *k)
 {
-    if (k->pinned && k->pinned == k->pid)
-        kproc_pin(k->pid, k->below_us > 0, NULL, 0);
+    if (k->pinned && k->pinned == k->pid) {
+        struct proc_attributes usual;
+        proc_attributes_from_json(json_object_get(k->spec, "attributes"), &usual);
+        kproc_pin(k->pid, k->below_us > 0, usual.cores, usual.ncores);
+    }
     k->pinned = 0;
 }
 

@@ -30,6 +30,14 @@ static void ended(struct kernel *k);
 static json_t *zygote_of(const struct kernel *k)
 {
     json_t *z = json_object_get(k->spec, "zygote");
+    const json_t *asked = json_object_get(k->spec, "attributes");
+    if (asked) { /* a zygote's children have the shim's */
+        struct proc_attributes own, wanted;
+        proc_attributes_own(&own);
+        proc_attributes_from_json(asked, &wanted);
+        if (!proc_attributes_equal(&own, &wanted))
+            return NULL;
+    }
     return json_is_object(z) ? z : NULL;
 }
 
@@ -92,8 +100,14 @@ static void spawn(struct kernel *k, const json_t *env)
     char **argv = kenv_argv(kept, k->files.connection);
     char **envp = kenv_array(env);
     autofree char *cwd = folder_of(k);
-    struct kproc_spec s = {
-        .argv = argv, .envp = envp, .cwd = cwd, .log = k->files.log, .keep_fd = -1};
+    struct proc_attributes attributes;
+    proc_attributes_from_json(json_object_get(k->spec, "attributes"), &attributes);
+    struct kproc_spec s = {.argv = argv,
+                           .envp = envp,
+                           .cwd = cwd,
+                           .log = k->files.log,
+                           .keep_fd = -1,
+                           .attributes = &attributes};
     int rc = kproc_spawn(&s, &pid, &e);
     kenv_free(argv);
     kenv_free(envp);
@@ -113,6 +127,7 @@ static json_t *kernel_environment(const struct kernel *k)
     autofree char *mark = kfiles_mark_new(&k->files);
     if (mark)
         json_object_set_new(env, "REITOS_BEGAN", json_string(mark));
+    json_object_set_new(env, "REITOS_VAULT", json_string(k->files.vault ? k->files.vault : ""));
     json_object_del(env, "REITOS_SLEPT");
     gpu_host_set_environment(k->host->gpus, env, k->id,
                              loan_granted(&k->loan) ? k->loan.need.devices : 1);

@@ -282,7 +282,7 @@ static int make_folders(const char *data, struct err *e)
 
 static int take_lock(struct shim *s, struct err *e)
 {
-    autofree char *path = xasprintf("%s/run/shim.lock", s->conf->data);
+    autofree char *path = xasprintf("%s/run/shim.lock", s->conf->runtime);
     autofd int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_errno(e, errno, "%s", path);
@@ -291,7 +291,7 @@ static int take_lock(struct shim *s, struct err *e)
         /* One that is ending has removed its socket, and has kernels to wait for. */
         if (access(s->socket_path, F_OK) == 0 || sys.mono_us() > until)
             return err_set(e, ERR_CONFLICT, "%s: another reitos-shim serves this folder",
-                           s->conf->data);
+                           s->conf->runtime);
         poll(NULL, 0, 20);
     }
     char text[16];
@@ -326,13 +326,13 @@ static void recover_one(struct shim *s, const char *id)
     }
     if (e.code != ERR_GONE)
         log_warn("folder of an earlier kernel removed", "kernel", id, "reason", e.msg, NULL);
-    autofree char *dir = xasprintf("%s/kernels/%s", s->conf->data, id);
+    autofree char *dir = xasprintf("%s/kernels/%s", s->conf->runtime, id);
     kfiles_remove_tree(dir);
 }
 
 static void recover(struct shim *s)
 {
-    autofree char *path = xasprintf("%s/kernels", s->conf->data);
+    autofree char *path = xasprintf("%s/kernels", s->conf->runtime);
     DIR *d = opendir(path);
     if (!d)
         return;
@@ -374,7 +374,7 @@ static void init(struct shim *s, const struct shim_conf *conf)
     s->conf = conf;
     s->lock = -1;
     s->grace_s = conf->grace_s;
-    s->socket_path = xasprintf("%s/run/shim.sock", conf->data);
+    s->socket_path = xasprintf("%s/run/shim.sock", conf->runtime);
     list_init(&s->kernels);
     list_init(&s->clients);
     uv_loop_init(&s->loop);
@@ -393,12 +393,14 @@ static void init(struct shim *s, const struct shim_conf *conf)
 
 static void init_host(struct shim *s)
 {
-    const char *data = s->conf->data;
+    const char *data = s->conf->data, *runtime = s->conf->runtime;
     struct zctx *z = zctx_new();
-    struct zygotes_conf zc = {.loop = &s->loop, .zctx = z, .data = data, .script = s->conf->zygote};
+    struct zygotes_conf zc = {
+        .loop = &s->loop, .zctx = z, .data = runtime, .script = s->conf->zygote};
     s->host = (struct kernel_host){.loop = &s->loop,
                                    .zctx = z,
                                    .data = data,
+                                   .runtime = runtime,
                                    .hash_seed = kenv_hash_seed(data),
                                    .journal_limit = (uint64_t)s->conf->journal_limit << 20,
                                    .zygotes = zygotes_new(&zc),
@@ -407,7 +409,7 @@ static void init_host(struct shim *s)
                                    .grown = on_grown,
                                    .changed = on_changed,
                                    .gone = on_gone};
-    s->host.gpus = gpu_host_new(&s->loop, s->host.lend, data);
+    s->host.gpus = gpu_host_new(&s->loop, s->host.lend, data, runtime);
 }
 
 static void finish(struct shim *s)
@@ -434,7 +436,7 @@ static void finish(struct shim *s)
     if (loop_fini(&s->loop) < 0)
         log_debug("handles were open at the end", NULL);
     zctx_free(s->host.zctx);
-    clean_run(s->conf->data);
+    clean_run(s->conf->runtime);
     free((char *)s->host.hash_seed);
     free(s->host.carbon);
 }
@@ -443,14 +445,14 @@ int shim_run(const struct shim_conf *conf, struct err *e)
 {
     struct shim *s = xcalloc(1, sizeof *s);
     init(s, conf);
-    int rc = make_folders(conf->data, e);
+    int rc = make_folders(conf->runtime, e);
     if (rc == 0)
         rc = take_lock(s, e);
     if (rc == 0)
         rc = kproc_setup(&s->loop, e);
     if (rc == 0) {
-        clean_run(conf->data);
-        rc = keeper_new(&s->loop, conf->data, &s->keeper, e);
+        clean_run(conf->runtime);
+        rc = keeper_new(&s->loop, conf->runtime, &s->keeper, e);
     }
     if (rc == 0)
         rc = listen_at(s, e);
@@ -463,6 +465,8 @@ int shim_run(const struct shim_conf *conf, struct err *e)
         uv_run(&s->loop, UV_RUN_DEFAULT);
         finish(s);
     }
+    if (s->ended && strcmp(conf->runtime, conf->data) != 0)
+        kfiles_remove_tree(conf->runtime);
     if (s->lock >= 0)
         close(s->lock);
     free(s->socket_path);

@@ -6,7 +6,10 @@
 #include "base/err.h"
 
 struct shim_conf {
-    const char *data;   /* absolute */
+    const char *data; /* absolute */
+    /* Absolute; for sockets and kernels' files. It is `data`, except in a private shim, which
+     * removes it on exit (base/private_shim.h). */
+    const char *runtime;
     const char *zygote; /* path of zygote.py */
     int grace_s;        /* until a client says otherwise */
     int journal_limit;  /* MiB per kernel */

@@ -292,7 +292,7 @@ int shimc_open(uv_loop_t *loop, const struct shimc_conf *conf, const struct shim
     c->loop = loop;
     c->ops = ops;
     c->arg = arg;
-    c->data = xstrdup(conf->data);
+    c->data = xstrdup(conf->runtime ? conf->runtime : conf->data);
     list_init(&c->calls);
     buf_init(&c->in, FRAME_MAX + 65540);
     outq_init(&c->out, (uv_stream_t *)&c->pipe, QUEUE_MAX, on_failed, c);

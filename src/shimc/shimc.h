@@ -54,6 +54,7 @@ typedef void (*shimc_cb)(void *arg, const struct err *e, json_t *reply);
 
 struct shimc_conf {
     const char *data;        /* data folder */
+    const char *runtime;     /* of a private shim (base/private_shim.h); NULL: the shared shim */
     const char *shim;        /* path of the reitos-shim program */
     const char *role;        /* "daemon" (NULL), "cli", "guest": keeps nothing alive */
     int grace_s;             /* the shim ends its kernels when nobody is attached for so long */

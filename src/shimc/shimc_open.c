@@ -59,8 +59,16 @@ static int spawn_shim(const struct shimc_conf *conf, const char *log, size_t *re
     autofree char *shim = realpath(conf->shim, NULL);
     if (!data || !shim)
         return err_errno(e, errno, "%s", data ? conf->shim : conf->data);
-    char *argv[] = {shim,  (char *)"--data",          data,  (char *)"--grace",
-                    grace, (char *)"--journal-limit", limit, NULL};
+    char *argv[] = {shim,  (char *)"--data",
+                    data,  (char *)"--grace",
+                    grace, (char *)"--journal-limit",
+                    limit, NULL,
+                    NULL,  NULL};
+    autofree char *runtime = conf->runtime ? xstrdup(conf->runtime) : NULL;
+    if (runtime) {
+        argv[COUNTOF(argv) - 3] = (char *)"--runtime";
+        argv[COUNTOF(argv) - 2] = runtime;
+    }
     return detach_spawn(argv, environ, log, ret_offset, e);
 }
 
@@ -94,9 +102,10 @@ static int start(const struct shimc_conf *conf, const char *path, const char *lo
 
 int shimc_connect(const struct shimc_conf *conf, struct err *e)
 {
-    autofree char *path = xasprintf("%s/run/shim.sock", conf->data);
-    autofree char *log = xasprintf("%s/run/shim.log", conf->data);
-    autofree char *run = xasprintf("%s/run", conf->data);
+    const char *runtime = conf->runtime ? conf->runtime : conf->data;
+    autofree char *path = xasprintf("%s/run/shim.sock", runtime);
+    autofree char *log = xasprintf("%s/run/shim.log", runtime);
+    autofree char *run = xasprintf("%s/run", runtime);
     int fd = connect_to(path, e);
     if (fd != ERR_UNAVAILABLE || !conf->start)
         return fd;

@@ -30,7 +30,7 @@ static size_t same(const char *a, const char *b, int done)
 {
     autojson json_t *notebook = parse(a), *old = parse(b);
     nbresume_mark(old, (size_t)done);
-    return nbresume_same(notebook, old);
+    return nbresume_same(notebook, old, 0);
 }
 
 static void test_same(void **state)
@@ -42,8 +42,8 @@ static void test_same(void **state)
     assert_int_equal(same(NOTEBOOK(CODE("a", "")), NOTEBOOK(ABC), 3), 1);
     assert_int_equal(same(NOTEBOOK(""), NOTEBOOK(ABC), 3), 0);
     autojson json_t *notebook = parse(NOTEBOOK(ABC));
-    assert_int_equal(nbresume_same(notebook, NULL), 0);
-    assert_int_equal(nbresume_same(notebook, notebook), 0); /* no run has written it */
+    assert_int_equal(nbresume_same(notebook, NULL, 0), 0);
+    assert_int_equal(nbresume_same(notebook, notebook, 0), 0); /* no run has written it */
     assert_int_equal(nbresume_count(notebook), 3);
 }
 

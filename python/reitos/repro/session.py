@@ -12,7 +12,6 @@ import math
 import numbers
 import os
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +22,6 @@ from reitos.repro.import_hooks import ImportHooks
 from reitos.repro.order_file import OrderWriter, read_passes
 
 SAVE_SECONDS = 3600
-RECONNECT_SECONDS, RECONNECT_PAUSE_SECONDS = 60, 0.05
 
 
 def read_metric(namespace: dict[str, Any], name: str) -> float:
@@ -50,17 +48,6 @@ def find_keeper() -> Any:
     return keeper
 
 
-def wait_until_durable(keeper: Any) -> bool:
-    """The process that stores versions may be replaced meanwhile, as when a concurrent run exits."""
-    for _ in range(round(RECONNECT_SECONDS / RECONNECT_PAUSE_SECONDS)):
-        if keeper.queue.wait_until_durable(keeper.queue.seq, SAVE_SECONDS):
-            return True
-        if keeper.link.channel is not None:  # connected, so the save itself has timed out
-            break
-        time.sleep(RECONNECT_PAUSE_SECONDS)
-    return False
-
-
 class Session:
     def __init__(self, job: dict[str, Any]) -> None:
         self._metrics: list[str] = job["metrics"]
@@ -84,7 +71,7 @@ class Session:
 
     def _wait_for_version(self, keeper: Any) -> int | None:
         """The version that holds the current variables, or None if the cell was not saved."""
-        if wait_until_durable(keeper) and not keeper.off and keeper.queue.complaint is None:
+        if keeper.queue.flush(SAVE_SECONDS) and not keeper.off and keeper.queue.complaint is None:
             return keeper.version or 0
         self._unsaved_cells.append(str(self._cells))
         return None

@@ -3,6 +3,8 @@
 from reitos.autosave.continuation import Autosave
 from reitos.state import kernel
 
+ARRIVAL_S = 10  # a save that takes longer has arrived, and is completed when the store is closed
+
 
 def resume(version, autosave=0):
     """Takes over a version: names, In[], Out[], the count of cells, the state of the process. `autosave`: the
@@ -19,3 +21,9 @@ def resume(version, autosave=0):
     if autosave:
         keeper.changes.forget()  # this state is about to be replaced, and must not become a version
     keeper.cells.count = keeper.shell.execution_count
+
+
+def finish():
+    """After the last cell."""
+    if kernel.keeper is not None:
+        kernel.keeper.queue.flush(ARRIVAL_S)

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 from reitos.cgroup import memory_limit
 from reitos.state.channel import Closed, Descriptor, sealed_json
-from reitos.state.link import WELCOME_S
+from reitos.state.link import PAUSE_S, WELCOME_S
 from reitos.state.streaming import UNREACHABLE
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
 
+HANDOVER_S = 60
 CAPACITY_WAIT_S = 30  # for a daemon that does not keep up
 WAITING_MAX = 64  # saves
 MEMORY_SHARE = 0.05  # of the memory limit, for the images of waiting saves
@@ -123,6 +124,16 @@ class SaveQueue:
                 return False
             self._link.take_in()
         return True
+
+    def flush(self, seconds: float) -> bool:
+        """wait_until_durable() for the last save, also while the store passes from one process to another."""
+        for _ in range(round(HANDOVER_S / PAUSE_S)):
+            if self.wait_until_durable(self.seq, seconds):
+                return True
+            if self._link.channel is not None or self._link.refused:  # connected: the save itself timed out
+                break
+            time.sleep(PAUSE_S)
+        return False
 
     def wait_for_capacity(self, extra: int = 0) -> bool:
         """Waits until one more save fits, or drops the oldest while there is no daemon.

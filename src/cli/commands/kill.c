@@ -9,12 +9,14 @@
 
 #define STOP_MS 20000
 
-static int stop_one(const struct cli *c, const char *id, struct err *e)
+static int stop_one(const struct cli *c, const json_t *model, struct err *e)
 {
+    const char *id = json_get_str(model, "id", "");
     autojson json_t *reply = NULL;
     int r =
-        ask_shim(c, json_pack("{s:s,s:s,s:b}", "op", "stop", "k", id, "now", cli_given(c, "now")),
-                 STOP_MS, &reply, e);
+        ask_shim_at(c, json_get_str(model, "runtime", NULL),
+                    json_pack("{s:s,s:s,s:b}", "op", "stop", "k", id, "now", cli_given(c, "now")),
+                    STOP_MS, &reply, e);
     if (r < 0)
         return err_wrap(e, "%s", id);
     printf("%s\n", id);
@@ -39,7 +41,7 @@ static int stop_all(const struct cli *c, const json_t *kernels, struct err *e)
     json_array_foreach(kernels, i, k)
     {
         const char *id = json_get_str(k, "id", ""), *node = json_get_str(k, "node", local);
-        int r = local && strcmp(node, local) != 0 ? stop_remote(c, id, e) : stop_one(c, id, e);
+        int r = local && strcmp(node, local) != 0 ? stop_remote(c, id, e) : stop_one(c, k, e);
         if (r < 0)
             return r;
     }

@@ -7,6 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/private_shim.h"
 #include "base/sys.h"
 #include "cli/commands/versions.h"
 #include "cli/core/cli.h"
@@ -33,25 +34,30 @@ struct view {
 /* The folder of the one kernel whose id begins with `prefix`; heap. Works without a shim. */
 static int find_kernel(const char *data, const char *prefix, char **ret, struct err *e)
 {
-    autofree char *dir = xasprintf("%s/kernels", data);
+    autojson json_t *runtimes = private_shim_list(data);
     autofree char *found = NULL;
     int many = 0;
-    DIR *d = opendir(dir);
-    for (struct dirent *x = d ? readdir(d) : NULL; x; x = readdir(d)) {
-        if (x->d_name[0] == '.' || strncmp(x->d_name, prefix, strlen(prefix)) != 0)
-            continue;
-        many += found != NULL;
-        free(found);
-        found = xstrdup(x->d_name);
+    json_array_append_new(runtimes, json_string(data));
+    for (size_t i = 0; i < json_array_size(runtimes); i++) {
+        autofree char *dir =
+            xasprintf("%s/kernels", json_string_value(json_array_get(runtimes, i)));
+        DIR *d = opendir(dir);
+        for (struct dirent *x = d ? readdir(d) : NULL; x; x = readdir(d)) {
+            if (x->d_name[0] == '.' || strncmp(x->d_name, prefix, strlen(prefix)) != 0)
+                continue;
+            many += found != NULL;
+            free(found);
+            found = xasprintf("%s/%s/journal", dir, x->d_name);
+        }
+        if (d)
+            closedir(d);
     }
-    if (d)
-        closedir(d);
     if (!*prefix || !found)
         return err_set(e, ERR_NOT_FOUND, "%s: no such kernel; reitos ps lists kernels", prefix);
     if (many)
         return err_set(e, ERR_INVALID,
                        "%s: more than one kernel ID has this prefix; use a longer one", prefix);
-    *ret = xasprintf("%s/%s/journal", dir, found);
+    *ret = STEAL(found);
     return 0;
 }
 

@@ -18,6 +18,7 @@
 #include "cli/runner/nbresume.h"
 #include "cli/runner/nbrun.h"
 #include "cli/runner/params.h"
+#include "cli/runner/placement.h"
 #include "cli/runner/recorder.h"
 #include "cli/runner/repeat.h"
 #include "cli/runner/resume_log.h"
@@ -38,6 +39,7 @@ struct run {
     json_t *partial_outputs; /* see struct nbrun_conf */
     char *in, *out, *folder;
     int code;
+    int stopped; /* the kernel is */
     int has_params;
 };
 
@@ -208,7 +210,7 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
         int rc = resume_log_replay(r->out, old, e);
         if (rc < 0)
             return rc;
-        same = nbresume_same(r->notebook, old);
+        same = nbresume_same(r->notebook, old, nc->allow_errors);
     }
     if (old) {
         int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
@@ -247,8 +249,8 @@ static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc,
     if (rc >= 0 && cli_given(c, "resume"))
         rc = find_start(r, nc, restore, e);
     nc->keep = 1;
-    if (rc >= 0 && (rc = keep_serve(r->keep, e)) >= 0 && cli_given(c, "record"))
-        keep_stand_by(r->keep);
+    if (rc >= 0 && (rc = keep_serve(r->keep, e)) >= 0)
+        rc = keep_stand_by(r->keep, e);
     return rc;
 }
 
@@ -257,6 +259,7 @@ static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc,
 static void on_stopped(void *arg)
 {
     struct run *r = arg;
+    r->stopped = 1;
     uv_stop(&r->loop);
 }
 
@@ -282,7 +285,7 @@ static void on_interrupt(void *arg)
 static void on_up(void *arg, json_t *model)
 {
     struct run *r = arg;
-    (void)model;
+    placement_check_priority(model);
     nbrun_start(r->nbrun);
 }
 
@@ -321,14 +324,34 @@ static const char *choose_kernelspec(const struct run *r, const struct cli *c)
     return spec ? spec : nbprep_kernel(r->notebook);
 }
 
-static int start_kernel(struct run *r, const struct cli *c, struct err *e)
+static int open_kernel(struct run *r, const struct cli *c, struct kern_conf *kc, struct err *e)
 {
     static const struct kern_ops ops = {on_up, on_message, on_ended, NULL};
+    struct placement placement;
+    int rc = placement_choose(c, r->notebook, kc, &placement, e);
+    if (rc < 0)
+        return rc;
+    struct cli placed = *c;
+    if (placement.runtime) {
+        placed.conf.broker = placement.broker;
+        kc->runtime = placement.runtime;
+        kc->no_zygote = 1; /* it would have no other kernel to fork */
+    }
+    kc->inherit_attributes = 1;
+    rc = kern_open(&r->loop, &placed, kc, &ops, r, &r->kern, e);
+    placement_free(&placement);
+    return rc;
+}
+
+static int start_kernel(struct run *r, const struct cli *c, struct err *e)
+{
     const char *spec = cli_value(c, "kernel");
     autojson json_t *annotation = json_pack("{s:s,s:s}", "path", r->in, "owner", "reitos run");
     autojson json_t *env = kern_environ();
     if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
         json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
+    if (r->keep) /* the store may be passing from one process to another just then */
+        json_object_set_new(env, "REITOS_STATE_EXPECTED", json_string("1"));
     if (!json_object_get(env, "REITOS_STATE_AUTOSAVE")) { /* only --resume uses autosaves */
         long long interval_s = cli_given(c, "resume") ? c->conf.autosave_interval : 0;
         json_object_set_new(env, "REITOS_STATE_AUTOSAVE", json_sprintf("%lld", interval_s));
@@ -350,13 +373,22 @@ static int start_kernel(struct run *r, const struct cli *c, struct err *e)
         kc.args = args;
         kc.nargs = COUNTOF(args);
     }
-    int rc = kern_open(&r->loop, c, &kc, &ops, r, &r->kern, e);
+    int rc = open_kernel(r, c, &kc, e);
     if (rc != ERR_NOT_FOUND)
         return rc;
     autofree char *why = xstrdup(e->msg);
     return err_set(e, ERR_INVALID, "%s%s", why,
                    spec ? ""
                         : "; the notebook requests this kernel, select another with --kernel NAME");
+}
+
+static void run_until_stopped(struct run *r)
+{
+    for (r->stopped = 0; !r->stopped;) {
+        uv_run(&r->loop, UV_RUN_DEFAULT);
+        if (!r->stopped && r->keep)
+            keep_hand_over(r->keep);
+    }
 }
 
 static int run_notebook(struct run *r, const struct cli *c, struct err *e)
@@ -390,7 +422,7 @@ static int run_notebook(struct run *r, const struct cli *c, struct err *e)
         rc = start_kernel(r, c, e);
     if (rc >= 0 && left) {
         watch_signals(r);
-        uv_run(&r->loop, UV_RUN_DEFAULT);
+        run_until_stopped(r);
         rc = r->code;
     }
     kern_close(STEAL(r->kern));
@@ -418,6 +450,8 @@ static int repeat_notebook(struct run *r, const struct cli *c, struct err *e)
     if (rc > 0) {
         nbrun_clear_skipped(r->notebook);
         rc = write_prepared(r, e);
+        if (rc == 0 && !cli_given(c, "allow-errors"))
+            rc = nbrun_report_shown_errors(r->notebook);
     } else if (rc == 0) {
         do /* the kernel bounds the restarts: the last one disables reuse */
             rc = run_notebook(r, c, e);

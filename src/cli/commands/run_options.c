@@ -20,6 +20,7 @@
     {"inject-paths", 0, NULL, "set both path parameters"}, \
     {"kernel", 'k', "NAME", "kernelspec (default: the notebook's, or the configured one)"}, \
     CLI_BROKER, \
+    {"shared-shim", 0, NULL, "run in the data folder's shim, where the server lists the kernel"}, \
     {"cwd", 0, "DIR", "working directory of the kernel (default: the notebook's folder)"}, \
     {"timeout", 't', "SECONDS", "interrupt a cell that runs longer, and exit with code 1"}, \
     {"allow-errors", 0, NULL, "continue after a cell raises an error"}, \

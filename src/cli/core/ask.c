@@ -1,11 +1,13 @@
 #include "cli/core/ask.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/loop.h"
+#include "base/private_shim.h"
 #include "cli/core/kern.h"
 
 #define LIST_MS 5000
@@ -61,11 +63,17 @@ static void on_down(void *arg, const struct err *why)
 
 int ask_shim(const struct cli *c, json_t *request, int timeout_ms, json_t **ret, struct err *e)
 {
+    return ask_shim_at(c, NULL, request, timeout_ms, ret, e);
+}
+
+int ask_shim_at(const struct cli *c, const char *runtime, json_t *request, int timeout_ms,
+                json_t **ret, struct err *e)
+{
     static const struct shimc_ops ops = {on_grown, on_changed, on_gone, on_down, NULL, NULL};
     struct question q = {0};
     struct shimc *shim = NULL;
     uv_loop_init(&q.loop);
-    int r = kern_connect(&q.loop, c, 0, &ops, &q, &shim, e);
+    int r = kern_connect_at(&q.loop, c, runtime, 0, &ops, &q, &shim, e);
     if (r < 0) {
         json_decref(request);
     } else {
@@ -80,19 +88,37 @@ int ask_shim(const struct cli *c, json_t *request, int timeout_ms, json_t **ret,
     return r;
 }
 
-int ask_kernels(const struct cli *c, json_t **ret, struct err *e)
+static int add_kernels(const struct cli *c, const char *runtime, json_t *kernels, struct err *e)
 {
     autojson json_t *reply = NULL;
-    int r = ask_shim(c, json_pack("{s:s}", "op", "list"), LIST_MS, &reply, e);
-    if (r == ERR_UNAVAILABLE || r == ERR_NOT_FOUND) {
-        *ret = json_array();
+    json_t *model;
+    size_t i;
+    int r = ask_shim_at(c, runtime, json_pack("{s:s}", "op", "list"), LIST_MS, &reply, e);
+    if (r == ERR_UNAVAILABLE || r == ERR_NOT_FOUND)
         return 0;
+    json_array_foreach(json_object_get(reply, "kernels"), i, model)
+    {
+        if (runtime)
+            json_object_set_new(model, "runtime", json_string(runtime));
+        json_array_append(kernels, model);
     }
-    if (r < 0)
-        return r;
-    json_t *kernels = json_object_get(reply, "kernels");
-    *ret = json_is_array(kernels) ? json_incref(kernels) : json_array();
-    return 0;
+    return r;
+}
+
+int ask_kernels(const struct cli *c, json_t **ret, struct err *e)
+{
+    autojson json_t *kernels = json_array(), *private = private_shim_list(c->conf.data);
+    int r = add_kernels(c, NULL, kernels, e);
+    for (size_t i = 0; i < json_array_size(private) && r >= 0; i++) {
+        const char *runtime = json_string_value(json_array_get(private, i));
+        struct err why = {0};
+        if (add_kernels(c, runtime, kernels, &why) <
+            0) /* a suspended job must not hide the others */
+            fprintf(stderr, "Warning: the run in %s is not listed: %s\n", runtime, why.msg);
+    }
+    if (r >= 0)
+        *ret = STEAL(kernels);
+    return r;
 }
 
 int ask_pick(const json_t *kernels, const char *prefix, const json_t **ret, struct err *e)

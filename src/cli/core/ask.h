@@ -8,7 +8,11 @@
  * there are no kernels. */
 int ask_shim(const struct cli *c, json_t *request, int timeout_ms, json_t **ret,
              struct err *e) WARN_UNUSED;
-/* Array of kernel models, empty when no shim runs; new reference. */
+/* The same for the private shim in the folder `runtime`, unless that is NULL. */
+int ask_shim_at(const struct cli *c, const char *runtime, json_t *request, int timeout_ms,
+                json_t **ret, struct err *e) WARN_UNUSED;
+/* Array of kernel models, empty when no shim runs; new reference. The model of a kernel in a
+ * private shim has that shim's folder as `runtime`. */
 int ask_kernels(const struct cli *c, json_t **ret, struct err *e) WARN_UNUSED;
 /* The one model whose id begins with `prefix` (borrowed from `kernels`). ERR_NOT_FOUND, or
  * ERR_INVALID when several do. */

@@ -13,6 +13,7 @@
 #include "base/sys.h"
 #include "device/usage.h"
 #include "journal/journal.h"
+#include "proc/attributes.h"
 #include "shimc/kspec.h"
 
 #define START_MS 60000
@@ -86,10 +87,17 @@ json_t *kern_environ(void)
 int kern_connect(uv_loop_t *loop, const struct cli *c, int start, const struct shimc_ops *ops,
                  void *arg, struct shimc **ret, struct err *e)
 {
+    return kern_connect_at(loop, c, NULL, start, ops, arg, ret, e);
+}
+
+int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, int start,
+                    const struct shimc_ops *ops, void *arg, struct shimc **ret, struct err *e)
+{
     struct paths p;
     paths_find(&p, &c->conf);
     autofree char *shim = xasprintf("%s/reitos-shim", p.dir);
     struct shimc_conf sc = {.data = c->conf.data,
+                            .runtime = runtime,
                             .role = "cli",
                             .shim = shim,
                             .grace_s = (int)c->conf.grace,
@@ -318,6 +326,11 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
     json_object_set(request, "annotation", conf->annotation);
     json_object_set_new(request, "restart", json_boolean(conf->recovers));
     json_object_set_new(request, "env_complete", json_boolean(conf->env));
+    if (conf->inherit_attributes) {
+        struct proc_attributes own;
+        proc_attributes_own(&own);
+        json_object_set_new(request, "attributes", proc_attributes_json(&own));
+    }
     if (conf->restore)
         json_object_set_new(request, "after", json_pack("{s:b}", "restore", 1));
     if (conf->resume)
@@ -343,7 +356,7 @@ int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf
         snprintf(k->id, sizeof k->id, "%s", conf->id);
     else
         sys_uuid(k->id);
-    r = kern_connect(loop, c, 1, &shim_ops, k, &k->shim, e);
+    r = kern_connect_at(loop, c, conf->runtime, 1, &shim_ops, k, &k->shim, e);
     if (r < 0) {
         json_decref(request);
         free(k);

@@ -26,6 +26,10 @@ void paths_free(struct paths *p);
  * without it a missing shim is ERR_UNAVAILABLE. */
 int kern_connect(uv_loop_t *loop, const struct cli *c, int start, const struct shimc_ops *ops,
                  void *arg, struct shimc **ret, struct err *e) WARN_UNUSED;
+/* The same for the private shim in the folder `runtime`, unless that is NULL. */
+int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, int start,
+                    const struct shimc_ops *ops, void *arg, struct shimc **ret,
+                    struct err *e) WARN_UNUSED;
 
 struct kern_ops {
     void (*up)(void *arg, json_t *model);            /* started; borrowed */
@@ -39,15 +43,17 @@ struct kern_conf {
     const char *id;   /* of the new kernel; NULL: any */
     const char *spec; /* kernelspec; NULL: the default one */
     const char *cwd;
-    const char *user;   /* whose cells these are; NULL: who runs this process */
-    json_t *annotation; /* borrowed object */
-    json_t *env;        /* borrowed object that replaces the shim's environment; may be NULL */
-    char *const *args;  /* nargs further arguments for the kernel's program */
+    const char *runtime; /* of a private shim; NULL: the shared shim */
+    const char *user;    /* whose cells these are; NULL: who runs this process */
+    json_t *annotation;  /* borrowed object */
+    json_t *env;         /* borrowed object that replaces the shim's environment; may be NULL */
+    char *const *args;   /* nargs further arguments for the kernel's program */
     int nargs;
-    int needs_python; /* refuse kernels of other languages, ERR_UNSUPPORTED */
-    int no_zygote;    /* start a new interpreter */
-    int restore;      /* start with the last saved state of an earlier kernel with this id */
-    int resume;       /* otherwise, ask for the state of the notebook's last kernel */
+    int needs_python;       /* refuse kernels of other languages, ERR_UNSUPPORTED */
+    int inherit_attributes; /* those of this process (proc/attributes.h), and not the shim's */
+    int no_zygote;          /* start a new interpreter */
+    int restore;            /* start with the last saved state of an earlier kernel with this id */
+    int resume;             /* otherwise, ask for the state of the notebook's last kernel */
     /* Whether to continue in a new process after a crash; asked once the messages from before the
      * crash are delivered. NULL: never. */
     int (*recovers)(void *arg);

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/daemon_lock.h"
 #include "base/fs.h"
 #include "base/loop.h"
 #include "base/sys.h"
@@ -31,6 +32,7 @@ struct keep {
     struct history_limit limit;
     struct store_options options;
     struct loop_timer *stand_by;
+    int roles_fd;          /* base/daemon_lock.h; open while `stand_by` runs */
     uint64_t pruned_bytes; /* statechan_saved_bytes() at the last pruning */
     int ours;              /* the store is: nobody else writes to it */
     /* of the operation that is waited for */
@@ -166,16 +168,27 @@ int keep_serve(struct keep *k, struct err *e)
     return k->ours ? statechan_new(&c, &k->chan, e) : 0;
 }
 
-static void try_takeover(void *arg)
+static bool has_daemon(const struct keep *k)
 {
-    struct keep *k = arg;
+    return daemon_lock_holder(k->roles_fd, ROLE_FOREGROUND) ||
+           daemon_lock_holder(k->roles_fd, ROLE_BACKGROUND);
+}
+
+static void stop_standing_by(struct keep *k)
+{
+    if (k->stand_by)
+        close(k->roles_fd);
+    k->stand_by = loop_timer_stop(k->stand_by);
+}
+
+static void try_takeover(struct keep *k)
+{
     autofree char *path = xasprintf("%s/store", k->data);
     struct store *store = NULL;
     struct err e = {0};
     int rc = store_open(path, &k->options, &store, &e);
     if (rc == ERR_BUSY)
         return;
-    k->stand_by = loop_timer_stop(k->stand_by);
     if (rc >= 0) {
         store_close(k->store);
         k->store = store;
@@ -183,14 +196,56 @@ static void try_takeover(void *arg)
         lineages_refresh(k->lineages);
         rc = keep_serve(k, &e);
     }
-    if (rc < 0)
+    if (rc < 0) {
         fprintf(stderr, "Warning: cannot save the kernel's state: %s\n", e.msg);
+        stop_standing_by(k);
+    }
 }
 
-void keep_stand_by(struct keep *k)
+static void check_holder(void *arg)
 {
-    if (!k->ours)
-        k->stand_by = loop_timer_start(k->loop, STAND_BY_MS, STAND_BY_MS, try_takeover, k);
+    struct keep *k = arg;
+    if (!k->ours && !has_daemon(k))
+        try_takeover(k);
+    else if (k->chan && has_daemon(k))
+        uv_stop(k->loop); /* keep_hand_over() waits for saves, so it cannot run in a callback */
+}
+
+int keep_stand_by(struct keep *k, struct err *e)
+{
+    k->roles_fd = daemon_lock_open(k->data, e);
+    if (k->roles_fd < 0)
+        return k->roles_fd;
+    k->stand_by = loop_timer_start(k->loop, STAND_BY_MS, STAND_BY_MS, check_holder, k);
+    return 0;
+}
+
+void keep_hand_over(struct keep *k)
+{
+    autofree char *path = xasprintf("%s/store", k->data);
+    struct store_options options = k->options;
+    struct store *reader = NULL;
+    struct err e = {0};
+    options.read_only = 1;
+    if (store_open(path, &options, &reader, &e) < 0) {
+        fprintf(stderr, "Warning: the server cannot use the store until this run ends: %s\n",
+                e.msg);
+        stop_standing_by(k);
+        return;
+    }
+    /* A kernel that starts and finds no socket file never saves; with a dead one it retries. */
+    autofree char *socket = xasprintf("%s/run/state.sock", k->data);
+    autofree char *copy = xasprintf("%s/run/state.sock.old", k->data);
+    bool has_copy = link(socket, copy) == 0 || errno == EEXIST;
+    statechan_free(STEAL(k->chan));
+    if (!has_copy || rename(copy, socket) < 0)
+        fprintf(stderr, "Warning: %s: %s\n", copy, strerror(errno));
+    while (!retention_idle())
+        uv_run(k->loop, UV_RUN_ONCE);
+    store_close(k->store);
+    k->store = reader;
+    k->ours = 0;
+    k->pruned_bytes = 0;
 }
 
 /* Without a daemon nobody else drops old versions. */
@@ -207,7 +262,7 @@ void keep_close(struct keep *k)
 {
     if (!k)
         return;
-    loop_timer_stop(k->stand_by);
+    stop_standing_by(k);
     statechan_free(k->chan);
     if (k->chan)
         thin(k);

@@ -22,10 +22,11 @@ const char *keep_kernel(const struct keep *k);
 int keep_ask(struct keep *k, json_t *question, json_t **ret, struct err *e) WARN_UNUSED;
 /* From now on the kernel finds somebody who keeps its state. No questions afterwards. */
 int keep_serve(struct keep *k, struct err *e) WARN_UNUSED;
-/* After keep_serve(): if another process holds the store and then exits, as a concurrent run does,
- * this one takes its place. */
-void keep_stand_by(struct keep *k);
-void keep_close(struct keep *k); /* NULL-safe; what the kernel has sent is stored first */
+/* After keep_serve(): if another process holds the store and then exits, this one takes its place.
+ * If a daemon starts while this one holds the store, the loop is stopped for keep_hand_over(). */
+int keep_stand_by(struct keep *k, struct err *e) WARN_UNUSED;
+void keep_hand_over(struct keep *k); /* not in a callback */
+void keep_close(struct keep *k);     /* NULL-safe; what the kernel has sent is stored first */
 
 /* For runs that keep nothing: a program that was killed may have left its socket, on which their
  * kernels would wait. */

@@ -292,3 +292,18 @@ void nbprep_inject(json_t *notebook, const json_t *params)
     at = find_tagged(cells, "parameters");
     json_array_insert_new(cells, at < n ? at + 1 : 0, cell);
 }
+
+const json_t *nbprep_shown_error(const json_t *cell)
+{
+    const json_t *output;
+    size_t i;
+    json_array_foreach(json_object_get(cell, "outputs"), i, output)
+    {
+        const char *status = json_get_str(output, "evalue", "");
+        int is_clean_exit = !strcmp(json_get_str(output, "ename", ""), "SystemExit") &&
+                            (!*status || !strcmp(status, "0"));
+        if (!strcmp(json_get_str(output, "output_type", ""), "error") && !is_clean_exit)
+            return output;
+    }
+    return NULL;
+}

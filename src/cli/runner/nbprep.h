@@ -29,6 +29,8 @@ size_t nbprep_identifier_length(const char *text);
 void nbprep_inject(json_t *notebook, const json_t *params);
 
 int nbprep_tagged(const json_t *cell, const char *tag);
+/* The cell's first error output other than that of sys.exit(0), borrowed; NULL if there is none. */
+const json_t *nbprep_shown_error(const json_t *cell);
 
 /* Kernelspec that the notebook names, NULL when it names none. */
 const char *nbprep_kernel(const json_t *notebook);

@@ -52,7 +52,7 @@ static int has_source(const json_t *cell, const char *text)
     return source && !strcmp(source, text);
 }
 
-size_t nbresume_same(const json_t *notebook, const json_t *old)
+size_t nbresume_same(const json_t *notebook, const json_t *old, int allow_errors)
 {
     const json_t *own = json_object_get(json_object_get(old, "metadata"), "reitos");
     int64_t done = json_get_int(own, "done", 0);
@@ -61,6 +61,9 @@ size_t nbresume_same(const json_t *notebook, const json_t *old)
     while (n < a.n && n < b.n && (int64_t)n < done) {
         autofree char *source = nb_source(b.list[n]);
         if (!source || !has_source(a.list[n], source))
+            break;
+        if (!allow_errors && !nbprep_tagged(a.list[n], "raises-exception") &&
+            nbprep_shown_error(b.list[n]))
             break;
         n++;
     }

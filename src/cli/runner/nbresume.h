@@ -18,8 +18,8 @@ int nbresume_cell(const json_t *cell, char **ret);
 size_t nbresume_count(const json_t *notebook);
 
 /* Cells at the head of `notebook` that are the same in `old`, which an earlier run wrote, and were
- * done there. `old` may be NULL. */
-size_t nbresume_same(const json_t *notebook, const json_t *old);
+ * done there, without showing an error that would fail the run. `old` may be NULL. */
+size_t nbresume_same(const json_t *notebook, const json_t *old, int allow_errors);
 /* The newest of the versions that were left by the most cells of the notebook, at most `most`, one
  * after the other and nothing else; *ret is how many. 0: there is none. `versions`: answer to the
  * question `cells` (history/stateask.h). A cell that failed was done only where that is allowed. */

@@ -74,6 +74,27 @@ void nbrun_clear_skipped(json_t *notebook)
     }
 }
 
+int nbrun_report_shown_errors(const json_t *notebook)
+{
+    const json_t *cell;
+    size_t i, number = 0;
+    int code = 0;
+    json_array_foreach(json_object_get(notebook, "cells"), i, cell)
+    {
+        if (!nbresume_cell(cell, NULL))
+            continue;
+        number++;
+        const json_t *error = nbprep_shown_error(cell);
+        if (!error || nbprep_tagged(cell, "raises-exception"))
+            continue;
+        struct progress progress = {0};
+        progress_init(&progress, 0);
+        progress_error(&progress, number, error);
+        code = 1;
+    }
+    return code;
+}
+
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf)
 {
     struct nbrun *r = xcalloc(1, sizeof(*r));
@@ -187,6 +208,8 @@ static void finish(struct nbrun *r, int code)
         return;
     r->over = 1;
     stop_timers(r);
+    if (code == 0 && !r->conf.allow_errors)
+        code = nbrun_report_shown_errors(r->conf.notebook);
     if (r->conf.recorder)
         recorder_finish(r->conf.recorder, code == 0);
     int rc = nbrun_save(r, &e);
@@ -293,8 +316,8 @@ static void next_cell(struct nbrun *r)
 {
     int complete = !r->ending && r->at == r->ncells;
     if (complete && r->conf.keep && r->step == RUN_CELLS && r->done > r->conf.skip) {
-        r->step = RUN_SAVE; /* a kernel hands over its state before it takes the next request */
-        send_code(r, "pass");
+        r->step = RUN_SAVE;
+        send_code(r, "__import__('reitos.state.resume', fromlist=['finish']).finish()");
     } else if (complete || r->ending) {
         finish(r, r->ending);
     } else {
@@ -310,11 +333,11 @@ static void begin_repeat_step(struct nbrun *r, struct run_cell *executed)
     struct err e = {0};
     nbcapture_put(r->capture);
     nb_widgets_put(r->widgets, scratch);
-    struct repeat_step step = {.outputs = executed ? nb_cell_outputs(executed->fold) : NULL,
-                               .widgets =
-                                   json_object_get(json_object_get(scratch, "metadata"), "widgets"),
-                               .failed = r->failed || r->ending,
-                               .stop = r->ending || r->at == r->ncells};
+    struct repeat_step step = {
+        .outputs = executed ? nb_cell_outputs(executed->fold) : NULL,
+        .widgets = json_object_get(json_object_get(scratch, "metadata"), "widgets"),
+        .failed = r->failed || r->ending || (executed && nbprep_shown_error(executed->cell)),
+        .stop = r->ending || r->at == r->ncells};
     if (repeat_begin_step(r->conf.repeat, &step, &code, &e) < 0) {
         nbrun_lost(r, &e);
         return;

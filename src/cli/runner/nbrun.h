@@ -34,6 +34,9 @@ struct nbrun_conf {
 
 /* Clears the outputs of cells tagged skip-execution, as nbrun_new() does. */
 void nbrun_clear_skipped(json_t *notebook);
+/* A cell can show an error and still succeed, as under %%capture. Prints the errors of cells that
+ * are not tagged raises-exception, and returns the exit code: 1 if there are any. */
+int nbrun_report_shown_errors(const json_t *notebook);
 
 struct nbrun;
 struct nbrun *nbrun_new(uv_loop_t *loop, const struct nbrun_conf *conf);
