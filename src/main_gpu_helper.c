@@ -2,7 +2,7 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
-#include "lease/checkpoint_helper.h"
+#include "gpu/checkpoint_helper.h"
 
 #define SHIM_FD 3
 

@@ -1,4 +1,4 @@
-/* A kernel as a GPU tenant (lease/gpu_tenant.h): eviction by restart, and notices in its cells. */
+/* A kernel as a GPU tenant (gpu/gpu_tenant.h): eviction by restart, and notices in its cells. */
 #include <string.h>
 
 #include "base/alloc.h"

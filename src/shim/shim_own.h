@@ -5,7 +5,7 @@
 #include "base/list.h"
 #include "base/loop.h"
 #include "base/outq.h"
-#include "lease/gpu_host.h"
+#include "gpu/gpu_host.h"
 #include "shim/kernel.h"
 #include "shim/shim.h"
 #include "shimc/keeper.h"

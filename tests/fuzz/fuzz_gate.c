@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "gate/visible.h"
-#include "lease/gate_server.h"
+#include "gpu/gate_server.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -1,7 +1,7 @@
 /* reitos-gpu-helper: the only process of the service that loads the CUDA driver, whose calls can
  * hang or crash. It sends one reply when it has started, and then one for each command. */
-#ifndef REITOS_LEASE_CHECKPOINT_HELPER_H
-#define REITOS_LEASE_CHECKPOINT_HELPER_H
+#ifndef REITOS_GPU_CHECKPOINT_HELPER_H
+#define REITOS_GPU_CHECKPOINT_HELPER_H
 
 #include <stdint.h>
 

@@ -1,7 +1,7 @@
 /* What the tenants of one host share: the gate socket, the checkpoint helper and the choice of home
  * GPUs. One for each shim; loop thread only. */
-#ifndef REITOS_LEASE_GPU_HOST_H
-#define REITOS_LEASE_GPU_HOST_H
+#ifndef REITOS_GPU_GPU_HOST_H
+#define REITOS_GPU_GPU_HOST_H
 
 #include "lease/lend.h"
 

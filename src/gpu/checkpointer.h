@@ -1,12 +1,12 @@
 /* Runs checkpoint commands in reitos-gpu-helper, one at a time, under a watchdog. If the helper
  * hangs or dies, a new one returns the target to the running state. Loop thread only; callbacks
  * never run inside a call. Each tenant submits one request at a time, which bounds the queue. */
-#ifndef REITOS_LEASE_CHECKPOINTER_H
-#define REITOS_LEASE_CHECKPOINTER_H
+#ifndef REITOS_GPU_CHECKPOINTER_H
+#define REITOS_GPU_CHECKPOINTER_H
 
 #include <uv.h>
 
-#include "lease/checkpoint_helper.h"
+#include "gpu/checkpoint_helper.h"
 
 typedef void (*checkpoint_cb)(void *arg, const struct checkpoint_reply *reply);
 

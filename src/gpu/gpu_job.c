@@ -1,4 +1,4 @@
-#include "lease/gpu_job.h"
+#include "gpu/gpu_job.h"
 
 #include <assert.h>
 #include <fcntl.h>
@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "device/usage.h"
-#include "lease/gpu_host.h"
+#include "gpu/gpu_host.h"
 #include "lease/residency.h"
 
 #define NAME_SIZE 64

@@ -1,7 +1,7 @@
 /* The shim's end of gate connections (gate/protocol.h). Loop thread only. A peer that violates the
  * protocol, or does not say hello in time, is disconnected. */
-#ifndef REITOS_LEASE_GATE_SERVER_H
-#define REITOS_LEASE_GATE_SERVER_H
+#ifndef REITOS_GPU_GATE_SERVER_H
+#define REITOS_GPU_GATE_SERVER_H
 
 #include <stdbool.h>
 

@@ -1,4 +1,4 @@
-#include "lease/gate_server.h"
+#include "gpu/gate_server.h"
 
 #include <assert.h>
 #include <errno.h>

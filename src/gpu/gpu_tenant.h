@@ -8,11 +8,11 @@
  * Events only schedule a reconciliation, which derives the next step from the current state. Loop
  * thread only. The struct is embedded in its owner; `ops` are called from the loop, with loan->arg.
  */
-#ifndef REITOS_LEASE_GPU_TENANT_H
-#define REITOS_LEASE_GPU_TENANT_H
+#ifndef REITOS_GPU_GPU_TENANT_H
+#define REITOS_GPU_GPU_TENANT_H
 
-#include "lease/checkpointer.h"
-#include "lease/gate_server.h"
+#include "gpu/checkpointer.h"
+#include "gpu/gate_server.h"
 #include "lease/lend.h"
 
 struct gpu_tenant_ops {

@@ -1,4 +1,4 @@
-#include "lease/gpu_tenant.h"
+#include "gpu/gpu_tenant.h"
 
 #include <assert.h>
 #include <signal.h>
@@ -9,8 +9,8 @@
 #include "base/proc.h"
 #include "base/sys.h"
 #include "device/usage.h"
+#include "gpu/gpu_host.h"
 #include "lease/broker_protocol.h"
-#include "lease/gpu_host.h"
 #include "lease/hotplug.h"
 #include "lease/residency.h"
 

@@ -1,4 +1,4 @@
-#include "lease/gpu_host.h"
+#include "gpu/gpu_host.h"
 
 #include <limits.h>
 #include <string.h>
@@ -6,7 +6,7 @@
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "gate/visible.h"
-#include "lease/gpu_job.h"
+#include "gpu/gpu_job.h"
 #include "lease/hotplug.h"
 #include "lease/residency.h"
 

@@ -1,5 +1,5 @@
 /* Declarations follow "CUDA Checkpointing" in NVIDIA's driver API reference. */
-#include "lease/checkpoint_helper.h"
+#include "gpu/checkpoint_helper.h"
 
 #include <dlfcn.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-#include "lease/checkpointer.h"
+#include "gpu/checkpointer.h"
 
 #include <assert.h>
 #include <errno.h>
