@@ -76,7 +76,24 @@ def test_excess_output_is_discarded_and_nothing_is_left_behind(small_home):
     wait_until(lambda: not any(path.exists() for path in elsewhere), "the removal of the journal")
 
 
-@pytest.mark.parametrize("reserve", [True, False], ids=["with the reserve", "first start"])
+@pytest.mark.extended
+def test_output_that_a_reboot_removed_does_not_block_the_kernel(small_home):
+    nb = Notebook(small_home.start())
+    nb.run("x = 41")
+    nb.calm()
+    big = fill(small_home)
+    nb.run("print('x' * 20000)")
+    small_home.lose()
+    elsewhere, = spilled(nb)
+    elsewhere.unlink()
+    big.unlink()
+    client = Server(small_home.start().url, small_home.token).connect(nb.kid)
+    assert "42" in client.execute("print(x + 1)").text
+    assert not spilled(nb)
+
+
+@pytest.mark.parametrize("reserve", [pytest.param(True, marks=pytest.mark.extended), False],
+                         ids=["with the reserve", "first start"])
 def test_server_starts_so_that_files_can_be_deleted(small_home, reserve):
     daemon = small_home
     if reserve:

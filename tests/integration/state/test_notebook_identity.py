@@ -243,6 +243,7 @@ def test_released_histories_of_both_servers_are_kept(released):
     assert "best" in server.api("GET", "reitos/api/versions?lineage=older", expect=200).json()["tags"]
 
 
+@pytest.mark.extended
 def test_run_resumes_after_a_move_and_shares_the_history(daemon_factory):
     daemon = daemon_factory(start=False, python=PYTHON, spares=0)
     root = Path(daemon.root)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import requests
 from cli import code
+from jupyter_ws import Server
 from stock_jupyter import SAVED_PID, STOCK_PYTHON, StockServer, kill_kernel, new_user, wait_for_new_process
 from waiting import wait_until
 
@@ -45,6 +46,29 @@ def test_recovery_and_history_across_a_rename(server):
         server.api("DELETE", "api/contents/é t.ipynb", expect=204)
         wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).status_code == 404,
                    "the path to be free for a new notebook")
+    server.api("DELETE", f"reitos/api/kernels/{again.kid}", expect=204)
+    route = "reitos/api/store/histories"
+    deleted, = (h for h in server.api("GET", route).json()["histories"] if h["path"] == query["notebook"])
+    assert (deleted["status"], deleted["tags"]) == ("deleted", 2)
+    wait_until(lambda: server.api("DELETE", f"{route}/{deleted['lineage']}").ok, "the kernel to be gone")
+    assert deleted["lineage"] not in server.api("GET", route).text
+
+
+@pytest.mark.extended
+def test_history_is_shared_with_reitosd(user, daemon_factory):
+    server = StockServer(user)
+    with closing(server.open("a.ipynb")) as notebook:
+        notebook.run("x = 42")
+        notebook.run("%reitos tag stock")
+    server.stop()
+    (user.work / "a.ipynb").rename(user.work / "b.ipynb")
+    daemon = daemon_factory(start=False, root=str(user.work.parent))
+    daemon.data = str(user.data)
+    own = Server(daemon.start().url, daemon.token)
+    client = own.connect(own.start_session(f"{user.work.name}/b.ipynb")["kernel"]["id"])
+    assert client.execute("%reitos checkout stock").status == "ok"
+    assert client.execute("print(x)").text == "42\n"
+    daemon.stop()
 
 
 def test_forwarding_needs_a_login(server):
