@@ -275,6 +275,7 @@ static bool has_returned(const struct notebook_entry *n, const struct notebook_f
 
 static struct notebook_entry *newer(struct notebook_entry *a, struct notebook_entry *b)
 {
+    assert(b);
     return a && a->seen_us >= b->seen_us ? a : b;
 }
 

@@ -1,7 +1,6 @@
 """A history belongs to a notebook's file, whatever its path, root folder, server or machine."""
 
 import json
-import os
 import shutil
 import subprocess
 import uuid

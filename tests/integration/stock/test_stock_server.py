@@ -46,7 +46,6 @@ def test_recovery_and_history_across_a_rename(server):
         server.api("DELETE", "api/contents/é t.ipynb", expect=204)
         wait_until(lambda: server.api("GET", "reitos/api/versions", params=query).status_code == 404,
                    "the path to be free for a new notebook")
-    server.api("DELETE", f"reitos/api/kernels/{again.kid}", expect=204)
     route = "reitos/api/store/histories"
     deleted, = (h for h in server.api("GET", route).json()["histories"] if h["path"] == query["notebook"])
     assert (deleted["status"], deleted["tags"]) == ("deleted", 2)
