@@ -4,6 +4,9 @@ nvml_double = shared_module('libnvidia-ml', 'doubles/nvml.c', 'doubles/machine.c
   c_args: ['-Wno-conversion'])
 # Sets the wall clock of what runs with it in LD_PRELOAD.
 shared_module('clock_shift', 'lib/clock_shift.c', name_prefix: '', c_args: ['-Wno-conversion'])
+# Simulates a network file system and its failures.
+shared_module('network_fs', 'doubles/network_fs.c', name_prefix: '', dependencies: dependency('dl'),
+  c_args: '-fno-sanitize=all', link_args: '-fno-sanitize=all', override_options: ['b_sanitize=none'])
 if cmocka.found()
   subdir('unit')
 endif

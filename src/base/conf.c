@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/conf_value.h"
+#include "base/data_folder.h"
 #include "base/fs.h"
 #include "base/ini.h"
 #include "base/log.h"
@@ -400,6 +401,47 @@ static void resolve_broker(struct conf *c)
     make_absolute(c, "broker", c->broker);
 }
 
+/* Nodes replicate among themselves, and the mirror reads meta.db. */
+static int can_mirror(const struct conf *c)
+{
+    return !*c->nodes && !*c->meta;
+}
+
+static int choose_data(struct conf *c, struct err *e)
+{
+    autofree char *usual = NULL, *local = NULL;
+    int r = conf_default_data(&usual, e);
+    if (r == 0 && can_mirror(c) && data_folder_network_type(usual))
+        r = data_folder_scratch(c->scratch, usual, &local, e);
+    if (r < 0)
+        return r;
+    set_str(c, find("data", 4), local ? local : usual);
+    if (!local || *c->mirror)
+        return 0;
+    set_str(c, find("mirror", 6), usual);
+    /* For child processes, which are given only --data. A full disk is reported elsewhere. */
+    IGNORE_RESULT(data_folder_remember_mirror(local, usual, NULL));
+    return 0;
+}
+
+static int resolve_mirror(struct conf *c, struct err *e)
+{
+    autofree char *remembered = *c->mirror || !can_mirror(c) ? NULL : data_folder_mirror(c->data);
+    if (remembered)
+        set_str(c, find("mirror", 6), remembered);
+    if (!strcmp(c->mirror, "none"))
+        set_str(c, find("mirror", 6), "");
+    if (!*c->mirror)
+        return 0;
+    if (!can_mirror(c))
+        return err_set(e, ERR_CONFIG, "mirror cannot be combined with nodes or meta");
+    make_absolute(c, "mirror", c->mirror);
+    autofree char *data = realpath(c->data, NULL); /* the mirror is not resolved: it may hang */
+    if (!strcmp(c->mirror, c->data) || (data && !strcmp(c->mirror, data)))
+        return err_set(e, ERR_CONFIG, "mirror: %s is the data folder; choose another one", c->data);
+    return 0;
+}
+
 static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct err *e)
 {
     const char *env = sys.env("REITOS_CONFIG");
@@ -426,15 +468,8 @@ static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct
     make_absolute(c, "python", c->python);
     if (is_file(c->carbon))
         make_absolute(c, "carbon", c->carbon);
-    if (*c->data)
-        return 0;
-    char *data = NULL;
-    r = conf_default_data(&data, e);
-    if (r < 0)
-        return r;
-    set_str(c, find("data", 4), data);
-    free(data);
-    return 0;
+    r = *c->data ? 0 : choose_data(c, e);
+    return r < 0 ? r : resolve_mirror(c, e);
 }
 
 int conf_load(struct conf *c, int argc, char **argv, int *ret_used, struct err *e)

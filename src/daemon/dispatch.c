@@ -11,6 +11,7 @@
 #include "cluster/cluster.h"
 #include "daemon/dispatch.h"
 #include "daemon/metrics.h"
+#include "daemon/mirror_api.h"
 #include "daemon/notebook_moves.h"
 #include "daemon/state.h"
 #include "daemon/status.h"
@@ -26,11 +27,13 @@
 #include "gateway/terminals/terminals.h"
 
 static const struct route *const tables[] = {
-    kernels_routes,   sessions_routes,   channels_routes,       contents_routes,     files_routes,
-    kspecs_routes,    status_routes,     nbconvert_routes,      config_routes,       events_routes,
-    terminals_routes, metrics_routes,    reitos_routes,         state_routes,        auth_routes,
-    lab_routes,       replay_routes,     cluster_routes,        move_routes,         drain_routes,
-    dashboard_routes, port_proxy_routes, notebook_moves_routes, usage_export_routes,
+    kernels_routes,      sessions_routes,  channels_routes,   contents_routes,
+    files_routes,        kspecs_routes,    status_routes,     nbconvert_routes,
+    config_routes,       events_routes,    terminals_routes,  metrics_routes,
+    reitos_routes,       state_routes,     mirror_routes,     auth_routes,
+    lab_routes,          replay_routes,    cluster_routes,    move_routes,
+    drain_routes,        dashboard_routes, port_proxy_routes, notebook_moves_routes,
+    usage_export_routes,
 };
 
 struct match {

@@ -12,6 +12,7 @@
 #include "gateway/core/events.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/terminals/terminals.h"
+#include "mirror/mirror.h"
 
 #define SERIES_MAX 2048 /* methods, handlers and statuses are few; more are not counted apart */
 
@@ -163,6 +164,23 @@ static void put_process(struct buf *b)
     }
 }
 
+static void put_mirror(struct gw *gw, struct buf *b)
+{
+    static const char *const states[] = {"current", "copying", "failing", "stalled"};
+    autojson json_t *status = mirror_status(gw->store);
+    if (!status)
+        return;
+    head(b, "reitos_mirror_state", "gauge", "1 for the state of the mirror, if there is one.");
+    for (size_t i = 0; i < COUNTOF(states); i++)
+        buf_add(b, "reitos_mirror_state{state=\"%s\"} %d\n", states[i],
+                !strcmp(json_get_str(status, "state", ""), states[i]));
+    gauge(b, "reitos_mirror_bytes", "Size of the packs in the mirror.",
+          (double)json_get_int(status, "bytes", 0));
+    gauge(b, "reitos_mirror_timestamp_seconds",
+          "All versions saved before this time are in the mirror.",
+          (double)mirror_until_us(gw->store) / 1e6);
+}
+
 static void get_metrics(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)p;
@@ -185,6 +203,7 @@ static void get_metrics(struct gw *gw, struct http_req *r, const char *const *p)
           (double)events_subscribers(gw));
     head(&b, "reitos_info", "gauge", "REITOS version.");
     buf_add(&b, "reitos_info{version=\"" REITOS_VERSION "\"} 1\n");
+    put_mirror(gw, &b);
     put_process(&b);
     http_reply_buf(r, 200, "text/plain; version=0.0.4; charset=utf-8", &b);
 }

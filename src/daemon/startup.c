@@ -82,8 +82,9 @@ static int lock_data(struct daemon *d, struct err *e)
     if (net)
         return err_set(e, ERR_CONFIG,
                        "data: %s is on a network file system (%s), where journals and locks are "
-                       "not safe; use a local folder, for example --data /var/tmp/reitos-%s",
-                       data, net, sys.env("USER") ? sys.env("USER") : "me");
+                       "not safe; use a local folder, for example --data /var/tmp/reitos-%s%s",
+                       data, net, sys.env("USER") ? sys.env("USER") : "me",
+                       *d->conf.nodes ? "" : ", and give this one as --mirror");
     d->gw.data = realpath(data, NULL);
     if (!d->gw.data)
         return err_errno(e, errno, "data: %s", data);

@@ -9,6 +9,7 @@
 #include "base/loop.h"
 #include "base/private_shim.h"
 #include "cluster/cluster.h"
+#include "daemon/mirror_api.h"
 #include "daemon/state.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/kernels.h"
@@ -18,6 +19,7 @@
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
+#include "mirror/mirror.h"
 #include "node/node.h"
 
 #define THIN_MS ((uint64_t)3600 * 1000)
@@ -31,6 +33,7 @@
 struct state {
     struct loop_timer *thin, *retry;
     struct history_limit limit;
+    struct mirror_api *mirror;
     bool over_limit;        /* at the start, and not checked since */
     uint64_t checked_bytes; /* statechan_saved_bytes() at the last check of the limit */
     int flushing;           /* requests that wait for deferred saves */
@@ -415,14 +418,20 @@ static enum statechan_life life(void *arg, const char *kernel)
     return k && json_get_int(k->model, "pid", 0) ? STATECHAN_RUNNING : STATECHAN_GONE;
 }
 
-static int open_store(struct gw *gw, struct err *e)
+static void load_limit(struct gw *gw)
 {
-    autofree char *path = xasprintf("%s/store", gw->data);
-    struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
     struct err why = {0};
     if (history_limit_load(gw->data, gw->conf->history_limit, &gw->state->limit, &why) < 0)
         log_error("version history has no size limit", "reason", why.msg, NULL);
-    int rc = store_open(path, &o, &gw->store, e);
+}
+
+static int open_store(struct gw *gw, struct err *e)
+{
+    struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
+    load_limit(gw);
+    int rc = mirror_store_open(gw->data, gw->conf->mirror, &o, &gw->store, e);
+    if (rc == 0 && *gw->conf->mirror) /* a new machine has just received the user's limit */
+        load_limit(gw);
     struct statechan_conf c = {.loop = gw->loop,
                                .data = gw->data,
                                .store = gw->store,
@@ -481,12 +490,13 @@ void state_begin(struct gw *gw)
     gw->state = xcalloc(1, sizeof *gw->state);
     gw->lineages = lineages_new(gw->meta);
     lineages_watch(gw->lineages, &lineages_ops, gw);
+    gw->state->mirror = mirror_api_start(gw);
+    if (gw->conf->state) /* first, because it imports the mirror's records */
+        begin(gw, 0);
     /* Each node of a cluster has its own replica of a file, so only the path identifies it. */
     if (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0)
         lineages_track_files(gw->lineages, gw->loop, gw->data, gw->root.path);
     gw->notebook_written = on_notebook_written;
-    if (gw->conf->state)
-        begin(gw, 0);
 }
 
 void state_stop(struct gw *gw)
@@ -495,6 +505,7 @@ void state_stop(struct gw *gw)
         return;
     gw->state->thin = loop_timer_stop(gw->state->thin);
     gw->state->retry = loop_timer_stop(gw->state->retry);
+    mirror_api_stop(STEAL(gw->state->mirror));
     statechan_free(gw->statechan);
     gw->statechan = NULL;
     while (gw->following || last_run_is_writing(gw->lineages, NULL))

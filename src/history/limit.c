@@ -9,6 +9,7 @@
 #include "base/fs.h"
 #include "base/json.h"
 #include "base/sys.h"
+#include "store/remote.h"
 
 #define MIB_MAX ((int64_t)1 << 40)
 #define FILE_MAX 4096
@@ -122,7 +123,7 @@ int history_limit_select(struct store *s, uint64_t bytes, struct history_item *i
 {
     struct store_usage usage;
     store_usage(s, &usage);
-    if (usage.stored <= bytes)
+    if (usage.stored + remote_bytes(s) <= bytes)
         return 0;
     struct store_tally *tally = store_tally_begin(s);
     uint64_t exempt_bytes;

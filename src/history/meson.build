@@ -1,4 +1,4 @@
-history_deps = [meta, state, compare]
+history_deps = [meta, mirror, state, compare]
 history_lib = static_library('history',
   'diff_values.c',
   'forget.c',

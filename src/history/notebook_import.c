@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "history/lineage_own.h"
+#include "mirror/mirror.h"
 #include "state/version.h"
 
 #define VERSIONS_MAX 256 /* the newest, whose cells identify the notebook */
@@ -125,8 +126,7 @@ int notebook_import_apply(struct notebook_import *import, struct notebook_index 
     if (!import->count || !import->list[0].count)
         return 0;
     struct store *store = NULL;
-    autofree char *folder = xasprintf("%s/store", data);
-    int rc = store_open(folder, &(struct store_options){.read_only = 1}, &store, e);
+    int rc = mirror_store_open(data, NULL, &(struct store_options){.read_only = 1}, &store, e);
     if (rc < 0)
         return rc;
     for (size_t i = 0; i < import->count; i++) {

@@ -11,6 +11,7 @@
 #include "base/alloc.h"
 #include "base/list.h"
 #include "base/loop.h"
+#include "meta/meta_file.h"
 #include "meta/meta_own.h"
 
 #define BATCH_MAX 4096
@@ -513,4 +514,73 @@ int sqlite_open(uv_loop_t *loop, const char *path, struct meta **ret, struct err
     }
     *ret = &m->base;
     return 0;
+}
+
+/* ---- without a loop (meta/meta_file.h) ---- */
+
+struct meta_file {
+    struct db db;
+};
+
+int meta_file_open(const char *path, struct meta_file **ret, struct err *e)
+{
+    struct meta_file *f = xcalloc(1, sizeof *f);
+    f->db.path = xstrdup(path);
+    int rc = open_db(&f->db, e);
+    if (rc < 0)
+        meta_file_close(f);
+    else
+        *ret = f;
+    return rc;
+}
+
+void meta_file_close(struct meta_file *f)
+{
+    if (f)
+        free_db(&f->db);
+}
+
+int64_t meta_file_generation(struct meta_file *f, struct err *e)
+{
+    struct db *m = &f->db;
+    sqlite3_stmt *st;
+    int moved = 0;
+    sqlite3_file_control(m->db, NULL, SQLITE_FCNTL_HAS_MOVED, &moved);
+    if (moved)
+        return err_set(e, ERR_GONE, "%s was removed", m->path);
+    if (sqlite3_prepare_v2(m->db, "PRAGMA data_version", -1, &st, NULL) != SQLITE_OK)
+        return sql_error(m, e, m->path);
+    int64_t generation = sqlite3_step(st) == SQLITE_ROW ? (uint32_t)sqlite3_column_int(st, 0)
+                                                        : (int64_t)sql_error(m, e, m->path);
+    sqlite3_finalize(st);
+    return generation;
+}
+
+int meta_file_list(struct meta_file *f, const char *prefix, meta_cb cb, void *arg, struct err *e)
+{
+    struct op op = {.kind = OP_LIST, .key = xstrdup(prefix)};
+    do_get(&f->db, &op);
+    if (op.rc == 0)
+        cb(arg, 0, op.kv, op.nkv);
+    meta_kv_free(op.kv, op.nkv);
+    free(op.key);
+    return op.rc < 0 ? err_set(e, op.rc, "%s: %s", f->db.path, err_text(op.rc)) : 0;
+}
+
+int64_t meta_file_txn(struct meta_file *f, const struct meta_change *changes, size_t n,
+                      struct err *e)
+{
+    struct db *m = &f->db;
+    struct op op = {.kind = OP_WRITE, .changes = meta_changes_copy(changes, n), .nchanges = n};
+    op.rc = simple(m, ST_BEGIN);
+    if (op.rc == 0)
+        do_write(m, &op);
+    if (op.rc == 0)
+        op.rc = simple(m, ST_COMMIT);
+    if (!sqlite3_get_autocommit(m->db))
+        IGNORE_RESULT(simple(m, ST_ROLLBACK)); /* the first error is the one to report */
+    int64_t revision = op.nkv ? (int64_t)op.kv[op.nkv - 1].revision : 0;
+    meta_kv_free(op.kv, op.nkv);
+    meta_changes_free(op.changes, n);
+    return op.rc < 0 ? err_set(e, op.rc, "%s: %s", m->path, err_text(op.rc)) : revision;
 }

@@ -39,8 +39,9 @@ static void mark(struct gc *g, const struct chunk_id *id)
 {
     pthread_mutex_lock(&g->s->lock);
     struct entry *n = index_find(&g->s->index, id);
-    if (!n) {
-        g->result->missing++;
+    struct entry remote;
+    if (!n) { /* what a remote chunk refers to is in the mirror, too */
+        g->result->missing += !remote_find(g->s, id, &remote);
     } else if (!(n->flags & ENTRY_MARK)) {
         n->flags |= ENTRY_MARK;
         if (n->flags & ENTRY_REFS)
@@ -78,6 +79,14 @@ static void mark_held(struct gc *g)
         if (chunk_id_is_none(&n->id) || n->touched < g->keep_from || (n->flags & ENTRY_MARK))
             continue;
         g->result->held++;
+        n->flags |= ENTRY_MARK;
+        if (n->flags & ENTRY_REFS)
+            push(g, &n->id);
+    }
+    for (size_t i = 0; i < s->nheld && !g->options.exact; i++) {
+        struct entry *n = index_find(&s->index, &s->held[i]);
+        if (!n || (n->flags & ENTRY_MARK))
+            continue;
         n->flags |= ENTRY_MARK;
         if (n->flags & ENTRY_REFS)
             push(g, &n->id);
@@ -453,6 +462,8 @@ int store_gc(struct store *s, const struct store_gc_options *o, store_roots_fn r
         r = sweep_all(&g, e);
     pthread_mutex_unlock(&s->collecting);
     free(g.todo);
+    if (s->remote)
+        s->remote->collected(s->remote_arg, o->exact);
     if (r < 0)
         return r;
     store_usage(s, &after);

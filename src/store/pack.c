@@ -176,6 +176,16 @@ static int inflate_body(const struct entry *n, const struct buf *from, struct bu
     return 0;
 }
 
+int pack_decode(const struct entry *n, struct buf *stored, struct buf *out, struct err *e)
+{
+    if (n->flags & ENTRY_ZSTD)
+        return inflate_body(n, stored, out, e);
+    struct buf empty = *out;
+    *out = *stored;
+    *stored = empty;
+    return 0;
+}
+
 int pack_read(int fd, const struct entry *n, struct buf *out, struct err *e)
 {
     if (!(n->flags & ENTRY_ZSTD))

@@ -22,6 +22,7 @@
 #define PACK_PARTS_MAX (PACK_RUN_MAX + 3)
 #define PACK_BODY_MAX (STORE_CHUNK_MAX + 4 + STORE_REFS_MAX * CHUNK_ID_BYTES)
 #define PACK_NAME_MAX 32
+#define INDEX_ENTRY 56
 
 enum { /* flags of an entry */
        ENTRY_ZSTD = 1,
@@ -68,6 +69,10 @@ struct pack_scan {
 };
 int pack_scan(int fd, uint32_t number, struct pack_scan *ret, struct err *e) WARN_UNUSED;
 
+/* One entry of an index. pack_row_get() leaves the number of the pack at 0. */
+void pack_row_put(const struct entry *n, uint8_t row[INDEX_ENTRY]);
+struct entry pack_row_get(const uint8_t row[INDEX_ENTRY]);
+
 /* The index of a closed pack. pack_index_read: ERR_NOT_FOUND when it is absent or not whole, which
  * a scan mends. */
 int pack_index_write(int dirfd, uint32_t number, const struct pack_scan *scan,
@@ -78,6 +83,9 @@ int pack_index_read(int dirfd, uint32_t number, struct pack_scan *ret, struct er
 int pack_read(int fd, const struct entry *n, struct buf *out, struct err *e) WARN_UNUSED;
 /* The bytes that lie there, compressed or not, appended to `out`. ERR_IO: damaged. */
 int pack_read_stored(int fd, const struct entry *n, struct buf *out, struct err *e) WARN_UNUSED;
+/* Turns those bytes into what pack_read() gives; `out` is empty and may take over `stored`. */
+int pack_decode(const struct entry *n, struct buf *stored, struct buf *out,
+                struct err *e) WARN_UNUSED;
 /* 1 when `body`, as pack_read gives it, has this id. */
 int pack_body_is(const struct entry *n, const struct buf *body);
 

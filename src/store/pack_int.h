@@ -8,7 +8,6 @@
 #define PACK_MAGIC 0x4b415052u   /* "RPAK" */
 #define INDEX_MAGIC 0x58444952u  /* "RIDX" */
 #define RECORD_MAGIC 0x43455252u /* "RREC" */
-#define INDEX_ENTRY 56
 
 enum { RECORD_CHUNK = 1, RECORD_RUN = 2 };
 

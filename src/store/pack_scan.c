@@ -207,20 +207,34 @@ int pack_scan(int fd, uint32_t number, struct pack_scan *ret, struct err *e)
 
 /* ---- index files ---- */
 
+void pack_row_put(const struct entry *n, uint8_t row[INDEX_ENTRY])
+{
+    memset(row, 0, INDEX_ENTRY);
+    memcpy(row, n->id.b, CHUNK_ID_BYTES);
+    row[33] = n->flags & ENTRY_ON_DISK;
+    put_le32(row + 36, n->stored);
+    put_le32(row + 40, n->plain);
+    put_le32(row + 44, n->crc);
+    put_le64(row + 48, n->offset);
+}
+
+struct entry pack_row_get(const uint8_t row[INDEX_ENTRY])
+{
+    struct entry n = {.flags = row[33] & ENTRY_ON_DISK,
+                      .stored = get_le32(row + 36),
+                      .plain = get_le32(row + 40),
+                      .crc = get_le32(row + 44),
+                      .offset = get_le64(row + 48)};
+    memcpy(n.id.b, row, CHUNK_ID_BYTES);
+    return n;
+}
+
 int pack_index_write(int dirfd, uint32_t number, const struct pack_scan *scan, struct err *e)
 {
     size_t len = PACK_HEAD + scan->n * INDEX_ENTRY;
     autofree uint8_t *file = xcalloc(1, len);
-    for (size_t i = 0; i < scan->n; i++) {
-        const struct entry *n = &scan->entries[i];
-        uint8_t *row = file + PACK_HEAD + i * INDEX_ENTRY;
-        memcpy(row, n->id.b, CHUNK_ID_BYTES);
-        row[33] = n->flags & ENTRY_ON_DISK;
-        put_le32(row + 36, n->stored);
-        put_le32(row + 40, n->plain);
-        put_le32(row + 44, n->crc);
-        put_le64(row + 48, n->offset);
-    }
+    for (size_t i = 0; i < scan->n; i++)
+        pack_row_put(&scan->entries[i], file + PACK_HEAD + i * INDEX_ENTRY);
     pack_file_head(INDEX_MAGIC, number, file);
     put_le64(file + 16, scan->n);
     put_le64(file + 24, scan->end);
@@ -262,15 +276,8 @@ static int parse_index(const struct buf *file, uint32_t number, struct pack_scan
     ret->damaged = get_le64(head + 32);
     ret->entries = xcalloc(ret->n ? ret->n : 1, sizeof *ret->entries);
     for (size_t i = 0; i < ret->n; i++) {
-        const uint8_t *row = head + PACK_HEAD + i * INDEX_ENTRY;
-        struct entry *to = &ret->entries[i];
-        memcpy(to->id.b, row, CHUNK_ID_BYTES);
-        to->flags = row[33] & ENTRY_ON_DISK;
-        to->pack = number;
-        to->stored = get_le32(row + 36);
-        to->plain = get_le32(row + 40);
-        to->crc = get_le32(row + 44);
-        to->offset = get_le64(row + 48);
+        ret->entries[i] = pack_row_get(head + PACK_HEAD + i * INDEX_ENTRY);
+        ret->entries[i].pack = number;
     }
     return 0;
 }

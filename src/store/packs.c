@@ -455,6 +455,12 @@ static int forget_damaged(struct store *s, const struct entry *n)
 int packs_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,
                struct err *e)
 {
+    return packs_read_with(s, id, pack_read, ret, body, e);
+}
+
+int packs_read_with(struct store *s, const struct chunk_id *id, pack_read_fn read,
+                    struct entry *ret, struct buf *body, struct err *e)
+{
     char text[CHUNK_ID_TEXT];
     for (int again = 0;; again++) {
         autofd int fd = -1;
@@ -468,7 +474,7 @@ int packs_read(struct store *s, const struct chunk_id *id, struct entry *ret, st
             continue; /* moved to another pack between the two steps, or gone */
         }
         if (r == 0)
-            r = pack_read(fd, ret, body, e);
+            r = read(fd, ret, body, e);
         if (r == ERR_IO && !forget_damaged(s, ret) && again < 3)
             continue; /* cut off between the two steps */
         return r < 0 ? named(s, ret->pack, r, e) : 0;

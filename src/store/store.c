@@ -100,6 +100,8 @@ void store_close(struct store *s)
 {
     if (!s)
         return;
+    if (s->remote)
+        s->remote->close(s->remote_arg);
     if (packs_seal(s, NULL) < 0) /* then the next opening reads the pack whole */
         close(s->fd);
     if (s->dirfd >= 0)
@@ -110,6 +112,7 @@ void store_close(struct store *s)
     pthread_cond_destroy(&s->synced);
     pthread_mutex_destroy(&s->collecting);
     pthread_mutex_destroy(&s->lock);
+    free(s->held);
     free(s->path);
     free(s);
 }
@@ -199,11 +202,8 @@ int store_has(struct store *s, struct store_batch *b, const struct chunk_id *id)
 
 int store_refers(struct store *s, const struct chunk_id *id)
 {
-    pthread_mutex_lock(&s->lock);
-    const struct entry *n = index_find(&s->index, id);
-    int refers = n && (n->flags & ENTRY_REFS);
-    pthread_mutex_unlock(&s->lock);
-    return refers;
+    struct entry n;
+    return (remote_find_local(s, id, &n) || remote_find(s, id, &n)) && (n.flags & ENTRY_REFS);
 }
 
 /* ---- putting ---- */
@@ -399,6 +399,8 @@ int store_get(struct store *s, const struct chunk_id *id, struct chunk *ret, str
     struct entry n;
     autobuf struct buf body = BUF_INIT(PACK_BODY_MAX);
     int r = packs_read(s, id, &n, &body, e);
+    if (s->remote && (r == ERR_NOT_FOUND || (r == ERR_IO && remote_find(s, id, &n))))
+        r = remote_read(s, id, &n, &body, e);
     if (r == 0 && parse_body(&n, &body, ret) < 0)
         r = err_set(e, ERR_IO, "%s: chunk %s is malformed", s->path, chunk_id_text(id, text));
     return r;
@@ -415,15 +417,15 @@ int store_locate(struct store *s, const struct chunk_id *id, struct store_place 
 {
     char text[CHUNK_ID_TEXT];
     for (int again = 0;; again++) {
-        pthread_mutex_lock(&s->lock);
-        const struct entry *found = index_find(&s->index, id);
-        struct entry n = found ? *found : (struct entry){0};
-        pthread_mutex_unlock(&s->lock);
-        if (!found)
+        struct entry n;
+        bool local = remote_find_local(s, id, &n);
+        if (!local && !remote_find(s, id, &n))
             return err_set(e, ERR_NOT_FOUND, "%s: no chunk %s", s->path, chunk_id_text(id, text));
         if ((n.flags & (ENTRY_PIECE | ENTRY_ZSTD)) != ENTRY_PIECE)
             return err_set(e, ERR_UNSUPPORTED, "chunk %s cannot be mapped",
                            chunk_id_text(id, text));
+        if (!local)
+            return remote_locate(s, &n, ret, ret_fd, e);
         int r = ret_fd ? packs_open(s, n.pack, ret_fd, e) : 0;
         if (r == ERR_NOT_FOUND && again < 3)
             continue; /* moved meanwhile */

@@ -6,6 +6,7 @@
 #include <pthread.h>
 
 #include "store/index.h"
+#include "store/remote.h"
 #include "store/store.h"
 
 #define STORE_FORMAT 1
@@ -52,10 +53,14 @@ struct store {
     uint64_t written, durable; /* counts of appends */
     uint64_t losses;           /* times that appended records may not have reached the disk */
     int syncing;
-    struct timespec listed;     /* when packs/ had changed last, as packs_look() found it */
-    uint64_t room;              /* bytes that the disk has for sure */
-    int exempt;                 /* what is written now lets a collection free more */
-    pthread_mutex_t collecting; /* one collection or check at a time */
+    struct timespec listed;          /* when packs/ had changed last, as packs_look() found it */
+    uint64_t room;                   /* bytes that the disk has for sure */
+    int exempt;                      /* what is written now lets a collection free more */
+    pthread_mutex_t collecting;      /* one collection or check at a time */
+    const struct remote_ops *remote; /* NULL: none */
+    void *remote_arg;
+    struct chunk_id *held; /* see remote_hold() */
+    size_t nheld;
 };
 
 /* Opening and closing packs (packs.c); the caller holds the lock or is alone. */
@@ -82,6 +87,10 @@ int packs_open(const struct store *s, uint32_t number, int *ret_fd, struct err *
  * look again when the pack was collected meanwhile, and forgets a chunk that is damaged. */
 int packs_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,
                struct err *e) WARN_UNUSED;
+/* The same with `read` in place of pack_read(). */
+typedef int (*pack_read_fn)(int fd, const struct entry *n, struct buf *out, struct err *e);
+int packs_read_with(struct store *s, const struct chunk_id *id, pack_read_fn read,
+                    struct entry *ret, struct buf *out, struct err *e) WARN_UNUSED;
 /* Compresses a body where that saves a tenth or more: `n` gets flags and lengths, `out` the
  * bytes; else out stays empty. */
 void packs_compress(struct entry *n, const struct slice *parts, size_t nparts, int level,
@@ -90,5 +99,12 @@ uint64_t packs_file_bytes(const struct store *s, uint32_t number); /* 0 when it 
 void packs_unlink(const struct store *s, uint32_t number);
 /* Bytes that the disk has room for, and of those the ones that are left to others. */
 uint64_t packs_disk_room(const struct store *s, uint64_t *ret_reserve);
+
+/* Chunks that are not on the local disk (remote.c). Only remote_find() allows the lock. */
+bool remote_find(const struct store *s, const struct chunk_id *id, struct entry *ret);
+int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,
+                struct err *e) WARN_UNUSED;
+int remote_locate(struct store *s, const struct entry *n, struct store_place *ret, int *ret_fd,
+                  struct err *e) WARN_UNUSED;
 
 #endif

@@ -6,6 +6,7 @@ struct store_tally {
     struct store *store;
     struct chunk_id *marked; /* by the current root: its work list and its undo log */
     size_t count, capacity;
+    struct index remote; /* marked chunks that were not on the local disk */
     uint64_t bytes, max; /* of the current root */
 };
 
@@ -24,20 +25,37 @@ struct store_tally *store_tally_begin(struct store *s)
 void store_tally_end(struct store_tally *t)
 {
     pthread_mutex_unlock(&t->store->collecting);
+    index_free(&t->remote);
     free(t->marked);
     free(t);
+}
+
+/* Returns false if the chunk is absent or marked already. With the lock held. */
+static bool mark_chunk(struct store_tally *t, const struct chunk_id *id, struct entry *ret)
+{
+    struct entry *local = index_find(&t->store->index, id);
+    if (index_find(&t->remote, id) || (local && (local->flags & ENTRY_MARK)))
+        return false;
+    if (local) {
+        local->flags |= ENTRY_MARK;
+        *ret = *local;
+        return true;
+    }
+    if (!remote_find(t->store, id, ret))
+        return false;
+    index_add(&t->remote, ret);
+    return true;
 }
 
 static void mark_chunks(struct store_tally *t, const struct chunk_id *ids, size_t n)
 {
     pthread_mutex_lock(&t->store->lock);
     for (size_t i = 0; i < n; i++) {
-        struct entry *entry = index_find(&t->store->index, &ids[i]);
-        if (!entry || (entry->flags & ENTRY_MARK))
+        struct entry entry;
+        if (!mark_chunk(t, &ids[i], &entry))
             continue;
-        entry->flags |= ENTRY_MARK;
-        t->bytes += entry->stored;
-        if (t->max == UINT64_MAX && !(entry->flags & ENTRY_REFS))
+        t->bytes += entry.stored;
+        if (t->max == UINT64_MAX && !(entry.flags & ENTRY_REFS))
             continue; /* nothing to follow or undo */
         if (t->count == t->capacity) {
             t->capacity = 2 * t->capacity + 256;
@@ -55,6 +73,7 @@ static void undo_marks(struct store_tally *t)
         struct entry *entry = index_find(&t->store->index, &t->marked[i]);
         if (entry)
             entry->flags &= (uint8_t)~ENTRY_MARK;
+        index_remove(&t->remote, &t->marked[i]);
     }
     pthread_mutex_unlock(&t->store->lock);
 }

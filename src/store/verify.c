@@ -66,7 +66,8 @@ static int64_t check_refs(struct store *s, const struct store_check *c, const st
     }
     for (size_t i = 0; i < body.nrefs; i++) {
         char text[CHUNK_ID_TEXT];
-        if (store_has(s, NULL, &body.refs[i]))
+        struct entry remote;
+        if (store_has(s, NULL, &body.refs[i]) || remote_find(s, &body.refs[i], &remote))
             continue;
         err_set(&e, ERR_NOT_FOUND, "refers to %s, which is missing",
                 chunk_id_text(&body.refs[i], text));

@@ -16,6 +16,7 @@ fuzz_targets = {
   'json5': base,
   'launch': cli,
   'login': gateway,
+  'mirror': mirror,
   'pack': store,
   'pool': pool,
   'recording': impact,

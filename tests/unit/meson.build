@@ -89,3 +89,10 @@ foreach first : ['400', '2800', '5200', '7600']
   test('schedules ' + first, schedules, args: [first, '2400'], suite: 'extended', protocol: 'tap',
     env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
 endforeach
+# Two writers of one mirror: 6 seeded kills in `make check`, and 200 more in `make check-all`.
+mirror_kill = executable('test_mirror_kill', 'test_mirror_kill.c', dependencies: [mirror, cmocka],
+  c_args: '-Wno-conversion', link_args: '-Wl,--wrap=rename,--wrap=unlink,--wrap=opendir')
+test('mirror_kill', mirror_kill, args: ['0', '6'], suite: 'unit', protocol: 'tap', timeout: 120,
+  env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])
+test('mirror_kill 200', mirror_kill, args: ['1000', '200'], suite: 'extended', protocol: 'tap', timeout: 900,
+  env: ['CMOCKA_MESSAGE_OUTPUT=TAP'])

@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "cli/commands/compare_input.h"
+#include "cli/commands/stored.h"
 #include "cli/commands/table.h"
 #include "compare/report.h"
 
@@ -69,6 +70,8 @@ static int compare_notebooks(const struct cli *c, struct compare_input in[2], st
     int rc = parse_tolerance(c, &options.tolerance, e);
     for (int side = 0; side < 2 && rc >= 0; side++)
         rc = compare_input_read(&in[side], c->operands[side], e);
+    if (rc >= 0)
+        rc = stored_pull(&c->conf, e);
     if (rc < 0 || (rc = compare_input_resolve(&in[0], c->conf.data, NULL, e)) < 0)
         return rc;
     rc = compare_input_resolve(&in[1], data_b ? data_b : c->conf.data,

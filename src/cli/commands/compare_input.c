@@ -9,6 +9,7 @@
 #include "cli/runner/recorder.h"
 #include "cli/runner/run_io.h"
 #include "history/lineage.h"
+#include "mirror/mirror.h"
 #include "state/version.h"
 #include "wire/nb.h"
 
@@ -132,12 +133,11 @@ static int look_up_versions(struct lookup *l, const char *database, struct err *
 int compare_input_resolve(struct compare_input *in, const char *data, struct store *store,
                           struct err *e)
 {
-    autofree char *database = xasprintf("%s/meta.db", data), *folder = xasprintf("%s/store", data);
+    autofree char *database = xasprintf("%s/meta.db", data);
+    struct store_options o = {.read_only = 1};
     struct lookup lookup = {.run = &in->run};
     if (access(database, F_OK) == 0) {
-        int rc =
-            store ? 0
-                  : store_open(folder, &(struct store_options){.read_only = 1}, &in->own_store, e);
+        int rc = store ? 0 : mirror_store_open(data, NULL, &o, &in->own_store, e);
         in->run.store = store ? store : in->own_store;
         if (rc < 0 || (rc = look_up_versions(&lookup, database, e)) < 0)
             return rc;

@@ -113,7 +113,7 @@ static int run_completion(struct cli *c, struct err *e)
 static int load_conf(struct cli *c, struct err *e)
 {
     const char *data = cli_value(c, "data");
-    static const char *const flags[] = {"--data", "--broker"};
+    static const char *const flags[] = {"--data", "--mirror", "--broker"};
     const char *argv[2 * COUNTOF(flags) + 2] = {"reitos"};
     int argc = 1, used;
     for (size_t i = 0; i < COUNTOF(flags); i++)

@@ -4,6 +4,7 @@
 
 #include "base/alloc.h"
 #include "cli/commands/versions.h"
+#include "mirror/mirror.h"
 #include "state/tree.h"
 #include "store/store.h"
 
@@ -33,10 +34,10 @@ static int run_export(struct cli *c, struct err *e)
     struct store *store;
     if (fstat(STDOUT_FILENO, &output) < 0 || !S_ISREG(output.st_mode) || output.st_size)
         return err_set(e, ERR_INVALID, "redirect the output to a new file with >");
-    autofree char *folder = xasprintf("%s/store", c->conf.data);
+    struct store_options o = {.read_only = 1};
     int rc = find_tree(c, &tree, e);
     if (rc >= 0)
-        rc = store_open(folder, &(struct store_options){.read_only = 1}, &store, e);
+        rc = mirror_store_open(c->conf.data, c->conf.mirror, &o, &store, e);
     if (rc < 0)
         return rc;
     rc = state_tree_write(store, &tree, STDOUT_FILENO, e);

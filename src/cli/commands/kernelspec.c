@@ -55,6 +55,10 @@ static json_t *make_spec(const struct cli *c, const char *self, const char *kern
         json_array_append_new(argv, json_string("--data"));
         json_array_append_new(argv, json_string(c->conf.data));
     }
+    if (cli_given(c, "mirror")) {
+        json_array_append_new(argv, json_string("--mirror"));
+        json_array_append_new(argv, json_string(*c->conf.mirror ? c->conf.mirror : "none"));
+    }
     json_t *theirs = json_object_get(spec, "metadata");
     json_t *metadata = json_is_object(theirs) ? json_deep_copy(theirs) : json_object();
     json_object_del(metadata, "supported_encryption"); /* the proxy's sockets are signed only */

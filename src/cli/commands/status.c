@@ -46,10 +46,32 @@ static void print_nodes(const json_t *nodes)
     }
 }
 
+/* `mirror` is the daemon's status of it, or NULL. */
+static void print_mirror(const struct cli *c, const json_t *mirror)
+{
+    const char *reason = json_get_str(mirror, "reason", NULL);
+    const char *notice = json_get_str(mirror, "notice", NULL);
+    const char *until = json_get_str(mirror, "mirrored_until", NULL);
+    if (!json_is_object(mirror)) {
+        if (*c->conf.mirror)
+            printf("mirror    %s\n", c->conf.mirror);
+        return;
+    }
+    printf("mirror    %s (%s, %.1f MiB)\n", json_get_str(mirror, "folder", ""),
+           json_get_str(mirror, "state", ""), (double)json_get_int(mirror, "bytes", 0) / (1 << 20));
+    if (until)
+        printf("  has all versions saved before %s\n", until);
+    if (reason)
+        printf("  %s\n", reason);
+    if (notice)
+        printf("  %s\n", notice);
+}
+
 static void print_text(const struct cli *c, const json_t *info, const json_t *api,
-                       const json_t *nodes, const json_t *shim)
+                       const json_t *nodes, const json_t *shim, const json_t *mirror)
 {
     printf("data      %s\n", c->conf.data);
+    print_mirror(c, mirror);
     if (api)
         printf("daemon    %s (process %lld, since %s)\nroot      %s\nkernels   %lld, "
                "connections %lld\n",
@@ -84,23 +106,27 @@ static int run_status(struct cli *c, struct err *e)
     autojson json_t *api = NULL;
     autojson json_t *nodes = NULL;
     autojson json_t *shim = NULL;
+    autojson json_t *mirrored = NULL;
     struct err quiet = {0};
     int r = api_daemon(c, &info, e);
     if (r >= 0)
         r = api_call(c, "GET", "api/status", NULL, &api, e);
     if (r >= 0)
         r = api_call(c, "GET", "reitos/api/nodes", NULL, &nodes, e);
+    if (r >= 0) /* a daemon of an earlier release has no such route */
+        IGNORE_RESULT(api_call(c, "GET", "reitos/api/mirror", NULL, &mirrored, &quiet));
+    json_t *mirror = json_object_get(mirrored, "mirror");
     if (ask_shim(c, json_pack("{s:s}", "op", "stats"), STATS_MS, &shim, &quiet) < 0)
         shim = NULL; /* shown as not running */
     if (c->json) {
         json_object_del(info, "token");
         json_object_del(shim, "re");
         autojson json_t *all =
-            json_pack("{s:s,s:O?,s:O?,s:O?,s:O?}", "data", c->conf.data, "daemon", info, "status",
-                      api, "nodes", nodes, "shim", shim);
+            json_pack("{s:s,s:O?,s:O?,s:O?,s:O?,s:O?}", "data", c->conf.data, "daemon", info,
+                      "status", api, "nodes", nodes, "shim", shim, "mirror", mirror);
         cli_print_json(all);
     } else
-        print_text(c, info, api, nodes, shim);
+        print_text(c, info, api, nodes, shim, mirror);
     return r;
 }
 

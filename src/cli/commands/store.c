@@ -7,8 +7,10 @@
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "cli/commands/store_histories.h"
+#include "cli/commands/stored.h"
 #include "cli/core/api.h"
 #include "cli/core/cli.h"
+#include "mirror/mirror.h"
 #include "store/store.h"
 
 static int du(const struct cli *c, struct store *s, struct err *e)
@@ -115,11 +117,20 @@ static int gc(struct cli *c, struct err *e)
     return 0;
 }
 
+static int open_for_reading(const struct cli *c, struct store **ret, struct err *e)
+{
+    struct store_options o = {.read_only = 1};
+    if (c->noperands > 1)
+        return store_open(c->operands[1], &o, ret, e);
+    int rc = stored_pull(&c->conf, e);
+    return rc < 0 ? rc : mirror_store_open(c->conf.data, c->conf.mirror, &o, ret, e);
+}
+
 static int run_store(struct cli *c, struct err *e)
 {
     const char *action = c->operands[0];
     int verifies = strcmp(action, "verify") == 0;
-    struct store *s;
+    struct store *s = NULL;
     if (strcmp(action, "gc") == 0 && c->noperands == 1)
         return gc(c, e);
     if (strcmp(action, "delete") == 0)
@@ -128,9 +139,7 @@ static int run_store(struct cli *c, struct err *e)
         return err_set(e, ERR_INVALID,
                        "unknown action %.40s; use du, verify, delete or gc (gc takes no FOLDER)",
                        action);
-    autofree char *own = xasprintf("%s/store", c->conf.data);
-    int r = store_open(c->noperands > 1 ? c->operands[1] : own,
-                       &(struct store_options){.read_only = 1}, &s, e);
+    int r = open_for_reading(c, &s, e);
     if (r < 0)
         return r;
     r = verifies ? verify(c, s, e) : du(c, s, e);

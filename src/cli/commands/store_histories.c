@@ -10,6 +10,7 @@
 #include "cli/core/api.h"
 #include "cli/core/cluster_api.h"
 #include "history/histories.h"
+#include "mirror/mirror.h"
 
 #define ID_SHOWN 8
 #define MIB (1024.0 * 1024.0)
@@ -116,9 +117,8 @@ static int delete_lineage(const struct cli *c, const char *lineage, json_t **ret
         autojson json_t *body = json_object(); /* selects the long timeout */
         return api_call(c, "DELETE", route, body, ret, e);
     }
-    autofree char *folder = xasprintf("%s/store", c->conf.data);
     struct store *store = NULL;
-    int rc = store_open(folder, &(struct store_options){0}, &store, e);
+    int rc = mirror_store_open(c->conf.data, c->conf.mirror, &(struct store_options){0}, &store, e);
     if (rc >= 0)
         rc = run_here(c, store, lineage, ret, e);
     store_close(store);

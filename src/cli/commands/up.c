@@ -10,17 +10,21 @@
 static int run_up(struct cli *c, struct err *e)
 {
     static const struct conf none = {.python = ""};
-    const char *data = cli_value(c, "data");
+    const char *data = cli_value(c, "data"), *mirror = cli_value(c, "mirror");
     struct paths p;
     paths_find(&p, &none);
     autofree char *program = xasprintf("%s/reitosd", p.dir);
     paths_free(&p);
-    autofree char **argv = xcalloc((size_t)c->noperands + 4, sizeof(char *));
+    autofree char **argv = xcalloc((size_t)c->noperands + 6, sizeof(char *));
     int n = 0;
     argv[n++] = program;
     if (data) {
         argv[n++] = (char *)"--data";
         argv[n++] = (char *)data;
+    }
+    if (mirror) {
+        argv[n++] = (char *)"--mirror";
+        argv[n++] = (char *)mirror;
     }
     for (int i = 0; i < c->noperands; i++)
         argv[n++] = c->operands[i];

@@ -9,11 +9,13 @@
 
 #include "base/alloc.h"
 #include "base/loop.h"
+#include "cli/commands/stored.h"
 #include "cli/core/api.h"
 #include "cli/core/ask.h"
 #include "cli/core/cluster_api.h"
 #include "cli/core/served.h"
 #include "history/stateask.h"
+#include "mirror/mirror.h"
 
 struct reader {
     uv_loop_t loop;
@@ -77,8 +79,10 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
 {
     autofree char *db = xasprintf("%s/meta.db", c->conf.data);
     autofree char *url = xasprintf("sqlite:%s", db);
-    autofree char *store = xasprintf("%s/store", c->conf.data);
     autofree char *peers = xasprintf("%s/nodes", c->conf.data);
+    int rc = stored_pull(&c->conf, e);
+    if (rc < 0)
+        return rc;
     if (access(db, F_OK) < 0 && access(peers, F_OK) == 0)
         return err_set(
             e, ERR_UNAVAILABLE,
@@ -86,7 +90,8 @@ static int reader_open(struct reader *r, const struct cli *c, struct err *e)
             c->conf.data);
     if (access(db, F_OK) < 0)
         return err_set(e, ERR_NOT_FOUND, "%s: no saved versions found; check --data", c->conf.data);
-    int rc = store_open(store, &(struct store_options){.read_only = !r->erases}, &r->store, e);
+    struct store_options o = {.read_only = !r->erases};
+    rc = mirror_store_open(c->conf.data, c->conf.mirror, &o, &r->store, e);
     if (rc >= 0 || (r->erases && rc == ERR_BUSY))
         rc = meta_open(&r->loop, url, &r->meta, e);
     if (rc >= 0) {

@@ -73,7 +73,8 @@ static int spawn_daemon(const struct conf *conf, size_t *ret_log_offset, struct 
     const char *argv[] = {
         program, "--background", "--data", data, "--root", root, "--python", paths.python,
         "--listen", listen, "--base-url=/", "--tls-cert=", "--tls-key=", "--no-terminals",
-        "--cull-idle-timeout=0", config ? "--config" : NULL, config, NULL};
+        "--cull-idle-timeout=0", "--mirror", *conf->mirror ? conf->mirror : "none",
+        config ? "--config" : NULL, config, NULL};
     // clang-format on
     int fd = detach_spawn((char *const *)argv, envp, log, ret_log_offset, e);
     paths_free(&paths);

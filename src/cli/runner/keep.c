@@ -17,13 +17,14 @@
 #include "history/retention.h"
 #include "history/stateask.h"
 #include "history/statechan.h"
+#include "mirror/mirror.h"
 
 #define STAND_BY_MS 50
 #define CREATION_WAIT_US 10000000
 
 struct keep {
     uv_loop_t *loop;
-    const char *data;
+    const char *data, *mirror;
     char kernel[SYS_UUID_MAX], *lineage, *out;
     struct meta *meta;
     struct store *store;
@@ -60,20 +61,21 @@ static void on_assigned(void *arg, const struct err *e, const char *lineage, uin
 
 static int open_store(struct keep *k, const struct cli *c, struct err *e)
 {
-    autofree char *path = xasprintf("%s/store", k->data);
     struct store_options o = {.quota = (uint64_t)c->conf.state_quota << 20};
     k->options = o;
     int rc = history_limit_load(k->data, c->conf.history_limit, &k->limit, e);
     if (rc < 0)
         return rc;
-    rc = store_open(path, &o, &k->store, e);
+    rc = mirror_store_open(k->data, k->mirror, &o, &k->store, e);
     k->ours = rc >= 0;
+    if (k->ours && *k->mirror) /* a new machine has just received the user's limit */
+        return history_limit_load(k->data, c->conf.history_limit, &k->limit, e);
     o.read_only = 1;
     if (rc != ERR_BUSY)
         return rc;
     /* The holder of the lock may still be creating the store. */
     int64_t deadline_us = sys.mono_us() + CREATION_WAIT_US;
-    while ((rc = store_open(path, &o, &k->store, e)) == ERR_NOT_FOUND &&
+    while ((rc = mirror_store_open(k->data, k->mirror, &o, &k->store, e)) == ERR_NOT_FOUND &&
            sys.mono_us() < deadline_us)
         uv_sleep(10);
     return rc;
@@ -83,7 +85,7 @@ int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep
               struct err *e)
 {
     struct keep *k = xcalloc(1, sizeof *k);
-    *k = (struct keep){.loop = loop, .data = c->conf.data};
+    *k = (struct keep){.loop = loop, .data = c->conf.data, .mirror = c->conf.mirror};
     autofree char *run = xasprintf("%s/run", k->data);
     autofree char *url = xasprintf("sqlite:%s/meta.db", k->data);
     sys_uuid(k->kernel);
@@ -183,10 +185,9 @@ static void stop_standing_by(struct keep *k)
 
 static void try_takeover(struct keep *k)
 {
-    autofree char *path = xasprintf("%s/store", k->data);
     struct store *store = NULL;
     struct err e = {0};
-    int rc = store_open(path, &k->options, &store, &e);
+    int rc = mirror_store_open(k->data, k->mirror, &k->options, &store, &e);
     if (rc == ERR_BUSY)
         return;
     if (rc >= 0) {
@@ -222,12 +223,11 @@ int keep_stand_by(struct keep *k, struct err *e)
 
 void keep_hand_over(struct keep *k)
 {
-    autofree char *path = xasprintf("%s/store", k->data);
     struct store_options options = k->options;
     struct store *reader = NULL;
     struct err e = {0};
     options.read_only = 1;
-    if (store_open(path, &options, &reader, &e) < 0) {
+    if (mirror_store_open(k->data, k->mirror, &options, &reader, &e) < 0) {
         fprintf(stderr, "Warning: the server cannot use the store until this run ends: %s\n",
                 e.msg);
         stop_standing_by(k);
@@ -242,6 +242,7 @@ void keep_hand_over(struct keep *k)
         fprintf(stderr, "Warning: %s: %s\n", copy, strerror(errno));
     while (!retention_idle())
         uv_run(k->loop, UV_RUN_ONCE);
+    mirror_hand_over(k->store);
     store_close(k->store);
     k->store = reader;
     k->ours = 0;

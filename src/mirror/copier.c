@@ -1,0 +1,293 @@
+#include "mirror/copier.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <string.h>
+#include <sys/statvfs.h>
+
+#include "base/alloc.h"
+#include "base/bytes.h"
+#include "base/fs.h"
+#include "store/index.h"
+
+#define PACK_BYTES ((uint64_t)256 << 20)
+#define WRITE_BYTES ((size_t)1 << 20)
+#define SYNC_BYTES ((uint64_t)16 << 20)    /* so that no single call looks like a stall */
+#define RESERVE_BYTES ((uint64_t)16 << 20) /* of the disk, left to notebooks */
+#define SMALL_PACK_BYTES ((uint64_t)16 << 20)
+#define SMALL_PACKS_MAX 16
+#define DEPTH_MAX 64
+#define INCOMPLETE ENTRY_MARK
+
+struct copier {
+    struct source *source;
+    bool dry;
+    /* Visited chunks. `pack` holds the chunk, or is 0 while it is planned. With the flag
+     * INCOMPLETE, something below it was missing in pass `touched`. */
+    struct index placed;
+    uint32_t pass;
+    uint64_t *needed_bytes; /* by pack number */
+    size_t npacks;
+    struct mpack plan; /* the next pack; `bytes` is an estimate */
+};
+
+struct copier *copier_new(struct source *s, bool dry)
+{
+    struct copier *c = xcalloc(1, sizeof *c);
+    c->source = s;
+    c->dry = dry;
+    return c;
+}
+
+void copier_reset(struct copier *c)
+{
+    index_free(&c->placed);
+    free(c->needed_bytes);
+    free(c->plan.entries);
+    *c = (struct copier){.source = c->source, .dry = c->dry};
+}
+
+void copier_free(struct copier *c)
+{
+    if (c)
+        copier_reset(c);
+    free(c);
+}
+
+void copier_begin(struct copier *c)
+{
+    c->pass++;
+}
+
+static uint64_t needed_bytes(const struct copier *c, uint32_t pack)
+{
+    return pack < c->npacks ? c->needed_bytes[pack] : 0;
+}
+
+bool copier_needs(const struct copier *c, uint32_t pack)
+{
+    return needed_bytes(c, pack) > 0;
+}
+
+static void place(struct copier *c, struct entry *placed, uint32_t pack, uint32_t stored)
+{
+    if (pack >= c->npacks) {
+        size_t n = 2 * (size_t)pack + 16;
+        c->needed_bytes = xrealloc(c->needed_bytes, n * sizeof *c->needed_bytes);
+        memset(c->needed_bytes + c->npacks, 0, (n - c->npacks) * sizeof *c->needed_bytes);
+        c->npacks = n;
+    }
+    if (placed->pack) {
+        assert(c->needed_bytes[placed->pack] >= placed->stored);
+        c->needed_bytes[placed->pack] -= placed->stored;
+    }
+    placed->pack = pack;
+    placed->stored = stored;
+    c->needed_bytes[pack] += stored;
+}
+
+/* ---- writing a pack ---- */
+
+static int check_space(const struct source *s, uint64_t bytes, struct err *e)
+{
+    struct statvfs disk;
+    if (statvfs(s->folder, &disk) < 0 || disk.f_blocks == 0) /* then the write will tell */
+        return 0;
+    uint64_t share = (uint64_t)disk.f_blocks * disk.f_frsize / 20;
+    uint64_t reserve = share < RESERVE_BYTES ? share : RESERVE_BYTES;
+    if ((uint64_t)disk.f_bavail * disk.f_frsize < bytes + reserve)
+        return err_errno(e, ENOSPC, "%s", s->folder);
+    return 0;
+}
+
+static int append_chunk(struct copier *c, const struct entry *planned, struct buf *out,
+                        struct err *e)
+{
+    struct entry now;
+    int rc = source_read(c->source, &planned->id, &now, out, e);
+    if (rc == ERR_NOT_FOUND || rc == ERR_IO ||
+        (rc == 0 && (now.stored != planned->stored || now.crc != planned->crc)))
+        return err_set(e, ERR_CONFLICT, "a chunk was collected or compressed during the copy");
+    return rc;
+}
+
+static int write_pack(struct copier *c, int fd, struct err *e)
+{
+    static const char padding[PACK_PAGE];
+    autobuf struct buf out = BUF_INIT(2 * PACK_BODY_MAX);
+    uint64_t written = 0, synced = 0;
+    mpack_lay_out(&c->plan, &out);
+    int rc = check_space(c->source, c->plan.bytes, e);
+    for (size_t i = 0; i < c->plan.n && rc == 0; i++) {
+        const struct entry *n = &c->plan.entries[i];
+        assert(n->offset - written - out.len < PACK_PAGE);
+        if (buf_append(&out, padding, (size_t)(n->offset - written - out.len)) < 0)
+            return err_set(e, ERR_MEMORY, "writing a pack");
+        rc = append_chunk(c, n, &out, e);
+        if (rc < 0 || (out.len < WRITE_BYTES && i + 1 < c->plan.n))
+            continue;
+        if (fs_write_all(fd, out.data, out.len, e) < 0)
+            return err_wrap(e, "%s", c->source->folder);
+        written += out.len;
+        buf_clear(&out);
+        if (written - synced < SYNC_BYTES)
+            continue;
+        if (fdatasync(fd) < 0)
+            return err_errno(e, errno, "%s", c->source->folder);
+        /* The local store has the same bytes; a second copy would only crowd the page cache. */
+        IGNORE_RESULT(posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED));
+        synced = written;
+    }
+    return rc;
+}
+
+int copier_flush(struct copier *c, struct err *e)
+{
+    struct source *s = c->source;
+    if (!c->plan.n)
+        return 0;
+    struct file f = file_of(FILE_PACK, source_stamp(s), s->writer);
+    int fd = folder_create(s->folder, &f, e);
+    if (fd < 0)
+        return fd;
+    int rc = folder_finish(s->folder, &f, fd, write_pack(c, fd, e), e);
+    source_progress(s);
+    if (rc < 0)
+        return rc;
+    size_t n;
+    uint32_t pack = catalog_add(s->catalog, &f, &c->plan);
+    autofree struct entry *entries = catalog_entries(s->catalog, pack, &n);
+    for (size_t i = 0; i < n; i++)
+        place(c, index_find(&c->placed, &entries[i].id), pack, entries[i].stored);
+    return 0;
+}
+
+/* The chunk is in `placed` already. */
+static int plan_chunk(struct copier *c, const struct entry *n, struct err *e)
+{
+    struct mpack *p = &c->plan;
+    if (p->n % 1024 == 0)
+        p->entries = xrealloc(p->entries, (p->n + 1024) * sizeof *n);
+    p->entries[p->n++] = *n;
+    p->bytes += n->stored;
+    return p->n == MPACK_ENTRIES_MAX || p->bytes >= PACK_BYTES ? copier_flush(c, e) : 0;
+}
+
+/* ---- the walk ---- */
+
+static int visit(struct copier *c, const struct chunk_id *id, int depth, struct err *e);
+
+static int visit_references(struct copier *c, const struct chunk_id *id, int depth, struct err *e)
+{
+    struct entry n;
+    autobuf struct buf stored = BUF_INIT(PACK_BODY_MAX), body = BUF_INIT(PACK_BODY_MAX);
+    int rc = source_read(c->source, id, &n, &stored, e);
+    if (rc == 0)
+        rc = pack_decode(&n, &stored, &body, e);
+    if (rc < 0)
+        return rc == ERR_NOT_FOUND || rc == ERR_IO ? 0 : rc;
+    if (body.len < 4 || get_le32(body.data) > (body.len - 4) / CHUNK_ID_BYTES)
+        return 0;
+    const struct chunk_id *refs = (const void *)(body.data + 4);
+    int whole = 1;
+    for (size_t i = 0; i < get_le32(body.data); i++) {
+        rc = visit(c, &refs[i], depth + 1, e);
+        if (rc < 0)
+            return rc;
+        whole &= rc;
+    }
+    return whole;
+}
+
+/* A chunk in the mirror does not imply that its references are: garbage goes in any order. */
+static int visit(struct copier *c, const struct chunk_id *id, int depth, struct err *e)
+{
+    struct entry n, *placed = index_find(&c->placed, id);
+    if (placed && (!(placed->flags & INCOMPLETE) || placed->touched == c->pass))
+        return !(placed->flags & INCOMPLETE);
+    bool mirrored = catalog_find(c->source->catalog, id, &n);
+    if (depth > DEPTH_MAX || (!mirrored && !source_find(c->source, id, &n)))
+        return 0;
+    int whole = n.flags & ENTRY_REFS ? visit_references(c, id, depth, e) : 1;
+    if (whole < 0)
+        return whole;
+    bool known = index_find(&c->placed, id) != NULL;
+    if (!known)
+        index_add(&c->placed, &(struct entry){.id = *id});
+    placed = index_find(&c->placed, id);
+    placed->flags = whole ? 0 : INCOMPLETE;
+    placed->touched = c->pass;
+    if (known || c->dry)
+        return whole;
+    if (mirrored) {
+        place(c, placed, n.pack, n.stored);
+        return whole;
+    }
+    int rc = plan_chunk(c, &n, e);
+    return rc < 0 ? rc : whole;
+}
+
+int copier_root(struct copier *c, const struct chunk_id *root, struct err *e)
+{
+    return visit(c, root, 0, e);
+}
+
+/* ---- compaction ---- */
+
+static int evacuate(struct copier *c, uint32_t pack, struct err *e)
+{
+    size_t count;
+    autofree struct entry *entries = catalog_entries(c->source->catalog, pack, &count);
+    int rc = 0;
+    for (size_t i = 0; i < count && rc == 0; i++) {
+        struct entry n;
+        const struct entry *placed = index_find(&c->placed, &entries[i].id);
+        if (placed && placed->pack == pack && source_find(c->source, &entries[i].id, &n))
+            rc = plan_chunk(c, &n, e);
+    }
+    return rc;
+}
+
+static bool is_small(const struct copier *c, const struct pack_info *p)
+{
+    return copier_needs(c, p->number) && !p->mapped && p->bytes < SMALL_PACK_BYTES;
+}
+
+static bool has_garbage(const struct copier *c, const struct pack_info *p, enum compaction how)
+{
+    uint64_t needed = needed_bytes(c, p->number);
+    if (how == COMPACT_SMALL || !needed)
+        return false;
+    if (how == COMPACT_EXACT)
+        return p->damaged || needed < p->chunk_bytes;
+    return !p->mapped && (p->damaged || needed < p->chunk_bytes / 2);
+}
+
+int copier_compact(struct copier *c, enum compaction how, struct err *e)
+{
+    size_t n, small = 0;
+    uint64_t small_bytes = 0;
+    assert(!c->plan.n);
+    autofree struct pack_info *packs = catalog_packs(c->source->catalog, &n);
+    for (size_t i = 0; i < n; i++) {
+        small += is_small(c, &packs[i]);
+        small_bytes += is_small(c, &packs[i]) ? packs[i].bytes : 0;
+    }
+    int rc = 0;
+    for (size_t i = 0; i < n && rc == 0; i++) {
+        /* The result of earlier merges is left alone until the others have caught up with it. */
+        bool merges =
+            small >= SMALL_PACKS_MAX && is_small(c, &packs[i]) && packs[i].bytes <= small_bytes / 2;
+        if (merges || has_garbage(c, &packs[i], how))
+            rc = evacuate(c, packs[i].number, e);
+    }
+    if (rc == 0)
+        rc = copier_flush(c, e);
+    if (rc != ERR_FULL)
+        return rc;
+    /* The old packs still hold everything, and publishing may be what frees some space. */
+    free(c->plan.entries);
+    c->plan = (struct mpack){0};
+    return 0;
+}

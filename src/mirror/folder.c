@@ -1,0 +1,212 @@
+#include "mirror/folder.h"
+
+#include <assert.h>
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+
+#define HEX "0123456789abcdef"
+#define STAMP_LEN 16
+#define STAMP_MAX ((uint64_t)1 << 62)
+
+static const char *const suffixes[] = {
+    [FILE_PACK] = ".pack", [FILE_MANIFEST] = ".manifest", [FILE_TEMPORARY] = ".tmp"};
+
+static bool parse_suffix(const char *suffix, enum file_kind *ret)
+{
+    for (size_t i = 0; i < COUNTOF(suffixes); i++) {
+        if (!strcmp(suffix, suffixes[i])) {
+            *ret = (enum file_kind)i;
+            return true;
+        }
+    }
+    *ret = FILE_TRASH;
+    return !strncmp(suffix, ".trash-", 7) && strspn(suffix + 7, HEX) == WRITER_LEN &&
+           !suffix[7 + WRITER_LEN];
+}
+
+bool file_parse(const char *name, struct file *ret)
+{
+    if (strspn(name, HEX) != STAMP_LEN || name[STAMP_LEN] != '-')
+        return false;
+    const char *writer = name + STAMP_LEN + 1;
+    uint64_t stamp = strtoull(name, NULL, 16);
+    struct file f = {.stamp = (int64_t)stamp};
+    if (stamp > STAMP_MAX || strspn(writer, HEX) != WRITER_LEN ||
+        !parse_suffix(writer + WRITER_LEN, &f.kind))
+        return false;
+    memcpy(f.writer, writer, WRITER_LEN);
+    memcpy(f.name, name, strlen(name)); /* the checks above bound its length */
+    *ret = f;
+    return true;
+}
+
+struct file file_of(enum file_kind kind, int64_t stamp, const char *writer)
+{
+    assert(kind != FILE_TRASH && strlen(writer) == WRITER_LEN);
+    struct file f = {.kind = kind, .stamp = stamp};
+    memcpy(f.writer, writer, WRITER_LEN);
+    snprintf(f.name, sizeof f.name, "%016" PRIx64 "-%s%s", (uint64_t)stamp, writer, suffixes[kind]);
+    return f;
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return strcmp(((const struct file *)a)->name, ((const struct file *)b)->name);
+}
+
+static int read_entries(DIR *dir, struct listing *l)
+{
+    size_t capacity = 0;
+    for (;;) {
+        struct file f;
+        errno = 0;
+        const struct dirent *entry = readdir(dir);
+        if (!entry) /* a partial listing would make needed packs look unused */
+            return errno;
+        if (!file_parse(entry->d_name, &f))
+            continue;
+        if (l->n == FOLDER_FILES_MAX)
+            return EOVERFLOW;
+        if (l->n == capacity) {
+            capacity = 2 * capacity + 32;
+            l->files = xrealloc(l->files, capacity * sizeof f);
+        }
+        l->files[l->n++] = f;
+    }
+}
+
+int folder_list(const char *folder, struct listing *ret, struct err *e)
+{
+    struct listing l = {0};
+    DIR *dir = opendir(folder);
+    if (!dir)
+        return err_errno(e, errno, "%s", folder);
+    int error = read_entries(dir, &l);
+    closedir(dir);
+    if (error) {
+        listing_free(&l);
+        return err_errno(e, error, "%s", folder);
+    }
+    if (l.n)
+        qsort(l.files, l.n, sizeof *l.files, by_name);
+    listing_free(ret);
+    *ret = l;
+    return 0;
+}
+
+void listing_free(struct listing *l)
+{
+    free(l->files);
+    *l = (struct listing){0};
+}
+
+const struct file *listing_find(const struct listing *l, const char *name)
+{
+    struct file key;
+    if (!l->n || !file_parse(name, &key))
+        return NULL;
+    return bsearch(&key, l->files, l->n, sizeof key, by_name);
+}
+
+static int move(const char *folder, const char *from, const char *to, struct err *e)
+{
+    autofree char *old = xasprintf("%s/%s", folder, from), *new = xasprintf("%s/%s", folder, to);
+    return rename(old, new) < 0 ? err_errno(e, errno, "%s", old) : 0;
+}
+
+/* Never blocks on a FIFO. */
+static int open_file(const char *folder, const char *name, struct err *e)
+{
+    autofree char *path = xasprintf("%s/%s", folder, name);
+    int fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    if (fd >= 0)
+        return fd;
+    return err_errno(e, errno == ESTALE ? ENOENT : errno, "%s", path);
+}
+
+int folder_open(const char *folder, const char *name, struct err *e)
+{
+    struct file wanted;
+    int fd = open_file(folder, name, e);
+    if (fd != ERR_NOT_FOUND || !file_parse(name, &wanted) || wanted.kind != FILE_PACK)
+        return fd;
+    for (int attempt = 0; attempt < 3 && fd == ERR_NOT_FOUND; attempt++) {
+        autolisting struct listing l = {0};
+        int rc = folder_list(folder, &l, e);
+        if (rc < 0)
+            return ERR_UNAVAILABLE; /* the pack is not known to be lost */
+        for (size_t i = 0; i < l.n; i++) {
+            const struct file *f = &l.files[i];
+            if (f->kind != FILE_TRASH || f->stamp != wanted.stamp ||
+                strcmp(f->writer, wanted.writer) != 0)
+                continue;
+            if (folder_untrash(folder, f, NULL) == ERR_DENIED) /* a read-only mirror */
+                return open_file(folder, f->name, e);
+        }
+        fd = open_file(folder, name, e);
+    }
+    return fd;
+}
+
+int folder_create(const char *folder, const struct file *f, struct err *e)
+{
+    struct file temporary = file_of(FILE_TEMPORARY, f->stamp, f->writer);
+    autofree char *path = xasprintf("%s/%s", folder, temporary.name);
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    return fd < 0 ? err_errno(e, errno, "%s", folder) : fd;
+}
+
+static int sync_folder(const char *folder, struct err *e)
+{
+    autofd int fd = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd >= 0 && (fsync(fd) == 0 || errno == EINVAL)) /* some file systems have no such call */
+        return 0;
+    return err_errno(e, errno, "%s", folder);
+}
+
+int folder_finish(const char *folder, const struct file *f, int fd, int rc, struct err *e)
+{
+    struct file temporary = file_of(FILE_TEMPORARY, f->stamp, f->writer);
+    if (rc == 0 && fsync(fd) < 0)
+        rc = err_errno(e, errno, "%s", folder);
+    if (close(fd) < 0 && rc == 0) /* NFS may report a quota only now */
+        rc = err_errno(e, errno, "%s", folder);
+    if (rc == 0)
+        rc = move(folder, temporary.name, f->name, e);
+    if (rc == 0)
+        return sync_folder(folder, e);
+    IGNORE_RESULT(folder_remove(folder, temporary.name, NULL)); /* else a later sweep does */
+    return rc;
+}
+
+int folder_trash(const char *folder, const struct file *f, const char *collector, struct file *ret,
+                 struct err *e)
+{
+    struct file trash = *f;
+    trash.kind = FILE_TRASH;
+    snprintf(trash.name, sizeof trash.name, "%016" PRIx64 "-%s.trash-%s", (uint64_t)f->stamp,
+             f->writer, collector);
+    int rc = move(folder, f->name, trash.name, e);
+    if (rc == 0)
+        *ret = trash;
+    return rc;
+}
+
+int folder_untrash(const char *folder, const struct file *trash, struct err *e)
+{
+    return move(folder, trash->name, file_of(FILE_PACK, trash->stamp, trash->writer).name, e);
+}
+
+int folder_remove(const char *folder, const char *name, struct err *e)
+{
+    autofree char *path = xasprintf("%s/%s", folder, name);
+    return unlink(path) < 0 && errno != ENOENT ? err_errno(e, errno, "%s", path) : 0;
+}

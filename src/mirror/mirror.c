@@ -1,0 +1,459 @@
+/* The mirror's thread, and what other threads know about it. */
+#include "mirror/mirror.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/data_folder.h"
+#include "base/log.h"
+#include "base/sys.h"
+#include "mirror/sync.h"
+#include "mirror/thread.h"
+#include "store/remote.h"
+
+#define OPEN_STALL_US 5000000
+#define STALL_US 10000000
+#define WAIT_MAX_US 120000000
+#define POLL_US 2000000      /* for other writers, and after a failure */
+#define PAUSE_MIN_US 1000000 /* between rounds, so that a burst of cells makes one pack */
+#define PAUSE_MAX_US 30000000
+#define CPU_SHARE 50 /* metadata takes at most one part in this many of a core */
+#define ATTEMPTS 8   /* of a round that other processes get in the way of */
+#define LEGACY_PACK (1u << 31)
+
+enum role { ROLE_READER, ROLE_PULLER, ROLE_WRITER };
+
+struct mirror {
+    struct source source;
+    struct sync sync; /* the thread's */
+    enum role role;
+    pthread_mutex_t lock; /* guards the rest */
+    pthread_cond_t changed;
+    bool busy, pulled, closing, handed_over, stopped, abandoned;
+    /* Counts of changes and flushes: reported, wanted at once, attempted, and mirrored. */
+    uint64_t requested, urgent, attempted, mirrored;
+    enum compaction compaction; /* requested since the last round */
+    int64_t until_us;
+    uint64_t bytes, packs;
+    struct err error; /* of the last round */
+    char notice[ERR_MSG_MAX];
+};
+
+static void mirror_free(struct mirror *m)
+{
+    catalog_free(m->source.catalog);
+    store_close(m->source.legacy);
+    free(m->source.data);
+    free(m->source.home);
+    free(m->source.folder);
+    free(m);
+}
+
+/* ---- the thread ---- */
+
+struct round {
+    uint64_t ticket;
+    bool closing;
+};
+
+static void report_pulled(struct mirror *m)
+{
+    pthread_mutex_lock(&m->lock);
+    m->pulled = true;
+    pthread_cond_broadcast(&m->changed);
+    pthread_mutex_unlock(&m->lock);
+}
+
+static void update_status(struct mirror *m)
+{
+    size_t n;
+    char notice[ERR_MSG_MAX];
+    autofree struct pack_info *packs = catalog_packs(m->source.catalog, &n);
+    m->bytes = m->packs = 0;
+    for (size_t i = 0; i < n; i++) {
+        bool listed = json_object_get(m->sync.view.listed, packs[i].file.name);
+        m->packs += listed;
+        m->bytes += listed ? packs[i].bytes : 0;
+    }
+    memcpy(notice, m->sync.notice, sizeof notice);
+    size_t len = strlen(notice);
+    if (m->sync.incomplete.n)
+        snprintf(notice + len, sizeof notice - len, "%sVersions with missing data: %zu.",
+                 len ? " " : "", m->sync.incomplete.n);
+    if (*notice && strcmp(notice, m->notice) != 0)
+        log_warn("the mirror is damaged", "folder", m->source.home, "detail", notice, NULL);
+    memcpy(m->notice, notice, sizeof notice);
+}
+
+static void report_mirrored(struct mirror *m, const struct round *r, int64_t until_us)
+{
+    pthread_mutex_lock(&m->lock);
+    m->attempted = m->mirrored = r->ticket;
+    m->until_us = until_us;
+    update_status(m);
+    pthread_mutex_unlock(&m->lock);
+}
+
+static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
+{
+    struct sync *y = &m->sync;
+    int64_t start_us = sys.wall_us();
+    struct err failure = {0};
+    int rc = sync_refresh(y, m->role == ROLE_WRITER, &failure);
+    if (rc == ERR_NOT_FOUND && m->role != ROLE_WRITER) /* nothing has been mirrored yet */
+        rc = 0;
+    if (rc < 0)
+        *e = failure;
+    if (m->role == ROLE_READER || (rc < 0 && !m->source.legacy) || rc == ERR_CONFLICT)
+        return rc;
+    int pulled = sync_pull(y, e);
+    if (pulled < 0 || rc < 0)
+        return pulled < 0 ? pulled : err_set(e, rc, "%s", failure.msg);
+    if (m->role == ROLE_PULLER)
+        return 0;
+    report_pulled(m);
+    rc = sync_push(y, r->closing, e);
+    if (rc < 0)
+        return rc;
+    report_mirrored(m, r, start_us);
+    return sync_collect(y, r->closing, e);
+}
+
+/* With the lock held. */
+static void report_outcome(struct mirror *m, const struct round *r, const struct err *e)
+{
+    if (e->code && strcmp(e->msg, m->error.msg) != 0 && !m->abandoned)
+        log_warn("cannot update the mirror", "reason", e->msg, NULL);
+    else if (!e->code && m->error.code)
+        log_info("the mirror is up to date again", "folder", m->source.home, NULL);
+    m->error = *e;
+    m->attempted = r->ticket;
+    m->busy = false;
+    m->pulled = true;
+    update_status(m);
+    pthread_cond_broadcast(&m->changed);
+}
+
+/* Called with the lock held; releases it meanwhile. Returns the pause before the next round. */
+static int64_t run_round(struct mirror *m, bool closing)
+{
+    struct round r = {m->requested, closing};
+    struct err e = {0};
+    int64_t start_us = sys.mono_us();
+    if (m->compaction > m->sync.compaction)
+        m->sync.compaction = m->compaction;
+    m->compaction = COMPACT_SMALL;
+    m->busy = true;
+    m->sync.metadata_cpu_us = 0;
+    source_progress(&m->source);
+    pthread_mutex_unlock(&m->lock);
+    int rc = ERR_CONFLICT;
+    for (int i = 0; i < ATTEMPTS && (rc == ERR_CONFLICT || rc == ERR_UNAVAILABLE); i++)
+        rc = attempt_round(m, &r, &e); /* a read fails if another writer has just moved the chunk */
+    if (rc == 0)
+        e = (struct err){0};
+    e.code = rc;
+    pthread_mutex_lock(&m->lock);
+    report_outcome(m, &r, &e);
+    /* A copy that fails at a quota takes the user's last free space while it runs. */
+    int64_t pause_us =
+        rc < 0 ? 5 * (sys.mono_us() - start_us) : CPU_SHARE * m->sync.metadata_cpu_us;
+    if (pause_us < PAUSE_MIN_US)
+        return PAUSE_MIN_US;
+    return pause_us < PAUSE_MAX_US ? pause_us : PAUSE_MAX_US;
+}
+
+static void await_work(struct mirror *m, int64_t pause_us)
+{
+    int64_t start_us = sys.mono_us();
+    while (!m->closing && m->urgent <= m->attempted) {
+        bool has_work = m->requested > m->attempted || m->compaction != COMPACT_SMALL;
+        int64_t wait_us = has_work || pause_us > POLL_US ? pause_us : POLL_US;
+        int64_t left_us = start_us + wait_us - sys.mono_us();
+        if (left_us <= 0)
+            return;
+        thread_wait(&m->changed, &m->lock, left_us);
+    }
+}
+
+static void *run(void *arg)
+{
+    struct mirror *m = arg;
+    pthread_mutex_lock(&m->lock);
+    do
+        await_work(m, run_round(m, false));
+    while (!m->closing);
+    if (m->role == ROLE_WRITER && !m->handed_over && !m->abandoned)
+        run_round(m, true);
+    pthread_mutex_unlock(&m->lock);
+    sync_free(&m->sync);
+    pthread_mutex_lock(&m->lock);
+    bool abandoned = m->abandoned;
+    m->stopped = true;
+    pthread_cond_broadcast(&m->changed);
+    pthread_mutex_unlock(&m->lock);
+    if (abandoned)
+        mirror_free(m);
+    return NULL;
+}
+
+/* ---- waiting for it, with the lock held ---- */
+
+static bool is_stalled(const struct mirror *m, int64_t limit_us)
+{
+    return m->busy && sys.mono_us() - m->source.progress_us > limit_us;
+}
+
+static void await_flag(struct mirror *m, const bool *flag, int64_t stall_us)
+{
+    int64_t deadline_us = sys.mono_us() + WAIT_MAX_US;
+    while (!*flag && !is_stalled(m, stall_us) && sys.mono_us() < deadline_us)
+        thread_wait(&m->changed, &m->lock, 100000);
+}
+
+/* ---- as the store's remote ---- */
+
+static bool remote_find_chunk(void *arg, const struct chunk_id *id, struct entry *ret)
+{
+    struct mirror *m = arg;
+    struct store *legacy = m->source.legacy;
+    if (catalog_find(m->source.catalog, id, ret))
+        return true;
+    if (!legacy || !remote_find_local(legacy, id, ret))
+        return false;
+    ret->pack |= LEGACY_PACK;
+    return true;
+}
+
+static int remote_read_chunk(void *arg, const struct chunk_id *id, struct entry *ret,
+                             struct buf *stored, struct err *e)
+{
+    struct mirror *m = arg;
+    return source_read_remote(&m->source, id, ret, stored, e);
+}
+
+static int remote_open_pack(void *arg, const struct entry *n, int *ret_fd, struct err *e)
+{
+    struct mirror *m = arg;
+    struct store_place place;
+    if (n->pack & LEGACY_PACK)
+        return store_locate(m->source.legacy, &n->id, &place, ret_fd, e);
+    int fd = catalog_open(m->source.catalog, n->pack, e);
+    if (fd < 0)
+        return fd;
+    *ret_fd = fd;
+    return 0;
+}
+
+static uint64_t remote_size(void *arg)
+{
+    struct mirror *m = arg;
+    pthread_mutex_lock(&m->lock);
+    uint64_t bytes = m->bytes;
+    pthread_mutex_unlock(&m->lock);
+    return bytes;
+}
+
+static void remote_collected(void *arg, bool exact)
+{
+    struct mirror *m = arg;
+    enum compaction how = exact ? COMPACT_EXACT : COMPACT_SPARSE;
+    pthread_mutex_lock(&m->lock);
+    if (how > m->compaction)
+        m->compaction = how;
+    pthread_cond_broadcast(&m->changed);
+    pthread_mutex_unlock(&m->lock);
+}
+
+static void remote_close(void *arg)
+{
+    struct mirror *m = arg;
+    pthread_mutex_lock(&m->lock);
+    uint64_t ticket = ++m->requested;
+    m->closing = true;
+    pthread_cond_broadcast(&m->changed);
+    bool flushes = m->role == ROLE_WRITER && !m->handed_over;
+    if (flushes || !m->busy)
+        await_flag(m, &m->stopped, STALL_US);
+    if (flushes && m->mirrored < ticket)
+        log_warn("the latest versions are saved on this machine only, and will be mirrored when "
+                 "REITOS next runs here",
+                 "mirror", m->source.home, "reason", m->stopped ? m->error.msg : "it is too slow",
+                 NULL);
+    pthread_mutex_lock(&m->source.lock);
+    m->source.store = NULL;
+    pthread_mutex_unlock(&m->source.lock);
+    bool stopped = m->stopped;
+    m->abandoned = !stopped; /* then the thread frees it, if it ever returns */
+    pthread_mutex_unlock(&m->lock);
+    if (stopped)
+        mirror_free(m);
+}
+
+/* ---- opening ---- */
+
+static int attach(struct store *store, const char *data, const char *mirror, enum role role,
+                  struct err *e)
+{
+    static const struct remote_ops ops = {remote_find_chunk, remote_read_chunk, remote_open_pack,
+                                          remote_size,       remote_collected,  remote_close};
+    struct mirror *m = xcalloc(1, sizeof *m);
+    struct source *s = &m->source;
+    s->data = xstrdup(data);
+    s->home = xstrdup(mirror);
+    s->folder = xasprintf("%s/mirror", mirror);
+    s->store = store;
+    source_new_writer(s);
+    m->role = role;
+    m->requested = 1; /* what earlier processes have left */
+    pthread_mutex_init(&s->lock, NULL);
+    pthread_mutex_init(&m->lock, NULL);
+    thread_cond_init(&m->changed);
+    sync_init(&m->sync, s);
+    int rc = catalog_new(s->folder, &s->catalog, e);
+    if (rc == 0)
+        rc = thread_start(run, m, e);
+    if (rc < 0) {
+        sync_free(&m->sync);
+        mirror_free(m);
+        return rc;
+    }
+    remote_attach(store, &ops, m);
+    pthread_mutex_lock(&m->lock);
+    await_flag(m, &m->pulled, OPEN_STALL_US);
+    if (!m->pulled)
+        log_warn("the mirror does not respond; continuing with the versions on this machine",
+                 "folder", s->home, NULL);
+    pthread_mutex_unlock(&m->lock);
+    return 0;
+}
+
+static int open_store(const char *data, const char *mirror, const struct store_options *o,
+                      enum role role, struct store **ret, struct err *e)
+{
+    autofree char *path = xasprintf("%s/store", data);
+    struct store *store;
+    int rc = store_open(path, o, &store, e);
+    if (rc < 0)
+        return rc;
+    if (!o->read_only) /* on a full disk, commands merely need the option repeated */
+        IGNORE_RESULT(data_folder_remember_mirror(data, mirror, NULL));
+    if (*mirror)
+        rc = attach(store, data, mirror, role, e);
+    if (rc < 0)
+        store_close(store);
+    else
+        *ret = store;
+    return rc;
+}
+
+int mirror_store_open(const char *data, const char *mirror, const struct store_options *o,
+                      struct store **ret, struct err *e)
+{
+    autofree char *remembered = mirror ? NULL : data_folder_mirror(data);
+    if (!mirror)
+        mirror = remembered ? remembered : "";
+    return open_store(data, mirror, o, o->read_only ? ROLE_READER : ROLE_WRITER, ret, e);
+}
+
+int mirror_pull(const char *data, const char *mirror, struct err *e)
+{
+    struct store *store = NULL;
+    if (!*mirror)
+        return 0;
+    int rc = open_store(data, mirror, &(struct store_options){0}, ROLE_PULLER, &store, e);
+    store_close(store);
+    return rc == ERR_BUSY ? 0 : rc;
+}
+
+void mirror_hand_over(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    if (!m)
+        return;
+    pthread_mutex_lock(&m->lock);
+    m->handed_over = true;
+    pthread_mutex_unlock(&m->lock);
+}
+
+/* ---- status ---- */
+
+void mirror_changed(struct store *s, const char *key)
+{
+    struct mirror *m = remote_of(s);
+    if (!m || !replica_includes(key))
+        return;
+    pthread_mutex_lock(&m->lock);
+    if (m->requested++ == m->attempted)
+        pthread_cond_broadcast(&m->changed);
+    pthread_mutex_unlock(&m->lock);
+}
+
+uint64_t mirror_flush(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    if (!m)
+        return 0;
+    pthread_mutex_lock(&m->lock);
+    uint64_t ticket = m->urgent = ++m->requested;
+    pthread_cond_broadcast(&m->changed);
+    pthread_mutex_unlock(&m->lock);
+    return ticket;
+}
+
+bool mirror_flush_done(struct store *s, uint64_t ticket)
+{
+    struct mirror *m = remote_of(s);
+    if (!m)
+        return true;
+    pthread_mutex_lock(&m->lock);
+    bool done = (m->attempted >= ticket && !m->busy) || m->attempted > ticket ||
+                (m->mirrored >= ticket && !m->error.code) || is_stalled(m, STALL_US);
+    pthread_mutex_unlock(&m->lock);
+    return done;
+}
+
+int64_t mirror_until_us(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    if (!m)
+        return 0;
+    pthread_mutex_lock(&m->lock);
+    int64_t until_us = m->until_us;
+    pthread_mutex_unlock(&m->lock);
+    return until_us;
+}
+
+static const char *state_of(const struct mirror *m, const char **ret_reason)
+{
+    *ret_reason = NULL;
+    if (is_stalled(m, m->pulled ? STALL_US : OPEN_STALL_US)) {
+        *ret_reason = "the file system does not respond";
+        return "stalled";
+    }
+    if (m->error.code) {
+        *ret_reason = m->error.msg;
+        return "failing";
+    }
+    return m->mirrored < m->requested ? "copying" : "current";
+}
+
+json_t *mirror_status(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    char until[SYS_TIME_MAX];
+    const char *reason;
+    if (!m)
+        return NULL;
+    pthread_mutex_lock(&m->lock);
+    const char *state = state_of(m, &reason);
+    json_t *status =
+        json_pack("{s:s,s:s,s:s?,s:s?,s:s?,s:I,s:I}", "folder", m->source.home, "state", state,
+                  "reason", reason, "notice", *m->notice ? m->notice : NULL, "mirrored_until",
+                  m->until_us ? sys_time_iso(m->until_us, until) : NULL, "bytes",
+                  (json_int_t)m->bytes, "packs", (json_int_t)m->packs);
+    pthread_mutex_unlock(&m->lock);
+    return status;
+}

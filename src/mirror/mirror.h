@@ -1,0 +1,46 @@
+/* A mirror: the copy of a data folder's saved state in a folder that several machines share.
+ *
+ * The process that holds the store's lock runs a thread that copies new chunks and metadata there,
+ * and merges what other machines have published into meta.db. Chunks that are only in the mirror
+ * are read when they are needed (store/remote.h). No call waits for the mirror without a deadline,
+ * and a mirror that fails is no error here: the status reports it, and the thread catches up later.
+ *
+ * The mirror belongs to its store. store_close() first waits for the last changes to be copied, for
+ * as long as that makes progress but at most two minutes, and logs a warning if they were not.
+ * Any thread. Functions that take a store accept NULL, and one without a mirror.
+ */
+#ifndef REITOS_MIRROR_MIRROR_H
+#define REITOS_MIRROR_MIRROR_H
+
+#include <stdbool.h>
+
+#include "base/json.h"
+#include "store/store.h"
+
+/* Opens <data>/store with `mirror`: a folder, "" for none, or NULL for the one that the data folder
+ * remembers. Returns when the mirror's metadata is in meta.db (unless `read_only`), or the mirror
+ * has failed or not responded for 5 s. */
+int mirror_store_open(const char *data, const char *mirror, const struct store_options *o,
+                      struct store **ret, struct err *e) WARN_UNUSED;
+/* For commands that only read: merges the mirror's metadata into meta.db, unless a process that
+ * holds the store does so anyway. Writes nothing to the mirror. */
+int mirror_pull(const char *data, const char *mirror, struct err *e) WARN_UNUSED;
+
+/* Another process waits for the store and will continue the copy: store_close() need not finish it.
+ */
+void mirror_hand_over(struct store *s);
+
+/* Reports a change of the metadata record `key`. Other changes are noticed within 2 s. */
+void mirror_changed(struct store *s, const char *key);
+/* Starts copying now. Returns a ticket for mirror_flush_done(). */
+uint64_t mirror_flush(struct store *s);
+/* Whether all that was saved before the ticket is mirrored, or the attempt has failed or stalled.
+ */
+bool mirror_flush_done(struct store *s, uint64_t ticket);
+/* {folder, state, reason, notice, mirrored_until, bytes, packs}; see the schema Mirror in
+ * docs/reference/openapi.yaml. New reference; NULL without a mirror. */
+json_t *mirror_status(struct store *s);
+/* Wall clock; every version that was published before it is mirrored. 0 if none is known to be. */
+int64_t mirror_until_us(struct store *s);
+
+#endif

@@ -1,0 +1,172 @@
+/* Reading the mirror: its packs, and the records of other writers. */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/fs.h"
+#include "mirror/legacy.h"
+#include "mirror/sync.h"
+#include "mirror/thread.h"
+
+void sync_init(struct sync *y, struct source *s)
+{
+    *y = (struct sync){.source = s,
+                       .replica = {.source = s},
+                       .copier = copier_new(s, false),
+                       .unpublished = true,
+                       .compaction = COMPACT_SPARSE};
+    view_init(&y->view, s);
+}
+
+void sync_free(struct sync *y)
+{
+    view_free(&y->view);
+    replica_free(&y->replica);
+    copier_free(y->copier);
+    json_decref(y->legacy);
+    index_free(&y->incomplete);
+}
+
+/* ---- packs ---- */
+
+static void on_lost(void *arg, uint32_t pack)
+{
+    struct sync *y = arg;
+    if (!copier_needs(y->copier, pack))
+        return;
+    copier_reset(y->copier);
+    y->unpublished = true;
+}
+
+/* A DIR that has vanished is usually an unmounted share, and must not be created on the local disk
+ * below its mount point. */
+static int create_folder(const struct source *s, struct err *e)
+{
+    autofree char *state = xasprintf("%s/mirror.state", s->data);
+    if (access(s->home, F_OK) < 0 && errno == ENOENT && access(state, F_OK) == 0)
+        return err_set(e, ERR_UNAVAILABLE,
+                       "%s does not exist; mount it, or create it to start a new mirror", s->home);
+    return fs_mkdirs(s->folder, 0700, e);
+}
+
+static void note_damage(struct sync *y)
+{
+    for (size_t i = 0; i < y->view.listing.n && !*y->notice; i++) {
+        const struct file *f = &y->view.listing.files[i];
+        struct pack_info p;
+        if (json_get_bool(view_manifest(&y->view, f), "damaged", 0))
+            snprintf(y->notice, sizeof y->notice,
+                     "The manifest %s is truncated or damaged; the last whole one is used.",
+                     f->name);
+        else if (catalog_pack(y->source->catalog, f->name, &p) && p.damaged)
+            snprintf(y->notice, sizeof y->notice, "The pack %s is truncated or damaged.", f->name);
+    }
+}
+
+int sync_refresh(struct sync *y, bool creates, struct err *e)
+{
+    int rc = y->legacy_opened ? 0 : legacy_open(y->source, e);
+    y->legacy_opened = rc == 0;
+    if (rc == 0)
+        rc = view_refresh(&y->view, on_lost, y, e);
+    if (rc == ERR_NOT_FOUND && creates && (rc = create_folder(y->source, e)) == 0)
+        rc = view_refresh(&y->view, on_lost, y, e);
+    /* An old data folder is still readable if the mirror cannot be created in it. */
+    if (rc == 0 || (y->source->legacy && access(y->source->folder, F_OK) < 0 && errno == ENOENT))
+        catalog_set_loaded(y->source->catalog);
+    if (rc == 0)
+        note_damage(y);
+    return rc;
+}
+
+/* ---- records ---- */
+
+struct checker {
+    struct copier *walk;
+    struct err error;
+};
+
+static bool is_whole(void *arg, const struct chunk_id *root)
+{
+    struct checker *c = arg;
+    struct err e = {0};
+    int rc = c->error.code ? 1 : copier_root(c->walk, root, &e);
+    if (rc < 0)
+        c->error = e;
+    return rc != 0;
+}
+
+static int update_replica(struct sync *y, struct err *e)
+{
+    int64_t start_us = thread_cpu_us();
+    int rc = source_enter(y->source, e);
+    if (rc < 0)
+        return rc;
+    rc = replica_update(&y->replica, e);
+    source_leave(y->source);
+    y->metadata_cpu_us += thread_cpu_us() - start_us;
+    return rc;
+}
+
+static int merge(struct sync *y, const json_t *theirs, struct err *e)
+{
+    struct source *s = y->source;
+    bool suspect = json_get_int(theirs, "incomplete", 0) || !view_is_intact(&y->view, theirs);
+    struct checker checker = {.walk = copier_new(s, true)};
+    autojson json_t *live = replica_kernels(&y->replica);
+    struct merge_context context = {s->writer, source_stamp(s), live, suspect ? is_whole : NULL,
+                                    &checker};
+    size_t fallbacks;
+    int64_t start_us = thread_cpu_us();
+    autojson json_t *merged = merge_manifests(y->replica.state, theirs, &context, &fallbacks);
+    y->metadata_cpu_us += thread_cpu_us() - start_us;
+    copier_free(checker.walk);
+    if (checker.error.code)
+        return err_set(e, checker.error.code, "%s", checker.error.msg);
+    int rc = source_enter(s, e);
+    if (rc < 0)
+        return rc;
+    rc = replica_apply(&y->replica, merged, theirs, e);
+    source_leave(s);
+    if (rc == 0 && fallbacks)
+        snprintf(y->notice, sizeof y->notice,
+                 "A pack is truncated or missing; notebooks resume from their last whole version.");
+    return rc < 0 ? rc : update_replica(y, e);
+}
+
+static int merge_legacy(struct sync *y, struct err *e)
+{
+    if (!y->source->legacy)
+        return 0;
+    int rc = y->legacy_read ? 0 : legacy_read(y->source, &y->legacy, e);
+    y->legacy_read = rc == 0;
+    if (manifest_seen(y->legacy, LEGACY_WRITER) > manifest_seen(y->replica.state, LEGACY_WRITER))
+        rc = merge(y, y->legacy, e);
+    if (rc == 0)
+        json_decref(STEAL(y->legacy));
+    return rc;
+}
+
+int sync_pull(struct sync *y, struct err *e)
+{
+    int rc = update_replica(y, e);
+    /* Newest first: a new machine then numbers versions as the last one did. */
+    for (size_t i = y->view.listing.n; rc == 0 && i-- > 0;) {
+        const struct file *f = &y->view.listing.files[i];
+        json_t *manifest = view_manifest(&y->view, f);
+        if (!manifest || json_get_bool(manifest, "damaged", 0))
+            continue;
+        if (f->stamp <= manifest_seen(y->replica.state, f->writer)) {
+            json_object_del(manifest, "records");
+        } else if (json_object_get(manifest, "records")) {
+            rc = merge(y, manifest, e);
+        } else { /* merged once, but meta.db has been replaced since */
+            json_object_clear(y->view.manifests);
+            rc = err_set(e, ERR_CONFLICT, "the metadata store was replaced");
+        }
+    }
+    return rc < 0 ? rc : merge_legacy(y, e);
+}

@@ -1,0 +1,21 @@
+/* Removes the manifests and packs that nobody needs, without locks.
+ *
+ * A collector renames an unlisted pack to its own trash name, reads the manifests again, and
+ * removes the pack only if it is still unlisted. A writer publishes its manifest, and then checks
+ * that each pack still has its name. Whichever acts second sees the other, so a manifest that was
+ * checked keeps its packs. Clocks decide only when garbage goes, never whether data is safe.
+ * The mirror's thread only.
+ */
+#ifndef REITOS_MIRROR_SWEEP_H
+#define REITOS_MIRROR_SWEEP_H
+
+#include "mirror/view.h"
+
+/* `ended` maps the writers that held this data folder before to a stamp after their last file. */
+
+/* Whether publishing the same contents again would let sweep() remove more. */
+bool sweep_wants_manifest(const struct view *v, const json_t *ended);
+/* Call only while this writer's latest manifest has been checked. */
+int sweep(struct view *v, const json_t *ended, struct err *e) WARN_UNUSED;
+
+#endif
