@@ -41,6 +41,7 @@ struct proxy {
     struct autostart autostart;
     struct identity identity;
     bool has_daemon;
+    bool will_resume;  /* the kernel was stopped, and its notebook's next one takes its state */
     bool has_state;    /* a cell has completed, or the kernel was restored */
     bool cell_visible; /* the running request is a user's cell, not a client's own code */
     char *warning;     /* for the first such cell */
@@ -82,8 +83,10 @@ static void stop(struct proxy *p, const char *cause)
         return;
     p->stopping = 1;
     identity_release(&p->identity, !strcmp(cause, STOP_RESTARTED));
-    kern_stop_because(p->kern, identity_is_interactive(&p->identity) ? cause : STOP_SHUT_DOWN,
-                      on_stopped, p);
+    if (!identity_is_interactive(&p->identity))
+        cause = STOP_SHUT_DOWN;
+    p->will_resume = stop_cause_resumes(cause);
+    kern_stop_because(p->kern, cause, on_stopped, p);
 }
 
 /* The client has ended the kernel, or has gone, without a request. */
@@ -337,6 +340,9 @@ static int serve(struct proxy *p, const struct cli *c, const char *path, const j
     watch_signals(p);
     p->poll = loop_timer_start(&p->loop, POLL_MS, POLL_MS, on_poll, p);
     uv_run(&p->loop, UV_RUN_DEFAULT);
+    struct err unsaved = {0};
+    if (p->will_resume && identity_flush(&p->identity, &unsaved) < 0)
+        log_warn("the kernel's last state may not be saved yet", "reason", unsaved.msg, NULL);
     return p->code;
 }
 

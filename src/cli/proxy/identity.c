@@ -128,6 +128,18 @@ void identity_release(struct identity *i, bool restart)
         log_warn("cannot remove a file", "path", marker, "reason", strerror(errno), NULL);
 }
 
+int identity_flush(const struct identity *i, struct err *e)
+{
+    autojson json_t *question = json_pack("{s:s}", "what", "flush"), *empty = json_object();
+    autojson json_t *versions = NULL, *mirror = NULL;
+    autofree char *route = xasprintf("reitos/api/kernels/%s/versions", i->id);
+    int rc = api_call(i->cli, "POST", route, question, &versions, e);
+    if (rc >= 0)
+        rc = api_call(i->cli, "POST", "reitos/api/mirror/flush", empty, &mirror, e);
+    /* There is nothing to wait for without versions, or if the daemon is stopping too. */
+    return rc == ERR_NOT_FOUND || rc == ERR_UNAVAILABLE ? 0 : rc;
+}
+
 void identity_free(struct identity *i)
 {
     json_decref(i->annotation);

@@ -32,6 +32,9 @@ int identity_observe(struct identity *i, struct jmsg *request, struct err *e) WA
 bool identity_is_interactive(const struct identity *i);
 /* The kernel is stopped on purpose. After a `restart`, the next one with this ID starts empty. */
 void identity_release(struct identity *i, bool restart);
+/* After the kernel has stopped: waits until its last saves are durable and mirrored, as far as the
+ * daemon's deadlines allow. The daemon may not outlive a server in a container or a job. */
+int identity_flush(const struct identity *i, struct err *e) WARN_UNUSED;
 void identity_free(struct identity *i);
 
 #endif

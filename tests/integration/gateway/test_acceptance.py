@@ -62,9 +62,8 @@ def test_a05_another_day_and_another_folder(daemon_factory):
     os.rename(d.root, d.root + "-moved")
     d.root += "-moved"
     d.start()
-    n = Notebook(d)
-    assert n.text("print('x' in globals())") == "False"
-    assert f"was renamed to {d.root}" in n.text("%reitos checkout 1")
+    n = Notebook(d, create=False)
+    assert f"was renamed to {d.root}" in n.shown(n.run("pass"))
     assert n.text("v[0] = 9; print(x[5], type(k) is K, len(x))") == "9.0 True 300000"
 
 
