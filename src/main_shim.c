@@ -1,11 +1,11 @@
 /* reitos-shim: parent of kernels and keeper of their output (docs/internals/protocol.md). */
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "base/json.h"
 #include "base/log.h"
 #include "shim/shim.h"
@@ -55,26 +55,6 @@ static int parse(int argc, char **argv, struct options *o)
     return o->data && (strcmp(o->log, "text") == 0 || strcmp(o->log, "json") == 0) ? 0 : -1;
 }
 
-/* zygote.py beside this program, where it was built, or of the installation: with the extension. */
-static char *find_zygote(void)
-{
-    static const char *const places[] = {"python/reitos/zygote.py",
-                                         "../lib/reitos/python/reitos/zygote.py"};
-    char exe[PATH_MAX];
-    ssize_t n = readlink("/proc/self/exe", exe, sizeof exe - 1);
-    if (n <= 0)
-        return xstrdup("");
-    exe[n] = '\0';
-    *strrchr(exe, '/') = '\0';
-    for (size_t i = 0; i < COUNTOF(places); i++) {
-        autofree char *path = xasprintf("%s/%s", exe, places[i]);
-        char *real = realpath(path, NULL);
-        if (real)
-            return real;
-    }
-    return xstrdup("");
-}
-
 int main(int argc, char **argv)
 {
     struct options o = {.log = "text", .grace = 60, .journal_limit = 1024};
@@ -86,7 +66,9 @@ int main(int argc, char **argv)
     alloc_setup();
     json_setup();
     autofree char *data = realpath(o.data, NULL);
-    autofree char *zygote = find_zygote();
+    autofree char *zygote = NULL;
+    if (installed_find("python/reitos/zygote.py", &zygote, NULL) < 0)
+        zygote = xstrdup(""); /* kernels then start without one */
     if (!data) {
         fprintf(stderr, "reitos-shim: %s: no such folder\n", o.data);
         return 2;

@@ -3,6 +3,7 @@
 #ifndef REITOS_DAEMON_LIFECYCLE_H
 #define REITOS_DAEMON_LIFECYCLE_H
 
+#include "base/installed.h"
 #include "daemon/background.h"
 #include "gateway/core/gw.h"
 
@@ -15,7 +16,8 @@ struct daemon {
     uv_signal_t signals[4];
     int lock_fd;
     struct background background;
-    char *base_url, *program_dir, *shim_program, *python, *prefix;
+    struct paths paths;
+    char *base_url, *shim_program;
     int stopping, announced;
     int64_t stopping_us;
     int ends_kernels;

@@ -154,10 +154,8 @@ void daemon_fini(struct daemon *d)
     free(d->temporary_data);
     free(gw->data);
     free(d->base_url);
-    free(d->program_dir);
     free(d->shim_program);
-    free(d->python);
-    free(d->prefix);
+    paths_free(&d->paths);
     quotas_close(gw->quotas);
     conf_free(&d->conf);
 }

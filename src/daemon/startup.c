@@ -1,7 +1,6 @@
 /* Locks the data folder, starts the modules in order and runs the loop. */
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,7 +8,6 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/default_python.h"
 #include "base/disk_reserve.h"
 #include "base/log.h"
 #include "base/loop.h"
@@ -38,25 +36,6 @@
 #define INFO_MAX ((size_t)1 << 16)
 #define TRIM_MS 5000
 #define TRIM_KEEP ((size_t)16 << 20) /* of free memory, for the next requests */
-
-static void find_programs(struct daemon *d)
-{
-    char exe[PATH_MAX];
-    ssize_t n = readlink("/proc/self/exe", exe, sizeof exe - 1);
-    exe[n > 0 ? n : 0] = '\0';
-    char *slash = strrchr(exe, '/');
-    d->program_dir = xstrndup(exe, slash ? (size_t)(slash - exe) : 0);
-    d->shim_program = xasprintf("%s/reitos-shim", d->program_dir);
-    sys_add_to_path(d->program_dir); /* kernels and terminals find `reitos` there */
-    d->python = *d->conf.python ? xstrdup(d->conf.python) : default_python(d->program_dir);
-    /* Not resolved: an environment is named by where its bin/python lies, often a link. */
-    d->prefix = xstrdup(d->python);
-    for (int i = 0; i < 2; i++) {
-        slash = strrchr(d->prefix, '/');
-        if (slash)
-            *slash = '\0';
-    }
-}
 
 /* What the daemon that has the data folder wrote down; heap. */
 static char *address_in(const char *run)
@@ -228,15 +207,17 @@ static void on_trim(void *arg)
 int daemon_serve(struct daemon *d, struct err *e)
 {
     int rc;
-    find_programs(d);
+    paths_find(&d->paths, &d->conf);
+    d->shim_program = installed_program("reitos-shim");
+    sys_add_to_path(d->paths.dir); /* kernels and terminals find `reitos` there */
     d->temporary_data = full_disk_prepare(&d->conf);
     d->gw = (struct gw){.loop = &d->loop,
                         .quotas = d->gw.quotas,
                         .conf = &d->conf,
                         .base_url = d->base_url,
                         .shim_program = d->shim_program,
-                        .python = d->python,
-                        .prefix = d->prefix,
+                        .python = d->paths.python,
+                        .prefix = d->paths.prefix,
                         .root = {.fd = -1},
                         .started_us = sys.wall_us(),
                         .last_activity_us = sys.wall_us()};

@@ -5,6 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
+#include "base/installed.h"
 #include "gate/visible.h"
 #include "gpu/gpu_job.h"
 #include "lease/hotplug.h"
@@ -97,28 +98,16 @@ static void on_changed(struct gate_process *p)
     gpu_tenant_wake(p->tenant);
 }
 
-/* Beside the programs in a build folder, or in lib/reitos of an installation. */
-static char *find_component(const char *name)
-{
-    autofree char *folder = realpath("/proc/self/exe", NULL);
-    if (!folder)
-        return NULL;
-    *strrchr(folder, '/') = '\0';
-    autofree char *built = xasprintf("%s/%s", folder, name);
-    autofree char *installed = xasprintf("%s/../lib/reitos/%s", folder, name);
-    return realpath(access(built, F_OK) == 0 ? built : installed, NULL);
-}
-
 static int start_server(struct gpu_host *host, struct err *e)
 {
     static const struct gate_server_ops ops = {on_hello, on_changed};
-    autofree char *library = find_component(GATE_LIBRARY);
-    autofree char *helper = find_component(CHECKPOINT_HELPER);
+    autofree char *library = NULL;
+    autofree char *helper = NULL;
     autofree char *path = xasprintf("%s/run/gate.sock", host->runtime);
     autofree char *log = xasprintf("%s/run/gpu-helper.log", host->runtime);
-    if (!library || !helper)
-        return err_set(e, ERR_NOT_FOUND, "%s is missing; reinstall REITOS",
-                       library ? CHECKPOINT_HELPER : GATE_LIBRARY);
+    if (installed_find(GATE_LIBRARY, &library, e) < 0 ||
+        installed_find(CHECKPOINT_HELPER, &helper, e) < 0)
+        return e->code;
     if (strpbrk(library, " :"))
         return err_set(e, ERR_INVALID,
                        "%s cannot be preloaded; install REITOS in a path without spaces or colons",

@@ -88,28 +88,19 @@ static int run_python(struct doctor *d, const char *const *argv, int64_t seconds
     return rc;
 }
 
-/* Looks beside this program (a build tree), then in the installation. Heap, or NULL. */
-static char *find_installed(const struct paths *paths, const char *name)
-{
-    autofree char *built = xasprintf("%s/%s", paths->dir, name);
-    autofree char *installed = xasprintf("%s/../lib/reitos/%s", paths->dir, name);
-    char *found = realpath(built, NULL);
-    return found ? found : realpath(installed, NULL);
-}
-
-static void check_files(struct doctor *d, const struct paths *paths)
+static void check_files(struct doctor *d)
 {
     static const char *const names[] = {"reitosd", "reitos-shim", "reitos-gpu-helper", GATE_LIBRARY,
                                         "python/reitos/zygote.py"};
     autobuf struct buf missing = BUF_INIT(OUTPUT_MAX);
     for (size_t i = 0; i < COUNTOF(names); i++) {
-        autofree char *found = find_installed(paths, names[i]);
-        if (!found)
+        autofree char *found = NULL;
+        if (installed_find(names[i], &found, NULL) < 0)
             buf_add(&missing, "%s%s", missing.len ? ", " : "", names[i]);
     }
     add_result(d, "installation", !missing.len,
                missing.len ? xasprintf("cannot find %s; reinstall REITOS", buf_str(&missing))
-                           : xasprintf("REITOS " REITOS_VERSION " in %s", paths->dir));
+                           : xasprintf("REITOS " REITOS_VERSION " in %s", installed_folder()));
 }
 
 /* A folder that does not exist yet needs a writable ancestor. */
@@ -198,12 +189,15 @@ static int run_doctor(struct cli *c, struct err *e)
     struct paths paths;
     paths_find(&paths, &c->conf);
     autofree char *python = xstrdup(cli_given(c, "python") ? cli_value(c, "python") : paths.python);
-    autofree char *package = find_installed(&paths, "python/reitos/..");
-    autofree char *gate = find_installed(&paths, GATE_LIBRARY);
+    autofree char *package = NULL;
+    autofree char *gate = NULL;
+    /* check_files() reports what is missing. */
+    IGNORE_RESULT(installed_find("python/reitos/..", &package, NULL));
+    IGNORE_RESULT(installed_find(GATE_LIBRARY, &gate, NULL));
     d.python = python;
     d.package = package;
     d.gate = gate;
-    check_files(&d, &paths);
+    check_files(&d);
     paths_free(&paths);
     check_data_folder(&d);
     if (check_python(&d) && package && (cli_given(c, "gpu") || cli_given(c, "check")))

@@ -18,16 +18,16 @@ static int exec_python(const struct cli *c, const json_t *request, struct err *e
         "import sys; sys.path.insert(0, sys.argv.pop(1))\n"
         "if sys.version_info < (3, 10): sys.exit('packages need Python 3.10 or later')\n"
         "from reitos.package.command import main; main()";
+    autofree char *package = NULL;
+    if (installed_find("python/reitos/..", &package, e) < 0)
+        return e->code;
     struct paths paths;
     paths_find(&paths, &c->conf);
     autofree char *python = xstrdup(paths.python);
-    autofree char *built = xasprintf("%s/python/reitos/..", paths.dir);
-    autofree char *installed = xasprintf("%s/../lib/reitos/python", paths.dir);
     autofree char *text = json_dumps(request, JSON_COMPACT);
     paths_free(&paths);
     /* -I: the current folder may hold modules from an untrusted package. */
-    execlp(python, python, "-I", "-c", program, access(built, F_OK) == 0 ? built : installed, text,
-           (char *)NULL);
+    execlp(python, python, "-I", "-c", program, package, text, (char *)NULL);
     return err_set(e, ERR_UNAVAILABLE, "cannot start %s: %s", python, strerror(errno));
 }
 

@@ -4,9 +4,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "cli/commands/run_options.h"
 #include "cli/commands/table.h"
-#include "cli/core/installed.h"
 #include "cli/core/kern.h"
 #include "cli/runner/recorder.h"
 #include "cli/runner/run_io.h"

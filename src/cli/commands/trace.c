@@ -7,9 +7,9 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/installed.h"
 #include "base/sys.h"
 #include "cli/commands/table.h"
-#include "cli/core/installed.h"
 #include "cli/core/operand_command.h"
 #include "trace/format.h"
 

@@ -4,17 +4,13 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "cli/core/cli.h"
-#include "cli/core/kern.h"
 
 static int run_up(struct cli *c, struct err *e)
 {
-    static const struct conf none = {.python = ""};
     const char *data = cli_value(c, "data"), *mirror = cli_value(c, "mirror");
-    struct paths p;
-    paths_find(&p, &none);
-    autofree char *program = xasprintf("%s/reitosd", p.dir);
-    paths_free(&p);
+    autofree char *program = installed_program("reitosd");
     autofree char **argv = xcalloc((size_t)c->noperands + 6, sizeof(char *));
     int n = 0;
     argv[n++] = program;

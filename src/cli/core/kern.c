@@ -1,13 +1,11 @@
 #include "cli/core/kern.h"
 
 #include <errno.h>
-#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/default_python.h"
 #include "base/loop.h"
 #include "base/stop_cause.h"
 #include "base/sys.h"
@@ -43,33 +41,6 @@ struct kern {
 
 /* --- programs ------------------------------------------------------------------------------ */
 
-static char *parent_dir(const char *path)
-{
-    const char *slash = strrchr(path, '/');
-    return slash ? xstrndup(path, (size_t)(slash - path)) : xstrdup(".");
-}
-
-void paths_find(struct paths *p, const struct conf *conf)
-{
-    char exe[PATH_MAX];
-    ssize_t n = readlink("/proc/self/exe", exe, sizeof(exe) - 1);
-    exe[n > 0 ? n : 0] = 0;
-    p->self = xstrdup(exe);
-    p->dir = parent_dir(exe);
-    p->python = *conf->python ? xstrdup(conf->python) : default_python(p->dir);
-    /* Links are not followed: an environment is named by where its bin/python lies. */
-    autofree char *bin = parent_dir(p->python);
-    p->prefix = parent_dir(bin);
-}
-
-void paths_free(struct paths *p)
-{
-    free(p->dir);
-    free(p->self);
-    free(p->python);
-    free(p->prefix);
-}
-
 json_t *kern_environ(void)
 {
     json_t *o = json_object();
@@ -93,9 +64,7 @@ int kern_connect(uv_loop_t *loop, const struct cli *c, int start, const struct s
 int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, int start,
                     const struct shimc_ops *ops, void *arg, struct shimc **ret, struct err *e)
 {
-    struct paths p;
-    paths_find(&p, &c->conf);
-    autofree char *shim = xasprintf("%s/reitos-shim", p.dir);
+    autofree char *shim = installed_program("reitos-shim");
     struct shimc_conf sc = {.data = c->conf.data,
                             .runtime = runtime,
                             .role = "cli",
@@ -104,9 +73,7 @@ int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, i
                             .journal_limit_mib = (int)c->conf.journal_limit,
                             .lend = &c->conf,
                             .start = start};
-    int r = shimc_open(loop, &sc, ops, arg, ret, e);
-    paths_free(&p);
-    return r;
+    return shimc_open(loop, &sc, ops, arg, ret, e);
 }
 
 /* --- reading the journal ------------------------------------------------------------------- */

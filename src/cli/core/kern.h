@@ -8,19 +8,10 @@
 
 #include <uv.h>
 
+#include "base/installed.h"
 #include "cli/core/cli.h"
 #include "shimc/shimc.h"
 #include "wire/jmsg.h"
-
-/* Programs and interpreter that go with this one. */
-struct paths {
-    char *dir;    /* of this program */
-    char *self;   /* this program */
-    char *python; /* of the default kernel */
-    char *prefix; /* its environment */
-};
-void paths_find(struct paths *p, const struct conf *conf);
-void paths_free(struct paths *p);
 
 /* Connects to the shim of the configured data folder. `start`: one is started when none runs;
  * without it a missing shim is ERR_UNAVAILABLE. */

@@ -20,11 +20,11 @@
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/installed.h"
 #include "base/log.h"
 #include "base/number.h"
 #include "base/sys.h"
 #include "cli/core/api.h"
-#include "cli/core/kern.h"
 #include "cli/provision/cluster.h"
 
 #define TICK_MS 500
@@ -87,18 +87,14 @@ static int spawn(struct noderun *n, char *const *argv, struct err *e)
 
 static int start(struct noderun *n, struct err *e)
 {
-    static const struct conf none = {.python = ""};
     const struct cli *c = n->c;
     const char *data = c->conf.data, *address = n->address;
     autofree char *keys = xasprintf("%s/cluster", data), *meta = NULL;
     int rc = cluster_keys(c, n->name, address, keys, &meta, e);
     if (rc < 0)
         return rc;
-    struct paths p;
-    paths_find(&p, &none);
-    autofree char *program = xasprintf("%s/reitosd", p.dir), *key = xasprintf("%s/node.pem", keys);
+    autofree char *program = installed_program("reitosd"), *key = xasprintf("%s/node.pem", keys);
     autofree char *door = xasprintf("unix:%s/people.sock", data);
-    paths_free(&p);
     const char *fixed[] = {program,     "--data",
                            data,        "--meta",
                            meta,        "--nodes",

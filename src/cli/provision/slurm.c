@@ -12,9 +12,9 @@
 #include "base/alloc.h"
 #include "base/child.h"
 #include "base/fs.h"
+#include "base/installed.h"
 #include "base/number.h"
 #include "base/sys.h"
-#include "cli/core/kern.h"
 #include "cli/provision/cluster.h"
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
@@ -138,7 +138,6 @@ static int read_notice(const struct cli *c, int64_t *ret_s, struct err *e)
  * it. `dir`: the cluster's folder, which names its jobs, and where they write what happens. */
 static int write_script(const struct cli *c, const char *dir, struct buf *b, struct err *e)
 {
-    static const struct conf none = {.python = ""};
     int64_t notice_s = 0;
     int rc = read_notice(c, &notice_s, e);
     if (rc < 0)
@@ -150,10 +149,7 @@ static int write_script(const struct cli *c, const char *dir, struct buf *b, str
     autofree char *log = xasprintf("%s/slurm-%%j.log", dir);
     autofree char *notice = xasprintf("%llds", (long long)notice_s);
     autofree char *signal = xasprintf("B:USR1@%lld", (long long)notice_s);
-    struct paths p;
-    paths_find(&p, &none);
-    autofree char *program = xasprintf("%s/reitos", p.dir);
-    paths_free(&p);
+    autofree char *program = installed_program("reitos");
     buf_add(b, "#!/bin/sh" DIRECTIVE FIRST_OPTION);
     add_option(b, "output", log);
     add_option(b, "time", cli_value(c, "time"));

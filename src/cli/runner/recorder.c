@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "base/number.h"
 #include "base/sys.h"
-#include "cli/core/installed.h"
 #include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/run_io.h"

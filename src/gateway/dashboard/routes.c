@@ -2,31 +2,28 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "gateway/dashboard/dashboard.h"
 #include "gateway/kernels/kernels.h"
 #include "http/static.h"
 
-static void serve_asset(const struct gw *gw, struct http_req *r, const char *name)
+static void serve_asset(struct http_req *r, const char *name)
 {
-    static const char *const folders[] = {"web/dashboard", "../share/reitos/dashboard"};
-    const char *slash = strrchr(gw->shim_program, '/');
-    for (size_t i = 0; slash && i < COUNTOF(folders); i++) {
-        autofree char *path =
-            xasprintf("%.*s/%s", (int)(slash - gw->shim_program), gw->shim_program, folders[i]);
-        struct fs_root root;
-        if (fs_root_open(path, &root, NULL) < 0)
-            continue;
-        static_serve(r, &root, name);
-        fs_root_close(&root);
+    autofree char *path = NULL;
+    struct fs_root root;
+    if (installed_find("web/dashboard", &path, NULL) < 0 || fs_root_open(path, &root, NULL) < 0) {
+        http_reply_status(r, 404, "the dashboard is not installed; run `make build`");
         return;
     }
-    http_reply_status(r, 404, "the dashboard is not installed; run `make build`");
+    static_serve(r, &root, name);
+    fs_root_close(&root);
 }
 
 static void get_page(struct gw *gw, struct http_req *r, const char *const *p)
 {
     (void)p;
-    serve_asset(gw, r, "index.html");
+    (void)gw;
+    serve_asset(r, "index.html");
 }
 
 /* The page's URLs are relative, so that it works behind a proxy. They assume no final slash. */
@@ -38,7 +35,8 @@ static void redirect_to_page(struct gw *gw, struct http_req *r, const char *cons
 
 static void get_asset(struct gw *gw, struct http_req *r, const char *const *p)
 {
-    serve_asset(gw, r, p[0]);
+    (void)gw;
+    serve_asset(r, p[0]);
 }
 
 /* Under Jupyter Server, only paths below /reitos reach this daemon. */

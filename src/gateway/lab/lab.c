@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "base/log.h"
 #include "base/loop.h"
 #include "base/sys.h"
@@ -31,30 +32,13 @@ static void announce(struct lab *l, const char *problems)
     }
 }
 
-/* REITOS's own extension: beside the program in a source tree, or under share/ when installed. */
-static char *find_own_ext(const struct gw *gw)
-{
-    static const char *const places[] = {"web/labextension", "../share/reitos/labextension"};
-    const char *slash = gw->shim_program ? strrchr(gw->shim_program, '/') : NULL;
-    if (!slash)
-        return NULL;
-    for (size_t i = 0; i < COUNTOF(places); i++) {
-        autofree char *dir =
-            xasprintf("%.*s/%s", (int)(slash - gw->shim_program), gw->shim_program, places[i]);
-        char *real = realpath(dir, NULL);
-        if (real)
-            return real;
-    }
-    return NULL;
-}
-
 struct lab *lab_new(struct gw *gw)
 {
     struct lab *l = xcalloc(1, sizeof *l);
     autofree char *dir = xasprintf("%s/share/jupyter/lab", gw->prefix);
     l->gw = gw;
     l->announced = json_object();
-    l->own_ext = find_own_ext(gw);
+    IGNORE_RESULT(installed_find("web/labextension", &l->own_ext, NULL)); /* optional */
     if (fs_root_open(dir, &l->core, NULL) < 0)
         l->core.fd = -1; /* lab_disk_read() says so */
     l->disk = lab_disk_read(gw->prefix, l->own_ext);

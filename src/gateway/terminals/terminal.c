@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/installed.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "gateway/core/runas.h"
@@ -125,9 +126,7 @@ int terminal_start(struct gw *gw, const char *name, const char *user, const char
 {
     int fd;
     pid_t pid;
-    const char *slash = strrchr(gw->shim_program, '/');
-    autofree char *programs = xstrndup(gw->shim_program, (size_t)(slash - gw->shim_program));
-    int rc = runas_shell(user, cwd, programs, &fd, &pid, e);
+    int rc = runas_shell(user, cwd, installed_folder(), &fd, &pid, e);
     if (rc < 0)
         return rc;
     struct terminal *t = xcalloc(1, sizeof *t);
