@@ -1,7 +1,8 @@
 """The entry points that src/cli/runner/repeat.c calls, in an interpreter where REITOS need not be installed.
 
-`python launch.py plan|reuse FILE` runs the planner; a kernel calls start_session() and continue_session().
-Each reads a JSON request from the file and replaces it with the reply.
+main() runs the planner (arguments: plan|reuse FILE); a kernel calls start_session() and continue_session().
+Each reads a JSON request from the file and replaces it with the reply. Every command that is written in Python
+starts with load_package() (src/cli/core/python_module.c).
 """
 
 from __future__ import annotations
@@ -49,11 +50,11 @@ def continue_session(exchange: str) -> None:
     Path(exchange).write_text(json.dumps(session.advance(json.loads(Path(exchange).read_bytes()))))
 
 
-def main(action: str, exchange: str) -> None:
-    load_package()
+def main() -> None:
     from reitos.repeat.planner import Planner
     from reitos.repeat.report import make_plan
 
+    action, exchange = sys.argv[1:]
     job = json.loads(Path(exchange).read_bytes())
     try:
         os.chdir(job["folder"])
@@ -63,7 +64,3 @@ def main(action: str, exchange: str) -> None:
     except KeyboardInterrupt:
         sys.exit(130)
     Path(exchange).write_text(json.dumps(reply))
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

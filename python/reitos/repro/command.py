@@ -60,8 +60,8 @@ def read_metadata(notebook: Path) -> dict[str, Any]:
     return metadata
 
 
-def main(request: str) -> None:
-    call = Call(**json.loads(request))
+def main() -> None:
+    call = Call(**json.loads(sys.argv[1]))
     try:
         sys.exit(importlib.import_module(MODULES[call.command]).run(call))
     except (CommandError, OSError) as error:

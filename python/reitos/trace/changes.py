@@ -1,6 +1,6 @@
 """Finds the functions that differ between a git revision and the work tree, for `reitos impact --diff`.
 
-`python changes.py REVISION` prints {"functions": [PATTERN...], "not_analyzed": [TEXT...]} or {"error": TEXT}.
+Given a revision, main() prints {"functions": [PATTERN...], "not_analyzed": [TEXT...]} or {"error": TEXT}.
 Definitions are compared by name rather than by line, so the trace may be of either version.
 """
 
@@ -158,7 +158,7 @@ def find_changes(revision: str) -> dict[str, list[str]]:
     return {"functions": functions, "not_analyzed": not_analyzed}
 
 
-if __name__ == "__main__":
+def main() -> None:
     try:
         print(json.dumps(find_changes(sys.argv[1])))
     except (OSError, subprocess.TimeoutExpired) as failure:

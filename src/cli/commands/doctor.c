@@ -6,10 +6,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
 #include "base/fs.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
+#include "cli/core/python_module.h"
 #include "gate/protocol.h"
 
 #define OUTPUT_MAX (1 << 20)
@@ -21,7 +21,7 @@
 struct doctor {
     const struct cli *cli;
     json_t *checks;
-    char *python, *package, *gate; /* borrowed paths; the last two are NULL if missing */
+    char *python, *gate; /* borrowed paths; `gate` is NULL if it is missing */
     int64_t timeout_s, mib;
     bool failed;
 };
@@ -71,18 +71,20 @@ static void consume_lines(void *arg, struct buf *output)
     }
 }
 
-/* Runs a Python program that prints one check per line. */
-static int run_python(struct doctor *d, const char *const *argv, int64_t seconds, struct err *e)
+/* Runs a Python module that prints one check per line. Without `module`, `args` is the command. */
+static int run_python(struct doctor *d, const char *module, const char *const *args,
+                      int64_t seconds, struct err *e)
 {
     autobuf struct buf output = BUF_INIT(OUTPUT_MAX);
-    struct child child = {.argv = argv,
+    struct child child = {.argv = args,
                           .output = &output,
                           .on_output = consume_lines,
                           .arg = d,
                           .timeout_s = seconds};
     size_t before = json_array_size(d->checks);
     int status = 0;
-    int rc = child_run(&child, &status, e);
+    struct python_module call = {.python = d->python, .name = module, .args = args};
+    int rc = module ? python_module_run(&call, child, &status, e) : child_run(&child, &status, e);
     if (rc == 0 && (status || json_array_size(d->checks) == before))
         rc = err_set(e, ERR_UNAVAILABLE, "%s exited without completing the checks", d->python);
     return rc;
@@ -127,7 +129,7 @@ static void check_data_folder(struct doctor *d)
             xasprintf("%s %s", data, strcmp(folder, data) != 0 ? "can be created" : "is writable"));
 }
 
-/* Returns whether the interpreter runs at all. */
+/* Returns whether the interpreter runs at all. Works with any version, and without our package. */
 static bool check_python(struct doctor *d)
 {
     static const char program[] =
@@ -138,7 +140,7 @@ static bool check_python(struct doctor *d)
         "    status, text = 'failed', text + ' has no ipykernel; install it with pip'\n"
         "print(json.dumps(dict(name='python', status=status, message=text, details={})))";
     struct err e = {0};
-    int r = run_python(d, (const char *[]){d->python, "-c", program, NULL}, d->timeout_s, &e);
+    int r = run_python(d, NULL, (const char *[]){d->python, "-c", program, NULL}, d->timeout_s, &e);
     if (r < 0)
         add_result(d, "python", false, xasprintf("%s; select an interpreter with --python", e.msg));
     return r >= 0;
@@ -146,32 +148,23 @@ static bool check_python(struct doctor *d)
 
 static void check_jupyter(struct doctor *d)
 {
-    static const char program[] =
-        "import sys; sys.path[:] = filter(None, [sys.argv.pop(1), *sys.path])\n"
-        "if sys.version_info < (3, 10): sys.exit('saving state needs Python 3.10 or later')\n"
-        "from reitos.doctor.installation import main; main()";
     autofree char *timeout = xasprintf("%lld", (long long)d->timeout_s);
-    const char *argv[] = {d->python, "-c", program, d->package, timeout, NULL};
+    const char *args[] = {timeout, NULL};
     struct err e = {0};
-    if (run_python(d, argv, d->timeout_s * RECOVERY_STEPS, &e) < 0)
+    if (run_python(d, "reitos.doctor.installation", args, d->timeout_s * RECOVERY_STEPS, &e) < 0)
         add_result(d, "recovery", false, xstrdup(e.msg));
 }
 
 static void check_gpu(struct doctor *d)
 {
-    static const char program[] =
-        "import sys; sys.path[:] = filter(None, [sys.argv.pop(1), *sys.path])\n"
-        "if sys.version_info < (3, 10): sys.exit('the GPU checks need Python 3.10 or later')\n"
-        "from reitos.doctor.probes import main; main()";
-    enum { FIXED_ARGS = 7 };
+    enum { FIXED_ARGS = 3 };
     autofree char *timeout = xasprintf("%lld", (long long)d->timeout_s);
     autofree char *mib = xasprintf("%lld", (long long)d->mib);
-    const char *argv[FIXED_ARGS + CLI_VALUES_MAX + 1] = {
-        d->python, "-c", program, d->package, d->gate ? d->gate : "", timeout, mib};
+    const char *args[FIXED_ARGS + CLI_VALUES_MAX + 1] = {d->gate ? d->gate : "", timeout, mib};
     for (int i = 0; i < CLI_VALUES_MAX; i++)
-        argv[FIXED_ARGS + i] = cli_nth(d->cli, "check", i);
+        args[FIXED_ARGS + i] = cli_nth(d->cli, "check", i);
     struct err e = {0};
-    if (run_python(d, argv, d->timeout_s * GPU_CALLS_MAX, &e) < 0)
+    if (run_python(d, "reitos.doctor.probes", args, d->timeout_s * GPU_CALLS_MAX, &e) < 0)
         add_result(d, "gpu", false, xstrdup(e.msg));
 }
 
@@ -189,18 +182,14 @@ static int run_doctor(struct cli *c, struct err *e)
     struct paths paths;
     paths_find(&paths, &c->conf);
     autofree char *python = xstrdup(cli_given(c, "python") ? cli_value(c, "python") : paths.python);
-    autofree char *package = NULL;
     autofree char *gate = NULL;
-    /* check_files() reports what is missing. */
-    IGNORE_RESULT(installed_find("python/reitos/..", &package, NULL));
-    IGNORE_RESULT(installed_find(GATE_LIBRARY, &gate, NULL));
+    IGNORE_RESULT(installed_find(GATE_LIBRARY, &gate, NULL)); /* check_files() reports it */
     d.python = python;
-    d.package = package;
     d.gate = gate;
     check_files(&d);
     paths_free(&paths);
     check_data_folder(&d);
-    if (check_python(&d) && package && (cli_given(c, "gpu") || cli_given(c, "check")))
+    if (check_python(&d) && (cli_given(c, "gpu") || cli_given(c, "check")))
         check_gpu(&d);
     else if (!d.failed)
         check_jupyter(&d);

@@ -2,11 +2,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
 #include "base/fs.h"
-#include "base/installed.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
+#include "cli/core/python_module.h"
 #include "impact/report.h"
 #include "impact/selection.h"
 
@@ -16,19 +15,18 @@
 /* Sets *ret to the reply of python/reitos/trace/changes.py. */
 static int read_changes(const struct cli *c, const char *revision, json_t **ret, struct err *e)
 {
-    autofree char *script = NULL;
     autobuf struct buf text = BUF_INIT(CHANGES_MAX);
-    int rc = installed_find("python/reitos/trace/changes.py", &script, e);
-    if (rc < 0)
-        return rc;
     struct paths paths;
     paths_find(&paths, &c->conf);
-    const char *argv[] = {paths.python, "-I", script, revision, NULL};
-    struct child child = {.argv = argv, .output = &text, .timeout_s = CHANGES_TIMEOUT_S};
+    struct python_module module = {.python = paths.python,
+                                   .name = "reitos.trace.changes",
+                                   .args = (const char *[]){revision, NULL},
+                                   .isolated = true};
+    struct child child = {.output = &text, .timeout_s = CHANGES_TIMEOUT_S};
     int status = 0;
-    rc = child_run(&child, &status, e);
+    int rc = python_module_run(&module, child, &status, e);
     if (rc == 0 && status)
-        rc = err_set(e, ERR_IO, "%s failed", argv[0]);
+        rc = err_set(e, ERR_IO, "%s failed", paths.python);
     paths_free(&paths);
     if (rc < 0 || (rc = json_parse(buf_str(&text), text.len, ret, e)) < 0)
         return err_wrap(e, "--diff");

@@ -1,12 +1,11 @@
 /* `reitos pack` and `reitos unpack`: parses the options and runs python/reitos/package. */
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/alloc.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
+#include "cli/core/python_module.h"
 
 #define DEFAULT_INPUT_MIB 1024
 #define DEFAULT_PACKAGE_MIB 16384
@@ -14,21 +13,17 @@
 /* Replaces this process, so it returns only on failure. */
 static int exec_python(const struct cli *c, const json_t *request, struct err *e)
 {
-    static const char program[] =
-        "import sys; sys.path.insert(0, sys.argv.pop(1))\n"
-        "if sys.version_info < (3, 10): sys.exit('packages need Python 3.10 or later')\n"
-        "from reitos.package.command import main; main()";
-    autofree char *package = NULL;
-    if (installed_find("python/reitos/..", &package, e) < 0)
-        return e->code;
     struct paths paths;
     paths_find(&paths, &c->conf);
-    autofree char *python = xstrdup(paths.python);
     autofree char *text = json_dumps(request, JSON_COMPACT);
+    /* Isolated: the current folder may hold modules from an untrusted package. */
+    struct python_module module = {.python = paths.python,
+                                   .name = "reitos.package.command",
+                                   .args = (const char *[]){text, NULL},
+                                   .isolated = true};
+    int rc = python_module_exec(&module, e);
     paths_free(&paths);
-    /* -I: the current folder may hold modules from an untrusted package. */
-    execlp(python, python, "-I", "-c", program, package, text, (char *)NULL);
-    return err_set(e, ERR_UNAVAILABLE, "cannot start %s: %s", python, strerror(errno));
+    return rc;
 }
 
 static int run_request(const struct cli *c, const char *target, int64_t max_mib, struct err *e)

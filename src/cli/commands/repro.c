@@ -1,13 +1,11 @@
 /* `reitos repro` and `reitos mlflow-export`: parses the options and runs python/reitos/repro. */
-#include <errno.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
 #include "cli/commands/run_options.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
+#include "cli/core/python_module.h"
 #include "cli/runner/recorder.h"
 #include "cli/runner/run_io.h"
 
@@ -31,27 +29,17 @@ static json_t *describe_call(const struct cli *c, const char *program)
 /* Replaces this process, so it returns only on failure. */
 static int exec_command(struct cli *c, struct err *e)
 {
-    /* The current folder is removed from sys.path: its modules could shadow the standard library.
-     */
-    static const char program[] =
-        "import sys; sys.path[:] = filter(None, sys.path)\n"
-        "if sys.version_info < (3, 10): sys.exit('this command needs Python 3.10 or later')\n"
-        "import runpy; runpy.run_path(sys.argv[1])['load_package']()\n"
-        "from reitos.repro.command import main; main(sys.argv[2])";
     struct paths paths;
-    autofree char *launcher = NULL;
     paths_find(&paths, &c->conf);
     autofree char *python = xstrdup(paths.python);
     autojson json_t *request = describe_call(c, paths.self);
     paths_free(&paths);
     if (!request)
         return err_set(e, ERR_INVALID, "arguments must be valid UTF-8");
-    int rc = installed_find("python/reitos/repeat/launch.py", &launcher, e);
-    if (rc < 0)
-        return rc;
     autofree char *text = json_text(request);
-    execlp(python, python, "-c", program, launcher, text, (char *)NULL);
-    return err_set(e, ERR_UNAVAILABLE, "cannot start %s: %s", python, strerror(errno));
+    struct python_module module = {
+        .python = python, .name = "reitos.repro.command", .args = (const char *[]){text, NULL}};
+    return python_module_exec(&module, e);
 }
 
 static int run_repro(struct cli *c, struct err *e)

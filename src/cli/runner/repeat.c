@@ -6,11 +6,11 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
 #include "base/crypto.h"
 #include "base/fs.h"
 #include "base/installed.h"
 #include "base/sys.h"
+#include "cli/core/python_module.h"
 #include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"
 #include "cli/runner/nbresume.h"
@@ -174,7 +174,7 @@ int repeat_end_step(struct repeat *r, size_t first, struct err *e)
     return (int)json_array_size(reused);
 }
 
-static int run_program(const char *const *argv, json_t *env, struct err *e)
+static int run_module(const struct python_module *module, json_t *env, struct err *e)
 {
     autofree char **entries = xcalloc(json_object_size(env) + 1, sizeof *entries);
     const char *name;
@@ -187,8 +187,8 @@ static int run_program(const char *const *argv, json_t *env, struct err *e)
             entries[count++] = xasprintf("%s=%s", name, json_string_value(value));
     }
     /* Hashing takes as long as the inputs require, and Ctrl-C stops both processes. */
-    struct child child = {.argv = argv, .envp = entries, .timeout_s = CHILD_NO_DEADLINE};
-    int rc = child_run(&child, &status, e);
+    struct child child = {.envp = entries, .timeout_s = CHILD_NO_DEADLINE};
+    int rc = python_module_run(module, child, &status, e);
     while (count)
         free(entries[--count]);
     if (rc < 0)
@@ -207,9 +207,11 @@ static int run_planner(struct repeat *r, const struct cli *c, const struct kern_
     const char *python = json_string_value(json_array_get(json_object_get(start, "argv"), 0));
     if (!python || !kspec_is_python(python))
         return 0;
-    const char *argv[] = {python, r->launcher, action, r->exchange.path, NULL};
+    struct python_module module = {.python = python,
+                                   .name = "reitos.repeat.launch",
+                                   .args = (const char *[]){action, r->exchange.path, NULL}};
     if ((rc = exchange_write(&r->exchange, r->job, e)) < 0 ||
-        (rc = run_program(argv, json_object_get(start, "env"), e)) < 0)
+        (rc = run_module(&module, json_object_get(start, "env"), e)) < 0)
         return rc;
     return 1;
 }
