@@ -21,7 +21,7 @@ RENAMED = {name: name.replace(".so", "-reitos.so") for name in ("libstdc++.so.6"
 NEUTRAL_PREFIX = b"/nonexistent"
 LICENSES = {
     "Apache-2.0", "blessing", "BSD-2-Clause", "BSD-3-Clause", "curl", "ISC", "MIT", "Zlib",
-    "GPL-3.0-only WITH GCC-exception-3.1", "LGPL-2.1-or-later", "MPL-2.0",  # as separate shared libraries
+    "GPL-3.0-only WITH GCC-exception-3.1", "LGPL-2.1-or-later", "LGPL-3.0-or-later",  # as shared libraries
 }  # fmt: skip
 
 
@@ -81,7 +81,7 @@ def find_license_files(package: dict[str, Any], toolchain: Path) -> list[Path]:
     folder = Path(package["extracted_package_dir"], "info/licenses")
     files = [path for path in folder.rglob("*") if path.is_file()]
     files += [toolchain / name for name in package["files"] if name.startswith("share/licenses/")]
-    if package["license"].startswith("GPL-3.0"):  # the package has only the exception
+    if "GPL-3.0" in package["license"]:  # the LGPL and the runtime exception only add to this text
         files.append(Path("/usr/share/common-licenses/GPL-3"))
     if not files and package["license"] != "blessing":  # SQLite is in the public domain
         sys.exit(f"dist: the package cache lacks the licence of {package['name']}; delete {toolchain}")

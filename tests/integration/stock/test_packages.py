@@ -265,7 +265,8 @@ def test_source_build_with_conda_libraries(tmp_path):
     client = require_conda_client()
     run(client, "create", "-qy", "-p", prefix, "--override-channels", "-c", "conda-forge", "python=3.12",
         *packages)
-    install = f"{client} run -p {prefix} pip install --config-settings=setup-args=-Dblake3=/nonexistent ."
+    install = (f"{client} run -p {prefix} pip install -Csetup-args=-Dblake3=/nonexistent "
+               "-Csetup-args=-Doptimization=0 -Csetup-args=-Ddebug=false .")  # compiles faster
     run("script", "--return", "--command", install, screen, cwd=source, stdin=subprocess.DEVNULL)
     assert re.search(r"REITOS: compiling, step \d+ of \d+", screen.read_text())
     shutil.rmtree(source)
