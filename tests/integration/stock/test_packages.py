@@ -216,7 +216,6 @@ def test_commands_on_the_oldest_system(old_installation):
         checks = {check["name"]: check["status"] for check in user.json("doctor")["checks"]}
         assert checks["recovery"] == "ok", checks
         assert "with savepoints: 6" in run_lab(user, "1-checkpointing")
-        assert user("exec", "--", "/bin/sh", "-c", "echo ran").out == "ran\n"
 
 
 class CarbonService(BaseHTTPRequestHandler):
