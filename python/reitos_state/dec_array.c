@@ -126,9 +126,9 @@ static int base_of(PyObject *base, char **ret, Py_ssize_t *len, char *kind, bool
 PyObject *dec_view(const struct state_rec *r, PyObject *base, PyObject *dtype)
 {
     struct shape s;
-    char *p, kind;
-    Py_ssize_t len;
-    bool writeable;
+    char *p = NULL, kind = 0;
+    Py_ssize_t len = 0;
+    bool writeable = false;
     if (shape_of(r, dtype, &s) < 0 || base_of(base, &p, &len, &kind, &writeable) < 0)
         return NULL;
     Py_ssize_t offset = (Py_ssize_t)r->num, low, high;
