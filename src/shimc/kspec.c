@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
+#include "base/default_python.h"
 #include "base/fs.h"
 #include "base/sys.h"
 
@@ -258,10 +259,11 @@ json_t *kspec_list(const struct kspec_conf *c, struct buf *warnings)
 {
     json_t *all = json_object();
     autodirs struct dirs d = {.n = 0};
+    /* Running the command of an environment also chooses its interpreter. */
+    bool is_chosen = c->python_is_named || sys.env(DEFAULT_PYTHON_VARIABLE);
     dirs_find(c, &d);
     for (size_t i = 0; i < d.n; i++)
-        list_dir(d.path[i], c->python_is_named && d.is_shared[i] ? c->default_python : NULL, all,
-                 warnings);
+        list_dir(d.path[i], is_chosen && d.is_shared[i] ? c->default_python : NULL, all, warnings);
     if (!json_object_get(all, "python3") && c->default_python && *c->default_python)
         json_object_set_new(all, "python3", default_entry());
     return all;

@@ -5,8 +5,8 @@
  * each with kernels/<name>/kernel.json. Names are matched lower-case; [a-z0-9._- ] only. Specs that
  * are malformed are left out and reported once by `kspec_list` through `warnings`.
  * When no spec is called "python3" one is made for `default_python`. If the user named that
- * interpreter, a "python3" in the user's or the system's folders that starts another is ignored.
- * Blocking (small files). One thread.
+ * interpreter, or installed the wheel into it, a "python3" in the user's or the system's folders
+ * that starts another is ignored. Blocking (small files). One thread.
  */
 #ifndef REITOS_KERNEL_KSPEC_H
 #define REITOS_KERNEL_KSPEC_H
