@@ -97,7 +97,8 @@ class Notebooks:
             written.modified, written.revision = saved["last_modified"], next(self._revisions)
             for execution in executions:
                 cell_id, done = execution["id"], execution["done"]
-                written.cells[cell_id] = WrittenCell(execution["execution_count"], done, done and cell_id in shown)
+                seen = done and cell_id in shown
+                written.cells[cell_id] = WrittenCell(execution["execution_count"], done, seen)
             self._written[path] = written
 
     async def get(self, path: str, **options: Any) -> Model:
@@ -131,7 +132,8 @@ class Notebooks:
         for cell_id, cell in code_cells(model.get("content")).items():
             ahead = written.cells.get(cell_id) if written else None
             count = cell.get("execution_count")
-            if not ahead or cell_id not in on_disk or (ahead.seen and count is None and not cell.get("outputs")):
+            empty = count is None and not cell.get("outputs")
+            if not ahead or cell_id not in on_disk or (ahead.seen and empty):
                 continue
             set_outputs(cell, on_disk[cell_id]["outputs"], ahead.execution_count)
             if not ahead.seen or count != ahead.execution_count:

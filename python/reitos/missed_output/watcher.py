@@ -79,7 +79,8 @@ class Watcher:
                 idle = await self._copy_output()
         except Exception as error:  # contents managers and their hooks raise anything
             if not self._failing:
-                self._app.log.warning("REITOS cannot write the output of kernel %s yet: %s", self._kernel_id, error)
+                self._app.log.warning("REITOS cannot write the output of kernel %s yet: %s",
+                                      self._kernel_id, error)
             self._failing = True
             return False
         self._failing = False
@@ -91,6 +92,8 @@ class Watcher:
             return True
         route = f"reitos/api/kernels/{self._kernel_id}/outputs?{urlencode(self._query)}"
         response = await self._ask_daemon("GET", route, None)
+        if response.status == 404:  # the kernel is stopping, or a new daemon has yet to adopt it
+            return False
         if response.status != 200:
             raise DaemonUnavailable(response.body.decode(errors="replace"))
         answer = json.loads(response.body)

@@ -37,7 +37,7 @@ class Tab:
         """Leaves the second cell running and the third queued. Returns the file that lets them finish."""
         channels, flag = self.kernel.channels, self.file.with_suffix(".go")
         channels.execute("print('seen')", cell_id="c0")
-        channels.execute_async(f"print('start', flush=True)\n{code_waiting_for(flag)}print('end')", cell_id="c1")
+        channels.execute_async(f"print('start', flush=True)\n{code_waiting_for(flag)}print('end')", "c1")
         channels.execute_async("6 * 7", cell_id="c2")
         channels.close()
         return flag
