@@ -57,7 +57,8 @@ class Book:
         told = any("not saved. Run" in str(m["content"]) for m in r.of("display_data"))
         assert n == self.last + 1 or self.lost or told, (self.last, n, r.messages)
         assert (int(total), int(length), same) == (n * (n + 1) // 2, n, "True"), (n, r.text)
-        self.last, self.lost = n, len(said)
+        unsaved = [line for line in self.nb.shown(r).splitlines() if line.startswith("State ")]
+        self.last, self.lost = n, len(unsaved)  # a notice may say that an earlier state was not saved
         return n
 
     def again(self, why):

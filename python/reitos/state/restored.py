@@ -144,7 +144,7 @@ class Restored:
         if self.error:
             return "The kernel starts empty; its saved versions are unchanged (see `%reitos log`)."
         if not self.lost:
-            return self.recompute_advice()
+            return "" if self.notes else self.recompute_advice()  # a note is more specific
         first, last, source = self.lost
         cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
         if self.offer:
@@ -178,9 +178,10 @@ class Restored:
             lines.append(f"Unverified (not checked for changes after the last cell): {abridged(doubted)}.")
         if len(missing) > SHOWN_MAX or any(why != shortened(why) for why in missing.values()):
             lines += [f"{n} is not restored: {why}" for n, why in list(missing.items())[:MISSING_MAX]]
+        if self.lost or self.notes:
+            lines.append(self.recompute_advice())
         if self.lost:
             _, last, source = self.lost
-            lines.append(self.recompute_advice())
             if source and (self.offer or excerpt(source) != source.strip()):
                 lines += [f"Cell [{last}] was:", *("    " + line for line in source.splitlines()[:LOST_LINES])]
             if source.count("\n") >= LOST_LINES:
