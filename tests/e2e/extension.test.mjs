@@ -1,16 +1,17 @@
 // The JupyterLab extension under reitosd. The tests continue from one another in one notebook.
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, startBrowser, takePicture, waitForKernel } from './browser.mjs';
 import { Daemon, until } from './daemon.mjs';
-import { assertAccessible, dockPalette, Lab, press } from './interface.mjs';
+import { assertAccessible, deleteHistory, dockPalette, interruptMirror, Lab, press, replaceKernel } from './interface.mjs';
 import { blockUntil, startKernel } from './kernel.mjs';
 
 const MARKUP = '<img src=x>';
 const daemon = new Daemon();
+const mirror = join(daemon.home, 'mirror');
 let browser;
 let page;
 let lab;
@@ -19,7 +20,8 @@ const touch = name => writeFileSync(join(daemon.root, name), '');
 
 before(async () => {
   writeFileSync(join(daemon.root, 'work.ipynb'), notebook(`x = 1  # ${MARKUP}`, 'y = x + 1; print("y is", y)', ''));
-  await daemon.start('--simulated-devices', '1', '--preload', '', '--autosave-interval', '1');
+  mkdirSync(mirror);
+  await daemon.start('--simulated-devices', '1', '--preload', '', '--autosave-interval', '1', '--mirror', mirror);
   await dockPalette(daemon);
   browser = await startBrowser(daemon, 'lab/tree/work.ipynb');
   page = browser.page;
@@ -41,10 +43,10 @@ test('the history lists versions and their changes, and tags one', async () => {
   await lab.run(0);
   await lab.run(1);
   await lab.indicator('Saved v2').waitFor();
-  await lab.details.getByRole('row', { name: /^y int added/ }).waitFor();
+  await lab.details.getByRole('row', { name: /^y int 2 added/ }).waitFor();
   await lab.version(MARKUP).click();
   await lab.details.getByLabel('Compare with').selectOption('2');
-  await lab.details.getByRole('row', { name: /^y int removed/ }).waitFor();
+  await lab.details.getByRole('row', { name: /^y int 2 removed/ }).waitFor();
   await press(lab.details, 'Tag');
   await lab.dialog.getByRole('textbox').fill('baseline');
   await press(lab.dialog, 'Tag');
@@ -77,6 +79,7 @@ test('magics show tables, and the interface is accessible', async () => {
 
 test('a cell with picked resources queues, holds and releases the GPU', async () => {
   const other = await startKernel(daemon, 'other.ipynb');
+  await other.run('z = 1');
   await other.run('%reitos hold 30m gpu=1');
   await lab.edit(2, `# train\n%%reitos --cpus 1\n${blockUntil('trained')}`);
   await lab.command('Set Cell Resources');
@@ -91,7 +94,7 @@ test('a cell with picked resources queues, holds and releases the GPU', async ()
   await lab.run(2);
   await lab.indicator('GPU queue: position 1').waitFor();
   await lab.version('x = 10').click(); // the history needs no kernel
-  await lab.details.getByRole('row', { name: /^x int changed/ }).waitFor();
+  await lab.details.getByRole('row', { name: /^x int 1 → 10 changed/ }).waitFor();
   await other.run('%reitos hold off');
   await lab.indicator('GPU held').waitFor();
   touch('trained');
@@ -104,7 +107,7 @@ test('a recovery is announced, and its button recomputes what is missing', async
   await lab.output(2, 'Not saved: g').waitFor();
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   process.kill(kernels.find(k => k.annotation.sessions[0].path === 'work.ipynb').pid, 'SIGKILL');
-  await press(lab.toast('Not restored: g'), 'Recompute');
+  await press(lab.toast(/^The kernel crashed.*Not restored: g/), 'Recompute');
   await lab.dialog.getByText('1 cell would run').waitFor();
   await takePicture(page, { name: 'recompute plan' });
   await press(lab.dialog, 'Run Cells');
@@ -151,6 +154,36 @@ print("finished", rounds > 0)`);
   assert.equal(await lab.output(2, 'started').count(), 1);
   assert.equal(await lab.output(3, 'started').count(), 0);
 });
+
+test('a notice shows two lines, and the rest on request', async () => {
+  await lab.run(2, `os.kill(os.getpid(), 9)  # ${MARKUP} $a$ $b$\nprint("second line")`);
+  await lab.closeToast('was not saved');
+  await lab.run(1);
+  const notice = lab.cell(1).locator('.reitos-Notice');
+  assert.match(await notice.innerText(), /^REITOS The kernel crashed .*\nCell .* # <img src=x> \$a\$ \$b\$ ...\nDetails$/);
+  await notice.getByText('Details').click();
+  await notice.getByText('second line').waitFor();
+  await assertAccessible(page, '.reitos-Notice');
+});
+
+test('after Shut Down, a button restores the variables', async () => {
+  await lab.indicator(/^Saved/).waitFor();
+  await replaceKernel(page);
+  await lab.indicator(/Empty kernel, v\d+ can be restored/).waitFor();
+  await takePicture(page, { name: 'restore offer' });
+  await press(lab.toast('The kernel was shut down. Restore the variables of work.ipynb'), 'Restore');
+  await lab.indicator(/^Saved/).waitFor();
+  await lab.run(2, 'print("still", y)');
+  await lab.output(2, 'still 2').waitFor();
+});
+
+test('the disk use is listed by notebook, and a history is deleted', async () => {
+  const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
+  await daemon.api('DELETE', `api/kernels/${kernels.find(k => k.annotation.sessions[0].path === 'other.ipynb').id}`);
+  await deleteHistory(lab, 'other.ipynb', 'work.ipynb');
+});
+
+test('the status item shows a fault of the mirror until it has caught up', () => interruptMirror(lab, mirror));
 
 test('the extension logs no errors', () => {
   assert.deepEqual([...browser.errors, ...browser.consoleErrors], []);

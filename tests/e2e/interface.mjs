@@ -1,7 +1,10 @@
 // Operates and checks the JupyterLab extension and the dashboard.
 import assert from 'node:assert/strict';
+import { renameSync, rmSync, writeFileSync } from 'node:fs';
 
 import axe from 'axe-core';
+
+import { takePicture } from './browser.mjs';
 
 /** Fails on serious and critical axe-core findings within `selectors`. */
 export async function assertAccessible(page, ...selectors) {
@@ -83,4 +86,43 @@ export class Lab {
     await this.toast(hasText).waitFor();
     await this.toast(hasText).locator('.jp-Notification-Toast-Close').evaluateAll(all => all.forEach(x => x.click()));
   }
+}
+
+/** Shuts down the current notebook's kernel and starts another, as the Kernel menu does. */
+export function replaceKernel(page) {
+  return page.evaluate(async () => {
+    const context = window.jupyterapp.shell.currentWidget.sessionContext;
+    const { name } = context.session.kernel;
+    await context.shutdown();
+    await context.changeKernel({ name });
+  });
+}
+
+/** In the open history panel. The kernel of the notebook `running` prevents deleting its history. */
+export async function deleteHistory(lab, name, running) {
+  const row = hasText => lab.page.locator('.reitos-Stored', { hasText });
+  await press(lab.page, 'Disk Use');
+  await row(name).getByText(/^[\d.]+ (Ki|Mi)?B$/).waitFor();
+  assert.ok(await row(running).getByRole('button').isDisabled());
+  await assertAccessible(lab.page, '.reitos-History');
+  await takePicture(lab.page, { name: `disk use with ${name}` });
+  await press(row(name), 'Delete');
+  await press(lab.dialog, 'Delete');
+  await row(name).waitFor({ state: 'detached' });
+  await row(running).waitFor();
+  await press(lab.page, 'Versions');
+}
+
+/** Puts a file in place of the mirror's folder while cell 2 runs, and then undoes that. */
+export async function interruptMirror(lab, folder) {
+  await lab.indicator(/^Mirrored$/).waitFor();
+  renameSync(folder, `${folder}.away`);
+  writeFileSync(folder, '');
+  await lab.run(2, 'unmirrored = 1');
+  await lab.indicator(/^Not mirrored: ./).waitFor();
+  await lab.indicator(/^Saved/).waitFor();
+  await takePicture(lab.page, { name: 'mirror fault' });
+  rmSync(folder);
+  renameSync(`${folder}.away`, folder);
+  await lab.indicator(/^Mirrored$/).waitFor();
 }

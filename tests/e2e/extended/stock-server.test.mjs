@@ -1,12 +1,13 @@
 // The extension and the dashboard under an unmodified Jupyter Server with a base URL.
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
 import { notebook, startBrowser, takePicture, waitForKernel } from '../browser.mjs';
 import { until } from '../daemon.mjs';
-import { dockPalette, findRow, Lab, press } from '../interface.mjs';
+import { assertAccessible, deleteHistory, dockPalette, findRow, interruptMirror, Lab, press, replaceKernel } from '../interface.mjs';
+import { blockUntil } from '../kernel.mjs';
 import { startFixture } from './python-fixture.mjs';
 
 let fixture;
@@ -18,6 +19,7 @@ before(async () => {
   fixture = await startFixture('tests/e2e/extended/stock_lab.py');
   [server] = fixture.servers;
   writeFileSync(join(server.root, 'stock.ipynb'), notebook('x = 1', 'print("x is", x)', '').replace('python3', 'reitos-python3'));
+  writeFileSync(join(server.root, 'seven.ipynb'), notebook('weights = [0.5] * 1000; rate = 0.01').replace('python3', 'reitos-python3'));
   await dockPalette(server);
   browser = await startBrowser(server, 'lab/tree/stock.ipynb');
   lab = new Lab(browser.page);
@@ -65,6 +67,66 @@ test('stock server: recovery and recompute', async () => {
   await lab.dialog.getByText('g is not saved').waitFor();
   await press(lab.dialog, 'Close');
 });
+
+test('stock server: a new tab follows a cell that ran while no tab was open', async () => {
+  const { page } = lab;
+  const onDisk = () => readFileSync(join(server.root, 'stock.ipynb'), 'utf8');
+  await lab.edit(2, `print("step", 1)\n${blockUntil('two')}\nprint("step", 2)\n${blockUntil('three')}\nprint("step", 3)`);
+  await page.evaluate(() => window.jupyterapp.shell.currentWidget.context.save());
+  await lab.run(2);
+  await lab.output(2, 'step 1').waitFor();
+  const url = page.url();
+  await page.goto('about:blank');
+  writeFileSync(join(server.root, 'two'), '');
+  await until('the output is in the file', () => onDisk().includes('step 2'), 120);
+  await page.goto(url);
+  await lab.output(2, /step 1\s+step 2/).waitFor();
+  writeFileSync(join(server.root, 'three'), '');
+  await lab.output(2, /^step 1\s+step 2\s+step 3\s*$/).waitFor();
+  await lab.edit(0, 'x = 1  # edited');
+  await page.evaluate(() => window.jupyterapp.shell.currentWidget.context.save()); // a conflict would open a dialog
+  assert.match(onDisk(), /# edited.*step 3/s);
+});
+
+test('stock server: after Shut Down, a button restores the variables', async () => {
+  await lab.indicator(/^Saved/).waitFor();
+  await replaceKernel(lab.page);
+  await press(lab.toast('The kernel was shut down'), 'Restore');
+  await lab.indicator(/^Saved/).waitFor();
+  await lab.run(2, 'print("still", x)');
+  await lab.output(2, 'still 1').waitFor();
+});
+
+test('stock server: Notebook 7 shows the status and the whole panel', async context => {
+  const page = await lab.page.context().newPage();
+  const seven = new Lab(page);
+  page.setDefaultTimeout(120000);
+  await page.goto(`${server.url}notebooks/seven.ipynb`);
+  await seven.indicator('Nothing to save').waitFor();
+  await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"], .jp-NotebookKernelStatus-fade').first().waitFor({ state: 'attached' });
+  await page.locator('[data-command="notebook:run-cell-and-select-next"]').first().click();
+  await seven.indicator('Saved v1').click();
+  await seven.details.getByRole('row', { name: /^weights list 1000 items added/ }).waitFor();
+  await takePicture(page, { name: 'notebook 7' });
+  for (const part of [page.getByRole('button', { name: 'Disk Use' }), seven.details.getByRole('columnheader', { name: 'Size' })]) {
+    assert.ok(await part.evaluate(node => {
+      const { right, top, height } = node.getBoundingClientRect();
+      return node.contains(document.elementFromPoint(right - 3, top + height / 2));
+    }), `${context.name}: a part of the panel is hidden`);
+  }
+  assert.ok(await seven.details.evaluate(node => node.getBoundingClientRect().bottom <= innerHeight));
+  await assertAccessible(page, '.reitos-History', '.reitos-Status');
+  await page.close();
+  const sessions = await server.api('GET', 'api/sessions');
+  await server.api('DELETE', `api/sessions/${sessions.find(({ path }) => path === 'seven.ipynb').id}`);
+});
+
+test('stock server: a history is deleted', async () => {
+  await lab.command('Show Version History');
+  await deleteHistory(lab, 'seven.ipynb', 'stock.ipynb');
+});
+
+test('stock server: a fault of the mirror is shown', () => interruptMirror(lab, join(server.root, '../mirror')));
 
 test('stock server: a hold is released, and the dashboard stops the kernel', async () => {
   await lab.run(2, '%reitos hold 30m gpu=1');

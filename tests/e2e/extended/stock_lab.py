@@ -19,6 +19,8 @@ try:
     config.parent.mkdir(parents=True)
     config.write_text(json.dumps({"disabledExtensions": dict.fromkeys(DISABLED, True)}))
     user.env["JUPYTER_CONFIG_DIR"] = str(user.home / "config")
+    (user.home / "mirror").mkdir()
+    user.env["REITOS_MIRROR"] = str(user.home / "mirror")
     server = StockServer(user, STOCK_PYTHON, "jupyterlab")
     url = server.url.rstrip("/") + "/"
     print(json.dumps([{"url": url, "token": server.token, "root": str(user.work)}]), flush=True)

@@ -49,7 +49,7 @@ test('the history of the tour in both themes', async () => {
   await lab.execute('application:toggle-left-area');
   await waitForKernel(page);
   await lab.execute('notebook:run-all-cells');
-  await lab.closeToast('Kernel recovered');
+  await lab.closeToast('The kernel crashed');
   for (const index of [7, 8, 10, 11, 13, 14]) await lab.run(index);
   await lab.version('train(10)').nth(1).waitFor();
   await lab.version('train(30').click();

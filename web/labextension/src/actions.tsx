@@ -3,8 +3,8 @@ import { Dialog, InputDialog, Notification, showDialog, showErrorMessage } from 
 import { type Kernel, KernelMessage } from '@jupyterlab/services';
 import React from 'react';
 
-import { errorMessage } from '../../common/format';
-import { requestKernel } from './api';
+import { errorMessage, formatBytes, plural } from '../../common/format';
+import { type KernelStatus, request, requestKernel, type StoredHistory } from './api';
 
 export const NOTICE_MS = 5000;
 
@@ -43,8 +43,9 @@ function preformatted(text: string): JSX.Element {
   return <pre className="reitos-Output">{text}</pre>;
 }
 
-async function confirm(title: string, body: string | JSX.Element, label: string): Promise<boolean> {
-  const { button } = await showDialog({ title, body, buttons: [Dialog.cancelButton(), Dialog.okButton({ label })] });
+async function confirm(title: string, body: string | JSX.Element, label: string, destroys = false): Promise<boolean> {
+  const buttons = [Dialog.cancelButton(), destroys ? Dialog.warnButton({ label }) : Dialog.okButton({ label })];
+  const { button } = await showDialog({ title, body, buttons, defaultButton: destroys ? 0 : 1 });
   return button.accept;
 }
 
@@ -64,6 +65,24 @@ export async function checkOut(kernel: Kernel.IKernelConnection, version: number
   if (await confirm(`Check out version ${version}?`, effect, 'Check Out')) {
     announce('Checkout', await runMagic(kernel, 'checkout', String(version)));
   }
+}
+
+/** Asks first only if the kernel has saved variables of its own since it made the offer. */
+export async function restore(kernel: Kernel.IKernelConnection, version: number): Promise<void> {
+  const { restorable } = await requestKernel<KernelStatus>(kernel.id, 'status');
+  if (!restorable) return checkOut(kernel, version);
+  announce('Restore', await runMagic(kernel, 'checkout', String(version)));
+}
+
+export async function deleteHistory(history: StoredHistory, name: string): Promise<void> {
+  const tags = history.tags ? ` and ${plural(history.tags, 'tag')}` : '';
+  const effect = `This permanently deletes ${plural(history.versions, 'version')}${tags} of ${name}, with the saved ` +
+    'variables. The notebook file does not change.';
+  if (!(await confirm('Delete this history?', effect, 'Delete', true))) return;
+  const path = `api/store/histories/${encodeURIComponent(history.lineage)}`;
+  const { freed, remains } = await request<{ freed: number; remains: string | null }>(path, { method: 'DELETE', slow: true });
+  if (remains) Notification.warning(`Deleted the history, but some space is not free yet: ${remains}`, { autoClose: false });
+  else Notification.success(`Deleted the history and freed ${formatBytes(freed)}.`, { autoClose: NOTICE_MS });
 }
 
 export async function tagVersion(kernel: Kernel.IKernelConnection, version: number | 'head'): Promise<void> {

@@ -1,14 +1,17 @@
-/** Requests about one kernel. The daemon answers them, so they work while the kernel is busy or asleep. */
+/** Requests to the daemon. They work while the kernel is busy or asleep. */
 import { URLExt } from '@jupyterlab/coreutils';
 import { ServerConnection } from '@jupyterlab/services';
 
 import { type Lease, readReply } from '../../common/api';
 
 const TIMEOUT_MS = 30_000;
+const SLOW_TIMEOUT_MS = 600_000;
 
 export interface Recovery {
   id: string;
   version: number | null;
+  /** Why the previous process ended, as in python/reitos/state/restored.py. */
+  cause?: string;
   error: string | null;
   /** Execution counts of the first and last cell that were not saved. */
   lost_cells: [number, number] | null;
@@ -23,6 +26,12 @@ export interface Autosave {
   where: string;
   /** If false, the command only restores the variables. */
   resumable: boolean;
+}
+
+export interface Restorable {
+  version: number;
+  saved: string;
+  cause: string;
 }
 
 export interface KernelStatus {
@@ -43,6 +52,8 @@ export interface KernelStatus {
   /** From the daemon; null unless a process is connected to it. */
   versions: { version: number; pending: number; failed: string | null } | null;
   empty_history?: boolean;
+  /** The last state of an earlier run, while this kernel has no version. */
+  restorable?: Restorable;
   leases?: Lease[];
   gpus?: number;
   cores?: number;
@@ -77,14 +88,59 @@ export interface Variable {
   bytes: number;
   kind: 'name' | 'ambient' | 'missing';
   reason?: string;
+  /** A short value or a shape; `before` is that of the older version. */
+  value?: string;
+  before?: string;
 }
 
 export type Diff = Record<'added' | 'changed' | 'removed', Variable[]>;
 
-/** GET, or POST if there is a body. */
-export async function requestKernel<T>(kernelId: string, path: string, body?: object): Promise<T> {
+export interface Mirror {
+  folder: string;
+  state: 'current' | 'copying' | 'failing' | 'stalled';
+  reason: string | null;
+  /** A damaged file was skipped. */
+  notice: string | null;
+  /** Everything that was saved before this time is in the mirror. */
+  mirrored_until: string | null;
+}
+
+export interface StoredHistory {
+  lineage: string;
+  path: string | null;
+  notebook: string | null;
+  status: string;
+  versions: number;
+  tags: number;
+  last_saved: string | null;
+  /** Null if the history is damaged. */
+  bytes: number | null;
+  in_use: boolean;
+}
+
+export interface Storage {
+  stored: number;
+  /** 0 if there is none. */
+  limit: number;
+  histories: StoredHistory[];
+}
+
+interface RequestOptions {
+  method?: string;
+  body?: object;
+  /** The daemon reads the whole store. */
+  slow?: boolean;
+}
+
+/** `path` is below /reitos. */
+export async function request<T>(path: string, { method = 'GET', body, slow }: RequestOptions = {}): Promise<T> {
   const settings = ServerConnection.makeSettings();
-  const url = `${URLExt.join(settings.baseUrl, 'reitos/api/kernels', encodeURIComponent(kernelId))}/${path}`;
-  const init = { method: body ? 'POST' : 'GET', body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
+  const url = `${URLExt.join(settings.baseUrl, 'reitos')}/${path}`;
+  const init = { method, body: JSON.stringify(body), signal: AbortSignal.timeout(slow ? SLOW_TIMEOUT_MS : TIMEOUT_MS) };
   return readReply(await ServerConnection.makeRequest(url, init, settings));
+}
+
+/** GET, or POST if there is a body. */
+export function requestKernel<T>(kernelId: string, path: string, body?: object): Promise<T> {
+  return request(`api/kernels/${encodeURIComponent(kernelId)}/${path}`, { method: body ? 'POST' : 'GET', body });
 }

@@ -5,10 +5,12 @@ import React, { useEffect, useState } from 'react';
 
 import { HttpError } from '../../common/api';
 import { errorMessage, formatBytes, formatDuration, formatTime, plural } from '../../common/format';
-import { checkOut, reportFailure, tagVersion } from './actions';
-import { type Diff, type Log, requestKernel, type Version } from './api';
+import { checkOut, reportFailure, restore, tagVersion } from './actions';
+import { type Diff, type Log, requestKernel, type Variable, type Version } from './api';
 import { Graph, layOutGraph } from './graph';
 import type { StatusMonitor } from './monitor';
+import { Note } from './note';
+import { DiskUse } from './storage';
 
 const PAGE_VERSIONS = 100;
 const MAX_VARIABLES = 200;
@@ -28,10 +30,6 @@ function useQuery<T>(kernelId: string, query: string, revision = ''): { value?: 
   return result;
 }
 
-function Note({ children }: { children: React.ReactNode }): JSX.Element {
-  return <p className="reitos-Note">{children}</p>;
-}
-
 const NO_VERSIONS = <Note>No versions yet. Each cell that you run saves one.</Note>;
 
 /** Why a version cannot be compared or checked out, or empty. */
@@ -39,6 +37,21 @@ function explainMissingState(version: Version): string {
   if (version.damaged) return `This version is damaged: ${version.damaged}`;
   if (version.coalesced) return "This cell's changes were saved together with those of a later cell.";
   return version.restore === 'replay' ? 'This kernel does not save variables. Use reitos replay to run its cells.' : '';
+}
+
+function ChangeRow({ variable, change }: { variable: Variable; change: string }): JSX.Element {
+  const { name, type, bytes, kind, reason, value, before } = variable;
+  const shown = before && before !== value ? `${before} → ${value ?? '?'}` : value;
+  return (
+    <tr>
+      <td title={`${name}: ${type}`}>
+        <code>{name}</code> <small>{type.split('.').pop()}</small>
+        {shown && <code className="reitos-Value">{shown}</code>}
+      </td>
+      <td data-change={change}>{change}</td>
+      <td title={reason}>{kind === 'missing' ? 'not saved' : formatBytes(bytes)}</td>
+    </tr>
+  );
 }
 
 function Changes({ kernelId, from, to }: { kernelId: string; from: string; to: number }): JSX.Element {
@@ -53,12 +66,8 @@ function Changes({ kernelId, from, to }: { kernelId: string; from: string; to: n
       <table className="reitos-Changes">
         <thead><tr><th>Variable</th><th>Change</th><th>Size</th></tr></thead>
         <tbody>
-          {rows.slice(0, MAX_VARIABLES).map(({ name, type, change, bytes, kind, reason }) => (
-            <tr key={`${change} ${name}`}>
-              <td title={`${name}: ${type}`}><code>{name}</code> <small>{type.split('.').pop()}</small></td>
-              <td data-change={change}>{change}</td>
-              <td title={reason}>{kind === 'missing' ? 'not saved' : formatBytes(bytes)}</td>
-            </tr>
+          {rows.slice(0, MAX_VARIABLES).map(row => (
+            <ChangeRow key={`${row.change} ${row.name}`} variable={row} change={row.change} />
           ))}
         </tbody>
       </table>
@@ -129,6 +138,18 @@ function Summary({ entry, current }: { entry: Version; current: boolean }): JSX.
   );
 }
 
+function RestoreOffer({ kernel, monitor }: KernelProps): JSX.Element {
+  const restorable = monitor.status?.restorable;
+  if (!restorable) return <></>;
+  const onClick = () => reportFailure('Cannot restore', restore(kernel, restorable.version)).then(() => monitor.refresh());
+  return (
+    <p className="reitos-Offer">
+      <span>The kernel is empty. Its last variables are from {formatTime(restorable.saved)}.</span>
+      <Button small onClick={onClick}>Restore</Button>
+    </p>
+  );
+}
+
 function History({ kernel, monitor }: KernelProps): JSX.Element {
   const [limit, setLimit] = useState(PAGE_VERSIONS);
   const [chosen, setChosen] = useState<number>();
@@ -141,6 +162,7 @@ function History({ kernel, monitor }: KernelProps): JSX.Element {
   const selected = log.versions.find(entry => entry.version === (chosen ?? log.head)) ?? log.versions[0];
   return (
     <>
+      <RestoreOffer kernel={kernel} monitor={monitor} />
       <ol className="reitos-Versions" aria-label={plural(log.count, 'version')}>
         {log.versions.map((entry, i) => (
           <li key={entry.version}>
@@ -162,6 +184,8 @@ function History({ kernel, monitor }: KernelProps): JSX.Element {
 }
 
 export class HistoryPanel extends ReactWidget {
+  private showsDiskUse = false;
+
   constructor(private readonly monitor: StatusMonitor) {
     super();
     this.id = 'reitos-history';
@@ -177,10 +201,17 @@ export class HistoryPanel extends ReactWidget {
 
   render(): JSX.Element {
     if (!this.isVisible) return <></>; // a hidden panel sends no queries
+    const toggle = () => {
+      this.showsDiskUse = !this.showsDiskUse;
+      this.update();
+    };
     return (
       <>
-        <h2>History <span>{this.monitor.panel?.title.label}</span></h2>
-        {this.renderContent()}
+        <div className="reitos-History-header">
+          {this.showsDiskUse ? <h2>Disk use</h2> : <h2>History <span>{this.monitor.panel?.title.label}</span></h2>}
+          <Button small onClick={toggle}>{this.showsDiskUse ? 'Versions' : 'Disk Use'}</Button>
+        </div>
+        {this.showsDiskUse ? <DiskUse /> : this.renderContent()}
       </>
     );
   }

@@ -10,8 +10,9 @@ import { recompute, releaseResources, reportFailure, showStatus, tagVersion } fr
 import type { KernelStatus } from './api';
 import { continueCell } from './continue';
 import { HistoryPanel } from './history';
+import { followMissedOutput } from './missed';
 import { StatusMonitor } from './monitor';
-import { announceDisabledExtensions, announceRecovery } from './notifications';
+import { announceDisabledExtensions, announceMirrorDamage, announceRecovery, offerRestore } from './notifications';
 import { OutputReattacher } from './reattach';
 import { pickResources } from './resources';
 import { StaleCells } from './stale';
@@ -91,7 +92,7 @@ function activateInterface(
   restorer: ILayoutRestorer | null
 ): void {
   const monitor = new StatusMonitor(tracker);
-  monitor.changed.connect(announceRecovery);
+  for (const announce of [announceRecovery, offerRestore, announceMirrorDamage]) monitor.changed.connect(announce);
   tracker.widgetAdded.connect((_, panel) => staleCells.set(panel, new StaleCells(panel, monitor)));
   void app.restored.then(announceDisabledExtensions);
 
@@ -100,8 +101,17 @@ function activateInterface(
   restorer?.add(history, history.id);
   const showHistory = () => app.shell.activateById(history.id);
   const showDashboard = () => void window.open(URLExt.join(PageConfig.getBaseUrl(), 'reitos'), 'reitos-dashboard');
-  const item = new StatusItem(monitor, showHistory, showDashboard);
-  statusBar?.registerStatusItem('reitos:status', { item, align: 'left', rank: 10 });
+  const createItem = () => new StatusItem(monitor, showHistory, showDashboard);
+  if (statusBar) {
+    statusBar.registerStatusItem('reitos:status', { item: createItem(), align: 'left', rank: 10 });
+  } else {
+    // Notebook 7 has no status bar, and one notebook per tab.
+    const createTool = ({ toolbar }: NotebookPanel) => {
+      const item = createItem();
+      if (!toolbar.insertAfter('cellType', 'reitos-status', item)) toolbar.addItem('reitos-status', item);
+    };
+    tracker.widgetAdded.connect((_, panel) => void panel.revealed.then(() => createTool(panel)));
+  }
 
   app.commands.addCommand('reitos:show-history', { label: 'Show Version History', execute: showHistory });
   app.commands.addCommand('reitos:open-dashboard', { label: 'Open Dashboard', execute: showDashboard });
@@ -129,9 +139,12 @@ const plugins: JupyterFrontEndPlugin<void>[] = [
     autoStart: true,
     requires: [INotebookTracker],
     activate: (_app, tracker: INotebookTracker) => {
-      // Only reitosd sets this option. Jupyter Server does not replay a request from its start.
-      if (!PageConfig.getOption('reitosDisabledExtensions')) return;
-      tracker.widgetAdded.connect((_, panel) => new OutputReattacher(panel));
+      // Only reitosd sets the first option. Jupyter Server does not replay a request from its start.
+      if (PageConfig.getOption('reitosDisabledExtensions')) {
+        tracker.widgetAdded.connect((_, panel) => new OutputReattacher(panel));
+      } else if (PageConfig.getOption('reitosMissedOutput')) {
+        tracker.widgetAdded.connect((_, panel) => void followMissedOutput(panel));
+      }
     }
   }
 ];

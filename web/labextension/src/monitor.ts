@@ -6,7 +6,7 @@ import { Signal } from '@lumino/signaling';
 
 import { HttpError } from '../../common/api';
 import { errorMessage } from '../../common/format';
-import { type KernelStatus, requestKernel } from './api';
+import { type KernelStatus, type Mirror, request, requestKernel } from './api';
 
 const ACTIVE_MS = 500;
 const IDLE_MS = 3000;
@@ -16,6 +16,8 @@ export class StatusMonitor {
   readonly changed = new Signal<this, void>(this);
   /** The last known status of `kernel`; null if REITOS does not run it. */
   status: KernelStatus | null = null;
+  /** Null without a mirror. */
+  mirror: Mirror | null = null;
   /** Why the last poll failed, or empty. */
   error = '';
   /** Increases whenever the history may have changed without a new version, as with a new tag. */
@@ -31,6 +33,7 @@ export class StatusMonitor {
   }, { limit: ACTIVE_MS / 2, edge: 'trailing' });
   private requests = 0;
   private newestAnswered = 0;
+  private mirrorDue = 0;
 
   constructor(private readonly tracker: INotebookTracker) {
     tracker.currentChanged.connect(() => this.reset());
@@ -62,26 +65,42 @@ export class StatusMonitor {
   private async update(): Promise<void> {
     const kernel = this.kernel;
     if (!kernel) return;
-    const request = ++this.requests;
-    let status = this.status;
+    const number = ++this.requests;
+    let { status, mirror } = this;
     let error = '';
     try {
       status = await requestKernel<KernelStatus>(kernel.id, 'status');
+      if (status.managed) mirror = await this.readMirror();
     } catch (cause) {
       if (cause instanceof HttpError && cause.status === 404) status = null; // no server extension
       else error = errorMessage(cause);
     }
-    if (kernel !== this.kernel || request < this.newestAnswered) return;
-    this.newestAnswered = request;
+    if (kernel !== this.kernel || number < this.newestAnswered) return;
+    this.newestAnswered = number;
+    this.mirror = mirror;
     this.status = status?.managed ? status : null;
     this.error = error;
     this.poll.frequency = { ...this.poll.frequency, interval: this.chooseInterval() };
     this.changed.emit();
   }
 
+  /** Read after the kernel's status, so that it is never reported as current for an older save. */
+  private async readMirror(): Promise<Mirror | null> {
+    if (!this.mirror && Date.now() < this.mirrorDue) return null;
+    try {
+      const { mirror } = await request<{ mirror: Mirror | null }>('api/mirror');
+      if (mirror) return mirror;
+    } catch (cause) {
+      if (!(cause instanceof HttpError && cause.status === 404)) throw cause; // 404: an older daemon
+    }
+    this.mirrorDue = Date.now() + UNMANAGED_MS;
+    return null;
+  }
+
   private chooseInterval(): number {
     if (this.error) return IDLE_MS;
     if (!this.status) return UNMANAGED_MS;
+    if (this.mirror?.state === 'copying') return ACTIVE_MS;
     const { state, report, versions } = this.status;
     return ['idle', 'asleep', 'dead'].includes(state) && !report?.capturing && !versions?.pending ? IDLE_MS : ACTIVE_MS;
   }

@@ -1,12 +1,29 @@
-/** Notifications about recoveries and disabled extensions. */
+/** Notifications about recoveries, state that can be restored, the mirror and disabled extensions. */
 import { Notification } from '@jupyterlab/apputils';
 import { PageConfig } from '@jupyterlab/coreutils';
 
-import { plural } from '../../common/format';
-import { NOTICE_MS, recompute, reportFailure, showText } from './actions';
+import { formatTime, plural } from '../../common/format';
+import { NOTICE_MS, recompute, reportFailure, restore, showText } from './actions';
 import type { Autosave, Recovery } from './api';
 import { continueCell } from './continue';
 import type { StatusMonitor } from './monitor';
+
+/** As in python/reitos/state/restored.py. */
+const CAUSES: Record<string, string> = {
+  crash: 'The kernel crashed.',
+  'server-stopped': 'The server was stopped.',
+  'server-killed': 'The server stopped unexpectedly.',
+  'job-ended': 'The job ended.',
+  idle: 'The kernel was stopped because it was idle.',
+  'host-restarted': 'The host was restarted.',
+  'host-lost': "The kernel's host was lost.",
+  migrated: 'The kernel migrated to another host.',
+  'client-closed': "The kernel's client was closed.",
+  'shut-down': 'The kernel was shut down.'
+};
+
+/** The notification that offers to restore, by kernel ID. */
+const offers = new Map<string, string>();
 
 /** True the first time that this browser tab sees `value`, even across reloads. */
 function isNew(topic: string, value: string): boolean {
@@ -16,8 +33,9 @@ function isNew(topic: string, value: string): boolean {
   return true;
 }
 
-function describeRecovery({ version, lost_cells }: Recovery, missing: string[], autosave?: Autosave): string {
-  let text = version === null ? 'Kernel restarted.' : `Kernel recovered at version ${version}.`;
+function describeRecovery({ version, cause, lost_cells }: Recovery, missing: string[], autosave?: Autosave): string {
+  let text = version === null ? 'It starts empty.' : `Restored version ${version}.`;
+  if (cause && cause in CAUSES) text = `${CAUSES[cause]} ${text}`;
   if (lost_cells) {
     const [first, last] = lost_cells;
     text += first < last ? ` Cells [${first}] to [${last}] were not saved.` : ` Cell [${last}] was not saved.`;
@@ -47,6 +65,33 @@ export function announceRecovery({ kernel, panel, status }: StatusMonitor): void
   } else {
     Notification.success(text, { autoClose: recovery.lost_cells ? false : 2 * NOTICE_MS });
   }
+}
+
+/** A user who restarts the kernel wants it empty, and gets the offer only in the history panel. */
+export function offerRestore({ kernel, panel, status }: StatusMonitor): void {
+  if (!kernel || !status) return;
+  const { restorable } = status;
+  if (!restorable) {
+    const offer = offers.get(kernel.id);
+    if (offer !== undefined && offers.delete(kernel.id)) Notification.dismiss(offer);
+    return;
+  }
+  if (restorable.cause === 'restarted' || !isNew(`offer:${kernel.id}`, String(restorable.version))) return;
+  const callback = () => void reportFailure('Cannot restore', restore(kernel, restorable.version));
+  const question = `Restore the variables of ${panel?.title.label} from ${formatTime(restorable.saved)}?`;
+  offers.set(kernel.id, Notification.info(`${CAUSES[restorable.cause] ?? ''} ${question}`.trim(), {
+    autoClose: false,
+    actions: [{ label: 'Restore', callback, displayType: 'accent' }]
+  }));
+}
+
+export function announceMirrorDamage({ mirror }: StatusMonitor): void {
+  if (!mirror?.notice || !isNew('mirror', mirror.notice)) return;
+  const { notice } = mirror;
+  Notification.warning('Part of the mirror is damaged, so the latest versions may be missing.', {
+    autoClose: false,
+    actions: [{ label: 'Details', callback: () => void showText('Mirror', notice) }]
+  });
 }
 
 export function announceDisabledExtensions(): void {

@@ -1,10 +1,10 @@
-/** The status bar item: whether the kernel's state is saved, and whether it has a GPU. */
+/** The status item: whether the kernel's state is saved and mirrored, and whether it has a GPU. */
 import { ReactWidget } from '@jupyterlab/ui-components';
 import React from 'react';
 
 import { holdsGpu, isWaiting } from '../../common/api';
 import { formatTime, plural } from '../../common/format';
-import type { KernelStatus } from './api';
+import type { KernelStatus, Mirror } from './api';
 import type { StatusMonitor } from './monitor';
 
 interface Indication {
@@ -17,7 +17,31 @@ function notSaved(reason: string, advice: string): Indication {
   return { tone: 'bad', label: `Not saved: ${reason}`, detail: `Not saved: ${reason}. ${advice}` };
 }
 
-function describeSave({ state, keeps_state, report, versions }: KernelStatus): Indication {
+function describeEmptyKernel({ restorable, empty_history }: KernelStatus): Indication {
+  if (restorable) {
+    const { version, saved } = restorable;
+    const detail = `This kernel has no variables. Click to restore those of ${formatTime(saved)}.`;
+    return { tone: 'neutral', label: `Empty kernel, v${version} can be restored`, detail };
+  }
+  const detail = 'Variables are saved after each cell.';
+  if (empty_history) return { tone: 'neutral', label: 'Nothing to save', detail };
+  return { tone: 'neutral', label: 'Empty kernel', detail: `${detail} Click to see earlier versions.` };
+}
+
+function describeMirror({ folder, state, reason, notice, mirrored_until }: Mirror): Indication {
+  const until = mirrored_until ? `what was saved before ${formatTime(mirrored_until)}` : 'nothing yet';
+  const detail = (text: string) => [text, notice].filter(Boolean).join('\n');
+  if (state === 'failing' || state === 'stalled') {
+    const why = reason ?? 'the mirror does not answer';
+    const text = `Not mirrored: ${why}\nVersions are still saved on this machine. ${folder} has ${until}.`;
+    return { tone: 'warning', label: `Not mirrored: ${why}`, detail: detail(text) };
+  }
+  if (state === 'copying') return { tone: 'active', label: 'Mirroring…', detail: detail(`${folder} has ${until}.`) };
+  return { tone: notice ? 'warning' : 'good', label: 'Mirrored', detail: detail(`All saved versions are in ${folder}.`) };
+}
+
+function describeSave(status: KernelStatus): Indication {
+  const { state, keeps_state, report, versions } = status;
   if (state === 'starting' || state === 'restarting') {
     return { tone: 'active', label: 'Starting…', detail: 'The kernel is starting.' };
   }
@@ -33,7 +57,7 @@ function describeSave({ state, keeps_state, report, versions }: KernelStatus): I
     return { tone: 'active', label: 'Saving…', detail: 'The latest changes are not on disk yet.' };
   }
   const version = versions?.version ?? report?.version;
-  if (!version) return { tone: 'neutral', label: 'Nothing to save', detail: 'Variables are saved after each cell.' };
+  if (!version) return describeEmptyKernel(status);
   const unsaved = Object.entries(report?.unsaved ?? {});
   if (unsaved.length) {
     return {
@@ -82,17 +106,18 @@ export class StatusItem extends ReactWidget {
   ) {
     super();
     this.addClass('reitos-Status');
-    monitor.changed.connect(() => this.update());
+    monitor.changed.connect(this.update, this);
   }
 
   render(): JSX.Element {
-    const { status, error } = this.monitor;
+    const { status, mirror, error } = this.monitor;
     if (!status) return <></>;
     if (error) return <Indicator tone="bad" label="REITOS unreachable" detail={error} onClick={this.showHistory} />;
     const lease = describeLease(status);
     return (
       <>
         <Indicator {...describeSave(status)} onClick={this.showHistory} />
+        {mirror && <Indicator {...describeMirror(mirror)} onClick={this.showHistory} />}
         {lease && <Indicator {...lease} onClick={this.showDashboard} />}
       </>
     );
