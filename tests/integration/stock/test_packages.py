@@ -87,7 +87,8 @@ def check_recovery(user, notebook, python):
     assert notebook.run("print(reitos._state.__file__)").startswith(str(user.prefix))
     user.notebook("batch.ipynb", code("import sys; print(sys.executable)"), kernelspec={"name": "python3"})
     user("run", "batch.ipynb")
-    assert text_of(user.read("batch.out.ipynb")["cells"][0]).strip() == str(python)
+    executable = Path(text_of(user.read("batch.out.ipynb")["cells"][0]).strip())  # python or python3.N
+    assert executable.parent == Path(python).parent and executable.samefile(python)
 
 
 def check_jupyterlab(user):
