@@ -44,7 +44,7 @@ export async function startBrowser(daemon, path = 'lab') {
   });
   page.setDefaultTimeout(120000);
   // Makes JupyterLab available as window.jupyterapp.
-  await page.addInitScript(() => document.addEventListener('readystatechange', () => {
+  await context.addInitScript(() => document.addEventListener('readystatechange', () => {
     const config = document.getElementById('jupyter-config-data');
     if (config) config.textContent = JSON.stringify({ ...JSON.parse(config.textContent), exposeAppInBrowser: true });
   }));

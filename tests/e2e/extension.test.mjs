@@ -157,7 +157,7 @@ print("finished", rounds > 0)`);
 
 test('a notice shows two lines, and the rest on request', async () => {
   await lab.run(2, `os.kill(os.getpid(), 9)  # ${MARKUP} $a$ $b$\nprint("second line")`);
-  await lab.closeToast('was not saved');
+  await lab.closeToast(/^(?!.*savepoint).*was not saved/);
   await lab.run(1);
   const notice = lab.cell(1).locator('.reitos-Notice');
   assert.match(await notice.innerText(), /^REITOS The kernel crashed .*\nCell .* # <img src=x> \$a\$ \$b\$ ...\nDetails$/);

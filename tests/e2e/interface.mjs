@@ -119,7 +119,8 @@ export async function interruptMirror(lab, folder) {
   renameSync(folder, `${folder}.away`);
   writeFileSync(folder, '');
   await lab.run(2, 'unmirrored = 1');
-  await lab.indicator(/^Not mirrored: ./).waitFor();
+  await lab.indicator('Not mirrored').click();
+  await lab.page.locator('.reitos-Note', { hasText: /^Not mirrored: .*mirror/ }).waitFor();
   await lab.indicator(/^Saved/).waitFor();
   await takePicture(lab.page, { name: 'mirror fault' });
   rmSync(folder);

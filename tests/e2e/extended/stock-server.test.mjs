@@ -103,16 +103,16 @@ test('stock server: Notebook 7 shows the status and the whole panel', async cont
   page.setDefaultTimeout(120000);
   await page.goto(`${server.url}notebooks/seven.ipynb`);
   await seven.indicator('Nothing to save').waitFor();
-  await page.locator('.jp-Notebook-ExecutionIndicator[data-status="idle"], .jp-NotebookKernelStatus-fade').first().waitFor({ state: 'attached' });
-  await page.locator('[data-command="notebook:run-cell-and-select-next"]').first().click();
+  await waitForKernel(page);
+  await seven.run(0);
   await seven.indicator('Saved v1').click();
   await seven.details.getByRole('row', { name: /^weights list 1000 items added/ }).waitFor();
   await takePicture(page, { name: 'notebook 7' });
-  for (const part of [page.getByRole('button', { name: 'Disk Use' }), seven.details.getByRole('columnheader', { name: 'Size' })]) {
+  for (const part of [seven.indicator('Saved v1'), page.getByRole('button', { name: 'Disk Use' }), seven.details.getByRole('columnheader', { name: 'Size' })]) {
     assert.ok(await part.evaluate(node => {
       const { right, top, height } = node.getBoundingClientRect();
       return node.contains(document.elementFromPoint(right - 3, top + height / 2));
-    }), `${context.name}: a part of the panel is hidden`);
+    }), `${context.name}: a part is hidden`);
   }
   assert.ok(await seven.details.evaluate(node => node.getBoundingClientRect().bottom <= innerHeight));
   await assertAccessible(page, '.reitos-History', '.reitos-Status');

@@ -10,6 +10,7 @@ import { type Diff, type Log, requestKernel, type Variable, type Version } from 
 import { Graph, layOutGraph } from './graph';
 import type { StatusMonitor } from './monitor';
 import { Note } from './note';
+import { describeMirror } from './status';
 import { DiskUse } from './storage';
 
 const PAGE_VERSIONS = 100;
@@ -201,6 +202,7 @@ export class HistoryPanel extends ReactWidget {
 
   render(): JSX.Element {
     if (!this.isVisible) return <></>; // a hidden panel sends no queries
+    const mirror = this.monitor.mirror && describeMirror(this.monitor.mirror);
     const toggle = () => {
       this.showsDiskUse = !this.showsDiskUse;
       this.update();
@@ -211,6 +213,7 @@ export class HistoryPanel extends ReactWidget {
           {this.showsDiskUse ? <h2>Disk use</h2> : <h2>History <span>{this.monitor.panel?.title.label}</span></h2>}
           <Button small onClick={toggle}>{this.showsDiskUse ? 'Versions' : 'Disk Use'}</Button>
         </div>
+        {mirror?.tone === 'warning' && <Note>{mirror.detail}</Note>}
         {this.showsDiskUse ? <DiskUse /> : this.renderContent()}
       </>
     );

@@ -31,6 +31,9 @@ interface KernelCommand {
   isEnabled?(target: Target): unknown;
 }
 
+/** Notebook 7 has no status bar. This is between its kernel status and its trust indicator. */
+const MENU_BAR_RANK = 10_500;
+
 const staleCells = new WeakMap<NotebookPanel, StaleCells>();
 
 const KERNEL_COMMANDS: Record<string, KernelCommand> = {
@@ -101,17 +104,9 @@ function activateInterface(
   restorer?.add(history, history.id);
   const showHistory = () => app.shell.activateById(history.id);
   const showDashboard = () => void window.open(URLExt.join(PageConfig.getBaseUrl(), 'reitos'), 'reitos-dashboard');
-  const createItem = () => new StatusItem(monitor, showHistory, showDashboard);
-  if (statusBar) {
-    statusBar.registerStatusItem('reitos:status', { item: createItem(), align: 'left', rank: 10 });
-  } else {
-    // Notebook 7 has no status bar, and one notebook per tab.
-    const createTool = ({ toolbar }: NotebookPanel) => {
-      const item = createItem();
-      if (!toolbar.insertAfter('cellType', 'reitos-status', item)) toolbar.addItem('reitos-status', item);
-    };
-    tracker.widgetAdded.connect((_, panel) => void panel.revealed.then(() => createTool(panel)));
-  }
+  const item = new StatusItem(monitor, showHistory, showDashboard);
+  if (statusBar) statusBar.registerStatusItem('reitos:status', { item, align: 'left', rank: 10 });
+  else app.shell.add(item, 'menu', { rank: MENU_BAR_RANK });
 
   app.commands.addCommand('reitos:show-history', { label: 'Show Version History', execute: showHistory });
   app.commands.addCommand('reitos:open-dashboard', { label: 'Open Dashboard', execute: showDashboard });

@@ -28,13 +28,13 @@ function describeEmptyKernel({ restorable, empty_history }: KernelStatus): Indic
   return { tone: 'neutral', label: 'Empty kernel', detail: `${detail} Click to see earlier versions.` };
 }
 
-function describeMirror({ folder, state, reason, notice, mirrored_until }: Mirror): Indication {
+export function describeMirror({ folder, state, reason, notice, mirrored_until }: Mirror): Indication {
   const until = mirrored_until ? `what was saved before ${formatTime(mirrored_until)}` : 'nothing yet';
   const detail = (text: string) => [text, notice].filter(Boolean).join('\n');
   if (state === 'failing' || state === 'stalled') {
     const why = reason ?? 'the mirror does not answer';
     const text = `Not mirrored: ${why}\nVersions are still saved on this machine. ${folder} has ${until}.`;
-    return { tone: 'warning', label: `Not mirrored: ${why}`, detail: detail(text) };
+    return { tone: 'warning', label: 'Not mirrored', detail: detail(text) };
   }
   if (state === 'copying') return { tone: 'active', label: 'Mirroring…', detail: detail(`${folder} has ${until}.`) };
   return { tone: notice ? 'warning' : 'good', label: 'Mirrored', detail: detail(`All saved versions are in ${folder}.`) };
@@ -105,8 +105,9 @@ export class StatusItem extends ReactWidget {
     private readonly showDashboard: () => void
   ) {
     super();
+    this.id = 'reitos-status';
     this.addClass('reitos-Status');
-    monitor.changed.connect(this.update, this);
+    monitor.changed.connect(() => this.update());
   }
 
   render(): JSX.Element {
