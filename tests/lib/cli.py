@@ -79,12 +79,15 @@ class Cli:
                 found.append(int(entry))
         return found
 
-    def close(self):
+    def kill_processes(self):
         for pid in self.processes():
             try:
                 os.kill(pid, signal.SIGKILL)
             except ProcessLookupError:
                 pass
+
+    def close(self):
+        self.kill_processes()
         shutil.rmtree(self.home, ignore_errors=True)
 
 

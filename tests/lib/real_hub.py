@@ -110,6 +110,17 @@ class Hub:
         wait_until(lambda: self.servers(user)[server]["ready"], "the user's server", 120)
         return self.url + self.servers(user)[server]["url"].lstrip("/")
 
+    @contextlib.contextmanager
+    def idle_culler(self, timeout):
+        """Runs jupyterhub-idle-culler as an external service."""
+        command = [REPO / "build/venv-hub/bin/python", "-m", "jupyterhub_idle_culler", f"--url={self.url}hub/api",
+                   f"--timeout={timeout}", "--cull-every=1"]
+        with subprocess.Popen(command, env={"JUPYTERHUB_API_TOKEN": self.token}) as culler:
+            try:
+                yield
+            finally:
+                culler.kill()
+
     def processes(self, home):
         """The pids whose HOME starts with `home`."""
         found = []

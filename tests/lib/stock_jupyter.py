@@ -26,15 +26,28 @@ def new_user(**env):
     return user
 
 
+def install_lab_extension(user):
+    """Also disables extensions that would contact other hosts, or log errors of their own."""
+    disabled = ["@jupyterlab/apputils-extension:announcements", "@jupyterlab/git", "nbdime-jupyterlab",
+                "jupyterlab-jupytext"]
+    extension = user.home / "jupyter/labextensions/@reitos/labextension"
+    extension.parent.mkdir(parents=True)
+    extension.symlink_to(BUILD / "web/labextension")
+    config = user.home / "config/labconfig/page_config.json"
+    config.parent.mkdir(parents=True)
+    config.write_text(json.dumps({"disabledExtensions": dict.fromkeys(disabled, True)}))
+    user.env["JUPYTER_CONFIG_DIR"] = str(user.home / "config")
+
+
 class StockServer(Server):
     """Serves `user.work` until `user` is closed. `installed`: `python` has the wheel."""
 
-    def __init__(self, user, python=TEST_PYTHON, app="jupyter_server", installed=False, options=()):
+    def __init__(self, user, python=TEST_PYTHON, app="jupyter_server", installed=False, options=(), under=()):
         port, env = free_port(), dict(user.env)
         super().__init__(f"http://127.0.0.1:{port}/base/", "stock")
         self.user = user
         # Unix sockets, because parallel tests could take a TCP port before the kernel binds it.
-        command = [python, "-m", app, "--allow-root", "--no-browser", f"--port={port}", "--port-retries=0",
+        command = [*under, python, "-m", app, "--allow-root", "--no-browser", f"--port={port}", "--port-retries=0",
                    "--ServerApp.base_url=/base/", "--IdentityProvider.token=stock", "--transport=ipc",
                    "--KernelRestarter.time_to_dead=0.3", *options]
         if app == "jupyterlab":

@@ -10,9 +10,15 @@ export async function startFixture(script, ...words) {
   const child = spawn(join(repo, 'build/venv-test/bin/python'), [join(repo, script), ...words],
     { stdio: ['pipe', 'pipe', 'inherit'], env: { ...process.env, PYTHONPATH: join(repo, 'tests/lib') } });
   const exited = once(child, 'exit');
-  const [line] = await once(createInterface({ input: child.stdout }), 'line');
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  async function readServers() {
+    const { value, done } = await lines.next();
+    if (done) throw new Error(`${script} has exited`);
+    return JSON.parse(value).map(server => ({ ...server, api: Daemon.prototype.api }));
+  }
   return {
-    servers: JSON.parse(line).map(server => ({ ...server, api: Daemon.prototype.api })),
+    servers: await readServers(),
+    readServers,
     send: command => child.stdin.write(`${command}\n`),
     async close() {
       child.stdin.end();

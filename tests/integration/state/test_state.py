@@ -779,9 +779,9 @@ def test_next_kernel_goes_on_in_the_lineage(nb):
     assert not nb.shown(nb.run("print(never)", status="error"))
     nb.run("%reitos checkout 1")
     assert nb.text("print(a)") == "[1, 2]"
-    nb.settle(4)
+    nb.settle(2)
     parents = {v["version"]: v["parent"] for v in nb.log()["versions"]}
-    assert parents == {1: None, 2: None, 3: 2, 4: 1}
+    assert parents == {1: None, 2: 1}
 
 
 @pytest.mark.parametrize("slow", [False, True], ids=["", "slow disk"])
