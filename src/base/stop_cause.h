@@ -16,6 +16,10 @@
 #define STOP_IDLE "idle"
 #define STOP_CRASH "crash"
 
+/* Of a process whose kernel continues. */
+#define STOP_MIGRATED "migrated"
+#define STOP_OUT_OF_MEMORY "out-of-memory"
+
 /* Derived from where the kernel ran (history/last_run.h). */
 #define STOP_JOB "job-ended"
 #define STOP_HOST_LOST "host-lost"

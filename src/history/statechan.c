@@ -46,7 +46,7 @@ struct conn {
     uv_poll_t *poll;
     char *kernel, *process; /* from its hello */
     int restore;
-    int resume;  /* it wants the state of the notebook's last kernel */
+    int resume;  /* it wants the state of the notebook's last kernel, even if `restore` */
     json_t *run; /* the run that it resumes, or restores (history/last_run.h); NULL: none */
     uint64_t at; /* what it says it stands at */
     struct head *head;
@@ -279,6 +279,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     if (c->run)
         json_object_set_new(m, "last_run", last_run_describe(c->run));
+    json_object_set_new(m, "resumed", json_boolean(c->resume));
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
 }
 
@@ -437,11 +438,19 @@ static void on_last_run(void *arg, const struct err *e, const json_t *run)
         retry_hello(j);
         return;
     }
-    if (resumes && life == STATECHAN_GONE) {
+    json_decref(c->run);
+    c->run = c->restore ? json_deep_copy(last_run_own(c->head)) : NULL;
+    if (c->run && !resumes) { /* it was restarted, and has saved nothing since */
+        json_decref(STEAL(c->run));
+        head_move(c->head, 0);
+    }
+    c->resume = resumes && life == STATECHAN_GONE && !c->run;
+    if (c->resume) {
         c->run = json_deep_copy(run);
         last_run_adopt(c->head, run);
     }
-    if (c->run && !head_version(c->head)) /* it was stopped in its first cell */
+    /* Another kernel's version is claimed only once it has been read. */
+    if (c->run && !(c->resume && head_version(c->head)))
         last_run_claim(c->head);
     restore_head(j);
 }
@@ -470,6 +479,8 @@ static void on_head(void *arg, const struct err *e, struct head *h)
         return;
     }
     c->head = h;
+    if (c->restore && (head_is_reserved(h) || !last_run_is_tracked(h)))
+        c->resume = 0;
     if (c->resume && !last_run_is_tracked(h)) { /* the shim has yet to report its notebook */
         retry_hello(j);
         return;
@@ -594,7 +605,7 @@ static int on_hello(struct conn *c, const json_t *m)
     c->kernel = xstrdup(kernel);
     c->process = xstrdup(process);
     c->restore = json_get_bool(m, "restore", 0);
-    c->resume = !c->restore && json_get_bool(m, "resume", 0);
+    c->resume = json_get_bool(m, "resume", 0);
     int64_t at = json_get_int(m, "head", 0);
     c->at = at > 0 ? (uint64_t)at : 0;
     supersede(c);

@@ -139,6 +139,9 @@ static json_t *kernel_environment(const struct kernel *k)
         json_object_set_new(env, "REITOS_RESTORE", json_string("1"));
     else
         json_object_del(env, "REITOS_RESTORE");
+    json_object_del(env, "REITOS_STATE_CAUSE");
+    if (k->restore && k->restore_cause)
+        json_object_set_new(env, "REITOS_STATE_CAUSE", json_string(k->restore_cause));
     json_object_del(env, "REITOS_STATE_RESUME");
     if (k->resume != RESUME_NOT)
         json_object_set_new(env, "REITOS_STATE_RESUME",
@@ -239,6 +242,7 @@ void kernel_on_ready(struct kernel *k)
     k->ready_once = 1;
     k->slept = 0;
     k->resume = RESUME_NOT;
+    k->restore_cause = NULL;
     k->missed_beats = 0;
     kernel_set_reason(k, "");
     zygotes_busy(k->host->zygotes);
@@ -279,6 +283,8 @@ static void on_exit_cb(void *arg, pid_t pid, int status, int oom)
     k->pid = 0;
     kproc_cause(status, oom, cause);
     kernel_set_reason(k, greed ? greed : cause);
+    if (oom || greed)
+        k->restore_cause = STOP_OUT_OF_MEMORY;
     log_info("kernel process ended", "kernel", k->id, "cause", cause, "state",
              kstate_name(k->state), NULL);
     k->leftovers = kproc_sweep(pid, k->id, SIGKILL);
@@ -378,6 +384,7 @@ static bool retry_without_resuming(struct kernel *k)
     log_warn("kernel died while resuming; starting it empty", "kernel", k->id, "reason", k->reason,
              NULL);
     k->resume = RESUME_CRASHED;
+    k->restore = 0;
     kernel_set_reason(k, "");
     kernel_move(k, KSTATE_RESTARTING);
     kernel_launch(k);

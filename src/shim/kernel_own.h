@@ -45,7 +45,8 @@ struct kernel {
     int restore; /* the next process takes the place of one that crashed */
     enum { RESUME_NOT, RESUME_WANTED, RESUME_CRASHED } resume; /* until a process is ready */
     char stop_cause[STOP_CAUSE_MAX];                           /* empty until it is being stopped */
-    int64_t stop_cell; /* execution count of the cell that was running then; 0: none */
+    const char *restore_cause; /* static; why the next process restores. NULL: a crash, or sleep */
+    int64_t stop_cell;         /* execution count of the cell that was running then; 0: none */
 
     /* of a kernel that does not keep its state */
     int ran;        /* this process has run cells */

@@ -175,6 +175,8 @@ void kernel_take(struct kernel *k, const json_t *after)
     k->ready_once = k->shown = 1;
     k->restore = json_get_bool(after, "restore", 0);
     k->slept = k->renewed = left;
+    if (json_object_get(after, "node"))
+        k->restore_cause = left ? STOP_MIGRATED : STOP_HOST_LOST;
     k->execution_count = l.count;
     if (!k->restore)
         k->lost = xstrdup(cause);
@@ -194,6 +196,8 @@ void kernel_take_up(struct kernel *k)
     struct last l = read_last(k);
     journal_skip(k->journal, KERNEL_TAKE_GAP); /* its end may not have reached the disk */
     k->restore = 1;
+    if (json_get_bool(k->spec, "resume", 0)) /* its notebook may have run elsewhere meanwhile */
+        k->resume = RESUME_WANTED;
     k->execution_count = l.count;
     if (l.request)
         fail(k, &l, k->reason);

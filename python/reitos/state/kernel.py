@@ -143,7 +143,7 @@ class Keeper:
     def start(self):
         """Connects, restores, and takes its place in the shell. FileNotFoundError: there is no daemon."""
         with contextlib.suppress(Closed):
-            if self.recovery.pending and not self.recovery.resuming:
+            if self.recovery.continues:
                 self.link.arrive(time.monotonic() + RESTORE_S)
             elif os.environ.pop("REITOS_STATE_EXPECTED", "") or self.link.reach(FileNotFoundError):
                 self.link.arrive(time.monotonic() + (RESTORE_S if self.recovery.resuming else WELCOME_S))
@@ -168,7 +168,7 @@ class Keeper:
     def hello(self):
         version = ".".join(map(str, sys.version_info[:3]))
         return {"op": "hello", "kernel": self.kernel, "process": self.process, "pid": os.getpid(),
-                "restore": self.recovery.pending and not self.recovery.resuming,
+                "restore": self.recovery.pending and self.recovery.continues,
                 "resume": self.recovery.pending and self.recovery.resuming,
                 "head": self.version or 0, "python": version,
                 "abi": sys.implementation.cache_tag, "format": 1}

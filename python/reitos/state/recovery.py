@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 SLICE_PAUSE_S = 0.005  # for requests and threads, between slices of lazy loading
 ERROR_PAUSE_S = 300
 MARK_RESUMING = "resuming"  # as in src/shim/kernel_life.c
+# What the daemon concludes from a run without a recorded end, also if only its process crashed.
+CAUSES_OF_ANY_CRASH = "server-killed", "host-lost", "job-ended"
 PYTHON = "{}.{}".format(*sys.version_info)
 
 
@@ -37,6 +39,8 @@ class Recovery:
         self._keeper, self._shell, self._changes = keeper, keeper.shell, keeper.changes
         resume = os.environ.pop("REITOS_STATE_RESUME", None)
         self.resuming = resume == "wanted"  # it asks for the state of the notebook's last kernel
+        self.continues = pending  # an earlier process of this kernel
+        self._cause = os.environ.pop("REITOS_STATE_CAUSE", None)  # why that ended, if the shim knows
         self.pending = pending or self.resuming
         self._last_run: dict[str, Any] | None = None  # how that kernel, or our last process, ended
         if resume == "crashed":
@@ -68,7 +72,7 @@ class Recovery:
         """Removes the descriptors that it keeps from `files`."""
         self._read_error = message.get("failed")
         if self.pending:
-            self._last_run = message.get("last_run")
+            self._last_run, self.resuming = message.get("last_run"), message.get("resumed", False)
         if len(files) > 1 and self.pending:
             record = read_json(files.pop(0))
             self._image = files[:]
@@ -104,7 +108,7 @@ class Recovery:
         if self._image is None and keeper.version is None and keeper.link.welcomed and not self._read_error:
             if self.resuming:
                 self._offer_first_cell()
-            elif self.slept is None:
+            elif self.continues and self.slept is None:
                 self._tell_empty()
             return
         if self.resuming:
@@ -114,13 +118,12 @@ class Recovery:
         # Only a savepoint holds the source of a cell that the saved execution count does not include.
         if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
             restored.savepoint_cell = shell.execution_count
+        if self.resuming:
+            self._find_unfinished_cell(restored)
         restored.lost = keeper.cells.adopt_lost_cells()
         if restored.lost and (autosave := keeper.autosave.find_offer(restored.lost[2])):
             restored.offer = autosave.offer()
-        if self._last_run and self.slept is None:
-            self._describe_last_run(restored, self._last_run)
-        if self.slept is not None:
-            restored.how = woken(self.slept)
+        self._set_cause(restored)
         if ambient.excluded:
             restored.notes.append("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         self._notice = restored.summary()
@@ -131,19 +134,31 @@ class Recovery:
             keeper.queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
         self._report_damage()
 
-    def _describe_last_run(self, restored: Any, run: dict[str, Any]) -> None:
-        # Without a recorded end, a kernel that keeps its ID on the same boot has crashed.
-        if self.resuming or run["cause"] not in ("server-killed", "host-lost", "job-ended"):
+    def _set_cause(self, restored: Any) -> None:
+        run = self._last_run
+        if self._cause == "out-of-memory":
+            restored.cause_detail = "out of memory"
+        elif self._cause:
+            restored.cause = self._cause
+        elif self.slept is not None:
+            restored.how = woken(self.slept)
+        elif run and (self.resuming or run["cause"] not in CAUSES_OF_ANY_CRASH):
             restored.cause = run["cause"]
-        restored.saved_at = datetime.datetime.fromisoformat(run["saved"].replace("Z", "+00:00")).timestamp()
-        if not self.resuming or restored.error:
+        if run and self.slept is None:
+            restored.saved_at = datetime.datetime.fromisoformat(run["saved"].replace("Z", "+00:00")).timestamp()
+
+    def _find_unfinished_cell(self, restored: Any) -> None:
+        """Notes the cell that the last kernel was running, as a process that crashed would have."""
+        keeper, count = self._keeper, self._last_run and self._last_run["cell"]
+        keeper.mark.before = None
+        if restored.error:
             return
-        if autosave := self._keeper.autosave.find_unfinished(restored.version):
-            restored.lost, restored.offer = (autosave.count, autosave.count, autosave.source), autosave.offer()
-        elif run["cell"] and run["cell"] >= self._shell.execution_count:
-            restored.lost = run["cell"], run["cell"], ""
-        elif run["cell"]:
-            restored.notes.append(f"Cell [{run['cell']}] was interrupted, and its changes so far are included.")
+        if autosave := keeper.autosave.find_unfinished(restored.version):
+            keeper.mark.before = autosave.count, [autosave.count], autosave.count, autosave.source
+        elif count and count >= self._shell.execution_count:
+            keeper.mark.before = count, [count], count, ""
+        elif count:
+            restored.notes.append(f"Cell [{count}] was interrupted, and its changes so far are included.")
 
     def _offer_first_cell(self) -> None:
         keeper = self._keeper

@@ -178,7 +178,8 @@ def test_moves_with_its_state(three):
     nb.run("import numpy as np\nx = np.arange(1 << 20); view = x[5:]")
     for i, node in enumerate(("n2", "n0", "n1")):
         move(c, nb, node)
-        assert nb.text(f"view[0] = {i}; print(x[5], len(view))") == f"{i} {(1 << 20) - 5}"
+        r = nb.run(f"view[0] = {i}; print(x[5], len(view))")
+        assert r.text == f"{i} {(1 << 20) - 5}\n" and "migrated to another host" in nb.shown(r)
         assert node_of(three, nb) is three.nodes[int(node[1])]
     assert "no such node" in api(a, "POST", f"reitos/api/kernels/{nb.kid}/move", {"node": "n9"}, 503)["message"]
 
@@ -299,6 +300,7 @@ def test_running_cell_is_reported_and_the_rest_waits_or_is_aborted(cluster):
     assert nb.collect(queued).status == "aborted"
     r = nb.run("print(x)")
     assert r.text == "5\n" and "not saved. Run" in nb.shown(r) and "time.sleep(60)" in nb.shown(r)
+    assert "host was lost" in nb.shown(r)
 
 
 @pytest.mark.extended

@@ -59,5 +59,6 @@ def test_cause_is_told(limited):
     assert "out of memory" in result.reply["evalue"]
     assert result.reply["execution_count"] == 2
     assert limited.process.poll() is None
-    assert channels.execute("2 + 2").value == "4"  # in its new process
+    result = channels.execute("2 + 2")  # in its new process
+    assert result.value == "4" and "crashed (out of memory)" in str(result.of("display_data"))
     channels.close()

@@ -78,6 +78,7 @@ def test_stopping_the_server_keeps_the_day_and_shut_down_ends_it(daemon_factory)
     looping = reopen(d, "b.ipynb")
     result = looping.run("print(steps)")
     assert result.text == "[]\n" and "%reitos continue" in looping.shown(result)
+    assert "Cell [2] was not saved" in looping.shown(result) and result.reply["execution_count"] == 3
     Path(d.root, "release").touch()
     assert looping.text("%reitos continue") == "finished True True"
 
@@ -116,6 +117,21 @@ def test_a_kernel_that_resumed_and_ran_nothing(daemon_factory):
     assert cause(nb) == "server-killed"
     nb.server.stop_kernel(nb.kid)
     assert is_empty(reopen(d))
+
+
+@pytest.mark.extended
+def test_a_killed_server_does_not_bring_back_older_state_than_another_machine_has(daemon_factory, tmp_path):
+    first = daemon_factory(mirror=tmp_path)
+    nb = Notebook(first)
+    nb.run("x = 1")
+    nb.calm()
+    nb.server.api("POST", "reitos/api/mirror/flush", {}, expect=200)
+    first.lose()
+    second = daemon_factory(mirror=tmp_path, root=first.root)
+    reopen(second).run("x += 1")
+    second.stop()
+    again = reopen(first.start())
+    assert again.kid == nb.kid and again.text("print(x)") == "2"
 
 
 def test_sigterm_to_every_process_of_a_job(daemon_factory):
