@@ -89,7 +89,8 @@ static void on_gone(void *arg, struct kernel *k)
     struct shim *s = arg;
     struct kernel_link *l = (struct kernel_link *)(void *)k;
     list_remove(&l->link);
-    if (l->changed) { /* clients must learn the cause */
+    /* Clients must learn the cause. A report of a migrated kernel would claim it for this node. */
+    if (l->changed && !kernel_left(k)) {
         l->changed = 2;
         tell(s, l);
     }
