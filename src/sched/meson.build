@@ -9,7 +9,7 @@ if package == 'wheel' # for lab 3; a wheel cannot hold the symbolic links of a v
   shared_library('reitos-sched', link_whole: sched_lib, dependencies: base, link_depends: sched_map,
     link_args: '-Wl,--version-script=' + sched_map, install: true, install_dir: wheel_prefix / 'lib')
   install_data('sched.h', 'policy.h', 'need.h', install_dir: wheel_prefix / 'include/reitos/sched')
-  install_data('../base/list.h', install_dir: wheel_prefix / 'include/reitos/base')
+  install_data('../base/buf.h', '../base/err.h', '../base/list.h', install_dir: wheel_prefix / 'include/reitos/base')
   subdir_done()
 endif
 libreitos_sched = shared_library('reitos-sched', link_whole: sched_lib,

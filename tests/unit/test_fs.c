@@ -289,6 +289,22 @@ static void test_size_limit(void **state)
     assert_int_equal(entries(f, "root"), 2);
 }
 
+static void test_bind_mounted_file(void **state)
+{
+    struct fixture *f = *state;
+    autofree char *source = xstrdup(at(f, "root/source"));
+    assert_int_equal(fs_write(&f->root, "source", "old", 3, 0600, NULL), 0);
+    assert_int_equal(fs_write(&f->root, "target", "", 0, 0600, NULL), 0);
+    if (mount(source, at(f, "root/target"), NULL, MS_BIND, NULL) < 0)
+        skip(); /* needs the right to mount */
+    int rc = fs_write(&f->root, "target", "new", 3, 0, NULL);
+    assert_int_equal(umount(at(f, "root/target")), 0);
+    assert_int_equal(rc, 0);
+    autobuf struct buf b = BUF_INIT(100);
+    assert_int_equal(fs_read(&f->root, "source", 100, &b, NULL), 0);
+    assert_string_equal(buf_str(&b), "new");
+}
+
 static void test_full_disk(void **state)
 {
     struct fixture *f = *state;
@@ -364,7 +380,7 @@ static void block_openat2(void **state)
     IN_ROOT(test_read), IN_ROOT(test_escapes), IN_ROOT(test_links_inside),                  \
         IN_ROOT(test_write_modes), IN_ROOT(test_writer_abort), IN_ROOT(test_rename_unlink), \
         IN_ROOT(test_remove_tree), IN_ROOT(test_size_limit), IN_ROOT(test_full_disk),       \
-        IN_ROOT(test_plain_paths)
+        IN_ROOT(test_bind_mounted_file), IN_ROOT(test_plain_paths)
 
 int main(void)
 {
