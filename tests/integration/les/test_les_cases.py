@@ -98,7 +98,43 @@ def test_spelling_does_not_matter_but_values_do(tmp_path):
     assert (same["first_step"], same["sha256"]) == (first["steps"], first["sha256"])
     for old, new in ("305", "306"), ("= 100\n", "= 90\n"), ("800 x", "801 x"):
         edited = write_case(tmp_path, SMALL.replace(old, new), "edited.case")
-        assert "another configuration (case=file-" in solver_error("run", edited, "--out", tmp_path / "own.les")
+        assert "a case file with other values" in solver_error("run", edited, "--out", tmp_path / "own.les")
+
+
+def test_tables_of_other_models_can_be_pasted(tmp_path):
+    """They have rows at cell centers, columns that do not apply, and zeros for water in a dry case."""
+    rows = "".join(f"{z}\u00a0{300 + z / 200} 0 n/a \u2212{2 + z / 500}\n" for z in range(20, 1000, 40))
+    head = SMALL.split("height")[0] + "noise = 0\nair = dry\n"
+    run_python(
+        """
+        run = Simulation(sys.argv[1])
+        z, profiles = run.coordinates()[-1], run.profiles()
+        np.testing.assert_allclose(profiles["mean_theta_l"], 300 + z / 200, rtol=1e-12)
+        np.testing.assert_allclose(profiles["mean_u"], -2 - z / 500, rtol=1e-12)
+        water = Simulation(sys.argv[2]).profiles()["mean_total_water"]
+        assert water[-1] == 0 and water[-2] > 0  # extrapolation stays within the column's range
+    """,
+        write_case(tmp_path, head + "height theta water skip u\n" + rows),
+        write_case(tmp_path, SMALL + "height water\n0 0.01\n940 0.001\n980 0\n", "moist.case"),
+    )
+
+
+def test_columns_of_zeros_need_neither_moist_air_nor_rotation(tmp_path):
+    zeros = "air = dry\nheight water moistening geostrophic-u\n0 0 0 0\n1000 0 0 0\n"
+    plain, padded = (
+        solve("run --until 1", write_case(tmp_path, text), "--out", tmp_path / name)
+        for name, text in (("plain", SMALL), ("padded", SMALL + zeros))
+    )
+    assert padded["sha256"] == plain["sha256"]
+
+
+@pytest.mark.parametrize("setting, option", [("dt = 0.1", "--cfl 2"), ("cfl = 1", "--dt 0.25")])
+def test_command_line_overrides_the_time_step_in_either_form(setting, option, tmp_path):
+    plain, overridden = (
+        solve(f"run --until 1 {option}", write_case(tmp_path, text), "--out", tmp_path / name)
+        for name, text in (("plain", SMALL), ("overridden", SMALL + setting))
+    )
+    assert (overridden["steps"], overridden["sha256"]) == (plain["steps"], plain["sha256"])
 
 
 @pytest.mark.parametrize(
@@ -109,7 +145,14 @@ def test_spelling_does_not_matter_but_values_do(tmp_path):
         ("500 300 3", "500 300,5 3", "line 9: the table has 3 columns, but this row has 4 values"),
         ("500 300 3", "500,,3", "fill every cell"),
         ("500 300 3", "1200 300 3", "line 10: heights must increase, but 1000 follows 1200"),
-        ("\n0 300 2", "\n10 300 2", "must start at the ground"),
+        ("\n0 300 2", "\n100 300 2", "column theta starts at 100 m; give heights above the ground"),
+        ("\n0 300 2", "\n30 300 2\n40 300 2", "column theta starts at 30 m"),
+        ("1000 305", "900 305", "column theta ends at 900 m"),
+        ("500 300 3\n1000 305 4\n", "", "column theta needs at least two rows"),
+        ("500 300 3", "500 300 3\n500 304 3", "line 10: height 500 appears twice; for a jump"),
+        ("theta u", "theta geostrophic-u", 'add a line "coriolis = ..."'),
+        ("theta u", "skip skip", "line 7: a table needs a column besides height"),
+        ("theta u", "theta" + " skip" * 31, "at most 32 columns"),
         ("1000 305 4\n", "", "column theta ends at 500 m, below the top of the domain at 1000 m"),
         ("theta u", "theta water", "line 8: water (kg/kg) must be a number from 0 to 0.1"),
         ("theta u", "theta wind", 'unknown column "wind"'),
@@ -117,7 +160,7 @@ def test_spelling_does_not_matter_but_values_do(tmp_path):
         ("height theta u\n", "", 'line 7: expected "name = value" or a heading'),
         ("100000", "1000", "surface-pressure (Pa) must be a number"),
         ("surface-pressure = 100000", "", "surface-pressure is missing"),
-        ("sensible-heat-flux", "heat-flux", 'line 5: unknown option "heat-flux"'),
+        ("sensible-heat-flux", "heat-flux", 'line 5: unknown setting "heat-flux"; choose from size'),
         ("duration = 20", "duration = 20\nduration = 30", "duration is set twice"),
         ("duration = 20", "duration = 20\nkernels = cuda", "use --kernels"),
         ("duration = 20", "duration = 20\nair = dry\nlatent-heat-flux = 1", "needs moist air"),

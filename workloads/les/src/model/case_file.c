@@ -3,6 +3,7 @@
 #include <assert.h>
 #include <ctype.h>
 #include <inttypes.h>
+#include <math.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,10 +12,16 @@
 /* Commas, semicolons and quotes let a table be pasted from a spreadsheet. */
 #define SEPARATORS " \t,;\""
 #define BYTE_ORDER_MARK "\xef\xbb\xbf"
-#define WORDS_MAX (LES_COLUMNS + 1)
+#define NO_BREAK_SPACE "\xc2\xa0"
+#define MINUS_SIGN "\xe2\x88\x92"
+#define WORDS_MAX 32
 #define SETTINGS_SEEN_MAX 32
 #define HEIGHT_MAX 1e5
 #define UNSET (-1)
+/* Other models give their input at cell centers, half a row from the ground and the top. A table
+ * that falls shorter than these fractions of its row spacing or of the domain is incomplete. */
+#define GAP_PER_SPACING 0.6
+#define GAP_PER_DOMAIN 0.05
 
 /* The bounds are wide, but reject the usual wrong units: Celsius, hPa, g/kg and rates per day. */
 struct range {
@@ -58,8 +65,11 @@ struct parser {
     struct les_case_file *file;
     const char *seen[SETTINGS_SEEN_MAX]; /* names of settings, within the text */
     int seen_count;
-    int table[LES_COLUMNS], width; /* the current table's columns, other than height */
-    int height_position;           /* among the words of its rows */
+    int words, height_position; /* of the current table's rows; no words outside a table */
+    struct {
+        int column, position;
+    } table[LES_COLUMNS]; /* its columns, other than height and the skipped ones */
+    int width;
     bool declared[LES_COLUMNS];
 };
 
@@ -178,7 +188,15 @@ static int parse_value(struct les_case_file *file, const char *name, char *text,
             return parse_in_range(&numbers[i].range, text, number_in(file, i), e);
     if (strcmp(name, "kernels") == 0 || strcmp(name, "threads") == 0)
         return err_set(e, ERR_INVALID, "%s is not part of a case; use --%s", name, name);
-    return les_config_set(&file->problem.defaults, name, text, e);
+    int r = les_config_set(&file->problem.defaults, name, text, e);
+    if (r == ERR_NOT_FOUND)
+        return err_set(e, ERR_INVALID,
+                       "unknown setting \"%.60s\"; choose from size, elements, duration, "
+                       "surface-pressure, sensible-heat-flux, latent-heat-flux, friction-velocity, "
+                       "coriolis, smagorinsky, sponge-height, sponge-rate, noise, noise-height "
+                       "and the model options",
+                       name);
+    return r;
 }
 
 static int parse_setting(struct parser *p, const char *name, char *text, struct err *e)
@@ -189,76 +207,93 @@ static int parse_setting(struct parser *p, const char *name, char *text, struct 
         return e->code;
     assert(p->seen_count < SETTINGS_SEEN_MAX); /* each valid name occurs once */
     p->seen[p->seen_count++] = name;
-    p->width = 0;
+    p->words = 0;
     return 0;
-}
-
-/* Moves one word to the front, keeping the order of the others. */
-static void move_to_front(char **words, int position)
-{
-    char *word = words[position];
-    memmove(words + 1, words, position * sizeof *words);
-    words[0] = word;
 }
 
 static int parse_heading(struct parser *p, char **words, int count, struct err *e)
 {
-    if (count < 2 || count > WORDS_MAX)
-        return err_set(e, ERR_INVALID, "a table needs 1 to %d columns besides height, not %d",
-                       LES_COLUMNS, count - 1);
-    move_to_front(words, p->height_position);
-    for (p->width = 0; p->width < count - 1; p->width++) {
-        const char *name = normalize_name(words[p->width + 1]);
+    if (count > WORDS_MAX)
+        return err_set(e, ERR_INVALID, "a table has at most %d columns, not %d", WORDS_MAX, count);
+    p->words = count;
+    p->width = 0;
+    for (int i = 0; i < count; i++) {
+        const char *name = normalize_name(words[i]);
+        if (i == p->height_position || strcmp(name, "skip") == 0)
+            continue;
         int column = 0;
         while (column < LES_COLUMNS && strcmp(name, columns[column].name) != 0)
             column++;
         if (column == LES_COLUMNS)
             return err_set(e, ERR_INVALID,
                            "unknown column \"%.60s\"; choose from theta, water, u, v, heating, "
-                           "moistening, subsidence, geostrophic-u, geostrophic-v",
+                           "moistening, subsidence, geostrophic-u, geostrophic-v, or name it skip",
                            name);
         if (p->declared[column])
             return err_set(e, ERR_INVALID, "column %s appears twice", name);
         p->declared[column] = true;
-        p->table[p->width] = column;
+        p->table[p->width].column = column;
+        p->table[p->width++].position = i;
     }
+    if (p->width == 0)
+        return err_set(e, ERR_INVALID, "a table needs a column besides height, such as theta");
     return 0;
 }
 
 static int parse_row(struct parser *p, char **words, int count, struct err *e)
 {
     struct les_profile *profiles = p->file->sounding.columns;
-    const struct les_profile *first = &profiles[p->table[0]];
+    const struct les_profile *first = &profiles[p->table[0].column];
     double height = 0;
-    if (count != p->width + 1)
+    if (count != p->words)
         return err_set(e, ERR_INVALID,
                        "the table has %d columns, but this row has %d values; fill every cell, "
-                       "and write numbers without commas",
-                       p->width + 1, count);
-    move_to_front(words, p->height_position);
-    if (parse_in_range(&(struct range){"height", "m", 0, HEIGHT_MAX}, words[0], &height, e) < 0)
+                       "write numbers without commas, and head unused columns with skip",
+                       p->words, count);
+    const struct range heights = {"height", "m", 0, HEIGHT_MAX};
+    if (parse_in_range(&heights, words[p->height_position], &height, e) < 0)
         return e->code;
     if (first->count == LEVELS_MAX)
         return err_set(e, ERR_INVALID, "a table has at most %d rows", LEVELS_MAX);
-    if (first->count == 0 && height != 0)
-        return err_set(e, ERR_INVALID, "a table must start at the ground, height 0, not %g",
+    if (first->count > 0 && height == first->levels[first->count - 1].height)
+        return err_set(e, ERR_INVALID,
+                       "height %g appears twice; for a jump, put the second row slightly higher",
                        height);
-    if (first->count > 0 && height <= first->levels[first->count - 1].height)
+    if (first->count > 0 && height < first->levels[first->count - 1].height)
         return err_set(e, ERR_INVALID, "heights must increase, but %g follows %g", height,
                        first->levels[first->count - 1].height);
     for (int i = 0; i < p->width; i++) {
-        struct les_profile *profile = &profiles[p->table[i]];
+        int column = p->table[i].column;
+        struct les_profile *profile = &profiles[column];
         struct les_level *level = &profile->levels[profile->count++];
         level->height = height;
-        if (parse_in_range(&columns[p->table[i]], words[i + 1], &level->value, e) < 0)
+        if (parse_in_range(&columns[column], words[p->table[i].position], &level->value, e) < 0)
             return e->code;
     }
     return 0;
 }
 
+static void replace_all(char *text, const char *from, char to)
+{
+    size_t length = strlen(from);
+    char *out = text;
+    while (*text) {
+        if (strncmp(text, from, length) == 0) {
+            *out++ = to;
+            text += length;
+        } else {
+            *out++ = *text++;
+        }
+    }
+    *out = 0;
+}
+
 static int parse_line(struct parser *p, char *line, struct err *e)
 {
     line[strcspn(line, "#")] = 0;
+    /* Tables copied from a paper or a web page have these. */
+    replace_all(line, NO_BREAK_SPACE, ' ');
+    replace_all(line, MINUS_SIGN, '-');
     char *equals = strchr(line, '='), *words[WORDS_MAX];
     if (equals) {
         *equals = 0;
@@ -273,12 +308,20 @@ static int parse_line(struct parser *p, char *line, struct err *e)
             return parse_heading(p, words, count, e);
         }
     }
-    if (p->width == 0)
+    if (p->words == 0)
         return err_set(
             e, ERR_INVALID,
             "expected \"name = value\" or a heading such as \"height theta\", not \"%.60s\"",
             words[0]);
     return parse_row(p, words, count, e);
+}
+
+static bool is_zero(const struct les_profile *profile)
+{
+    for (int i = 0; i < profile->count; i++)
+        if (profile->levels[i].value != 0)
+            return false;
+    return true;
 }
 
 static int check_complete(const struct parser *p, struct err *e)
@@ -291,15 +334,44 @@ static int check_complete(const struct parser *p, struct err *e)
     if (!p->declared[COLUMN_THETA])
         return err_set(e, ERR_INVALID,
                        "the sounding is missing; add a table headed \"height theta\"");
-    double top = p->file->problem.size[2];
-    for (int column = 0; column < LES_COLUMNS; column++) {
-        const struct les_profile *profile = &p->file->sounding.columns[column];
-        double end = profile->count > 0 ? profile->levels[profile->count - 1].height : 0;
-        if (p->declared[column] && end < top)
-            return err_set(e, ERR_INVALID,
-                           "column %s ends at %g m, below the top of the domain at %g m",
-                           columns[column].name, end, top);
-    }
+    const struct les_profile *profiles = p->file->sounding.columns;
+    bool has_pressure_gradient =
+        !is_zero(&profiles[COLUMN_GEOSTROPHIC_U]) || !is_zero(&profiles[COLUMN_GEOSTROPHIC_V]);
+    if (has_pressure_gradient && !has_setting(p, "coriolis"))
+        return err_set(e, ERR_INVALID,
+                       "a geostrophic wind has no effect without rotation; add a line "
+                       "\"coriolis = ...\"");
+    return 0;
+}
+
+/* Moves a profile's end along its segment to `height`. Returns false if that is too far. */
+static bool extend_to(double height, struct les_level *end, const struct les_level *neighbor,
+                      const struct range *range, double top)
+{
+    double spacing = end->height - neighbor->height, gap = height - end->height;
+    if (fabs(gap) > fmin(GAP_PER_SPACING * fabs(spacing), GAP_PER_DOMAIN * top))
+        return false;
+    double value = end->value + (end->value - neighbor->value) * (gap / spacing);
+    *end = (struct les_level){height, fmax(range->min, fmin(value, range->max))};
+    return true;
+}
+
+static int span_domain(struct les_profile *profile, const struct range *range, double top,
+                       struct err *e)
+{
+    if (profile->count < 2)
+        return err_set(e, ERR_INVALID, "column %s needs at least two rows", range->name);
+    struct les_level *first = profile->levels, *last = first + profile->count - 1;
+    if (first->height > 0 && !extend_to(0, first, first + 1, range, top))
+        return err_set(e, ERR_INVALID,
+                       "column %s starts at %g m; give heights above the ground, and add a row "
+                       "for height 0",
+                       range->name, first->height);
+    if (last->height < top && !extend_to(top, last, last - 1, range, top))
+        return err_set(e, ERR_INVALID,
+                       "column %s ends at %g m, below the top of the domain at %g m; add a row "
+                       "for the top",
+                       range->name, last->height, top);
     return 0;
 }
 
@@ -322,7 +394,7 @@ static void name_by_digest(struct les_case_file *file)
         digest = add_to_digest(digest, &profile->count, sizeof profile->count);
         digest = add_to_digest(digest, profile->levels, profile->count * sizeof *profile->levels);
     }
-    snprintf(file->name, sizeof file->name, "file-%016" PRIx64, digest);
+    snprintf(file->name, sizeof file->name, LES_FILE_CASE_PREFIX "%016" PRIx64, digest);
     file->problem.name = file->name;
 }
 
@@ -334,16 +406,20 @@ static int finish_case(const struct parser *p, struct err *e)
     if (check_complete(p, e) < 0)
         return e->code;
     s->top = problem->size[2];
+    for (int column = 0; column < LES_COLUMNS; column++)
+        if (p->declared[column] &&
+            span_domain(&s->columns[column], &columns[column], s->top, e) < 0)
+            return e->code;
     if (!les_sounding_balance(s))
         return err_set(e, ERR_INVALID,
                        "the pressure vanishes below the top at %g m; lower the top or raise theta",
                        s->top);
-    bool has_water =
-        p->declared[COLUMN_WATER] || p->declared[COLUMN_MOISTENING] || s->latent_heat_flux != 0;
+    bool has_water = !is_zero(&s->columns[COLUMN_WATER]) ||
+                     !is_zero(&s->columns[COLUMN_MOISTENING]) || s->latent_heat_flux != 0;
     if (has_water && defaults->moist == 0)
         return err_set(e, ERR_INVALID, "a case with water needs moist air");
     if (defaults->moist == UNSET)
-        defaults->moist = has_water;
+        defaults->moist = has_water || p->declared[COLUMN_WATER] || p->declared[COLUMN_MOISTENING];
     if (defaults->limit_water == UNSET)
         defaults->limit_water = defaults->moist;
     if (!has_setting(p, "sponge-height"))

@@ -169,6 +169,10 @@ int les_config_parse(const struct les_case *problem, const char *const *settings
     struct les_config config = problem->defaults;
     config.problem = problem;
     config.threads = 1;
+    /* Either way to give the time step overrides both of the case's. */
+    for (const char *const *name = settings; *name; name += 2)
+        if (strcmp(*name, "dt") == 0 || strcmp(*name, "cfl") == 0)
+            config.dt = config.cfl = 0;
     int r = 0;
     for (; r == 0 && *settings; settings += 2)
         r = les_config_set(&config, settings[0], settings[1], e);
@@ -211,11 +215,21 @@ static const char *line_or_default(const char *line)
     return *line ? line : "the default";
 }
 
+static bool names_case_file(const char *line)
+{
+    static const char start[] = "case=" LES_FILE_CASE_PREFIX;
+    return strncmp(line, start, strlen(start)) == 0;
+}
+
 int les_config_compare(const char *saved, const char *current, struct err *e)
 {
     while (*saved || *current) {
         size_t n = strcspn(saved, "\n"), m = strcspn(current, "\n");
         if (n != m || memcmp(saved, current, n) != 0) {
+            if (names_case_file(saved) && names_case_file(current))
+                return err_set(e, ERR_CONFLICT,
+                               "written for a case file with other values; undo the edit, or use "
+                               "another --out folder");
             saved = line_or_default(saved);
             current = line_or_default(current);
             return err_set(e, ERR_CONFLICT,

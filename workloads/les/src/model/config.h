@@ -8,6 +8,7 @@
 #include "model/physics.h"
 
 #define LES_CONFIG_TEXT 1024
+#define LES_FILE_CASE_PREFIX "file-" /* a case file's name is this and a digest of its values */
 
 enum les_scheme { SCHEME_LSRK54, SCHEME_LSRK144 };
 enum les_isa { ISA_AUTO, ISA_SCALAR, ISA_SIMD128, ISA_AVX2, ISA_AVX512, ISA_OPENCL, ISA_CUDA };
