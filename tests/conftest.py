@@ -1,7 +1,6 @@
 """Fixtures for whole-daemon tests: `daemon` (one per test file) and `daemon_factory`."""
 
 import collections
-import os
 import sys
 from pathlib import Path
 
@@ -37,6 +36,15 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if CLUSTER_TESTS in item.path.parents:
             item.add_marker(pytest.mark.serial)
+
+
+def pytest_generate_tests(metafunc):
+    """A test that uses `brokered` runs with both lenders, unless it parametrizes that name itself."""
+    marks = metafunc.definition.iter_markers("parametrize")
+    if "brokered" in metafunc.fixturenames and not any("brokered" in mark.args[0] for mark in marks):
+        quick = metafunc.definition.get_closest_marker("quick_with_broker")
+        broker = pytest.param(True, id="broker", marks=() if quick else pytest.mark.extended)
+        metafunc.parametrize("brokered", [pytest.param(False, id="local"), broker], scope="module")
 
 
 @pytest.fixture(scope="module")
@@ -88,13 +96,12 @@ def pytest_runtest_makereport(item, call):
 
 
 @pytest.fixture
-def gpu_lab(tmp_path):
+def gpu_lab(tmp_path, brokered):
     """A call starts a GpuLab, which stops with the test. No GPU may ever have had two processes."""
     labs = []
 
     def start(**options):
-        options.setdefault("brokered", "REITOS_TEST_BROKER" in os.environ)
-        labs.append(GpuLab(tmp_path, **options))
+        labs.append(GpuLab(tmp_path, brokered=brokered, **options))
         return labs[-1]
 
     yield start

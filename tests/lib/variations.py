@@ -2,6 +2,10 @@
 
 import pytest
 
+# For GPU tests that concern only one lender; the others run with both.
+with_broker = pytest.mark.parametrize("brokered", [True], ids=["broker"])
+without_broker = pytest.mark.parametrize("brokered", [False], ids=["local"])
+
 
 def quick_and_extended(values, quick):
     """Return `values` for pytest.mark.parametrize, with those not in `quick` marked extended."""

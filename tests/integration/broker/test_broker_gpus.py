@@ -10,14 +10,17 @@ import pytest
 from broker import BrokerClient
 from broker_kills import run_random_kills
 from gpu_lab import await_notice
+from variations import with_broker
 from waiting import wait_until
+
+pytestmark = with_broker
 
 USE = "print(cu.get(cu.put(b'mine')))"
 IDLE_PROGRAM = f"import cu, sys; {USE}; sys.stdout.flush(); sys.stdin.read()"
 
 
 def test_daemons_take_turns_and_outlive_the_broker(gpu_lab):
-    lab = gpu_lab(brokered=True, user_limit="gpu=1")
+    lab = gpu_lab(user_limit="gpu=1")
     a = lab.notebook("q = cu.put(b'aaaa')")
     b = lab.notebook("q = cu.put(b'bbbb')", daemon=lab.add_daemon(user_limit="gpu=9"))
     assert [n.text("print(cu.get(q))") for n in (a, b, a)] == ["aaaa", "bbbb", "aaaa"]
@@ -41,7 +44,7 @@ def test_daemons_take_turns_and_outlive_the_broker(gpu_lab):
 
 @pytest.mark.extended
 def test_preempted_cell_resumes_after_a_broker_crash(gpu_lab):
-    lab = gpu_lab(brokered=True, lend_policy="las", lend_long=1)
+    lab = gpu_lab(lend_policy="las", lend_long=1)
     finish = lab.occupy(lab.notebook(), "%%reitos gpu=1\n")
     short = BrokerClient(lab.broker)
     short.acquire()
@@ -53,7 +56,7 @@ def test_preempted_cell_resumes_after_a_broker_crash(gpu_lab):
 
 
 def test_denials_reach_the_cell(gpu_lab):
-    lab = gpu_lab(brokered=True, user_limit="gpu=0.5")
+    lab = gpu_lab(user_limit="gpu=0.5")
     a = lab.notebook()
     assert "user-limit" in a.run("%%reitos gpu=1\npass", "error").reply["evalue"]
     assert "no node can provide" in a.run("%%reitos gpu=2\npass", "error").reply["evalue"]
@@ -63,7 +66,7 @@ def test_denials_reach_the_cell(gpu_lab):
 
 
 def test_holder_that_cannot_release_is_warned_and_terminated(gpu_lab):
-    lab = gpu_lab(brokered=True, knobs={"checkpoint_api": False})
+    lab = gpu_lab(knobs={"checkpoint_api": False})
     a = lab.notebook("p = cu.put(b'held'); x = 42; secret = (i for i in range(3))")
     a.calm()
     waiter = BrokerClient(lab.broker)
@@ -87,7 +90,7 @@ def test_holder_that_cannot_release_is_warned_and_terminated(gpu_lab):
 
 
 def test_process_that_stays_without_a_lease_is_reported_charged_and_terminated(gpu_lab):
-    lab = gpu_lab(brokered=True)
+    lab = gpu_lab()
     liar, waiter = BrokerClient(lab.broker), BrokerClient(lab.broker)
     liar.acquire(kernel="liar")
     with subprocess.Popen([sys.executable, "-c", IDLE_PROGRAM], env=lab.daemon.env, stdin=subprocess.PIPE,
@@ -106,7 +109,7 @@ def test_process_that_stays_without_a_lease_is_reported_charged_and_terminated(g
 
 @pytest.mark.extended
 def test_exec_and_run_need_no_daemon(gpu_lab, tmp_path):
-    lab = gpu_lab(brokered=True, knobs={"checkpoint_api": False})
+    lab = gpu_lab(knobs={"checkpoint_api": False})
     lab.daemon.stop()
     cell = {"cell_type": "code", "source": f"import cu; {USE}", "metadata": {}, "outputs": [],
             "execution_count": None}
@@ -126,26 +129,26 @@ def test_exec_and_run_need_no_daemon(gpu_lab, tmp_path):
 
 @pytest.mark.extended
 def test_checkpoint_respects_the_memory_that_the_broker_measured(gpu_lab):
-    lab = gpu_lab(brokered=True, knobs={"nvml": {"used:0": 1 << 50}})
+    lab = gpu_lab(knobs={"nvml": {"used:0": 1 << 50}})
     lab.notebook(USE).calm()
     assert lab.notebook().text(USE) == "mine" and lab.cuda.checkpoints() == 0
 
 
 @pytest.mark.extended
 def test_daemons_spread_over_gpus(gpu_lab):
-    lab = gpu_lab(brokered=True, gpus=2)
+    lab = gpu_lab(gpus=2)
     a, b = lab.notebook(USE), lab.notebook(USE, daemon=lab.add_daemon())
     assert [lab.cuda.processes(0), lab.cuda.processes(1)] == [[a.pid()], [b.pid()]]
 
 
 @pytest.mark.extended
 def test_random_kills(gpu_lab):
-    kills = run_random_kills(gpu_lab(brokered=True), kills=20, seed=1)
+    kills = run_random_kills(gpu_lab(), kills=20, seed=1)
     assert set(kills) == {"broker", "daemon", "shim", "kernel"}
 
 
 def test_exec_starts_its_own_shim(gpu_lab):
-    lab = gpu_lab(brokered=True)
+    lab = gpu_lab()
     lab.daemon.stop()
     assert lab.text("exec", "--", sys.executable, "-c", f"import cu; {USE}") == "mine\n"
     rows = wait_until(lambda: lab.json("usage", "--by", "kernel")["rows"], "usage")

@@ -25,6 +25,7 @@ def test_queries_pass_and_use_waits(gpu_lab):
 
 
 @pytest.mark.parametrize("state", quick_and_extended([True, False], [True]))
+@pytest.mark.quick_with_broker
 def test_explicit_requests_and_plain_cells_share_one_queue(gpu_lab, state):
     lab = gpu_lab(state=state)
     a, b = lab.notebook("cu.count()"), lab.notebook()
@@ -38,6 +39,7 @@ def test_explicit_requests_and_plain_cells_share_one_queue(gpu_lab, state):
     assert a.collect(cell).text == "mine\n"
 
 
+@pytest.mark.quick_with_broker
 def test_indexes_refer_to_the_lease(gpu_lab):
     lab = gpu_lab(gpus=2)
     a = lab.notebook("cu.put(b'a')")
@@ -83,6 +85,7 @@ def test_failed_preemption_leaves_the_cell_running(gpu_lab):
     assert b.collect(cell).text == "mine\n"
 
 
+@pytest.mark.quick_with_broker
 def test_exec_joins_the_queue(gpu_lab):
     lab = gpu_lab()
     a = lab.notebook()

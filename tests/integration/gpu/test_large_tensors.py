@@ -23,9 +23,9 @@ def start_of(tensor):
 
 
 @pytest.fixture(scope="module")
-def shared_lab(tmp_path_factory):
+def shared_lab(tmp_path_factory, brokered):
     env = {"REITOS_SNAPSHOT_MIB": "2", "REITOS_STATE_LOOK": "600"}
-    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True, env=env)
+    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True, env=env, brokered=brokered)
     yield lab
     lab.close()
 

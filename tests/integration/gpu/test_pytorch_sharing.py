@@ -6,7 +6,7 @@ import pytest
 from broker import BrokerClient
 from daemon import REPO
 from gpu_lab import GpuLab, await_notice
-from variations import quick_and_extended
+from variations import quick_and_extended, with_broker
 from waiting import wait_until
 
 HABITS = json.loads((REPO / "tests/data/ml-habits.json").read_text())
@@ -31,10 +31,10 @@ print(torch.cuda.is_available(), torch.cuda.device_count())"""
 
 
 @pytest.fixture(scope="module")
-def shared_lab(tmp_path_factory):
-    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True)
+def shared_lab(tmp_path_factory, brokered):
+    lab = GpuLab(tmp_path_factory.mktemp("gpu"), torch=True, brokered=brokered)
     yield lab
-    lab.daemon.close()
+    lab.close()
 
 
 @pytest.fixture
@@ -167,8 +167,9 @@ def test_example(lab):
 
 
 @pytest.mark.extended
+@with_broker
 def test_save_after_losing_the_gpu_does_not_block_the_next_cell(gpu_lab):
-    lab = gpu_lab(torch=True, brokered=True, lend_policy="las", lend_long=1)
+    lab = gpu_lab(torch=True, lend_policy="las", lend_long=1)
     a, started = lab.notebook("import torch"), lab.folder / "started"
     pid = a.pid()
     a.calm()

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from gpu_lab import await_notice
+from variations import without_broker
 from waiting import wait_until
 
 USE = "print(cu.get(cu.put(b'mine')))"
@@ -68,6 +69,7 @@ def test_helper_killed_during_a_restore(gpu_lab):
     assert a.collect(cell).text == "held\n" and a.pid() == pid
 
 
+@pytest.mark.quick_with_broker
 def test_restore_without_device_memory_keeps_the_checkpoint(gpu_lab):
     lab = gpu_lab(knobs={"restore": 2})
     a, _ = holder(lab)
@@ -87,8 +89,9 @@ def test_lost_gpu_moves_the_kernel_to_another(gpu_lab):
     assert lab.cuda.processes(1) == [a.pid()]
 
 
+@without_broker  # a broker hides the cause from others
 def test_kernel_that_cannot_release_is_reported_and_charged(gpu_lab):
-    lab = gpu_lab(knobs={"checkpoint_api": False}, brokered=False)  # a broker hides the cause from others
+    lab = gpu_lab(knobs={"checkpoint_api": False})
     a, _ = holder(lab, "g = (i for i in range(3))")
 
     def hours():

@@ -95,8 +95,8 @@ def await_more_calls(notebook):
         ),
     ],
 )
-def test_busy_workers_yield_to_a_cell(gpu_lab, checkpoints, brokered, workers):
-    lab = gpu_lab(brokered=brokered, **({} if checkpoints else {"gpu_checkpoint_timeout": 0}))
+def test_busy_workers_yield_to_a_cell(gpu_lab, checkpoints, workers):
+    lab = gpu_lab(**({} if checkpoints else {"gpu_checkpoint_timeout": 0}))
     batch, interactive = lab.notebook(GPU_CONTEXT.replace("WORKERS", str(workers))), lab.notebook()
     await_more_calls(batch)
     assert interactive.text("print(cu.get(cu.put(b'mine')))") == "mine"
