@@ -78,6 +78,7 @@ subdir('src/proc')
 subdir('src/history')
 subdir('src/shimc')
 subdir('src/lease')
+subdir('src/gpu')
 subdir('src/pool')
 subdir('src/broker')
 subdir('src/shim')
@@ -96,7 +97,7 @@ reitosd = executable('reitosd', 'src/main_reitosd.c',
 executable('reitos-shim', 'src/main_shim.c', dependencies: shim, install: true, install_dir: bin_dir, install_rpath: rpath)
 executable('reitos-dispatcher', 'src/main_dispatcher.c', dependencies: sticky,
   install: true, install_dir: bin_dir, install_rpath: rpath)
-executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: lease,
+executable('reitos-gpu-helper', 'src/main_gpu_helper.c', dependencies: gpu,
   install: true, install_dir: private_dir, install_rpath: rpath)
 shared_library('reitos-gate', gate_sources, include_directories: src, c_args: gate_args,
   link_args: '-fno-sanitize=all', gnu_symbol_visibility: 'hidden', dependencies: libc,

@@ -12,14 +12,14 @@
 
 uint64_t lease_occupied(const struct lease *lease)
 {
-    return lease->loan.left | (lease->loan.state == LOAN_HAS ? lease->loan.devices : 0);
+    return loan_occupied(&lease->loan);
 }
 
 static void on_loan_event(void *arg, enum loan_event event)
 {
     struct lease *lease = arg;
     struct loan *loan = &lease->loan;
-    if (loan->preempting && !lease->decision.pause)
+    if (loan_status(loan)->preempting && !lease->decision.pause)
         lease->decision.pause = sys.mono_us();
     if (event == LOAN_WANTED)
         lease->decision.used_bytes =
@@ -42,7 +42,6 @@ struct lease *lease_new(struct broker *b, const struct process *owner, const cha
     lease->loan = (struct loan){.kernel = lease->report.kernel,
                                 .user = lease->account->name,
                                 .proxy = true,
-                                .gated = true,
                                 .tell = on_loan_event,
                                 .arg = lease};
     list_append(&b->leases, &lease->link);
@@ -61,7 +60,7 @@ static void audit_vacated(struct lease *lease, uint64_t devices)
 }
 
 /* Times come from the broker's clock. The client only says which part of them a cell ran. */
-static void log_usage(struct lease *lease, const struct loan *ended)
+static void log_usage(struct lease *lease, const struct loan_usage *ended)
 {
     const struct lease_report *r = &lease->report;
     bool described = r->cell_serial == lease->decision.serial;
@@ -79,27 +78,30 @@ static void log_usage(struct lease *lease, const struct loan *ended)
                              .share = ended->need.share,
                              .cores = ended->need.cores,
                              .memory = ended->need.memory,
-                             .joules = ended->use.joules,
-                             .measured = ended->use.measured});
+                             .joules = ended->joules,
+                             .measured = ended->measured});
 }
 
 /* `left`: the devices on which its processes stay. */
 static void end_request(struct lease *lease, uint64_t left)
 {
     struct loan *loan = &lease->loan;
-    if (!loan->state)
+    if (!loan_state(loan))
         return;
-    loan->resident = left & loan->devices;
-    audit_vacated(lease, loan->state == LOAN_HAS && !loan->resident ? loan->devices : 0);
+    lend_set_resident(loan, left & loan_devices(loan));
+    audit_vacated(lease, loan_state(loan) == LOAN_HAS && !loan_status(loan)->resident
+                             ? loan_devices(loan)
+                             : 0);
     lend_end(lease->broker->lend, loan);
     lease->decision.pause = 0;
-    if (loan->granted_us)
-        log_usage(lease, loan);
+    struct loan_usage usage = loan_usage(loan);
+    if (usage.granted_us)
+        log_usage(lease, &usage);
 }
 
 static void release_idle_devices(struct lease *lease)
 {
-    audit_vacated(lease, lease->loan.left);
+    audit_vacated(lease, loan_idle_devices(&lease->loan));
     lend_left(lease->broker->lend, &lease->loan);
     revocation_settle(lease);
 }
@@ -114,15 +116,15 @@ void lease_vacate(struct lease *lease)
 void lease_detach(struct lease *lease)
 {
     lease->client = NULL;
-    if (lease->loan.state != LOAN_HAS) /* it asks again if it reconnects */
+    if (loan_state(&lease->loan) != LOAN_HAS) /* it asks again if it reconnects */
         end_request(lease, 0);
-    if (!lease->loan.state && !lease->loan.left)
+    if (!loan_state(&lease->loan) && !loan_idle_devices(&lease->loan))
         lease_close(lease);
 }
 
 void lease_deny(struct lease *lease, int code, const char *why)
 {
-    assert(lease->loan.state && lease->loan.state != LOAN_HAS && !lease->denial);
+    assert(loan_state(&lease->loan) && loan_state(&lease->loan) != LOAN_HAS && !lease->denial);
     end_request(lease, 0);
     lease->decision.denied = -code;
     lease->denial = xstrdup(why);
@@ -193,16 +195,16 @@ static void update_granted(struct lease *lease, bool renewed)
     struct loan *loan = &lease->loan;
     pid_t pid = lease->processes[LEASE_PROCESSES_MAX].pid;
     if (renewed) {
-        struct loan ended = lend_again(lend, loan);
+        struct loan_usage ended = lend_again(lend, loan);
         log_usage(lease, &ended);
     }
-    if (pid != loan->pid)
-        loan_runs(loan, pid);
+    if (pid != loan_pid(loan))
+        lend_runs(lend, loan, pid);
     residency_set_preemptible(lend, loan, r->preemptible && r->state == LOAN_HAS);
     if (lease->decision.pause && r->paused == lease->decision.pause) {
-        assert(loan->preempting);
+        assert(loan_status(loan)->preempting);
         lease->decision.pause = 0;
-        audit_vacated(lease, r->state == LOAN_STOPPED ? loan->devices : 0);
+        audit_vacated(lease, r->state == LOAN_STOPPED ? loan_devices(loan) : 0);
         lend_answer_pause(lend, loan, r->state == LOAN_STOPPED);
     }
 }
@@ -225,13 +227,14 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
         release_idle_devices(lease);
     if (!r->left && r->state != LOAN_HAS && !lease_occupied(lease))
         lease->decision.revoked = lease->decision.deadline_us = lease->blocked_us = 0;
-    if (r->refused && r->refused == loan->wanted_us)
-        lend_stays(loan);
+    if (r->refused && r->refused == loan_status(loan)->wanted_us)
+        lend_stays(lease->broker->lend, loan);
     loan->rests = r->rests;
     loan->hold_until_us = r->hold_until_us;
-    if (loan->since_us)
+    if (loan_status(loan)->since_us)
         update_granted(lease, renewed);
-    else if (!loan->state && !lease->denial && (r->state == LOAN_WAITS || r->state == LOAN_STOPPED))
+    else if (!loan_state(loan) && !lease->denial &&
+             (r->state == LOAN_WAITS || r->state == LOAN_STOPPED))
         submit_request(lease);
 }
 
@@ -255,8 +258,8 @@ static void send_decision(struct broker_client *client, const struct lease_decis
                           const struct loan *loan, const char *text)
 {
     json_t *message = lease_decision_encode(decision), *cores = json_array();
-    for (uint32_t i = 0; i < loan->ncores; i++)
-        json_array_append_new(cores, json_integer(loan->cores[i]));
+    for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
+        json_array_append_new(cores, json_integer(loan_status(loan)->cores[i]));
     json_object_set_new(message, "kernel", json_string(loan->kernel));
     json_object_set_new(message, "cores", cores);
     if (text)
@@ -296,10 +299,10 @@ static void update_decision(struct lease *lease)
     const struct loan *loan = &lease->loan;
     struct broker *b = lease->broker;
     bool announced = lease->sent.granted && lease->sent.serial == d->serial;
-    d->granted = loan->since_us && (announced || !b->ledger_fault.code);
-    d->devices = d->granted ? (int64_t)loan->devices : 0;
+    d->granted = loan_status(loan)->since_us && (announced || !b->ledger_fault.code);
+    d->devices = d->granted ? (int64_t)loan_devices(loan) : 0;
     d->contended = lease_occupied(lease) && residency_contended(b->lend, loan);
-    d->release = loan->left && d->contended ? loan->wanted_us : 0;
+    d->release = loan_idle_devices(loan) && d->contended ? loan_status(loan)->wanted_us : 0;
     if (lease->report.left && !lease_occupied(lease)) /* its record was lost */
         d->release = d->contended = 1;
 }
@@ -312,14 +315,14 @@ void lease_announce(struct lease *lease, bool progress)
     if (!lease->client || broker_link_congested(lease->client->connection))
         return;
     update_decision(lease);
-    if (loan->left && !list_empty(&loan->link))
+    if (loan_idle_devices(loan) && loan_status(loan)->event_pending)
         return; /* LOAN_WANTED is pending, and measures used_bytes for the demand */
     if (!progress && !memcmp(d, &lease->sent, sizeof *d))
         return;
-    d->place = loan->state ? lend_place(b->lend, loan) : 0;
-    d->limited = loan->state && lend_limited(b->lend, loan);
+    d->place = loan_state(loan) ? lend_place(b->lend, loan) : 0;
+    d->limited = loan_state(loan) && lend_limited(b->lend, loan);
     autofree char *text = lease->denial ? xstrdup(lease->denial)
-                          : loan->since_us && !d->granted
+                          : loan_status(loan)->since_us && !d->granted
                               ? xasprintf("Waiting because %s.", b->ledger_fault.msg)
                               : residency_describe_wait(b->lend, loan);
     bool same_text = !text || (lease->sent_text && !strcmp(text, lease->sent_text));

@@ -51,9 +51,9 @@ static void add_gauges(struct buf *text, struct broker *b)
     list_foreach(it, &b->leases)
     {
         const struct loan *loan = &container_of(it, struct lease, link)->loan;
-        leased |= loan->state == LOAN_HAS ? loan->devices : 0;
-        idle |= loan->left;
-        waiting += loan->state == LOAN_WAITS || loan->state == LOAN_STOPPED;
+        leased |= loan_state(loan) == LOAN_HAS ? loan_devices(loan) : 0;
+        idle |= loan_idle_devices(loan);
+        waiting += loan_state(loan) == LOAN_WAITS || loan_state(loan) == LOAN_STOPPED;
     }
     list_foreach(it, &b->clients) clients++;
     add_gauge(text, "gpus", "Devices of the host.",

@@ -55,9 +55,9 @@ static bool add_next_slot(struct broker *b)
 /* The devices without which a queued or paused request can never run. */
 static uint64_t awaited_devices(const struct loan *loan)
 {
-    return loan->state == LOAN_WAITS     ? loan->required
-           : loan->state == LOAN_STOPPED ? loan->devices
-                                         : 0;
+    return loan_state(loan) == LOAN_WAITS     ? loan->required
+           : loan_state(loan) == LOAN_STOPPED ? loan_devices(loan)
+                                              : 0;
 }
 
 static bool is_plugged(const struct pool_device *d)

@@ -17,9 +17,10 @@ static int count_missing_gpus(const struct broker *b, bool *ret_waiting)
     {
         const struct lease *lease = container_of(it, struct lease, link);
         const struct loan *loan = &lease->loan;
-        int unbound = (int)loan->need.devices - __builtin_popcountll(loan->left | loan->required);
+        int unbound = (int)loan->need.devices -
+                      __builtin_popcountll(loan_idle_devices(loan) | loan->required);
         taken |= lease_occupied(lease);
-        if (loan->state == LOAN_WAITS && unbound > 0 && !lend_limited(b->lend, loan))
+        if (loan_state(loan) == LOAN_WAITS && unbound > 0 && !lend_limited(b->lend, loan))
             thousandths += unbound * (int)loan->need.share;
     }
     *ret_waiting = thousandths > 0;
@@ -58,7 +59,7 @@ static json_t *find_idle_gpus(struct broker *b, bool cells_wait)
     list_foreach(it, &b->leases)
     {
         const struct loan *loan = &container_of(it, struct lease, link)->loan;
-        leased |= loan->state >= LOAN_HAS ? loan->devices : 0;
+        leased |= loan_state(loan) >= LOAN_HAS ? loan_devices(loan) : 0;
     }
     for (struct pool_slot *s = b->pool.slot; s < b->pool.slot + b->pool.slots; s++)
         if (cells_wait || leased >> s->index & 1 || !pool_device_in(s->device, POOL_AUTOMATIC))

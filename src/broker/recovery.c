@@ -12,26 +12,29 @@ static void describe_lease(const struct lease *lease, struct ledger_record *reco
     record->owner = lease->owner;
     record->serial = lease->decision.serial;
     record->renewals = lease->report.renewals;
-    record->left = loan->left;
-    record->left_share = loan->left_share;
-    if (loan->state != LOAN_HAS)
+    record->left = loan_idle_devices(loan);
+    record->left_share = loan_status(loan)->left_share;
+    if (loan_state(loan) != LOAN_HAS)
         return;
     record->granted = true;
     record->need = loan->need;
-    record->devices = loan->devices;
-    for (uint32_t i = 0; i < loan->ncores; i++)
-        if (loan->cores[i] < LEDGER_CORES)
-            record->cores[loan->cores[i] / 64] |= 1ULL << loan->cores[i] % 64;
-    record->waited_us = loan->granted_us ? loan->granted_us - loan->asked_us : 0;
+    record->devices = loan_devices(loan);
+    for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
+        if (loan_status(loan)->cores[i] < LEDGER_CORES)
+            record->cores[loan_status(loan)->cores[i] / 64] |= 1ULL
+                                                               << loan_status(loan)->cores[i] % 64;
+    record->waited_us = loan_status(loan)->granted_us
+                            ? loan_status(loan)->granted_us - loan_status(loan)->asked_us
+                            : 0;
     record->held_us = loan_held(loan);
-    record->joules = loan->use.joules;
-    record->measured = loan->use.measured;
+    record->joules = loan_status(loan)->use.joules;
+    record->measured = loan_status(loan)->use.measured;
 }
 
 int recovery_record(struct lease *lease, bool usage, struct err *e)
 {
     struct ledger_record record = {0};
-    if (lease->loan.state == LOAN_HAS || lease->loan.left)
+    if (loan_state(&lease->loan) == LOAN_HAS || loan_idle_devices(&lease->loan))
         describe_lease(lease, &record);
     if (!(usage && record.granted) &&
         !memcmp(&record, &lease->recorded, offsetof(struct ledger_record, held_us)))
@@ -47,11 +50,8 @@ static bool restore_idle_devices(struct lease *lease)
     struct loan *loan = &lease->loan;
     for (uint64_t rest = lease->recorded.left; rest; rest &= rest - 1) {
         loan->need = (struct sched_need){.devices = 1, .share = lease->recorded.left_share};
-        if (lend_adopt(lease->broker->lend, loan, rest & -rest, NULL) < 0)
+        if (lend_adopt_idle(lease->broker->lend, loan, rest & -rest) < 0)
             return false;
-        loan->resident = true;
-        loan->since_us = 0; /* this was no period of use */
-        lend_end(lease->broker->lend, loan);
     }
     return true;
 }
@@ -67,14 +67,14 @@ static bool restore_grant(struct lease *lease)
             cores[count++] = core;
     loan->need = record->need;
     loan->need.cores = count;
-    if (lend_adopt(lease->broker->lend, loan, record->devices, cores) < 0)
+    struct loan_usage earlier = {.granted_us = record->waited_us,
+                                 .held_us = record->held_us,
+                                 .joules = record->joules,
+                                 .measured = record->measured};
+    if (lend_adopt(lease->broker->lend, loan, record->devices, cores, &earlier) < 0)
         return false;
-    loan->asked_us -= record->waited_us;
-    loan->held_us = record->held_us;
-    loan->use.joules = record->joules;
-    loan->use.measured = record->measured;
     lend_charge(lease->broker->lend, loan->user, loan->need.devices,
-                loan->held_us * loan->need.share / SCHED_WHOLE);
+                record->held_us * loan->need.share / SCHED_WHOLE);
     return true;
 }
 

@@ -76,7 +76,8 @@ void revocation_check(struct lease *lease, int64_t elapsed_us)
 {
     struct loan *loan = &lease->loan;
     bool orphaned = !lease->client && !process_alive(&lease->owner);
-    if ((orphaned && !has_live_process(lease)) || (!lease->client && !loan->state && !loan->left)) {
+    if ((orphaned && !has_live_process(lease)) ||
+        (!lease->client && !loan_state(loan) && !loan_idle_devices(loan))) {
         lease_close(lease);
         return;
     }
@@ -85,8 +86,8 @@ void revocation_check(struct lease *lease, int64_t elapsed_us)
         lease->blocked_us = 0;
         free(STEAL(loan->blocked));
     }
-    bool idle = loan->left == lease_occupied(lease) && loan->wanted_us;
-    if (!contended || !(idle || loan->preempting || orphaned)) {
+    bool idle = loan_idle_devices(loan) == lease_occupied(lease) && loan_status(loan)->wanted_us;
+    if (!contended || !(idle || loan_status(loan)->preempting || orphaned)) {
         lease->decision.deadline_us = 0;
         revocation_settle(lease);
         return;
@@ -94,7 +95,7 @@ void revocation_check(struct lease *lease, int64_t elapsed_us)
     lease->blocked_us += elapsed_us;
     if (lease->report.blocked || orphaned || lease->blocked_us > FREE_RELEASE_US) {
         mark_blocked(lease);
-        lease->unpaid_us += elapsed_us * __builtin_popcountll(loan->left);
+        lease->unpaid_us += elapsed_us * __builtin_popcountll(loan_idle_devices(loan));
     }
     if (lease->unpaid_us > CHARGE_INTERVAL_US)
         revocation_settle(lease);

@@ -24,7 +24,7 @@ static bool lease_covers(const struct lease *lease, uint64_t device, const struc
 {
     if (lease->account->uid != process->uid || !(lease_occupied(lease) & ~lease->vacating & device))
         return false;
-    if (!(lease->loan.left & device))
+    if (!(loan_idle_devices(&lease->loan) & device))
         return true;
     for (size_t i = 0; i < COUNTOF(lease->processes); i++)
         if (lease->processes[i].pid && process_descends_from(process->pid, &lease->processes[i]))

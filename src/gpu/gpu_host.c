@@ -46,7 +46,7 @@ uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count)
 /* A new process joins its tenant on the GPUs that the tenant has leased or already sees. */
 static uint64_t choose_home(struct gpu_host *host, const struct gpu_tenant *t, uint32_t count)
 {
-    uint64_t devices = loan_granted(t->loan) ? t->loan->devices : 0;
+    uint64_t devices = loan_granted(t->loan) ? loan_devices(t->loan) : 0;
     if (!devices)
         devices = gpu_tenant_devices(t, 0);
     devices &= ~residency_lost_devices(host->lend);

@@ -31,11 +31,12 @@ struct gpu_job {
 static void release_lease(void *arg)
 {
     struct gpu_job *job = arg;
-    bool granted = job->loan.state && job->loan.granted_us;
+    bool granted = loan_state(&job->loan) && loan_status(&job->loan)->granted_us;
     gpu_tenant_revoke(&job->tenant);
     lend_end(job->tenant.host->lend, &job->loan);
+    struct loan_usage usage = loan_usage(&job->loan);
     if (granted)
-        gpu_tenant_log_usage(&job->tenant, &job->loan, 0, job->loan.held_us);
+        gpu_tenant_log_usage(&job->tenant, &usage, 0, usage.held_us);
 }
 
 static int acquire_lease(void *arg, struct err *e)
@@ -65,7 +66,7 @@ static void refuse_eviction(void *arg)
     struct gpu_job *job = arg;
     job->must_exit = residency_is_background(&job->loan);
     gpu_tenant_refuse(&job->tenant, "a job has no saved state to restart from");
-    lend_stays(&job->loan);
+    lend_stays(job->tenant.host->lend, &job->loan);
 }
 
 static void show_wait(void *arg, const char *text)

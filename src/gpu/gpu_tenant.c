@@ -212,14 +212,14 @@ static void checkpoint_next_process(struct gpu_tenant *t)
 /* Returns whether a release is in progress, during which no request is served. */
 static bool release_if_wanted(struct gpu_tenant *t, int64_t now)
 {
-    if (t->loan->preempting) {
-        if (t->loan->resident && gpu_tenant_can_checkpoint(t)) {
+    if (loan_status(t->loan)->preempting) {
+        if (loan_status(t->loan)->resident && gpu_tenant_can_checkpoint(t)) {
             checkpoint_next_process(t);
             return true;
         }
         residency_finish_preemption(t->host->lend, t->loan);
     }
-    if (t->loan->unconfirmed)
+    if (loan_status(t->loan)->unconfirmed)
         return true;
     bool wanted = residency_wanted(t->loan);
     t->wanted_us = !wanted ? 0 : t->wanted_us ? t->wanted_us : now;
@@ -263,9 +263,9 @@ static void open_gates(struct gpu_tenant *t, int64_t now)
     {
         if (!needs_gpu(p))
             continue;
-        assert(!(p->devices & ~t->loan->devices));
-        if (!t->loan->pid && t->loan->implicit)
-            loan_runs(t->loan, p->pid);
+        assert(!(p->devices & ~loan_devices(t->loan)));
+        if (!loan_pid(t->loan) && t->loan->implicit)
+            lend_runs(t->host->lend, t->loan, p->pid);
         if (!p->checkpointed) {
             p->has_context = true;
             p->page->flags |= GATE_OPEN | GATE_RESIDENT;
@@ -302,8 +302,8 @@ static void serve_requests(struct gpu_tenant *t, int64_t now)
             leave_lost_gpu(t, devices);
         return;
     }
-    bool suitable =
-        loan->state && loan->need.devices && !(loan_granted(loan) && devices & ~loan->devices);
+    bool suitable = loan_state(loan) && loan->need.devices &&
+                    !(loan_granted(loan) && devices & ~loan_devices(loan));
     if (!suitable && t->ops->acquire(loan->arg, &e) < 0) {
         deny_requests(t, e.msg);
         t->timer = loop_timer_stop(t->timer); /* a stalled call asks again at the next poll */
@@ -317,7 +317,7 @@ static void leave_returning_gpu(struct gpu_tenant *t, int64_t now)
 {
     if (!(gpu_tenant_devices(t, 0) & hotplug_leaving_devices(t->host->lend))) {
         t->evicted_us = 0;
-    } else if (!t->loan->state && !t->loan->left && !t->target &&
+    } else if (!loan_state(t->loan) && !loan_idle_devices(t->loan) && !t->target &&
                (!t->evicted_us || now - t->evicted_us > RETRY_US)) {
         t->evicted_us = now;
         t->ops->evict(t->loan->arg);
@@ -327,9 +327,9 @@ static void leave_returning_gpu(struct gpu_tenant *t, int64_t now)
 static void end_unused_lease(struct gpu_tenant *t, int64_t now)
 {
     struct loan *loan = t->loan;
-    if (!loan->state || !loan->implicit)
+    if (!loan_state(loan) || !loan->implicit)
         return;
-    if (!loan->pid || !find_process(t, has_context) ||
+    if (!loan_pid(loan) || !find_process(t, has_context) ||
         now - t->used_us > t->ops->idle_timeout_us(loan->arg))
         t->ops->release(loan->arg);
 }
@@ -342,7 +342,8 @@ static void report_wait(struct gpu_tenant *t, int64_t now)
         t->waiting_us = 0;
     } else if (!t->waiting_us) {
         t->waiting_us = now;
-    } else if (now - t->waiting_us > SHOW_WAIT_US && t->loan->state && !loan_granted(t->loan)) {
+    } else if (now - t->waiting_us > SHOW_WAIT_US && loan_state(t->loan) &&
+               !loan_granted(t->loan)) {
         lend_look(t->host->lend);
         autofree char *text = residency_describe_wait(t->host->lend, t->loan);
         if (text && find_process(t, is_blocked))
@@ -352,7 +353,7 @@ static void report_wait(struct gpu_tenant *t, int64_t now)
 
 /* ---- accounting ---- */
 
-void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_t cell,
+void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan_usage *ended, int64_t cell,
                           int64_t run_us)
 {
     struct err e = {0};
@@ -368,10 +369,10 @@ void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_
                                 .share = ended->need.share,
                                 .memory = ended->need.memory,
                                 .simulated = lend_simulates(t->host->lend),
-                                .joules = ended->use.joules,
-                                .measured = ended->use.measured};
+                                .joules = ended->joules,
+                                .measured = ended->measured};
     if (ended->granted_us)
-        loan_note_cell(t->loan, cell, run_us);
+        lend_note_cell(t->host->lend, t->loan, cell, run_us);
     if (usage_add(t->host->data, &entry, &e) < 0)
         log_warn("cannot write the usage log", "kernel", t->loan->kernel, "reason", e.msg, NULL);
 }
@@ -380,7 +381,7 @@ static void settle_blocking_time(struct gpu_tenant *t, int64_t now)
 {
     if (!t->blocking_us)
         return;
-    struct loan held = {.held_us = now - t->blocking_us, .need.devices = t->blocked_devices};
+    struct loan_usage held = {.held_us = now - t->blocking_us, .need.devices = t->blocked_devices};
     lend_charge(t->host->lend, t->loan->user, held.need.devices, held.held_us);
     gpu_tenant_log_usage(t, &held, 0, 0);
     t->blocking_us = 0;
@@ -390,17 +391,17 @@ static void settle_blocking_time(struct gpu_tenant *t, int64_t now)
 static void charge_for_blocking(struct gpu_tenant *t, int64_t now)
 {
     struct loan *loan = t->loan;
-    if (loan->blocked &&
-        (!(loan->left || loan->resident) || !residency_contended(t->host->lend, loan)))
+    if (loan->blocked && (!(loan_idle_devices(loan) || loan_status(loan)->resident) ||
+                          !residency_contended(t->host->lend, loan)))
         free(STEAL(loan->blocked));
-    bool blocking = loan->blocked && loan->left;
+    bool blocking = loan->blocked && loan_idle_devices(loan);
     if (blocking)
         lend_look(t->host->lend); /* repeats the release request, also for a paused cell */
     if (!blocking || now - t->blocking_us > CHARGE_US)
         settle_blocking_time(t, now);
     if (blocking && !t->blocking_us) {
         t->blocking_us = now;
-        t->blocked_devices = (uint32_t)__builtin_popcountll(loan->left);
+        t->blocked_devices = (uint32_t)__builtin_popcountll(loan_idle_devices(loan));
     }
 }
 
@@ -408,13 +409,13 @@ static void charge_for_blocking(struct gpu_tenant *t, int64_t now)
 
 char *gpu_tenant_describe_blocking(const struct gpu_tenant *t, const char *owner)
 {
-    int64_t remaining_us = t->loan->revoke_us - sys.mono_us();
+    int64_t remaining_us = loan_status(t->loan)->revoke_us - sys.mono_us();
     struct buf text = BUF_INIT(BUF_DEFAULT_MAX);
     buf_add(&text,
             "Others are waiting for this %s's GPU, and it cannot be released: %s. "
             "The time counts as your GPU usage. Remove the cause, or restart the %s.",
             owner, t->loan->blocked, owner);
-    if (t->loan->revoke_us)
+    if (loan_status(t->loan)->revoke_us)
         buf_add(&text, " Otherwise it will be terminated in %lld s.",
                 remaining_us > 0 ? remaining_us / SCHED_SECOND : 0);
     return buf_steal(&text);
@@ -422,7 +423,7 @@ char *gpu_tenant_describe_blocking(const struct gpu_tenant *t, const char *owner
 
 static void warn_of_revocation(struct gpu_tenant *t)
 {
-    bool due = t->loan->revoke_us && t->loan->blocked;
+    bool due = loan_status(t->loan)->revoke_us && t->loan->blocked;
     if (due && !t->warned)
         t->ops->warn(t->loan->arg);
     t->warned = due;
@@ -514,8 +515,8 @@ static void reconcile(void *arg)
     report_wait(t, now);
     charge_for_blocking(t, now);
     warn_of_revocation(t);
-    bool active = t->loan->left || t->evicted_us || find_process(t, is_suspended) ||
-                  (t->loan->state && t->loan->implicit) || gpu_tenant_waits(t) ||
+    bool active = loan_idle_devices(t->loan) || t->evicted_us || find_process(t, is_suspended) ||
+                  (loan_state(t->loan) && t->loan->implicit) || gpu_tenant_waits(t) ||
                   find_process(t, has_context);
     if (active && !t->timer)
         t->timer = loop_timer_start(
@@ -538,7 +539,8 @@ void gpu_tenant_notify(struct gpu_tenant *t, enum loan_event event)
     if (event == LOAN_REVOKED)
         kill_resident_processes(t);
     if (event == LOAN_DENIED)
-        deny_requests(t, t->loan->denial->msg); /* a stalled call asks again at the next poll */
+        deny_requests(
+            t, loan_status(t->loan)->denial->msg); /* a stalled call asks again at the next poll */
     else
         gpu_tenant_wake(t);
 }

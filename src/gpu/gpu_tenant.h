@@ -3,7 +3,7 @@
  * has the lease, and checkpoints them when another tenant needs the GPU.
  *
  * Invariant: a process has memory on a GPU only while the scheduler reserves that GPU for its
- * tenant, either as a granted lease or as `loan->left`.
+ * tenant, either as a granted lease or as loan_idle_devices().
  *
  * Events only schedule a reconciliation, which derives the next step from the current state. Loop
  * thread only. The struct is embedded in its owner; `ops` are called from the loop, with loan->arg.
@@ -71,7 +71,7 @@ void gpu_tenant_end_interrupt(struct gpu_tenant *t); /* further calls may queue 
 void gpu_tenant_refuse(struct gpu_tenant *t, const char *why);
 void gpu_tenant_print(struct gpu_tenant *t, const char *text); /* on waiting processes' stderr */
 /* Writes the loan that has just ended to the usage log. */
-void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan *ended, int64_t cell,
+void gpu_tenant_log_usage(struct gpu_tenant *t, const struct loan_usage *ended, int64_t cell,
                           int64_t run_us);
 
 /* The GPUs that `pid`, or with 0 any of its processes, sees; a bit for each. */

@@ -1,21 +1,17 @@
 #include "lease/hotplug.h"
 
-#include <assert.h>
-
-#include "lease/remote.h"
+#include "lease/local.h"
 
 struct devices *hotplug_devices(struct lend *l)
 {
-    assert(!l->remote);
-    return l->devices;
+    return local_backend(l)->devices;
 }
 
 void hotplug_apply(struct lend *l, uint64_t held_back, uint64_t leaving, bool poll)
 {
-    assert(!l->remote);
-    if (!poll && held_back == l->held_back && leaving == l->leaving)
+    if (!poll && held_back == local_backend(l)->held_back && leaving == l->leaving)
         return;
-    l->held_back = held_back;
+    local_backend(l)->held_back = held_back;
     l->leaving = leaving;
     lend_poll_devices(l);
 }
@@ -27,5 +23,5 @@ uint64_t hotplug_leaving_devices(const struct lend *l)
 
 const char *hotplug_pool_broker(const struct lend *l)
 {
-    return l->remote && json_get_bool(l->remote->inventory, "has_pool", 0) ? l->remote->path : NULL;
+    return l->ops->pool_broker ? l->ops->pool_broker(l) : NULL;
 }

@@ -1,6 +1,6 @@
 /* Lends this machine's devices and cores to cells: the scheduler (sched/sched.h) with the real
- * machine around it. One for each shim, and one in the broker; loop thread only. A shim with a
- * broker forwards its loans (remote.h), and all answers arrive as events.
+ * machine around it. One for each shim, and one in the broker; loop thread only. Behind it is
+ * one of two back ends (backend.h). With a broker's client, all answers arrive as events.
  *
  *     loan->need = need;
  *     rc = lend_ask(l, loan, &e);    // 1: it has all, 0: loan->tell(LOAN_GRANTED) comes later
@@ -20,62 +20,7 @@
 
 #include "base/json.h"
 #include "base/list.h"
-#include "device/meter.h"
-#include "sched/need.h"
-
-enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
-
-enum loan_event {
-    LOAN_GRANTED,
-    LOAN_PAUSED,  /* stop whatever runs: others get the cores when the callback returns */
-    LOAN_RESUMED, /* go on, perhaps on other cores */
-    LOAN_DENIED,  /* by the broker; the loan has ended, and loan->denial says why */
-    LOAN_REVOKED, /* by the broker: kill the processes that occupy the GPUs */
-    LOAN_WANTED   /* others wait for devices on which the kernel's idle process is: release, then
-                   * lend_left(); or lend_stays() */
-};
-
-struct loan {
-    struct list link; /* of loans that are to be told something */
-    struct sched_need need;
-    const char *kernel; /* its id, for lists; borrowed */
-    const char *user;   /* its owner; borrowed */
-    void (*tell)(void *arg, enum loan_event what);
-    void *arg;
-    int64_t hold_until_us; /* monotonic: until then its owner keeps it between cells */
-    bool rests;            /* and no cell runs now */
-    bool implicit;         /* requested by the gate, and not by a cell's resource request */
-    uint64_t required;     /* devices that the grant must include */
-    bool gated, resident;  /* see residency_update() */
-    bool preempting; /* to be paused once its GPU memory is released; comes with LOAN_WANTED */
-    char *blocked;   /* why it cannot release GPUs that others wait for; its tenant owns this */
-    /* filled by lend_ask() */
-    int64_t pid; /* see loan_runs() */
-    int state;   /* enum loan_state; 0: none is asked for */
-    bool open;   /* the scheduler knows its kernel, as `owner` */
-    enum loan_event next;
-    uint32_t cell, owner;
-    uint64_t devices;
-    uint32_t *cores, ncores;      /* numbers of the system */
-    int64_t asked_us, granted_us; /* monotonic; the latter 0 until it had them */
-    int64_t since_us, held_us;    /* has them since, 0: not now; had them before that */
-    bool fresh;                   /* has them since a moment ago, and counts from now on */
-    struct meter_user use;        /* what was drawn for it, after lend_end() too */
-    /* of a process that is still on devices when its cell is over */
-    struct list idle;                     /* all those */
-    uint64_t left;                        /* the devices; 0: it is on none */
-    int64_t left_pid, left_us, wanted_us; /* since when; when LOAN_WANTED was told, 0: it was not */
-    bool refuses;
-    bool again;          /* it was on devices that it has now */
-    uint32_t left_share; /* thousandths of each device in `left` */
-    /* in a shim that has a broker */
-    struct remote_loan *remote;
-    const struct err *denial; /* only during LOAN_DENIED */
-    int64_t revoke_us;        /* monotonic deadline for releasing `left`; 0: none */
-    bool unconfirmed;         /* it ended while others waited, and LOAN_WANTED is expected */
-    /* in the broker: every pause sets `preempting`, and awaits lend_answer_pause() */
-    bool proxy;
-};
+#include "lease/loan.h"
 
 struct lend_conf {
     const struct sched_policy *policy;
@@ -110,45 +55,45 @@ int lend_check(const struct lend *l, const struct sched_need *need, struct err *
 /* The need has been checked. ERR_LIMIT: its user has used up the hours. */
 int lend_ask(struct lend *l, struct loan *loan, struct err *e) WARN_UNUSED;
 /* From now on this process uses what was lent. */
-void loan_runs(struct loan *loan, int64_t pid);
-/* Its kernel's next cell goes on with what it has, as if it had just got that. Returns the account
- * of the cell before, as after lend_end(). */
-struct loan lend_again(struct lend *l, struct loan *loan);
+void lend_runs(struct lend *l, struct loan *loan, int64_t pid);
+/* Its kernel's next cell goes on with what it has, as if it had just got that. Returns the usage
+ * of the cell before. */
+struct loan_usage lend_again(struct lend *l, struct loan *loan);
 void lend_end(struct lend *l, struct loan *loan);
 void lend_close(struct lend *l, struct loan *loan);
-void lend_left(struct lend *l, struct loan *loan); /* its process has ended */
-void lend_stays(struct loan *loan);                /* it will not, for now */
+void lend_left(struct lend *l, struct loan *loan);  /* its process has ended */
+void lend_stays(struct lend *l, struct loan *loan); /* it will not, for now */
 /* To be called now and then while somebody waits: a cell may have become a long one since. */
 void lend_look(struct lend *l);
-int loan_granted(const struct loan *loan);
-int64_t loan_held(const struct loan *loan); /* microseconds, without those when it was paused */
-/* It waits for other cells of its user, who has as much as one may have at once, or of the group.
- */
-enum sched_whose lend_limited(const struct lend *l, const struct loan *loan);
-const char *lend_group(struct lend *l, const struct loan *loan);     /* its user's; "": none */
 uint32_t lend_place(const struct lend *l, const struct loan *loan);  /* how many are before it */
 json_t *lend_devices(const struct lend *l, const struct loan *loan); /* ids of those that it has */
 bool lend_simulates(const struct lend *l);                           /* the devices are made up */
 int64_t lend_hold_most(const struct lend *l);                        /* microseconds */
 int64_t lend_page_out(const struct lend *l); /* per cent of memory that are to be available */
 bool lend_gpus(const struct lend *l);        /* who has no loan is not to see any GPU */
-json_t *lend_model(struct lend *l);          /* devices, cores, loans; not with a broker */
 /* lend_model() from either backend, with `history` also timeline.h. `done` may be called at once;
  * it borrows the model, which is NULL if the backend was closed first. */
 typedef void (*lend_model_fn)(void *arg, json_t *model);
 void lend_query(struct lend *l, bool history, lend_model_fn done, void *arg);
 /* After lend_end() or lend_again(): describes the finished cell for the broker's usage log. */
-void loan_note_cell(struct loan *loan, int64_t cell, int64_t run_us);
+void lend_note_cell(struct lend *l, struct loan *loan, int64_t cell, int64_t run_us);
 /* Counts time on devices without a lease against a user's quota and fair share. */
 void lend_charge(struct lend *l, const char *user, uint32_t devices, int64_t us);
+void lend_poll_devices(struct lend *l); /* does nothing with a broker, which polls them itself */
 
-/* For the broker. */
-void lend_poll_devices(struct lend *l);
+/* For the broker: these need the local back end. */
+json_t *lend_model(struct lend *l); /* devices, cores, loans */
+/* Whose limit on concurrent use makes the loan wait, if any. It must have a request. */
+enum sched_whose lend_limited(const struct lend *l, const struct loan *loan);
+/* Before lend_end() of a proxy: whether the client's processes stay on the devices. */
+void lend_set_resident(struct loan *loan, bool resident);
 void lend_answer_pause(struct lend *l, struct loan *loan, bool paused);
 /* Restores a grant of loan->need on these devices and on need.cores `cores`, regardless of limits.
- * ERR_CONFLICT: the resources are not free. */
-int lend_adopt(struct lend *l, struct loan *loan, uint64_t devices,
-               const uint32_t *cores) WARN_UNUSED;
+ * Its usage continues from `earlier`. ERR_CONFLICT: the resources are not free. */
+int lend_adopt(struct lend *l, struct loan *loan, uint64_t devices, const uint32_t *cores,
+               const struct loan_usage *earlier) WARN_UNUSED;
+/* Likewise, for devices that a proxy's client occupies without a lease. */
+int lend_adopt_idle(struct lend *l, struct loan *loan, uint64_t devices) WARN_UNUSED;
 
 /* For other nodes. {devices, cores, memory (MiB)}: what is free; has: the same when no cell runs;
  * waits: [{kernel, need}], cells that could start where that is; users: {name: [devices in

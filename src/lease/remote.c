@@ -20,6 +20,14 @@ struct query {
     void *arg;
 };
 
+static const struct lend_ops remote_ops;
+
+struct remote *remote_backend(const struct lend *l)
+{
+    assert(l->ops == &remote_ops);
+    return l->backend;
+}
+
 static struct remote_loan *find_loan(struct remote *r, const char *kernel)
 {
     list_foreach(it, &r->loans)
@@ -36,9 +44,9 @@ static const char *inventory_id(const json_t *inventory, size_t index)
     return json_get_str(json_array_get(json_object_get(inventory, "devices"), index), "id", "");
 }
 
-const char *remote_device_id(const struct remote *r, size_t index)
+static const char *device_id(const struct lend *l, size_t index)
 {
-    return inventory_id(r->inventory, index);
+    return inventory_id(remote_backend(l)->inventory, index);
 }
 
 /* Device sets are positional, so the devices in use must keep their positions. */
@@ -48,11 +56,11 @@ static bool inventory_compatible(struct remote *r, const json_t *inventory)
     list_foreach(it, &r->loans)
     {
         const struct remote_loan *m = container_of(it, struct remote_loan, link);
-        used |=
-            m->report.home | m->loan->left | (m->loan->state >= LOAN_HAS ? m->loan->devices : 0);
+        used |= m->report.home | loan_idle_devices(m->loan) |
+                (loan_state(m->loan) >= LOAN_HAS ? loan_devices(m->loan) : 0);
     }
     for (size_t i = 0; i < SCHED_DEVICES; i++)
-        if (used >> i & 1 && strcmp(inventory_id(inventory, i), remote_device_id(r, i)) != 0)
+        if (used >> i & 1 && strcmp(inventory_id(inventory, i), inventory_id(r->inventory, i)) != 0)
             return false;
     return true;
 }
@@ -130,8 +138,9 @@ static void sync_queries(struct remote *r)
     }
 }
 
-void remote_query(struct remote *r, bool history, lend_model_fn done, void *arg)
+static void queue_query(struct lend *l, bool history, lend_model_fn done, void *arg)
 {
+    struct remote *r = remote_backend(l);
     struct query *q = xcalloc(1, sizeof *q);
     *q = (struct query){.id = ++r->serial,
                         .deadline_us = sys.mono_us() + QUERY_TIMEOUT_US,
@@ -221,7 +230,8 @@ static void synchronize(void *arg)
     {
         struct remote_loan *m = container_of(it, struct remote_loan, link);
         remote_loan_sync(m);
-        active |= m->loan->state || m->loan->left || m->loan->unconfirmed;
+        active |=
+            loan_state(m->loan) || loan_idle_devices(m->loan) || loan_status(m->loan)->unconfirmed;
     }
     if (r->ready && !r->synced) {
         r->synced = true;
@@ -240,8 +250,11 @@ void remote_wake(struct remote *r)
     r->timer = loop_timer_start(r->lend->loop, 0, 0, synchronize, r);
 }
 
-json_t *remote_room(struct remote *r)
+/* ---- the host, as the broker has described it ---- */
+
+static json_t *room_model(struct lend *l)
 {
+    struct remote *r = remote_backend(l);
     char need[NEED_TEXT_MAX];
     json_t *known = r->ready ? json_object_get(r->capacity, "room") : NULL;
     json_t *room = known ? json_copy(known) : json_object(), *waits = json_array();
@@ -249,7 +262,7 @@ json_t *remote_room(struct remote *r)
     {
         const struct remote_loan *m = container_of(it, struct remote_loan, link);
         bool queued = m->decision.serial == m->report.serial && !m->decision.limited;
-        if (m->loan->state == LOAN_WAITS && queued && !m->loan->implicit &&
+        if (loan_state(m->loan) == LOAN_WAITS && queued && !m->loan->implicit &&
             json_array_size(waits) < WAITS_MAX)
             json_array_append_new(waits, json_pack("{s:s,s:s}", "kernel", m->loan->kernel, "need",
                                                    need_text(&m->loan->need, need)));
@@ -259,7 +272,47 @@ json_t *remote_room(struct remote *r)
     return room;
 }
 
-struct remote *remote_new(struct lend *l, const char *path)
+static int check_need(const struct lend *l, const struct sched_need *need, struct err *e)
+{
+    const struct remote *r = remote_backend(l);
+    return r->checker ? sched_check(r->checker, need, e) : 0;
+}
+
+static bool devices_known(const struct lend *l)
+{
+    return remote_backend(l)->inventory != NULL;
+}
+
+static bool device_lost(const struct lend *l, size_t index)
+{
+    return (uint64_t)json_get_int(remote_backend(l)->capacity, "lost", 0) >> index & 1;
+}
+
+static unsigned load_elsewhere(const struct lend *l, uint64_t device)
+{
+    const json_t *loads = json_object_get(remote_backend(l)->capacity, "loads");
+    return (unsigned)json_integer_value(json_array_get(loads, (size_t)__builtin_ctzll(device)));
+}
+
+static bool simulates(const struct lend *l)
+{
+    return l->conf.simulated;
+}
+
+static const char *pool_broker(const struct lend *l)
+{
+    const struct remote *r = remote_backend(l);
+    return json_get_bool(r->inventory, "has_pool", 0) ? r->path : NULL;
+}
+
+/* ---- configuration ---- */
+
+static bool reconfigure(struct lend *l, const struct lend_conf *conf)
+{
+    return !strcmp(remote_backend(l)->path, conf->broker ? conf->broker : "");
+}
+
+void remote_start(struct lend *l, const char *path)
 {
     struct remote *r = xcalloc(1, sizeof *r);
     struct err e = {0};
@@ -267,18 +320,18 @@ struct remote *remote_new(struct lend *l, const char *path)
     *r = (struct remote){.lend = l, .path = xstrdup(path)};
     list_init(&r->loans);
     list_init(&r->queries);
+    lend_replace_backend(l, &remote_ops, r);
+    l->is_set = true;
     l->ndevices = l->conf.simulated = 0;
     l->conf.gpus = true; /* kernels that start before the broker does must not bypass it */
     if (inventory_read(path, &inventory, &e) < 0 || accept_inventory(r, inventory, &e) < 0)
         log_warn("the broker's devices are not known yet", "reason", e.msg, NULL);
     remote_wake(r);
-    return r;
 }
 
-void remote_free(struct remote *r)
+static void destroy(struct lend *l)
 {
-    if (!r)
-        return;
+    struct remote *r = remote_backend(l);
     assert(list_empty(&r->loans));
     list_foreach(it, &r->queries)
     {
@@ -295,3 +348,30 @@ void remote_free(struct remote *r)
     free(r->path);
     free(r);
 }
+
+static const struct lend_ops remote_ops = {.reconfigure = reconfigure,
+                                           .destroy = destroy,
+                                           .check = check_need,
+                                           .ask = remote_loan_ask,
+                                           .again = remote_loan_again,
+                                           .end = remote_loan_end,
+                                           .close = remote_loan_close,
+                                           .set_preemptible = remote_loan_set_preemptible,
+                                           .runs = remote_loan_changed,
+                                           .left = remote_loan_changed,
+                                           .finish_preemption = remote_loan_finish_preemption,
+                                           .place = remote_loan_place,
+                                           .contended = remote_loan_contended,
+                                           .describe_wait = remote_loan_describe_wait,
+                                           .used_bytes = remote_loan_used_bytes,
+                                           .device_id = device_id,
+                                           .device_lost = device_lost,
+                                           .simulates = simulates,
+                                           .query = queue_query,
+                                           .room = room_model,
+                                           .stays = remote_loan_changed,
+                                           .note_cell = remote_loan_note_cell,
+                                           .set_processes = remote_loan_set_processes,
+                                           .load_elsewhere = load_elsewhere,
+                                           .devices_known = devices_known,
+                                           .pool_broker = pool_broker};

@@ -7,9 +7,9 @@
 #ifndef REITOS_LEASE_REMOTE_H
 #define REITOS_LEASE_REMOTE_H
 
+#include "lease/backend.h"
 #include "lease/broker_link.h"
 #include "lease/broker_protocol.h"
-#include "lease/lend_own.h"
 
 struct remote {
     struct lend *lend;
@@ -25,6 +25,7 @@ struct remote {
     struct loop_timer *timer;
 };
 
+/* A loan's `record`. */
 struct remote_loan {
     struct list link;
     struct remote *remote;
@@ -40,20 +41,25 @@ struct remote_loan {
 };
 
 /* remote.c */
-struct remote *remote_new(struct lend *l, const char *path);
-void remote_free(struct remote *r); /* NULL-safe; all loans are closed */
+void remote_start(struct lend *l, const char *path); /* replaces the back end */
+struct remote *remote_backend(const struct lend *l); /* asserts that this is the back end */
 void remote_wake(struct remote *r);
-void remote_query(struct remote *r, bool history, lend_model_fn done, void *arg);
-const char *remote_device_id(const struct remote *r, size_t index);
-json_t *remote_room(struct remote *r);
 
-/* remote_loan.c; these correspond to functions of lend.h and residency.h */
-void remote_loan_open(struct remote *r, struct loan *loan); /* does nothing if it is open */
-void remote_loan_ask(struct remote *r, struct loan *loan);
-void remote_loan_end(struct loan *loan, int64_t ungated_pid);
-void remote_loan_close(struct loan *loan);
-void remote_loan_answer_pause(struct loan *loan, bool paused);
-char *remote_loan_describe_wait(const struct loan *loan);
+/* remote_loan.c; see struct lend_ops */
+int remote_loan_ask(struct lend *l, struct loan *loan, struct err *e);
+struct loan_usage remote_loan_again(struct lend *l, struct loan *loan);
+void remote_loan_end(struct lend *l, struct loan *loan, bool stays, int64_t pid);
+void remote_loan_close(struct lend *l, struct loan *loan);
+void remote_loan_changed(struct lend *l, struct loan *loan);
+void remote_loan_note_cell(struct lend *l, struct loan *loan, int64_t cell, int64_t run_us);
+void remote_loan_set_processes(struct lend *l, struct loan *loan, const int32_t *pids,
+                               uint64_t home);
+void remote_loan_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
+void remote_loan_finish_preemption(struct lend *l, struct loan *loan);
+uint32_t remote_loan_place(const struct lend *l, const struct loan *loan);
+bool remote_loan_contended(const struct lend *l, const struct loan *loan);
+uint64_t remote_loan_used_bytes(struct lend *l, const struct loan *loan, uint64_t devices);
+char *remote_loan_describe_wait(struct lend *l, const struct loan *loan);
 /* Carries out the last decision, which may call loan->tell, and reports any change. */
 void remote_loan_sync(struct remote_loan *m);
 

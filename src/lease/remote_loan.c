@@ -9,40 +9,46 @@
 
 #define ANSWER_TIMEOUT_US (3 * SCHED_SECOND) /* afterwards the broker counts as stalled */
 
-void remote_loan_open(struct remote *r, struct loan *loan)
+static struct remote_loan *record_of(const struct loan *loan)
 {
-    if (loan->remote)
-        return;
+    assert(loan->record);
+    return loan->record;
+}
+
+static struct remote_loan *open_record(struct remote *r, struct loan *loan)
+{
+    if (loan->record)
+        return loan->record;
     struct remote_loan *m = xcalloc(1, sizeof *m);
     *m = (struct remote_loan){.remote = r, .loan = loan, .report.serial = ++r->serial};
     snprintf(m->report.kernel, sizeof m->report.kernel, "%s", loan->kernel);
     list_append(&r->loans, &m->link);
-    list_init(&loan->idle);
-    list_init(&loan->link);
-    loan->remote = m;
+    loan->record = m;
     r->lend->nopen++;
+    return m;
 }
 
 static void send_report(struct remote_loan *m)
 {
     const struct loan *loan = m->loan;
     struct lease_report report = m->report;
-    report.state = loan->state;
-    report.left = (int64_t)loan->left;
+    report.state = loan_state(loan);
+    report.left = (int64_t)loan_idle_devices(loan);
     report.blocked = loan->blocked != NULL;
-    report.refused = loan->refuses ? loan->wanted_us : 0;
-    if (loan->left && !report.pids[0])
-        report.pids[0] = (int32_t)loan->left_pid;
-    if (loan->state) {
+    report.refused = loan_status(loan)->refuses ? loan_status(loan)->wanted_us : 0;
+    if (loan_idle_devices(loan) && !report.pids[0])
+        report.pids[0] = (int32_t)loan_status(loan)->left_pid;
+    if (loan_state(loan)) {
         report.gpus = loan->need.devices;
         report.share = loan->need.share;
         report.cores = loan->need.cores;
         report.memory = loan->need.memory;
-        report.required = (int64_t)(loan->state == LOAN_STOPPED ? loan->devices : loan->required);
+        report.required =
+            (int64_t)(loan_state(loan) == LOAN_STOPPED ? loan_devices(loan) : loan->required);
         report.implicit = loan->implicit;
         report.rests = loan->rests;
         report.hold_until_us = loan->hold_until_us;
-        report.pid = loan->pid;
+        report.pid = loan_pid(loan);
     }
     if (!m->remote->ready || !memcmp(&report, &m->sent, sizeof report))
         return;
@@ -50,63 +56,105 @@ static void send_report(struct remote_loan *m)
     broker_link_send(m->remote->link, lease_report_encode(&report));
 }
 
-static void set_state(struct loan *loan, enum loan_state state)
+static void state_changed(struct remote *r)
 {
-    loan->held_us = loan_held(loan);
-    loan->since_us = state == LOAN_HAS ? sys.mono_us() : 0;
-    free(STEAL(loan->cores));
-    loan->ncores = 0;
-    loan->state = (int)state;
-    loan->remote->remote->lend->changes++;
-    remote_wake(loan->remote->remote);
+    r->lend->changes++;
+    remote_wake(r);
 }
 
-void remote_loan_ask(struct remote *r, struct loan *loan)
+int remote_loan_ask(struct lend *l, struct loan *loan, struct err *e)
 {
-    assert(loan->state == LOAN_NONE);
-    remote_loan_open(r, loan);
-    set_state(loan, LOAN_WAITS);
-    loan->remote->report.serial = ++r->serial;
-    loan->asked_us = sys.mono_us();
-    loan->granted_us = loan->held_us = loan->pid = 0;
+    (void)e; /* a denial arrives as an event */
+    struct remote *r = remote_backend(l);
+    struct remote_loan *m = open_record(r, loan);
+    loan_request(loan, sys.mono_us());
+    m->report.serial = ++r->serial;
+    state_changed(r);
+    return 0;
 }
 
-void remote_loan_end(struct loan *loan, int64_t ungated_pid)
+struct loan_usage remote_loan_again(struct lend *l, struct loan *loan)
 {
-    struct remote_loan *m = loan->remote;
-    if (ungated_pid || (loan->resident && loan->state == LOAN_HAS && loan->devices)) {
-        loan->left |= loan->devices;
-        loan->left_pid = ungated_pid;
-        loan->wanted_us = 0;
-        loan->unconfirmed = m->decision.contended;
+    (void)l;
+    record_of(loan)->report.renewals++;
+    return loan_renew(loan);
+}
+
+void remote_loan_end(struct lend *l, struct loan *loan, bool stays, int64_t pid)
+{
+    struct remote_loan *m = record_of(loan);
+    if (stays) {
+        loan_stay(loan, pid);
+        loan_set_unconfirmed(loan, m->decision.contended);
         m->ended_us = sys.mono_us();
     }
-    loan->preempting = false;
-    set_state(loan, LOAN_NONE);
+    loan_end(loan);
     m->report.serial = ++m->remote->serial;
+    state_changed(remote_backend(l));
 }
 
-void remote_loan_close(struct loan *loan)
+void remote_loan_close(struct lend *l, struct loan *loan)
 {
-    struct remote_loan *m = STEAL(loan->remote);
-    loan->left = 0;
+    struct remote_loan *m = STEAL(loan->record);
+    loan_vacate(loan);
     m->report.closed = 1;
     send_report(m);
-    m->remote->lend->nopen--;
+    l->nopen--;
     list_remove(&m->link);
     json_decref(m->message);
     free(m);
 }
 
-void remote_loan_answer_pause(struct loan *loan, bool paused)
+void remote_loan_changed(struct lend *l, struct loan *loan)
 {
-    struct remote_loan *m = loan->remote;
+    if (loan->record)
+        remote_wake(remote_backend(l));
+}
+
+void remote_loan_note_cell(struct lend *l, struct loan *loan, int64_t cell, int64_t run_us)
+{
+    struct remote_loan *m = loan->record;
+    if (!m)
+        return;
+    m->report.cell_serial = m->granted_serial;
+    m->report.cell = cell;
+    m->report.run_us = run_us;
+    remote_wake(remote_backend(l));
+}
+
+void remote_loan_set_processes(struct lend *l, struct loan *loan, const int32_t *pids,
+                               uint64_t home)
+{
+    if (!loan->record && !home)
+        return;
+    struct remote_loan *m = open_record(remote_backend(l), loan);
+    memcpy(m->report.pids, pids, sizeof m->report.pids);
+    m->report.home = (int64_t)home;
+    remote_wake(m->remote);
+}
+
+void remote_loan_set_preemptible(struct lend *l, struct loan *loan, bool preemptible)
+{
+    (void)l;
+    if (loan->record)
+        record_of(loan)->report.preemptible = preemptible;
+}
+
+static void answer_pause(struct remote_loan *m, bool paused)
+{
     m->report.paused = m->pausing;
     remote_wake(m->remote);
     if (!paused)
         return;
-    set_state(loan, LOAN_STOPPED);
-    loan->tell(loan->arg, LOAN_PAUSED);
+    loan_pause(m->loan);
+    state_changed(m->remote);
+    m->loan->tell(m->loan->arg, LOAN_PAUSED);
+}
+
+void remote_loan_finish_preemption(struct lend *l, struct loan *loan)
+{
+    (void)l;
+    answer_pause(record_of(loan), !loan_status(loan)->resident);
 }
 
 /* ---- decisions ---- */
@@ -121,16 +169,15 @@ static void apply_grant(struct remote_loan *m)
 {
     struct loan *loan = m->loan;
     const json_t *cores = json_object_get(m->message, "cores");
-    enum loan_event event = loan->state == LOAN_STOPPED ? LOAN_RESUMED : LOAN_GRANTED;
-    set_state(loan, LOAN_HAS);
-    loan->cores = xcalloc(json_array_size(cores) + 1, sizeof *loan->cores);
-    for (; loan->ncores < json_array_size(cores); loan->ncores++)
-        loan->cores[loan->ncores] =
-            (uint32_t)json_integer_value(json_array_get(cores, loan->ncores));
-    loan->devices = (uint64_t)m->decision.devices;
-    loan->again = loan->left & loan->devices;
-    loan->left &= ~loan->devices;
-    loan->granted_us = loan->granted_us ? loan->granted_us : loan->since_us;
+    enum loan_event event = loan_state(loan) == LOAN_STOPPED ? LOAN_RESUMED : LOAN_GRANTED;
+    uint32_t count = (uint32_t)json_array_size(cores),
+             *numbers = xcalloc(count + 1, sizeof *numbers);
+    for (uint32_t i = 0; i < count; i++)
+        numbers[i] = (uint32_t)json_integer_value(json_array_get(cores, i));
+    loan_grant(loan, (uint64_t)m->decision.devices);
+    loan_set_cores(loan, numbers, count);
+    loan_start(loan, sys.mono_us());
+    state_changed(m->remote);
     m->granted_serial = m->report.serial;
     loan->tell(loan->arg, event);
 }
@@ -139,15 +186,13 @@ static void apply_answer(struct remote_loan *m)
 {
     struct loan *loan = m->loan;
     const struct lease_decision *d = &m->decision;
-    if (loan->state != LOAN_WAITS && loan->state != LOAN_STOPPED)
+    if (loan_state(loan) != LOAN_WAITS && loan_state(loan) != LOAN_STOPPED)
         return;
     if (d->denied) {
         struct err denial;
         err_set(&denial, (int)-d->denied, "%s", json_get_str(m->message, "text", ""));
-        remote_loan_end(loan, 0);
-        loan->denial = &denial;
-        loan->tell(loan->arg, LOAN_DENIED);
-        loan->denial = NULL;
+        remote_loan_end(m->remote->lend, loan, false, 0);
+        loan_deny(loan, &denial);
     } else if (d->granted && (!d->pause || d->pause != m->report.paused)) {
         apply_grant(m);
     }
@@ -156,29 +201,30 @@ static void apply_answer(struct remote_loan *m)
 static void apply_pause(struct remote_loan *m)
 {
     struct loan *loan = m->loan;
-    if (loan->state != LOAN_HAS || !m->decision.pause || m->decision.pause == m->report.paused)
+    if (loan_state(loan) != LOAN_HAS || !m->decision.pause || m->decision.pause == m->report.paused)
         return;
     m->pausing = m->decision.pause;
-    if (loan->preempting)
+    if (loan_status(loan)->preempting)
         return;
-    loan->preempting = loan->resident && loan->devices;
-    if (loan->preempting)
+    if (loan_status(loan)->resident && loan_devices(loan)) {
+        loan_begin_preemption(loan);
         loan->tell(loan->arg, LOAN_WANTED);
-    else
-        remote_loan_answer_pause(loan, true);
+    } else {
+        answer_pause(m, true);
+    }
 }
 
 static void apply_release(struct remote_loan *m)
 {
     struct loan *loan = m->loan;
     const struct lease_decision *d = &m->decision;
-    bool changed = loan->wanted_us != d->release, revokes = d->revoked && !m->revoked;
-    loan->wanted_us = d->release;
-    loan->refuses &= !changed;
-    loan->revoke_us = d->deadline_us;
+    bool changed = loan_status(loan)->wanted_us != d->release, revokes = d->revoked && !m->revoked;
+    loan_demand_release(loan, d->release);
+    loan_set_deadline(loan, d->deadline_us);
     m->revoked = d->revoked;
-    if (d->release && loan->left && !loan->resident && !kproc_on_gpu((pid_t)loan->left_pid))
-        loan->left = 0;
+    if (d->release && loan_idle_devices(loan) && !loan_status(loan)->resident &&
+        !kproc_on_gpu((pid_t)loan_status(loan)->left_pid))
+        loan_vacate(loan);
     if (revokes || changed)
         loan->tell(loan->arg, revokes ? LOAN_REVOKED : LOAN_WANTED);
 }
@@ -193,8 +239,9 @@ void remote_loan_sync(struct remote_loan *m)
     bool settled = is_current(m) || !m->remote->ready;
     if (settled)
         apply_release(m);
-    if (loan->unconfirmed && (settled || sys.mono_us() - m->ended_us > ANSWER_TIMEOUT_US)) {
-        loan->unconfirmed = false;
+    if (loan_status(loan)->unconfirmed &&
+        (settled || sys.mono_us() - m->ended_us > ANSWER_TIMEOUT_US)) {
+        loan_set_unconfirmed(loan, false);
         loan->tell(loan->arg, LOAN_WANTED);
     }
     bool was_leaving = m->leaving;
@@ -204,14 +251,35 @@ void remote_loan_sync(struct remote_loan *m)
     send_report(m);
 }
 
-char *remote_loan_describe_wait(const struct loan *loan)
+/* ---- queries, answered from the last decision ---- */
+
+uint32_t remote_loan_place(const struct lend *l, const struct loan *loan)
+{
+    (void)l;
+    return (uint32_t)record_of(loan)->decision.place;
+}
+
+bool remote_loan_contended(const struct lend *l, const struct loan *loan)
+{
+    (void)l;
+    return loan->record && record_of(loan)->decision.contended;
+}
+
+uint64_t remote_loan_used_bytes(struct lend *l, const struct loan *loan, uint64_t devices)
+{
+    (void)l;
+    (void)devices;
+    return (uint64_t)record_of(loan)->decision.used_bytes;
+}
+
+char *remote_loan_describe_wait(struct lend *l, const struct loan *loan)
 {
     char need[NEED_TEXT_MAX];
-    const struct remote_loan *m = loan->remote;
-    const struct remote *r = m->remote;
+    const struct remote_loan *m = record_of(loan);
+    const struct remote *r = remote_backend(l);
     if (is_current(m))
         return xstrdup(json_get_str(m->message, "text", NULL));
-    if (!r->fault && sys.mono_us() - loan->asked_us < ANSWER_TIMEOUT_US)
+    if (!r->fault && sys.mono_us() - loan_status(loan)->asked_us < ANSWER_TIMEOUT_US)
         return NULL;
     return xasprintf(
         "Waiting for %s: the broker at %s is unavailable (%s). The wait ends when it is back.",

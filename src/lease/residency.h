@@ -13,7 +13,7 @@ bool residency_is_background(const struct loan *loan); /* a worker of a sticky c
  * not contend for the lease of another one, or they would swap at every call. */
 bool residency_contended(const struct lend *l, const struct loan *loan);
 void residency_set_preemptible(struct lend *l, struct loan *loan, bool preemptible);
-/* Answers loan->preempting: the loan is paused or, if it is still resident, keeps running. */
+/* Answers `preempting`: the loan is paused or, if it is still resident, keeps running. */
 void residency_finish_preemption(struct lend *l, struct loan *loan);
 /* For the broker, if there is one: `pids` and `home` of struct lease_report. */
 void residency_set_processes(struct lend *l, struct loan *loan, const int32_t *pids, uint64_t home);

@@ -1,16 +1,16 @@
 #include "lease/timeline.h"
 
 #include "base/sys.h"
-#include "lease/lend_own.h"
+#include "lease/backend.h"
 
 #define PERIODS_MAX 500
 
 void timeline_add(struct lend *l, const struct loan *loan)
 {
-    if (!loan->since_us || !loan->devices)
+    if (!loan_status(loan)->since_us || !loan_devices(loan))
         return;
     double end = (double)sys.wall_us() / 1e6;
-    double start = end - (double)(sys.mono_us() - loan->since_us) / 1e6;
+    double start = end - (double)(sys.mono_us() - loan_status(loan)->since_us) / 1e6;
     if (json_array_size(l->timeline) == PERIODS_MAX)
         json_array_remove(l->timeline, 0);
     json_array_append_new(

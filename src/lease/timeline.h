@@ -5,7 +5,7 @@
 
 #include "lease/lend.h"
 
-/* Records the period from loan->since_us until now, if the loan has devices. */
+/* Records the current period of use until now, if the loan has devices. */
 void timeline_add(struct lend *l, const struct loan *loan);
 /* [{user, kernel, devices, start, end}], oldest first, in Unix seconds; new reference. */
 json_t *timeline_model(const struct lend *l);

@@ -118,7 +118,7 @@ static void resume_held_requests(void *arg)
 
 bool kernel_gpu_holds_cell(struct kernel *k, bool requests_gpu)
 {
-    k->held_for_release = (residency_wanted(&k->loan) || k->loan.unconfirmed) &&
+    k->held_for_release = (residency_wanted(&k->loan) || loan_status(&k->loan)->unconfirmed) &&
                           (requests_gpu || !gpu_tenant_can_checkpoint(&k->gpu));
     return k->held_for_release;
 }

@@ -94,10 +94,10 @@ void kernel_lease_abort(struct kernel *k)
 /* Threads and children follow, and new ones have it from those that start them. */
 static void pin(struct kernel *k)
 {
-    if (!k->pid || !k->loan.ncores)
+    if (!k->pid || !loan_status(&k->loan)->ncores)
         return;
     k->pinned = k->pid;
-    kproc_pin(k->pid, k->below_us > 0, k->loan.cores, k->loan.ncores);
+    kproc_pin(k->pid, k->below_us > 0, loan_status(&k->loan)->cores, loan_status(&k->loan)->ncores);
 }
 
 static void unpin(struct kernel *k)
@@ -112,7 +112,7 @@ static void unpin(struct kernel *k)
 
 int kernel_lease_holds(const struct kernel *k)
 {
-    return k->loan.state && k->pid && k->pid == k->loan.pid &&
+    return loan_state(&k->loan) && k->pid && k->pid == loan_pid(&k->loan) &&
            sys.mono_us() < k->loan.hold_until_us;
 }
 
@@ -123,13 +123,13 @@ int kernel_lease_begin(struct kernel *k, const struct jmsg *m)
     k->need = k->next_need;
     if (m != k->wanted)
         return kernel_defer_told(k, m);
-    if (k->loan.devices && k->bound != k->pid) {
+    if (loan_devices(&k->loan) && k->bound != k->pid) {
         k->bound = k->pid;
-        k->sees = k->loan.devices;
+        k->sees = loan_devices(&k->loan);
     }
     if (!k->pid)
         return k->told; /* it has just died */
-    loan_runs(&k->loan, k->pid);
+    lend_runs(k->host->lend, &k->loan, k->pid);
     if (k->hold_us)
         k->loan.hold_until_us = sys.mono_us() + k->hold_us;
     k->hold_us = 0;
@@ -182,11 +182,11 @@ static void handle_denial(struct kernel *k)
 {
     if (k->wanted && k->wanted != execq_running(k->queue)) {
         free(k->denial);
-        k->denial = xstrdup(k->loan.denial->msg);
+        k->denial = xstrdup(loan_status(&k->loan)->denial->msg);
         tell_no_more(k);
         execq_ready(k->queue, k->state == KSTATE_READY);
     } else if (k->wanted && k->loan.need.devices && request_without_gpus(k) >= 0) {
-        loan_runs(&k->loan, k->pid);
+        lend_runs(k->host->lend, &k->loan, k->pid);
     } else {
         halt(k, 0);
     }
@@ -216,24 +216,25 @@ static void on_loan(void *arg, enum loan_event what)
 }
 
 /* For `reitos usage`. */
-static void note_use(struct kernel *k, const struct loan *l)
+static void note_use(struct kernel *k, struct loan_usage usage)
 {
-    gpu_tenant_log_usage(&k->gpu, l, k->execution_count, l->implicit ? l->held_us : k->run_us);
+    gpu_tenant_log_usage(&k->gpu, &usage, k->execution_count,
+                         usage.implicit ? usage.held_us : k->run_us);
 }
 
 static void give_back(struct kernel *k)
 {
-    int had = k->loan.state && k->loan.granted_us;
+    int had = loan_state(&k->loan) && loan_status(&k->loan)->granted_us;
     k->look = loop_timer_stop(k->look);
     unpin(k);
     halt(k, 0);
     gpu_tenant_revoke(&k->gpu);
     gpu_tenant_wake(&k->gpu);
     lend_end(k->host->lend, &k->loan);
-    if (k->pid != k->loan.pid) /* a hold ends with its process */
+    if (k->pid != loan_pid(&k->loan)) /* a hold ends with its process */
         k->loan.hold_until_us = 0;
     if (had)
-        note_use(k, &k->loan);
+        note_use(k, loan_usage(&k->loan));
 }
 
 void kernel_lease_release(struct kernel *k)
@@ -260,7 +261,7 @@ int kernel_lease_add_gpus(struct kernel *k, struct err *e)
     if (rc < 0 && request_without_gpus(k) < 0)
         return rc;
     if (k->wanted == execq_running(k->queue))
-        loan_runs(loan, k->pid);
+        lend_runs(k->host->lend, loan, k->pid);
     if (loan_granted(loan))
         on_loan(k, LOAN_GRANTED);
     return rc;
@@ -283,7 +284,7 @@ static void look_below(void *arg)
 /* A process keeps to the devices that it has used first, and counts them from 0. */
 static int sees_others(const struct kernel *k)
 {
-    uint64_t lent = k->loan.devices;
+    uint64_t lent = loan_devices(&k->loan);
     if (lend_gpus(k->host->lend) && !lend_simulates(k->host->lend)) {
         uint64_t visible = k->pid ? gpu_tenant_devices(&k->gpu, k->pid) : 0;
         return visible ? (lent & ~visible) != 0 : lent && gpu_tenant_missed_pool(&k->gpu, k->pid);
@@ -317,7 +318,7 @@ void kernel_lease_stays(struct kernel *k, const char *why)
     k->stays = xstrdup(why);
     if (k->yields) {
         gpu_tenant_refuse(&k->gpu, why);
-        lend_stays(&k->loan);
+        lend_stays(k->host->lend, &k->loan);
     }
     k->yields = 0;
     execq_ready(k->queue, k->state == KSTATE_READY);
@@ -326,7 +327,8 @@ void kernel_lease_stays(struct kernel *k, const char *why)
 void kernel_lease_left(struct kernel *k)
 {
     k->yields = 0;
-    if (!k->loan.resident) /* otherwise the tenant reports when its processes are gone */
+    if (!loan_status(&k->loan)
+             ->resident) /* otherwise the tenant reports when its processes are gone */
         lend_left(k->host->lend, &k->loan);
     gpu_tenant_wake(&k->gpu);
 }
@@ -337,8 +339,7 @@ static int go_on(struct kernel *k, const struct sched_need *need)
     if (!kernel_lease_holds(k) || !loan_granted(&k->loan) || !need_within(need, &k->loan.need))
         return 0;
     k->look = loop_timer_stop(k->look);
-    struct loan before = lend_again(k->host->lend, &k->loan);
-    note_use(k, &before);
+    note_use(k, lend_again(k->host->lend, &k->loan));
     return 1;
 }
 
@@ -406,7 +407,7 @@ void kernel_lease_end(struct kernel *k)
 {
     kernel_gpu_end_wait(k);
     gpu_tenant_end_interrupt(&k->gpu);
-    if (k->loan.state && k->loan.implicit && !gpu_tenant_waits(&k->gpu))
+    if (loan_state(&k->loan) && k->loan.implicit && !gpu_tenant_waits(&k->gpu))
         give_back(k);
     if (!k->wanted)
         return;
@@ -414,9 +415,9 @@ void kernel_lease_end(struct kernel *k)
     kernel_memory_end(k);
     halt(k, 0);
     k->wanted = jmsg_unref(k->wanted);
-    k->run_us = k->loan.pid ? loan_held(&k->loan) : 0;
+    k->run_us = loan_pid(&k->loan) ? loan_held(&k->loan) : 0;
     int64_t before = k->below_us;
-    int ran = k->pid && k->pid == k->loan.pid;
+    int ran = k->pid && k->pid == loan_pid(&k->loan);
     k->below_us = ran ? kproc_below(k->pid).used_us : 0;
     k->loan.rests = kernel_lease_holds(k);
     if (k->loan.rests ||
@@ -446,8 +447,8 @@ json_t *kernel_lease_model(const struct kernel *k)
     if (!k->wanted || !loan_granted(&k->loan))
         return NULL;
     json_t *cores = json_array();
-    for (uint32_t i = 0; i < k->loan.ncores; i++)
-        json_array_append_new(cores, json_integer(k->loan.cores[i]));
+    for (uint32_t i = 0; i < loan_status(&k->loan)->ncores; i++)
+        json_array_append_new(cores, json_integer(loan_status(&k->loan)->cores[i]));
     json_t *model =
         json_pack("{s:o,s:o}", "devices", lend_devices(k->host->lend, &k->loan), "cores", cores);
     int64_t left = k->loan.hold_until_us - sys.mono_us();

@@ -1,4 +1,4 @@
-shim_deps = [shimc, lease]
+shim_deps = [shimc, gpu]
 shim_lib = static_library('shim',
   'execq.c',
   'kconn.c',

@@ -89,8 +89,9 @@ static void check_capacity(void)
         {
             const struct lease *lease = container_of(it, struct lease, link);
             if (lease_occupied(lease) >> device & 1)
-                reserved += lease->loan.left >> device & 1 ? lease->loan.left_share
-                                                           : lease->loan.need.share;
+                reserved += loan_idle_devices(&lease->loan) >> device & 1
+                                ? loan_status(&lease->loan)->left_share
+                                : lease->loan.need.share;
         }
         REQUIRE(reserved <= (device < DEVICES ? SCHED_WHOLE : 0));
     }

@@ -6,7 +6,7 @@ fuzz_targets = {
   'conf': base,
   'folder': node,
   'frame': wire,
-  'gate': lease,
+  'gate': gpu,
   'http_query': http,
   'input_archive': state,
   'jmsg': wire,

@@ -41,10 +41,10 @@ static void hear(void *arg, enum loan_event what)
     assert_int_equal(o->has, what == LOAN_PAUSED);
     o->has = what != LOAN_PAUSED;
     if (what == LOAN_PAUSED) {
-        o->paused = o->loan.devices;
+        o->paused = loan_devices(&o->loan);
         o->held += now - o->since;
     } else if (what == LOAN_RESUMED) {
-        assert_int_equal(o->loan.devices, o->paused); /* its process has seen no others */
+        assert_int_equal(loan_devices(&o->loan), o->paused); /* its process has seen no others */
     }
     o->since = now;
 }
@@ -59,14 +59,14 @@ static void check(const struct owner *all, uint32_t all_cores)
         const struct loan *loan = &all[i].loan;
         if (!all[i].has)
             continue;
-        assert_int_equal(loan->ncores, loan->need.cores);
-        assert_int_equal(__builtin_popcountll(loan->devices), loan->need.devices);
+        assert_int_equal(loan_status(loan)->ncores, loan->need.cores);
+        assert_int_equal(__builtin_popcountll(loan_devices(loan)), loan->need.devices);
         for (int d = 0; d < DEVICES; d++)
-            shares[d] += loan->devices >> d & 1 ? loan->need.share : 0;
-        for (uint32_t c = 0; c < loan->ncores; c++, cores++) {
-            assert_in_range(loan->cores[c], 0, CORES - 1);
-            assert_false(taken[loan->cores[c]]);
-            taken[loan->cores[c]] = true;
+            shares[d] += loan_devices(loan) >> d & 1 ? loan->need.share : 0;
+        for (uint32_t c = 0; c < loan_status(loan)->ncores; c++, cores++) {
+            assert_in_range(loan_status(loan)->cores[c], 0, CORES - 1);
+            assert_false(taken[loan_status(loan)->cores[c]]);
+            taken[loan_status(loan)->cores[c]] = true;
         }
     }
     assert_in_range(cores, 0, all_cores);

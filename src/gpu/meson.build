@@ -1,0 +1,10 @@
+gpu_deps = [lease, gate_common]
+gpu_lib = static_library('gpu',
+  'checkpoint_helper.c',
+  'checkpointer.c',
+  'gate_server.c',
+  'gpu_host.c',
+  'gpu_job.c',
+  'gpu_tenant.c',
+  dependencies: gpu_deps)
+gpu = declare_dependency(link_with: gpu_lib, dependencies: gpu_deps)

@@ -1,0 +1,232 @@
+#define REITOS_LEASE_LOAN_IMPLEMENTATION
+#include "lease/loan.h"
+
+#include <assert.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "lease/loan_transitions.h"
+
+#define FROM(state) (1U << (state))
+
+/* The states from which each state can be entered. */
+static const unsigned predecessors[] = {
+    [LOAN_NONE] = FROM(LOAN_WAITS) | FROM(LOAN_HAS) | FROM(LOAN_STOPPED),
+    [LOAN_WAITS] = FROM(LOAN_NONE),
+    [LOAN_HAS] = FROM(LOAN_WAITS) | FROM(LOAN_STOPPED),
+    [LOAN_STOPPED] = FROM(LOAN_HAS),
+};
+
+/* Cores, a period of use and a preemption do not outlast LOAN_HAS. */
+static struct loan_status *enter(struct loan *loan, enum loan_state state)
+{
+    struct loan_status *s = &loan->private_status;
+    assert(predecessors[state] & FROM(s->state));
+    assert(s->state == LOAN_HAS || (!s->cores && !s->since_us && !s->preempting));
+    s->held_us = loan_held(loan);
+    s->since_us = 0;
+    free(STEAL(s->cores));
+    s->ncores = 0;
+    s->preempting = false;
+    s->state = state;
+    return s;
+}
+
+static struct loan_status *status_of_grant(struct loan *loan)
+{
+    assert(loan_state(loan) == LOAN_HAS);
+    return &loan->private_status;
+}
+
+static void reset_usage(struct loan_status *s, int64_t now)
+{
+    s->asked_us = now;
+    s->granted_us = s->held_us = 0;
+    s->use = (struct meter_user){0};
+}
+
+/* ---- changes of state ---- */
+
+void loan_request(struct loan *loan, int64_t now)
+{
+    struct loan_status *s = enter(loan, LOAN_WAITS);
+    reset_usage(s, now);
+    s->pid = 0;
+}
+
+void loan_grant(struct loan *loan, uint64_t devices)
+{
+    struct loan_status *s = enter(loan, LOAN_HAS);
+    s->devices = devices;
+    s->again = s->left & devices;
+    s->left &= ~devices;
+}
+
+void loan_pause(struct loan *loan)
+{
+    enter(loan, LOAN_STOPPED);
+}
+
+void loan_end(struct loan *loan)
+{
+    enter(loan, LOAN_NONE);
+}
+
+void loan_deny(struct loan *loan, const struct err *why)
+{
+    assert(loan_state(loan) == LOAN_NONE);
+    loan->private_status.denial = why;
+    loan->tell(loan->arg, LOAN_DENIED);
+    loan->private_status.denial = NULL;
+}
+
+/* ---- during a grant ---- */
+
+void loan_set_cores(struct loan *loan, uint32_t *cores, uint32_t count)
+{
+    struct loan_status *s = status_of_grant(loan);
+    free(s->cores);
+    s->cores = cores;
+    s->ncores = count;
+}
+
+void loan_start(struct loan *loan, int64_t now)
+{
+    struct loan_status *s = status_of_grant(loan);
+    s->use.devices = s->devices;
+    s->use.share = loan->need.share;
+    s->use.cores = s->ncores;
+    s->since_us = now;
+    if (!s->granted_us)
+        s->granted_us = now;
+}
+
+struct loan_usage loan_renew(struct loan *loan)
+{
+    struct loan_usage usage = loan_usage(loan);
+    int64_t now = sys.mono_us();
+    reset_usage(status_of_grant(loan), now);
+    loan_start(loan, now);
+    return usage;
+}
+
+void loan_restore_usage(struct loan *loan, const struct loan_usage *earlier)
+{
+    struct loan_status *s = status_of_grant(loan);
+    s->asked_us -= earlier->granted_us - earlier->asked_us;
+    s->held_us = earlier->held_us;
+    s->use.joules = earlier->joules;
+    s->use.measured = earlier->measured;
+}
+
+void loan_begin_preemption(struct loan *loan)
+{
+    status_of_grant(loan)->preempting = true;
+}
+
+void loan_end_preemption(struct loan *loan)
+{
+    status_of_grant(loan)->preempting = false;
+}
+
+void loan_stay(struct loan *loan, int64_t pid)
+{
+    struct loan_status *s = status_of_grant(loan);
+    assert(s->devices);
+    if (!s->left || loan->need.share < s->left_share)
+        s->left_share = loan->need.share;
+    s->left |= s->devices;
+    s->left_pid = pid;
+    s->left_us = sys.mono_us();
+    s->wanted_us = 0;
+}
+
+/* ---- in any state ---- */
+
+void loan_set_pid(struct loan *loan, int64_t pid)
+{
+    loan->private_status.pid = pid;
+}
+
+void loan_set_residency(struct loan *loan, bool gated, bool resident)
+{
+    assert(gated || !resident);
+    loan->private_status.gated = gated;
+    loan->private_status.resident = resident;
+}
+
+void loan_vacate(struct loan *loan)
+{
+    loan->private_status.left = 0;
+}
+
+void loan_demand_release(struct loan *loan, int64_t wanted_us)
+{
+    struct loan_status *s = &loan->private_status;
+    if (wanted_us != s->wanted_us)
+        s->refuses = false;
+    s->wanted_us = wanted_us;
+}
+
+void loan_refuse_release(struct loan *loan)
+{
+    loan->private_status.refuses = true;
+}
+
+void loan_set_deadline(struct loan *loan, int64_t revoke_us)
+{
+    loan->private_status.revoke_us = revoke_us;
+}
+
+void loan_set_unconfirmed(struct loan *loan, bool unconfirmed)
+{
+    loan->private_status.unconfirmed = unconfirmed;
+}
+
+void loan_post_event(struct loan *loan, enum loan_event event)
+{
+    loan->private_status.event = event;
+    loan->private_status.event_pending = true;
+}
+
+void loan_clear_event(struct loan *loan)
+{
+    loan->private_status.event_pending = false;
+}
+
+struct meter_user *loan_meter(struct loan *loan)
+{
+    return &loan->private_status.use;
+}
+
+/* ---- queries ---- */
+
+uint64_t loan_occupied(const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    return s->left | (s->state == LOAN_HAS ? s->devices : 0);
+}
+
+bool loan_granted(const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    return s->state == LOAN_HAS && !s->preempting && (!s->event_pending || s->event == LOAN_WANTED);
+}
+
+int64_t loan_held(const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    return s->held_us + (s->since_us ? sys.mono_us() - s->since_us : 0);
+}
+
+struct loan_usage loan_usage(const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    return (struct loan_usage){.need = loan->need,
+                               .implicit = loan->implicit,
+                               .asked_us = s->asked_us,
+                               .granted_us = s->granted_us,
+                               .held_us = loan_held(loan),
+                               .joules = s->use.joules,
+                               .measured = s->use.measured};
+}

@@ -1,0 +1,122 @@
+/* A loan is the lease of one kernel or job: what its owner requests, and what has become of that.
+ *
+ *     NONE --request--> WAITS --grant--> HAS --pause--> STOPPED
+ *                                         ^----grant-------'
+ *
+ * Every state ends in NONE. Whatever the state, the owner's processes may occupy devices without a
+ * lease (`left`): from the end of a grant until they vacate them or are granted them again.
+ *
+ * The owner embeds the loan, initializes it with a compound literal, and sets its public fields.
+ * The status is read through loan_status(), and only loan.c can change it. Loop thread only.
+ */
+#ifndef REITOS_LEASE_LOAN_H
+#define REITOS_LEASE_LOAN_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "device/meter.h"
+#include "sched/need.h"
+
+enum loan_state { LOAN_NONE, LOAN_WAITS, LOAN_HAS, LOAN_STOPPED };
+
+enum loan_event {
+    LOAN_GRANTED,
+    LOAN_PAUSED,  /* stop whatever runs: others get the cores when the callback returns */
+    LOAN_RESUMED, /* continue, perhaps on other cores */
+    LOAN_DENIED,  /* by the broker; the loan has ended, and its status has the `denial` */
+    LOAN_REVOKED, /* by the broker: kill the processes that occupy the GPUs */
+    LOAN_WANTED   /* others wait for devices that the kernel's idle process occupies: release them,
+                   * then lend_left(); or lend_stays() */
+};
+
+/* Times are monotonic microseconds. Device sets have a bit for each device. */
+struct loan_status {
+    enum loan_state state;
+    bool event_pending; /* `event` has not been delivered yet */
+    enum loan_event event;
+    const struct err *denial; /* only during LOAN_DENIED */
+    /* the grant */
+    uint64_t devices;        /* of the latest one, also after it has ended */
+    uint32_t *cores, ncores; /* the system's numbers */
+    int64_t pid;             /* see lend_runs() */
+    bool again;              /* its processes already occupied some of `devices` */
+    bool preempting; /* to be paused once its GPU memory is released; comes with LOAN_WANTED */
+    /* accounting of the latest request */
+    int64_t asked_us, granted_us; /* the latter is 0 until the owner learns of the first grant */
+    int64_t since_us, held_us;    /* start of the current period of use, or 0; sum of the others */
+    struct meter_user use;
+    /* residency */
+    bool gated, resident; /* see residency_update() */
+    uint64_t left;        /* the devices that its processes occupy without a lease */
+    uint32_t left_share;  /* thousandths of each */
+    int64_t left_pid;     /* the process, if it does not use the gate */
+    int64_t left_us;      /* since when */
+    int64_t wanted_us;    /* identifies the demand to release them; 0: none */
+    bool refuses;         /* that demand */
+    int64_t revoke_us;    /* the broker's deadline for the release; 0: none */
+    bool unconfirmed;     /* it ended while others waited, and the broker's demand is expected */
+};
+
+struct loan {
+    const char *kernel; /* its id, for lists; borrowed */
+    const char *user;   /* its owner; borrowed */
+    void (*tell)(void *arg, enum loan_event what);
+    void *arg;
+    bool proxy; /* in the broker: every pause sets `preempting`, and awaits lend_answer_pause() */
+    /* the request; set before lend_ask() */
+    struct sched_need need;
+    uint64_t required; /* devices that the grant must include */
+    bool implicit;     /* requested by the gate, and not by a cell's resource request */
+    /* for status reports; set at any time */
+    int64_t hold_until_us; /* monotonic: until then its owner keeps it between cells */
+    bool rests;            /* and no cell runs now */
+    char *blocked;         /* why it cannot release GPUs that others wait for; the owner frees it */
+
+    void *record; /* the back end's, from the first request until lend_close() */
+    struct loan_status private_status;
+};
+
+/* What the usage log needs to know of a request. */
+struct loan_usage {
+    struct sched_need need;
+    bool implicit;
+    int64_t asked_us, granted_us, held_us; /* as in the status, with the current period included */
+    double joules, measured;               /* as in struct meter_user */
+};
+
+static inline const struct loan_status *loan_status(const struct loan *loan)
+{
+    return &loan->private_status;
+}
+
+#ifndef REITOS_LEASE_LOAN_IMPLEMENTATION
+#pragma GCC poison private_status
+#endif
+
+static inline enum loan_state loan_state(const struct loan *loan)
+{
+    return loan_status(loan)->state;
+}
+
+static inline uint64_t loan_devices(const struct loan *loan)
+{
+    return loan_status(loan)->devices;
+}
+
+static inline uint64_t loan_idle_devices(const struct loan *loan)
+{
+    return loan_status(loan)->left;
+}
+
+static inline int64_t loan_pid(const struct loan *loan)
+{
+    return loan_status(loan)->pid;
+}
+
+uint64_t loan_occupied(const struct loan *loan); /* devices, with or without a lease */
+bool loan_granted(const struct loan *loan);      /* its owner knows that, and may use the grant */
+int64_t loan_held(const struct loan *loan);      /* microseconds, without pauses */
+struct loan_usage loan_usage(const struct loan *loan); /* valid after lend_end() too */
+
+#endif

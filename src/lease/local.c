@@ -1,0 +1,598 @@
+/* Submits loans to the scheduler, and carries out its decisions on this host. */
+#include "lease/local.h"
+
+#include <assert.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/log.h"
+#include "base/loop.h"
+#include "base/sys.h"
+#include "device/device.h"
+#include "lease/timeline.h"
+#include "proc/kproc.h"
+#include "sched/groups.h"
+
+static const struct lend_ops local_ops;
+
+struct local *local_backend(const struct lend *l)
+{
+    assert(l->ops == &local_ops);
+    return l->backend;
+}
+
+struct local_loan *local_record(const struct loan *loan)
+{
+    assert(loan->record);
+    return loan->record;
+}
+
+struct loan *local_idle_loan(const struct list *link)
+{
+    return container_of(link, struct local_loan, idle_link)->loan;
+}
+
+/* ---- cores: the scheduler only counts them ---- */
+
+static bool contains(const uint32_t *cores, uint32_t count, uint32_t core)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (cores[i] == core)
+            return true;
+    return false;
+}
+
+/* Assigns free cores; with `only`, those among its need.cores entries. */
+static void take_cores(struct local *local, struct loan *loan, const uint32_t *only)
+{
+    uint32_t *cores = xcalloc(loan->need.cores + 1, sizeof *cores), count = 0;
+    for (size_t i = 0; i < local->ncores && count < loan->need.cores; i++)
+        if (!local->taken[i] && (!only || contains(only, loan->need.cores, local->cores[i]))) {
+            local->taken[i] = true;
+            cores[count++] = local->cores[i];
+        }
+    loan_set_cores(loan, cores, count);
+}
+
+static void release_cores(struct local *local, const struct loan *loan)
+{
+    const struct loan_status *s = loan_status(loan);
+    for (size_t i = 0; i < local->ncores; i++)
+        if (contains(s->cores, s->ncores, local->cores[i]))
+            local->taken[i] = false;
+}
+
+/* ---- energy and devices ---- */
+
+/* Must precede every release, so that the energy is charged to the holder. */
+static void measure(struct local *local)
+{
+    autofree struct meter_user **users = xcalloc(local->nloans + 1, sizeof *users);
+    size_t n = 0;
+    for (uint32_t i = 0; i < local->nloans; i++) {
+        struct loan *loan = local->loans[i];
+        if (!loan || loan_state(loan) != LOAN_HAS)
+            continue;
+        struct meter_user *use = loan_meter(loan);
+        if (loan_pid(loan))
+            use->cpu_us = meter_cpu_us(loan_pid(loan));
+        if (local_record(loan)->fresh)
+            use->cpu_before = use->cpu_us;
+        else
+            users[n++] = use;
+        local_record(loan)->fresh = false;
+    }
+    meter_tick(local->meter, users, n);
+}
+
+static void measure_after_start(void *arg)
+{
+    struct local *local = arg;
+    local->start_timer = loop_timer_stop(local->start_timer);
+    measure(local);
+}
+
+/* Reading the counters takes time and a driver may hang, so the cell does not wait for it. */
+static void start_metering(struct local *local, struct loan *loan)
+{
+    local_record(loan)->fresh = true;
+    if (!local->start_timer)
+        local->start_timer = loop_timer_start(local->lend->loop, 0, 0, measure_after_start, local);
+}
+
+/* Withholds GPUs that are lost or that a foreign process uses. */
+static void poll_devices(struct lend *l)
+{
+    struct local *local = local_backend(l);
+    uint64_t bad = local->held_back;
+    uint8_t island[SCHED_DEVICES];
+    devices_refresh(local->devices);
+    uint32_t n = (uint32_t)devices_count(local->devices);
+    l->changes += n != l->ndevices;
+    if (n > l->ndevices && local->held_back) /* or sched_more() would grant new slots at once */
+        sched_withhold(local->sched, sys.mono_us(), local->node, l->bad | local->held_back);
+    if (n > l->ndevices) /* a driver has taken long to start */
+        sched_more(local->sched, sys.mono_us(), local->node, n - l->ndevices);
+    l->ndevices = n;
+    for (size_t i = 0; i < n; i++)
+        island[i] = devices_at(local->devices, i)->island;
+    sched_islands(local->sched, local->node, island);
+    for (size_t i = 0; i < n; i++) {
+        const struct device *d = devices_at(local->devices, i);
+        bad |= (uint64_t)(d->lost || d->foreign) << i;
+    }
+    l->changes += bad != l->bad;
+    l->bad = bad;
+    sched_withhold(local->sched, sys.mono_us(), local->node, bad);
+}
+
+/* An idle loan whose process, which does not use the gate, is no longer on a GPU; or NULL. */
+static struct loan *find_vacated(struct local *local)
+{
+    list_foreach(it, &local->idle)
+    {
+        struct loan *loan = local_idle_loan(it);
+        const struct loan_status *s = loan_status(loan);
+        if (!loan->proxy && !s->resident && !kproc_on_gpu((pid_t)s->left_pid))
+            return loan;
+    }
+    return NULL;
+}
+
+static void poll_host(void *arg)
+{
+    struct local *local = arg;
+    measure(local);
+    poll_devices(local->lend);
+    /* The search restarts, because the grants that follow may remove other loans from the list. */
+    for (struct loan *loan; (loan = find_vacated(local));)
+        lend_left(local->lend, loan);
+}
+
+/* ---- the scheduler's decisions ---- */
+
+static void start_use(struct local *local, struct loan *loan, int64_t now)
+{
+    loan_start(loan, now);
+    start_metering(local, loan);
+    sched_began(local->sched, now, local_record(loan)->cell);
+}
+
+static void finish_use(struct local *local, struct loan *loan)
+{
+    measure(local);
+    timeline_add(local->lend, loan);
+    release_cores(local, loan);
+}
+
+void lend_answer_pause(struct lend *l, struct loan *loan, bool paused)
+{
+    struct local *local = local_backend(l);
+    uint32_t cell = local_record(loan)->cell;
+    l->changes++;
+    if (!paused) {
+        loan_end_preemption(loan);
+        sched_pause_failed(local->sched, sys.mono_us(), cell);
+        return;
+    }
+    finish_use(local, loan);
+    loan_pause(loan);
+    sched_paused(local->sched, sys.mono_us(), cell);
+}
+
+static void deliver_event(struct local *local, struct loan *loan, enum loan_event event)
+{
+    bool must_release = loan->proxy || (loan_status(loan)->resident && loan_devices(loan));
+    local->lend->changes++;
+    if (event == LOAN_PAUSED && must_release) {
+        loan_begin_preemption(loan);
+        event = LOAN_WANTED;
+    } else if (event == LOAN_GRANTED || event == LOAN_RESUMED) {
+        start_use(local, loan, sys.mono_us());
+    }
+    loan->tell(loan->arg, event);
+    if (event == LOAN_PAUSED)
+        lend_answer_pause(local->lend, loan, true);
+}
+
+static void clear_event(struct loan *loan)
+{
+    list_remove(&local_record(loan)->event_link);
+    loan_clear_event(loan);
+}
+
+static void deliver_events(void *arg)
+{
+    struct local *local = arg;
+    local->event_timer = loop_timer_stop(local->event_timer);
+    while (!list_empty(&local->events)) {
+        struct loan *loan = container_of(local->events.next, struct local_loan, event_link)->loan;
+        enum loan_event event = loan_status(loan)->event;
+        clear_event(loan);
+        deliver_event(local, loan, event);
+    }
+}
+
+void local_post_event(struct local *local, struct loan *loan, enum loan_event event)
+{
+    if (!loan_status(loan)->event_pending)
+        list_append(&local->events, &local_record(loan)->event_link);
+    loan_post_event(loan, event);
+    if (!local->event_timer)
+        local->event_timer = loop_timer_start(local->lend->loop, 0, 0, deliver_events, local);
+}
+
+static void on_action(void *arg, const struct sched_action *a)
+{
+    struct local *local = arg;
+    if (a->act == SCHED_FORGET)
+        return; /* only the simulator's policies cull kernels */
+    bool is_listed = a->cell < local->nloans && local->loans[a->cell];
+    struct loan *loan = is_listed ? local->loans[a->cell] : local->asking;
+    if (a->act == SCHED_PAUSE) {
+        local_post_event(local, loan, LOAN_PAUSED);
+        return;
+    }
+    loan_grant(loan, a->devices);
+    take_cores(local, loan, NULL);
+    if (!loan_idle_devices(loan))
+        list_remove(&local_record(loan)->idle_link);
+    if (loan != local->asking)
+        local_post_event(local, loan, a->act == SCHED_START ? LOAN_GRANTED : LOAN_RESUMED);
+}
+
+/* ---- requests ---- */
+
+static int check_need(const struct lend *l, const struct sched_need *need, struct err *e)
+{
+    const struct local *local = local_backend(l);
+    if (!local->sched)
+        return err_set(e, ERR_UNAVAILABLE, "the scheduler is not configured; see the shim's log");
+    return sched_check(local->sched, need, e);
+}
+
+/* Returns the scheduler's number of the kernel. Must be followed by finish_submission(). */
+static uint32_t begin_submission(struct local *local, struct loan *loan, int64_t now)
+{
+    local->lend->changes++;
+    if (!loan->record) {
+        struct local_loan *record = xcalloc(1, sizeof *record);
+        record->loan = loan;
+        record->owner = sched_kernel(local->sched, now, local_user_number(local, loan->user));
+        list_init(&record->event_link);
+        list_init(&record->idle_link);
+        loan->record = record;
+        local->lend->nopen++;
+    }
+    loan_request(loan, now);
+    clear_event(loan);
+    local->asking = loan;
+    return local_record(loan)->owner;
+}
+
+/* `cell` is the scheduler's number of the request, or an error, which is returned. */
+static int finish_submission(struct local *local, struct loan *loan, int64_t cell)
+{
+    local->asking = NULL;
+    if (cell < 0) {
+        loan_end(loan);
+        return (int)cell;
+    }
+    if (cell >= local->nloans) {
+        uint32_t n = 2 * (uint32_t)cell + 16;
+        local->loans = xrealloc(local->loans, n * sizeof(struct loan *));
+        while (local->nloans < n)
+            local->loans[local->nloans++] = NULL;
+    }
+    local->loans[cell] = loan;
+    local_record(loan)->cell = (uint32_t)cell;
+    return 0;
+}
+
+static int ask(struct lend *l, struct loan *loan, struct err *e)
+{
+    struct local *local = local_backend(l);
+    int64_t now = sys.mono_us();
+    uint32_t owner = begin_submission(local, loan, now);
+    sched_require(local->sched, owner, loan->need.devices ? loan->required : 0);
+    int rc =
+        finish_submission(local, loan, sched_submit(local->sched, now, owner, &loan->need, 0, e));
+    if (rc < 0)
+        return rc;
+    if (loan_state(loan) != LOAN_HAS) {
+        local_demand_releases(local);
+        return 0;
+    }
+    start_use(local, loan, now);
+    return 1;
+}
+
+static int adopt(struct local *local, struct loan *loan, uint64_t devices, int64_t now)
+{
+    uint32_t owner = begin_submission(local, loan, now);
+    return finish_submission(local, loan,
+                             sched_adopt(local->sched, now, owner, &loan->need, devices));
+}
+
+int lend_adopt(struct lend *l, struct loan *loan, uint64_t devices, const uint32_t *cores,
+               const struct loan_usage *earlier)
+{
+    struct local *local = local_backend(l);
+    int64_t now = sys.mono_us();
+    int rc = adopt(local, loan, devices, now);
+    if (rc < 0)
+        return rc;
+    release_cores(local, loan);
+    take_cores(local, loan, cores);
+    start_use(local, loan, now);
+    loan_restore_usage(loan, earlier);
+    return 0;
+}
+
+int lend_adopt_idle(struct lend *l, struct loan *loan, uint64_t devices)
+{
+    struct local *local = local_backend(l);
+    int64_t now = sys.mono_us();
+    int rc = adopt(local, loan, devices, now);
+    if (rc < 0)
+        return rc;
+    local_record(loan)->fresh = true; /* no period of use starts, so nothing is metered */
+    sched_began(local->sched, now, local_record(loan)->cell);
+    lend_set_resident(loan, true);
+    lend_end(l, loan);
+    return 0;
+}
+
+void lend_set_resident(struct loan *loan, bool resident)
+{
+    assert(loan->proxy);
+    loan_set_residency(loan, true, resident);
+}
+
+static struct loan_usage renew(struct lend *l, struct loan *loan)
+{
+    measure(local_backend(l));
+    timeline_add(l, loan);
+    start_metering(local_backend(l), loan);
+    return loan_renew(loan);
+}
+
+static void end_request(struct lend *l, struct loan *loan, bool stays, int64_t pid)
+{
+    struct local *local = local_backend(l);
+    struct local_loan *record = local_record(loan);
+    finish_use(local, loan);
+    l->changes++;
+    clear_event(loan);
+    local->loans[record->cell] = NULL;
+    if (stays) {
+        sched_stays(local->sched, record->cell);
+        list_remove(&record->idle_link);
+        list_append(&local->idle, &record->idle_link);
+        loan_stay(loan, pid);
+    }
+    loan_end(loan);
+    sched_ended(local->sched, sys.mono_us(), record->cell);
+    local_demand_releases(local);
+}
+
+static void close_loan(struct lend *l, struct loan *loan)
+{
+    clear_event(loan);
+    lend_left(l, loan);
+    sched_closed(local_backend(l)->sched, sys.mono_us(), local_record(loan)->owner);
+    l->nopen--;
+    free(STEAL(loan->record));
+}
+
+static void on_runs(struct lend *l, struct loan *loan)
+{
+    (void)l;
+    struct meter_user *use = loan_meter(loan);
+    use->cpu_us = use->cpu_before = meter_cpu_us(loan_pid(loan));
+}
+
+static void on_left(struct lend *l, struct loan *loan)
+{
+    list_remove(&local_record(loan)->idle_link);
+    sched_left(local_backend(l)->sched, sys.mono_us(), local_record(loan)->owner);
+}
+
+static void set_preemptible(struct lend *l, struct loan *loan, bool preemptible)
+{
+    if (loan_granted(loan))
+        sched_set_preemptible(local_backend(l)->sched, local_record(loan)->cell, preemptible);
+}
+
+static void finish_preemption(struct lend *l, struct loan *loan)
+{
+    if (loan_status(loan)->resident)
+        sched_pause_failed(local_backend(l)->sched, sys.mono_us(), local_record(loan)->cell);
+    else
+        local_post_event(local_backend(l), loan, LOAN_PAUSED);
+}
+
+static void look(struct lend *l)
+{
+    sched_tick(local_backend(l)->sched, sys.mono_us());
+    local_demand_releases(local_backend(l));
+}
+
+static void charge(struct lend *l, const char *user, uint32_t devices, int64_t us)
+{
+    struct local *local = local_backend(l);
+    sched_charge(local->sched, sys.mono_us(), local_user_number(local, user), devices, us);
+    l->changes++;
+}
+
+/* ---- queries ---- */
+
+enum sched_whose lend_limited(const struct lend *l, const struct loan *loan)
+{
+    return sched_limited(local_backend(l)->sched, local_record(loan)->cell);
+}
+
+static uint32_t place(const struct lend *l, const struct loan *loan)
+{
+    return sched_place(local_backend(l)->sched, local_record(loan)->cell);
+}
+
+static uint64_t used_bytes(struct lend *l, const struct loan *loan, uint64_t devices)
+{
+    (void)loan;
+    uint64_t bytes = 0;
+    poll_devices(l);
+    for (; devices; devices &= devices - 1)
+        bytes +=
+            devices_at(local_backend(l)->devices, (size_t)__builtin_ctzll(devices))->memory_used;
+    return bytes;
+}
+
+static const char *device_id(const struct lend *l, size_t index)
+{
+    return devices_at(local_backend(l)->devices, index)->id;
+}
+
+static bool device_lost(const struct lend *l, size_t index)
+{
+    return devices_at(local_backend(l)->devices, index)->lost;
+}
+
+static bool simulates(const struct lend *l)
+{
+    struct devices *devices = local_backend(l)->devices;
+    return devices_count(devices) && devices_at(devices, 0)->kind == DEVICE_SIM;
+}
+
+/* ---- configuration ---- */
+
+static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
+{
+    return a->policy == b->policy && a->simulated == b->simulated && a->long_us == b->long_us &&
+           a->half_life_us == b->half_life_us && a->gpus == b->gpus &&
+           !memcmp(&a->limit, &b->limit, sizeof a->limit) && !strcmp(a->groups, b->groups) &&
+           !strcmp(a->ignore, b->ignore ? b->ignore : "");
+}
+
+static bool reconfigure(struct lend *l, const struct lend_conf *conf)
+{
+    l->conf.hold_us = conf->hold_us;
+    return !(conf->broker && *conf->broker) && local_backend(l)->sched && is_same(&l->conf, conf);
+}
+
+static void warn_of_unknown_groups(const struct groups *groups)
+{
+    const struct group_limit *group;
+    for (size_t i = 0; (group = groups_at(groups, i)); i++)
+        if (!groups_exists(group->name))
+            log_warn("group-limit names an unknown group, so that limit has no effect", "group",
+                     group->name, NULL);
+}
+
+static void start_scheduler(struct local *local)
+{
+    struct lend *l = local->lend;
+    struct sched_conf sched = sched_machine(l->conf.policy, l->conf.long_us);
+    sched.half_life_us = l->conf.half_life_us;
+    sched.limit = l->conf.limit;
+    sched.limit.begin_us = sys.mono_us() - sys.wall_us() + MONDAY_US;
+    groups_begin(local->groups, sched.limit.begin_us);
+    sched.memory_stays = l->conf.gpus;
+    sched.withholds_on_release = l->conf.audit != NULL;
+    local->sched = sched_new(&sched, on_action, local);
+    local->ncores = device_cores(local->cores, CORES_MAX);
+    l->ndevices = (uint32_t)devices_count(local->devices);
+    struct sched_size size = {.devices = l->ndevices,
+                              .cores = (uint32_t)local->ncores,
+                              .memory = (uint32_t)(device_memory() >> 20)};
+    local->node = sched_node(local->sched, sys.mono_us(), &size);
+}
+
+void local_install(struct lend *l)
+{
+    struct local *local = xcalloc(1, sizeof *local);
+    local->lend = l;
+    local->users = json_object();
+    list_init(&local->events);
+    list_init(&local->idle);
+    lend_replace_backend(l, &local_ops, local);
+}
+
+int local_start(struct lend *l, const struct lend_conf *conf, struct err *e)
+{
+    struct devices *devices;
+    struct groups *groups;
+    int rc = groups_parse(conf->groups, &groups, e);
+    if (rc < 0)
+        return rc;
+    warn_of_unknown_groups(groups);
+    struct devices_conf dc = {.simulated = conf->simulated,
+                              .nvml = conf->gpus ? NULL : "",
+                              .visible = sys.env("CUDA_VISIBLE_DEVICES"),
+                              .ignore = conf->ignore,
+                              .hotplug = conf->hotplug,
+                              .is_own = conf->is_own,
+                              .audit = conf->audit,
+                              .arg = conf->arg};
+    rc = devices_open(&dc, &devices, e);
+    if (rc < 0) {
+        groups_free(groups);
+        return rc;
+    }
+    local_install(l);
+    struct local *local = local_backend(l);
+    l->conf = *conf;
+    l->conf.ignore = xstrdup(conf->ignore ? conf->ignore : "");
+    l->conf.groups = groups_text(groups);
+    local->groups = groups;
+    local->devices = devices;
+    local->meter = meter_open(devices, "");
+    local->poll_timer =
+        loop_timer_start(l->loop, METER_EVERY_S * 500, METER_EVERY_S * 500, poll_host, local);
+    start_scheduler(local);
+    l->is_set = true;
+    poll_devices(l);
+    local_restore_hours(local);
+    return 0;
+}
+
+static void destroy(struct lend *l)
+{
+    struct local *local = local_backend(l);
+    loop_timer_stop(local->event_timer);
+    loop_timer_stop(local->poll_timer);
+    loop_timer_stop(local->start_timer);
+    sched_free(local->sched);
+    meter_close(local->meter);
+    devices_close(local->devices);
+    groups_free(local->groups);
+    json_decref(local->users);
+    free(local->loans);
+    free(local);
+    free((char *)STEAL(l->conf.ignore));
+}
+
+static const struct lend_ops local_ops = {.reconfigure = reconfigure,
+                                          .destroy = destroy,
+                                          .check = check_need,
+                                          .ask = ask,
+                                          .again = renew,
+                                          .end = end_request,
+                                          .close = close_loan,
+                                          .set_preemptible = set_preemptible,
+                                          .runs = on_runs,
+                                          .left = on_left,
+                                          .finish_preemption = finish_preemption,
+                                          .place = place,
+                                          .contended = local_contended,
+                                          .describe_wait = local_describe_wait,
+                                          .used_bytes = used_bytes,
+                                          .device_id = device_id,
+                                          .device_lost = device_lost,
+                                          .simulates = simulates,
+                                          .query = local_query,
+                                          .room = local_room,
+                                          .look = look,
+                                          .poll_devices = poll_devices,
+                                          .charge = charge,
+                                          .elsewhere = local_elsewhere};

@@ -1,0 +1,117 @@
+/* The local back end's state as JSON, for `reitos devices` and for other nodes. */
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "device/device.h"
+#include "lease/local.h"
+#include "lease/residency.h"
+#include "lease/timeline.h"
+
+static json_t *loan_model(struct lend *l, const struct loan *loan)
+{
+    char text[NEED_TEXT_MAX];
+    json_t *cores = json_array();
+    for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
+        json_array_append_new(cores, json_integer(loan_status(loan)->cores[i]));
+    int64_t since =
+        loan_status(loan)->granted_us ? loan_status(loan)->granted_us : loan_status(loan)->asked_us;
+    static const char *const states[] = {"", "waits", "runs", "paused"};
+    const char *state =
+        loan->rests && loan_state(loan) == LOAN_HAS ? "idle" : states[loan_state(loan)];
+    int64_t left = loan->hold_until_us - sys.mono_us();
+    char until[SYS_TIME_MAX] = "";
+    if (left > 0)
+        sys_time_iso(sys.wall_us() + left, until);
+    autofree char *why = residency_describe_wait(l, loan);
+    return json_pack("{s:s,s:s,s:s*,s:s,s:s,s:s,s:f,s:o,s:o,s:I}", "kernel", loan->kernel, "user",
+                     loan->user, "why", why, "need", need_text(&loan->need, text), "state", state,
+                     "until", until, "seconds", (double)(sys.mono_us() - since) / 1e6, "devices",
+                     loan_state(loan) == LOAN_HAS ? lend_devices(l, loan) : json_array(), "cores",
+                     cores, "before",
+                     (json_int_t)(loan_state(loan) == LOAN_WAITS ? lend_place(l, loan) : 0));
+}
+
+/* A process that occupies devices without a lease. */
+static json_t *idle_model(const struct lend *l, const struct loan *loan)
+{
+    return json_pack("{s:s,s:s,s:s,s:s,s:s,s:f,s:o,s:[],s:i,s:s}", "kernel", loan->kernel, "user",
+                     loan->user, "need", "", "state", "left", "until", "", "seconds",
+                     (double)(sys.mono_us() - loan_status(loan)->left_us) / 1e6, "devices",
+                     lend_device_ids(l, loan_idle_devices(loan)), "cores", "before", 0, "reason",
+                     loan->blocked ? loan->blocked : "");
+}
+
+static json_t *device_model(const struct device *d)
+{
+    json_t *model = json_pack("{s:s,s:s,s:I,s:I,s:b,s:i}", "id", d->id, "name", d->name, "memory",
+                              (json_int_t)d->memory, "used", (json_int_t)d->memory_used, "lost",
+                              (int)d->lost, "foreign", (int)d->foreign);
+    if (d->kind == DEVICE_GPU && d->busy_permille != UINT32_MAX)
+        json_object_set_new(model, "busy", json_real(d->busy_permille / 10.0));
+    if (d->foreign)
+        json_object_set_new(model, "foreign_names", json_string(d->foreign_names));
+    if (d->detached)
+        json_object_set_new(model, "detached", json_true());
+    if (d->celsius)
+        json_object_set_new(model, "celsius", json_integer(d->celsius));
+    return model;
+}
+
+json_t *lend_model(struct lend *l)
+{
+    struct local *local = local_backend(l);
+    char limit[LIMIT_TEXT_MAX];
+    if (!local->sched)
+        return json_object();
+    json_t *devices = json_array(), *cores = json_array(), *loans = json_array();
+    for (size_t i = 0; i < devices_count(local->devices); i++)
+        json_array_append_new(devices, device_model(devices_at(local->devices, i)));
+    for (size_t i = 0; i < local->ncores; i++)
+        json_array_append_new(cores, json_integer(local->cores[i]));
+    for (uint32_t i = 0; i < local->nloans; i++)
+        if (local->loans[i])
+            json_array_append_new(loans, loan_model(l, local->loans[i]));
+    for (const struct list *i = local->idle.next; i != &local->idle; i = i->next)
+        json_array_append_new(loans, idle_model(l, local_idle_loan(i)));
+    return json_pack("{s:s,s:I,s:I,s:s,s:s,s:s,s:o,s:o,s:I,s:o}", "policy",
+                     sched_policy_name(l->conf.policy), "long_s",
+                     (json_int_t)(l->conf.long_us / SCHED_SECOND), "half_life_s",
+                     (json_int_t)(l->conf.half_life_us / SCHED_SECOND), "user_limit",
+                     sched_limit_text(&l->conf.limit, limit), "group_limit", l->conf.groups,
+                     "fault", devices_fault(local->devices), "devices", devices, "cores", cores,
+                     "memory", (json_int_t)device_memory(), "loans", loans);
+}
+
+void local_query(struct lend *l, bool history, lend_model_fn done, void *arg)
+{
+    autojson json_t *model = lend_model(l);
+    if (history)
+        json_object_set_new(model, "history", timeline_model(l));
+    done(arg, model);
+}
+
+json_t *local_room(struct lend *l)
+{
+    struct local *local = local_backend(l);
+    char text[NEED_TEXT_MAX];
+    if (!local->sched)
+        return json_object();
+    json_t *waits = json_array();
+    json_int_t cores = (json_int_t)local->ncores, memory = (json_int_t)(device_memory() >> 20);
+    json_t *has =
+        json_pack("{s:i,s:I,s:I}", "devices", (int)l->ndevices - __builtin_popcountll(l->bad),
+                  "cores", cores, "memory", memory);
+    for (uint32_t i = 0; i < local->nloans; i++) {
+        const struct loan *loan = local->loans[i];
+        if (loan && loan_state(loan) == LOAN_HAS) {
+            cores -= loan_status(loan)->ncores;
+            memory -= loan->need.memory;
+        } else if (loan && loan_state(loan) == LOAN_WAITS && !loan->implicit &&
+                   !lend_limited(l, loan) && json_array_size(waits) < WAITS_MAX) {
+            json_array_append_new(waits, json_pack("{s:s,s:s}", "kernel", loan->kernel, "need",
+                                                   need_text(&loan->need, text)));
+        }
+    }
+    return json_pack("{s:i,s:I,s:I,s:o,s:o,s:o}", "devices",
+                     (int)l->ndevices - local_count_unavailable(local), "cores", cores, "memory",
+                     memory, "has", has, "waits", waits, "users", local_users_model(local));
+}
