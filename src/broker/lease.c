@@ -214,6 +214,10 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
 {
     struct loan *loan = &lease->loan;
     bool renewed = r->renewals != lease->report.renewals;
+    /* A process may have ended because its GPU was lost. Its replacement must not choose that one.
+     */
+    if (lease->report.home & ~r->home)
+        lend_poll_devices(lease->broker->lend);
     lease->broker->homes_changed |= r->home != lease->report.home;
     lease->report = *r;
     identify_processes(lease, r);

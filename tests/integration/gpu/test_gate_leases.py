@@ -65,6 +65,7 @@ def test_child_processes_use_the_kernels_lease(gpu_lab):
 
 
 @pytest.mark.parametrize("request_line", quick_and_extended(["", "%%reitos gpu=1\n"], [""]))
+@pytest.mark.quick_with_broker
 def test_las_preempts_a_long_gpu_cell(gpu_lab, request_line):
     lab = gpu_lab(lend_policy="las", lend_long=1)
     a, b = lab.notebook(), lab.notebook()
@@ -85,7 +86,6 @@ def test_failed_preemption_leaves_the_cell_running(gpu_lab):
     assert b.collect(cell).text == "mine\n"
 
 
-@pytest.mark.quick_with_broker
 def test_exec_joins_the_queue(gpu_lab):
     lab = gpu_lab()
     a = lab.notebook()
