@@ -217,8 +217,8 @@ void broker_close(struct broker *b)
     list_foreach(it, &b->leases)
     {
         struct lease *lease = container_of(it, struct lease, link);
-        if (loan_state(&lease->loan) ==
-            LOAN_STOPPED) /* it has no record, so its usage is logged now */
+        /* A paused lease has no record, so its usage is logged now. */
+        if (loan_state(&lease->loan) == LOAN_STOPPED)
             lease_vacate(lease);
         lease_free(lease);
     }

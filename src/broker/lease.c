@@ -88,10 +88,9 @@ static void end_request(struct lease *lease, uint64_t left)
     struct loan *loan = &lease->loan;
     if (!loan_state(loan))
         return;
-    lend_set_resident(loan, left & loan_devices(loan));
-    audit_vacated(lease, loan_state(loan) == LOAN_HAS && !loan_status(loan)->resident
-                             ? loan_devices(loan)
-                             : 0);
+    bool resident = left & loan_devices(loan);
+    lend_set_resident(loan, resident);
+    audit_vacated(lease, loan_state(loan) == LOAN_HAS && !resident ? loan_devices(loan) : 0);
     lend_end(lease->broker->lend, loan);
     lease->decision.pause = 0;
     struct loan_usage usage = loan_usage(loan);
@@ -214,8 +213,7 @@ static void apply_report(struct lease *lease, const struct lease_report *r)
 {
     struct loan *loan = &lease->loan;
     bool renewed = r->renewals != lease->report.renewals;
-    /* A process may have ended because its GPU was lost. Its replacement must not choose that one.
-     */
+    /* If a process has ended because its GPU was lost, its replacement must choose another. */
     if (lease->report.home & ~r->home)
         lend_poll_devices(lease->broker->lend);
     lease->broker->homes_changed |= r->home != lease->report.home;

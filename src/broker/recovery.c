@@ -7,28 +7,26 @@
 static void describe_lease(const struct lease *lease, struct ledger_record *record)
 {
     const struct loan *loan = &lease->loan;
+    const struct loan_status *s = loan_status(loan);
     memcpy(record->kernel, lease->report.kernel, sizeof record->kernel);
     memcpy(record->processes, lease->processes, sizeof record->processes);
     record->owner = lease->owner;
     record->serial = lease->decision.serial;
     record->renewals = lease->report.renewals;
     record->left = loan_idle_devices(loan);
-    record->left_share = loan_status(loan)->left_share;
+    record->left_share = s->left_share;
     if (loan_state(loan) != LOAN_HAS)
         return;
     record->granted = true;
     record->need = loan->need;
     record->devices = loan_devices(loan);
-    for (uint32_t i = 0; i < loan_status(loan)->ncores; i++)
-        if (loan_status(loan)->cores[i] < LEDGER_CORES)
-            record->cores[loan_status(loan)->cores[i] / 64] |= 1ULL
-                                                               << loan_status(loan)->cores[i] % 64;
-    record->waited_us = loan_status(loan)->granted_us
-                            ? loan_status(loan)->granted_us - loan_status(loan)->asked_us
-                            : 0;
+    for (uint32_t i = 0; i < s->ncores; i++)
+        if (s->cores[i] < LEDGER_CORES)
+            record->cores[s->cores[i] / 64] |= 1ULL << s->cores[i] % 64;
+    record->waited_us = s->granted_us ? s->granted_us - s->asked_us : 0;
     record->held_us = loan_held(loan);
-    record->joules = loan_status(loan)->use.joules;
-    record->measured = loan_status(loan)->use.measured;
+    record->joules = s->use.joules;
+    record->measured = s->use.measured;
 }
 
 int recovery_record(struct lease *lease, bool usage, struct err *e)
