@@ -466,11 +466,17 @@ static bool simulates(const struct lend *l)
 
 /* ---- configuration ---- */
 
+static bool is_same_limit(const struct sched_limit *a, const struct sched_limit *b)
+{
+    return a->kernels == b->kernels && !memcmp(&a->at_once, &b->at_once, sizeof a->at_once) &&
+           a->hours_us == b->hours_us && a->period_us == b->period_us && a->begin_us == b->begin_us;
+}
+
 static bool is_same(const struct lend_conf *a, const struct lend_conf *b)
 {
     return a->policy == b->policy && a->simulated == b->simulated && a->long_us == b->long_us &&
            a->half_life_us == b->half_life_us && a->gpus == b->gpus &&
-           !memcmp(&a->limit, &b->limit, sizeof a->limit) && !strcmp(a->groups, b->groups) &&
+           is_same_limit(&a->limit, &b->limit) && !strcmp(a->groups, b->groups) &&
            !strcmp(a->ignore, b->ignore ? b->ignore : "");
 }
 
