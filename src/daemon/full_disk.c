@@ -14,9 +14,9 @@ static bool has_space(const char *data)
     return fs_mkdirs(data, 0700, NULL) != ERR_FULL && disk_reserve_use(data);
 }
 
-static bool has_daemon(const char *data)
+static bool is_locked(const char *data, const char *name)
 {
-    autofree char *path = xasprintf("%s/run/reitosd.lock", data);
+    autofree char *path = xasprintf("%s/run/%s", data, name);
     autofd int fd = open(path, O_RDWR | O_CLOEXEC);
     return fd >= 0 && flock(fd, LOCK_EX | LOCK_NB) < 0;
 }
@@ -24,8 +24,9 @@ static bool has_daemon(const char *data)
 char *full_disk_prepare(struct conf *conf)
 {
     static const char *const folders[] = {"/tmp", "/dev/shm"};
-    /* Proxies and cluster peers depend on the configured folder. */
-    if (has_space(conf->data) || conf->background || *conf->nodes || has_daemon(conf->data))
+    /* Proxies, cluster peers and running kernels depend on the configured folder. */
+    if (has_space(conf->data) || conf->background || *conf->nodes ||
+        is_locked(conf->data, "reitosd.lock") || is_locked(conf->data, "shim.lock"))
         return NULL;
     for (size_t i = 0; i < COUNTOF(folders); i++) {
         autofree char *temporary = xasprintf("%s/reitos-full-XXXXXX", folders[i]);
@@ -36,6 +37,8 @@ char *full_disk_prepare(struct conf *conf)
                   "data", conf->data, "temporary", temporary, NULL);
         free((void *)(uintptr_t)conf->data);
         conf->data = xstrdup(temporary);
+        free((void *)(uintptr_t)conf->mirror);
+        conf->mirror = xstrdup("");
         conf->state = 0;
         return STEAL(temporary);
     }

@@ -168,7 +168,10 @@ static int announce(struct daemon *d, struct err *e)
     int rc = fs_write_path(path, text, strlen(text), 0600, e);
     if (rc >= 0 && !d->conf.background)
         rc = fs_write_path(served, d->gw.root.path, strlen(d->gw.root.path), 0600, e);
-    if (rc < 0)
+    if (rc == ERR_FULL && !d->conf.background) /* the user needs the server to delete files */
+        log_warn("the disk is full, so `reitos` commands cannot find this daemon until it restarts",
+                 NULL);
+    else if (rc < 0)
         return rc;
     d->announced = 1;
     if (d->gw.auth->hub)

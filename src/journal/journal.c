@@ -139,6 +139,7 @@ int journal_open(const char *dir, uint64_t limit, struct journal **ret, struct e
 struct journal *journal_close(struct journal *j)
 {
     if (j) {
+        IGNORE_RESULT(journal_unspill(j, NULL)); /* else the next writer does it */
         if (j->fd >= 0)
             close(j->fd);
         if (j->dirfd >= 0)

@@ -119,15 +119,8 @@ def test_daemon_ends_and_starts_without_room(small):
     b.leave()
     disk.fill()
     d.kill()
-    try:
-        d.start()
-        started = True
-    except AssertionError:
-        started = False
-        assert "No space left" in d.log or "full" in d.log, d.log[-3000:]
+    d.start()
     disk.free()
-    if not started:
-        d.start()
     client = Server(d.url, d.token).connect(b.kid)
     assert client.execute("x").value == "5"
     client.close()
