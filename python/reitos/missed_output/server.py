@@ -7,6 +7,7 @@ import functools
 import json
 import re
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from jupyter_server.auth.decorator import authorized
@@ -57,6 +58,10 @@ class MissedOutput(Configurable):
         """A write that outlasts the wait goes on."""
         if watchers := await self.find_polling(path):
             await asyncio.wait([self.start(watcher.flush()) for watcher in watchers], timeout=FLUSH_TIMEOUT_S)
+
+    async def stop(self) -> None:
+        if watchers := await self.find_polling(None):
+            await asyncio.wait([self.start(watcher.stop()) for watcher in watchers], timeout=FLUSH_TIMEOUT_S)
 
     def start(self, coroutine: Any) -> asyncio.Task[None]:
         task = asyncio.create_task(coroutine)
@@ -166,13 +171,13 @@ def extend_connection(base: Any, missed: MissedOutput) -> type:
     return Connection
 
 
-def flush_before(missed: MissedOutput, owner: Any, name: str) -> None:
+def run_before(action: Callable[[], Awaitable[None]], owner: Any, name: str) -> None:
     """The journal is deleted with its kernel, and the server has no hook that runs before that."""
     original = getattr(owner, name)
 
     @functools.wraps(original)
     async def wrapper(*arguments: Any, **options: Any) -> Any:
-        await missed.flush()
+        await action()
         return await original(*arguments, **options)
 
     setattr(owner, name, wrapper)
@@ -187,8 +192,8 @@ def keep_missed_output(app: Any, ask_daemon: AskDaemon) -> None:
     settings["reitos_missed_output"] = missed
     settings["kernel_websocket_connection_class"] = extend_connection(base, missed)
     settings.setdefault("page_config_data", {})["reitosMissedOutput"] = True
-    flush_before(missed, app, "cleanup_kernels")
-    flush_before(missed, app.session_manager, "delete_session")
+    run_before(missed.stop, app, "cleanup_kernels")
+    run_before(missed.flush, app.session_manager, "delete_session")
     root = re.escape(app.base_url)
     app.web_app.add_handlers(".*$", [
         (url_path_join(root, r"api/contents(?P<path>/.+\.ipynb)"), NotebookHandler),

@@ -68,9 +68,18 @@ class Watcher:
     async def _poll(self) -> None:
         while self._kernel_id in self._app.kernel_manager:
             start, attended = time.monotonic(), bool(self.connected)
-            if await self.flush() and attended and self.connected:
+            # In a task of its own: AnyIO's file threads last as long as the task that first used them, and
+            # would keep the server from exiting.
+            if await asyncio.create_task(self.flush()) and attended and self.connected:
                 return
             await asyncio.sleep(min(max(PAUSE_FACTOR * (time.monotonic() - start), PAUSE_MIN_S), PAUSE_MAX_S))
+
+    async def stop(self) -> None:
+        """Writes what is new, for the last time."""
+        await self.flush()
+        async with self._lock:  # not in the middle of a write
+            if self._task:
+                self._task.cancel()
 
     async def flush(self) -> bool:
         """Writes what is new. True if the kernel has nothing left to run. A failure is logged once."""

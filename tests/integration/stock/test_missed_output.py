@@ -1,12 +1,11 @@
 """Under an unmodified Jupyter Server, output reaches the notebook when the tab that ran the cell is gone."""
 
 import json
-import signal
 from contextlib import closing
 
 import pytest
 from cli import code, text_of
-from stock_jupyter import StockServer, new_user
+from stock_jupyter import STOCK_PYTHON, StockServer, new_user
 from waiting import code_waiting_for, wait_until
 
 
@@ -42,8 +41,18 @@ class Tab:
         channels.close()
         return flag
 
+    def wait_until_finished(self):
+        def finished():
+            cells = self.server.api("GET", f"reitos/api/kernels/{self.kernel.kid}/outputs").json()["cells"]
+            return [cell["done"] for cell in cells] == [True] * 3
+
+        wait_until(finished, "the cells to finish")
+
     def on_disk(self):
-        return [text_of(cell) for cell in json.loads(self.file.read_text())["cells"]]
+        try:
+            return [text_of(cell) for cell in json.loads(self.file.read_text())["cells"]]
+        except json.JSONDecodeError:  # Jupyter Server writes in place
+            return None
 
     def wait_on_disk(self, *texts):
         wait_until(lambda: self.on_disk() == list(texts), f"{texts} in the file")
@@ -84,16 +93,39 @@ def test_a_new_run_and_another_program_take_precedence(server):
     tab.kernel.close()
 
 
+@pytest.mark.extended
+def test_jupytext_pair_stays_valid_and_trusted(user):
+    (user.work / "jupytext.toml").write_text('formats = "ipynb,py:percent"\n')
+    tab = Tab(StockServer(user, STOCK_PYTHON), "paired.ipynb")
+    for i, cell in enumerate(tab.model["content"]["cells"]):
+        cell["source"] = f"cell = {i}"
+    tab.save()
+    tab.start_and_leave().touch()
+    tab.wait_on_disk("", "start\nend\n", "42")
+    cells = tab.read()["content"]["cells"]
+    assert [text_of(cell) for cell in cells] == ["", "start\nend\n", "42"]
+    assert cells[2]["metadata"]["trusted"] and "cell = 2" in (user.work / "paired.py").read_text()
+
+
+@pytest.mark.extended
+def test_option_leaves_the_file_alone(user):
+    config = user.home / "config/jupyter_server_config.json"
+    config.parent.mkdir(exist_ok=True)
+    config.write_text('{"MissedOutput": {"enabled": false}}')
+    user.env["JUPYTER_CONFIG_DIR"] = str(config.parent)
+    tab = Tab(StockServer(user), "off.ipynb")
+    tab.start_and_leave().touch()
+    tab.wait_until_finished()
+    assert [text_of(cell) for cell in tab.read()["content"]["cells"]] == ["", "", ""]
+
+
 def test_stopping_the_server_writes_the_last_output(server):
     """Last, because it stops the shared server."""
+    running = Tab(server, "running.ipynb")
+    running.start_and_leave()
+    running.wait_on_disk("", "start\n", "")
     tab = Tab(server, "night.ipynb")
     tab.start_and_leave().touch()
-
-    def finished():
-        cells = server.api("GET", f"reitos/api/kernels/{tab.kernel.kid}/outputs").json()["cells"]
-        return [cell["done"] for cell in cells] == [True] * 3
-
-    wait_until(finished, "the cells to finish")
-    server.process.send_signal(signal.SIGTERM)
-    server.process.wait(120)
+    tab.wait_until_finished()
+    server.stop()
     assert tab.on_disk() == ["", "start\nend\n", "42"]
