@@ -68,6 +68,11 @@ def size(n):
         n /= 1024
 
 
+def is_variable(row):
+    """Library state has names such as "handlers of logger torch", and is listed only if it is not saved."""
+    return row["kind"] == "missing" or (row["kind"] == "name" and " " not in row["name"])
+
+
 def value_change(variable):
     """Of a diff's row."""
     before, value = variable.get("before"), variable.get("value")
@@ -214,11 +219,11 @@ class Commands:
             raise UsageError("%reitos diff [FROM [TO]]")
         d = self.ask("diff", **dict(zip(("from", "to"), versions)))
         rows = [(n["name"], change, n["type"], size(n["bytes"]), n.get("reason") or value_change(n))
-                for change in ("added", "changed", "removed") for n in d[change] if n["kind"] != "ambient"]
+                for change in ("added", "changed", "removed") for n in d[change] if is_variable(n)]
         print(f"from {d['from'] or 'nothing'} to {d['to']}: {plural(len(rows), 'variable')}")
         if rows:
             self.names(rows, "CHANGE")
-        if any(n["kind"] == "ambient" for n in d["changed"]):
+        if not all(map(is_variable, d["changed"])):
             print("Process state also differs (random generators, options, input history).")
 
     def do_why(self, name):

@@ -60,7 +60,8 @@ function Changes({ kernelId, from, to }: { kernelId: string; from: string; to: n
   if (!value) return <Note>{error ? errorMessage(error) : 'Loading…'}</Note>;
   const rows = (['added', 'changed', 'removed'] as const)
     .flatMap(change => value[change].map(variable => ({ ...variable, change })))
-    .filter(({ kind, name }) => kind !== 'ambient' && !IPYTHON_VARIABLE.test(name));
+    .filter(({ kind, name }) => kind !== 'ambient' && !IPYTHON_VARIABLE.test(name))
+    .filter(({ kind, name }) => kind === 'missing' || !name.includes(' ')); // library state has names with spaces
   if (!rows.length) return <Note>No variable differs.</Note>;
   return (
     <>
