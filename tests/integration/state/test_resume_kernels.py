@@ -210,3 +210,47 @@ def test_state_from_another_python_is_kept(daemon_factory):
     d.stop()
     spec.unlink()
     assert reopen(d.start()).text("print(x, f())") == "[1, 2] 7"
+
+
+TRAINING = """
+import os, time, lightning, torch
+
+class Model(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.layer, self.steps = torch.nn.Linear(1, 1), 0
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters(), 0.01)
+    def training_step(self, batch, index=0):
+        self.steps += 1
+        if self.steps >= 3 and not os.path.exists("release"):
+            open("started", "w").close()
+            time.sleep(0.2)
+        return self.layer(batch).sum()
+
+def train(model):
+    optimizer = model.configure_optimizers()
+    for batch in data:
+        model.training_step(batch).backward()
+        optimizer.step()
+
+model, data = Model(), torch.utils.data.DataLoader(torch.ones(500, 1))
+trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("cell", ["trainer.fit(model, data)", "train(model)"])
+def test_training_takes_a_savepoint_when_the_server_stops(daemon_factory, cell):
+    d = daemon_factory(python=REPO / "build/venv-ml/bin/python", spares=0)
+    nb = Notebook(d)
+    nb.run(TRAINING, timeout=300)
+    start_cell(nb, cell)
+    assert d.stop() == 0
+    Path(d.root, "release").touch()
+    nb = reopen(d.start())
+    assert nb.run("print(model.steps)", timeout=300).text == "0\n"
+    resumable = cell.startswith("trainer")  # a function's loop is not, but its variables are restored
+    nb.run("%reitos continue", status="ok" if resumable else "error", timeout=300)
+    steps = int(nb.text("print(model.steps)"))
+    assert steps == 500 if resumable else 3 <= steps < 500
