@@ -113,8 +113,8 @@ class Hub:
     @contextlib.contextmanager
     def idle_culler(self, timeout):
         """Runs jupyterhub-idle-culler as an external service."""
-        command = [REPO / "build/venv-hub/bin/python", "-m", "jupyterhub_idle_culler", f"--url={self.url}hub/api",
-                   f"--timeout={timeout}", "--cull-every=1"]
+        command = [REPO / "build/venv-hub/bin/python", "-m", "jupyterhub_idle_culler",
+                   f"--url={self.url}hub/api", f"--timeout={timeout}", "--cull-every=1"]
         with subprocess.Popen(command, env={"JUPYTERHUB_API_TOKEN": self.token}) as culler:
             try:
                 yield

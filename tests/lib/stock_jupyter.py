@@ -47,7 +47,8 @@ class StockServer(Server):
         super().__init__(f"http://127.0.0.1:{port}/base/", "stock")
         self.user = user
         # Unix sockets, because parallel tests could take a TCP port before the kernel binds it.
-        command = [*under, python, "-m", app, "--allow-root", "--no-browser", f"--port={port}", "--port-retries=0",
+        command = [*under, python, "-m", app, "--allow-root", "--no-browser", f"--port={port}",
+                   "--port-retries=0",
                    "--ServerApp.base_url=/base/", "--IdentityProvider.token=stock", "--transport=ipc",
                    "--KernelRestarter.time_to_dead=0.3", *options]
         if app == "jupyterlab":
