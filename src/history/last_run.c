@@ -60,9 +60,10 @@ const char *last_run_cause(const json_t *run)
 json_t *last_run_describe(const json_t *run)
 {
     char saved[SYS_TIME_MAX];
-    return json_pack("{s:I,s:s,s:s,s:O?}", "version", (json_int_t)json_get_int(run, "version", 0),
-                     "saved", sys_time_iso(json_get_int(run, "time", 0), saved), "cause",
-                     last_run_cause(run), "cell", json_object_get(run, "cell"));
+    return json_pack(
+        "{s:I,s:s,s:s,s:O?,s:O*}", "version", (json_int_t)json_get_int(run, "version", 0), "saved",
+        sys_time_iso(json_get_int(run, "time", 0), saved), "cause", last_run_cause(run), "cell",
+        json_object_get(run, "cell"), "fallback", json_object_get(run, "fallback"));
 }
 
 /* ---- the record ---- */

@@ -218,12 +218,10 @@ static int visit(struct copier *c, const struct chunk_id *id, int depth, struct 
     placed = index_find(&c->placed, id);
     placed->flags = whole ? 0 : INCOMPLETE;
     placed->touched = c->pass;
-    if (known || c->dry)
-        return whole;
-    if (mirrored) {
+    if (!known && mirrored)
         place(c, placed, n.pack, n.stored);
+    if (known || mirrored || c->dry)
         return whole;
-    }
     int rc = plan_chunk(c, &n, e);
     return rc < 0 ? rc : whole;
 }

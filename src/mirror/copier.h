@@ -11,7 +11,7 @@
 #include "mirror/source.h"
 
 struct copier;
-/* A `dry` copier only checks that chunks exist. */
+/* A `dry` copier writes nothing. */
 struct copier *copier_new(struct source *s, bool dry);
 void copier_free(struct copier *c); /* NULL-safe */
 void copier_reset(struct copier *c);

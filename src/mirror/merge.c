@@ -352,9 +352,22 @@ static void repair_lineage(struct merge *m, const char *lineage, json_t *version
     set_value(m, key, value, record);
 }
 
-json_t *merge_manifests(const json_t *ours, const json_t *theirs, const struct merge_context *c,
+static void advance_lost_kernel(struct merge *m, const char *id)
+{
+    autofree char *key = xasprintf("kernel/%s", id);
+    autojson json_t *kernel = mrecord_parse(json_object_get(m->records, key));
+    autofree char *lineage_key = xasprintf("lineage/%s", json_get_str(kernel, "lineage", ""));
+    const json_t *record = json_object_get(m->records, lineage_key);
+    autojson json_t *lineage = mrecord_parse(record);
+    bool is_news = record != json_object_get(records_of(m->ours), lineage_key);
+    if (is_news && versions_fast_forward(m->versions, kernel, lineage))
+        set_value(m, key, kernel, NULL);
+}
+
+json_t *merge_manifests(const json_t *ours, const json_t *published, const struct merge_context *c,
                         size_t *ret_fallbacks)
 {
+    autojson json_t *theirs = twins_translate(ours, published, c);
     autojson json_t *versions = versions_read(records_of(ours));
     autojson json_t *their_versions = versions_read(records_of(theirs));
     autojson json_t *numbers = json_object(), *present = json_object(), *named = json_object();
@@ -372,6 +385,8 @@ json_t *merge_manifests(const json_t *ours, const json_t *theirs, const struct m
     take_changes(&m);
     take_deletions(&m);
     json_object_foreach(versions, key, value) repair_lineage(&m, key, value);
+    if (c->are_lost)
+        json_object_foreach((json_t *)c->live, key, value) advance_lost_kernel(&m, key);
     json_object_set_new(merged, "records", m.records);
     json_object_set_new(merged, "seen", json_copy(json_object_get(ours, "seen")));
     json_object_foreach(json_object_get(theirs, "seen"), key, value)

@@ -14,6 +14,9 @@ struct merge_context {
     const char *writer; /* with `stamp`, labels the changes that the merge itself makes */
     int64_t stamp;
     const json_t *live; /* set of the IDs of local kernels, whose records stay as they are */
+    /* They were lost with their shim. If another machine has continued the work of one, it will be
+     * restored to the result. */
+    bool are_lost;
     /* Whether all chunks of a version exist. NULL if none is known to be lost. */
     bool (*is_whole)(void *arg, const struct chunk_id *root);
     void *arg;
@@ -21,7 +24,7 @@ struct merge_context {
 
 /* Returns a new manifest. *ret_fallbacks counts the kernels that were set back to a whole version.
  */
-json_t *merge_manifests(const json_t *ours, const json_t *theirs, const struct merge_context *c,
+json_t *merge_manifests(const json_t *ours, const json_t *published, const struct merge_context *c,
                         size_t *ret_fallbacks);
 
 #endif

@@ -1,4 +1,4 @@
-/* Shared by merge.c and versions.c, which knows where records hold version numbers. */
+/* What the mirror knows about the records of histories (versions.c, twins.c). */
 #ifndef REITOS_MIRROR_MERGE_OWN_H
 #define REITOS_MIRROR_MERGE_OWN_H
 
@@ -21,9 +21,15 @@ void versions_map_references(const char *key, json_t *value, reference_fn fn, vo
  * does not depend on which machine computes it. */
 void versions_unite_names(const json_t *versions, const char *lineage, json_t *winner,
                           const json_t *loser);
+/* Moves a kernel's head to the last run in `lineage`, its lineage's record, if that descends from
+ * it. Returns whether it moved. */
+bool versions_fast_forward(const json_t *versions, json_t *kernel, const json_t *lineage);
 /* Sets a kernel's head, or a lineage's last run, back to the nearest ancestor that is whole, and
  * removes the names of damaged autosaves. Returns whether a head moved. */
 bool versions_fall_back(const json_t *versions, const char *key, json_t *value,
                         const struct merge_context *c);
+
+/* `theirs` with our ID for each lineage that belongs to the same notebook. New reference. */
+json_t *twins_translate(const json_t *ours, const json_t *theirs, const struct merge_context *c);
 
 #endif

@@ -14,6 +14,7 @@ mirror_lib = static_library('mirror',
   'source.c',
   'sweep.c',
   'thread.c',
+  'twins.c',
   'versions.c',
   'view.c',
   dependencies: [store, meta])

@@ -117,8 +117,13 @@ static int merge(struct sync *y, const json_t *theirs, struct err *e)
     bool suspect = json_get_int(theirs, "incomplete", 0) || !view_is_intact(&y->view, theirs);
     struct checker checker = {.walk = copier_new(s, true)};
     autojson json_t *live = replica_kernels(&y->replica);
-    struct merge_context context = {s->writer, source_stamp(s), live, suspect ? is_whole : NULL,
-                                    &checker};
+    struct merge_context context = {.writer = s->writer,
+                                    .stamp = source_stamp(s),
+                                    .live = live,
+                                    .are_lost =
+                                        json_object_size(live) && !replica_has_shim(&y->replica),
+                                    .is_whole = suspect ? is_whole : NULL,
+                                    .arg = &checker};
     size_t fallbacks;
     int64_t start_us = thread_cpu_us();
     autojson json_t *merged = merge_manifests(y->replica.state, theirs, &context, &fallbacks);

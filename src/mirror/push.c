@@ -148,7 +148,10 @@ int sync_push(struct sync *y, bool closing, struct err *e)
 {
     struct source *s = y->source;
     const json_t *latest = view_latest(&y->view, s->writer, 0);
+    const json_t *state = y->replica.state;
     update_mappings(y);
+    if (y->replica.made_garbage && y->compaction == COMPACT_SMALL)
+        y->compaction = COMPACT_SPARSE;
     if (catalog_faults(s->catalog) != y->faults) {
         y->faults = catalog_faults(s->catalog);
         copier_reset(y->copier);
@@ -164,7 +167,13 @@ int sync_push(struct sync *y, bool closing, struct err *e)
     if (!y->unpublished)
         return 0;
     int rc = upload(y, COMPACT_SMALL, e);
-    return rc < 0 ? rc : publish(y, closing, e);
+    if (rc == 0)
+        rc = publish(y, closing, e);
+    struct err ignored = {0}; /* that the mirror is full remains the error to report */
+    if (rc == ERR_FULL && y->compaction != COMPACT_SMALL &&
+        sweep_deleted(&y->view, state, &ignored) > 0)
+        return err_set(e, ERR_CONFLICT, "space was freed for another attempt");
+    return rc;
 }
 
 /* ---- garbage ---- */
@@ -190,8 +199,6 @@ static int compact(struct sync *y, bool closing, struct err *e)
 
 int sync_collect(struct sync *y, bool closing, struct err *e)
 {
-    if (y->replica.made_garbage && y->compaction == COMPACT_SMALL)
-        y->compaction = COMPACT_SPARSE;
     int rc = y->compaction == COMPACT_SMALL ? 0 : compact(y, closing, e);
     const json_t *ended = json_object_get(y->replica.state, "ended");
     /* Two manifests are kept, so it takes two to replace what they list or fail to cover. */

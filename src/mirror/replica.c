@@ -1,11 +1,17 @@
 #include "mirror/replica.h"
 
 #include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/fs.h"
+#include "base/private_shim.h"
 
 #define MARKER_KEY "mirror"
 #define SETTING_MAX 4096
@@ -41,10 +47,9 @@ json_t *replica_read_files(const char *data)
     return files;
 }
 
-json_t *replica_kernels(const struct replica *r)
+static void add_kernels(json_t *kernels, const char *runtime)
 {
-    json_t *kernels = json_object();
-    autofree char *path = xasprintf("%s/kernels", r->source->data);
+    autofree char *path = xasprintf("%s/kernels", runtime);
     DIR *dir = opendir(path);
     const struct dirent *entry;
     while (dir && (entry = readdir(dir)))
@@ -52,7 +57,31 @@ json_t *replica_kernels(const struct replica *r)
             json_object_set_new(kernels, entry->d_name, json_true());
     if (dir)
         closedir(dir);
+}
+
+json_t *replica_kernels(const struct replica *r)
+{
+    json_t *kernels = json_object();
+    autojson json_t *jobs = private_shim_list(r->source->data);
+    add_kernels(kernels, r->source->data);
+    for (size_t i = 0; i < json_array_size(jobs); i++)
+        add_kernels(kernels, json_string_value(json_array_get(jobs, i)));
     return kernels;
+}
+
+/* Trying its lock instead could make a shim that is starting give up. */
+bool replica_has_shim(const struct replica *r)
+{
+    autojson json_t *jobs = private_shim_list(r->source->data);
+    if (json_array_size(jobs))
+        return true;
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    autofree char *run = xasprintf("%s/run", r->source->data);
+    autofd int dir = open(run, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    autofd int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    snprintf(address.sun_path, sizeof address.sun_path, "/proc/self/fd/%d/shim.sock", dir);
+    return fd < 0 || connect(fd, (struct sockaddr *)&address, sizeof address) == 0 ||
+           (errno != ECONNREFUSED && errno != ENOENT);
 }
 
 /* ---- opening ---- */

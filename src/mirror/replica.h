@@ -36,5 +36,6 @@ int replica_save(struct replica *r, struct buf *text, struct err *e) WARN_UNUSED
 json_t *replica_read_files(const char *data);
 /* The set of IDs of the kernels that exist on this machine. New reference. */
 json_t *replica_kernels(const struct replica *r);
+bool replica_has_shim(const struct replica *r);
 
 #endif

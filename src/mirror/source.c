@@ -44,12 +44,13 @@ int source_read_remote(struct source *s, const struct chunk_id *id, struct entry
                        struct buf *stored, struct err *e)
 {
     struct store *legacy = s->legacy;
-    int rc = catalog_read(s->catalog, id, ret, stored, e);
+    struct err why;
+    int rc = catalog_read(s->catalog, id, ret, stored, &why);
     if (rc == ERR_IO && catalog_find(s->catalog, id, ret)) /* another pack has a copy */
-        rc = catalog_read(s->catalog, id, ret, stored, e);
+        rc = catalog_read(s->catalog, id, ret, stored, &why);
     if ((rc == ERR_NOT_FOUND || rc == ERR_IO) && legacy && remote_find_local(legacy, id, ret))
-        rc = remote_read_local(legacy, id, ret, stored, e);
-    return rc;
+        rc = remote_read_local(legacy, id, ret, stored, &why);
+    return rc < 0 ? err_set(e, rc, "%s", why.msg) : 0;
 }
 
 int source_read(struct source *s, const struct chunk_id *id, struct entry *ret, struct buf *stored,

@@ -4,6 +4,8 @@
 
 #include "base/alloc.h"
 #include "base/sys.h"
+#include "mirror/copier.h"
+#include "mirror/merge_own.h"
 
 static bool is_own(const struct view *v, const struct file *f)
 {
@@ -131,15 +133,93 @@ static int empty_trash(const struct view *v, const struct listing *trash, struct
     return 0;
 }
 
-int sweep(struct view *v, const json_t *ended, struct err *e)
+static int remove_packs(struct view *v, const json_t *ended, struct err *e)
 {
     autolisting struct listing trash = {0};
-    int rc = remove_manifests(v, ended, e);
-    if (rc > 0)
-        rc = view_scan(v, e);
-    if (rc == 0)
-        rc = fill_trash(v, ended, &trash, e);
+    int rc = fill_trash(v, ended, &trash, e);
     if (rc == 0 && trash.n)
         rc = view_scan(v, e);
     return rc < 0 ? rc : empty_trash(v, &trash, e);
+}
+
+int sweep(struct view *v, const json_t *ended, struct err *e)
+{
+    int rc = remove_manifests(v, ended, e);
+    if (rc > 0)
+        rc = view_scan(v, e);
+    return rc < 0 ? rc : remove_packs(v, ended, e);
+}
+
+/* ---- a full mirror ---- */
+
+/* Versions that were merely pruned count: their successors are not in the mirror yet. */
+static int mark_remaining(struct copier *walk, const json_t *manifest, const json_t *state,
+                          struct err *e)
+{
+    const char *key;
+    json_t *record;
+    json_object_foreach(json_object_get(manifest, "records"), key, record)
+    {
+        int64_t number;
+        struct chunk_id root;
+        autofree char *lineage = versions_parse_key(key, &number);
+        autofree char *owner = xasprintf("lineage/%s", lineage ? lineage : "");
+        bool deleted = lineage && !json_object_get(json_object_get(state, "records"), owner);
+        int rc = !deleted && mrecord_root(record, &root) ? copier_root(walk, &root, e) : 0;
+        if (rc < 0)
+            return rc;
+    }
+    return 0;
+}
+
+static int mark_manifests(const struct view *v, struct copier *walk, const json_t *state,
+                          struct err *e)
+{
+    int rc = mark_remaining(walk, state, state, e);
+    for (size_t i = 0; i < v->listing.n && rc == 0; i++) {
+        autojson json_t *manifest = NULL;
+        if (v->listing.files[i].kind != FILE_MANIFEST)
+            continue;
+        rc = view_read(v, &v->listing.files[i], &manifest, e);
+        if (rc == 0)
+            rc = mark_remaining(walk, manifest, state, e);
+    }
+    return rc;
+}
+
+/* Changes only this process's copy of the manifest. Returns how many packs it no longer lists. */
+static int unlist_unneeded(const struct view *v, json_t *manifest, const struct copier *walk)
+{
+    json_t *before = json_object_get(manifest, "packs"), *after = json_array(), *name;
+    struct pack_info p;
+    size_t i;
+    json_array_foreach(before, i, name)
+    {
+        if (!catalog_pack(v->source->catalog, json_string_value(name), &p) || p.mapped ||
+            copier_needs(walk, p.number))
+            json_array_append(after, name);
+    }
+    int unlisted = (int)(json_array_size(before) - json_array_size(after));
+    json_object_set_new(manifest, "packs", after);
+    return unlisted;
+}
+
+int sweep_deleted(struct view *v, const json_t *state, struct err *e)
+{
+    const json_t *ended = json_object_get(state, "ended");
+    struct copier *walk = copier_new(v->source, true);
+    int rc = mark_manifests(v, walk, state, e), unlisted = 0;
+    for (size_t i = 0; i < v->listing.n && rc == 0; i++) {
+        const struct file *f = &v->listing.files[i];
+        bool replaced = f->kind == FILE_MANIFEST && f->stamp <= manifest_seen(state, f->writer) &&
+                        (is_own(v, f) || has_stopped(v, f, ended));
+        if (replaced)
+            unlisted += unlist_unneeded(v, view_manifest(v, f), walk);
+    }
+    copier_free(walk);
+    if (rc == 0)
+        rc = view_scan(v, e);
+    if (rc == 0)
+        rc = remove_packs(v, ended, e);
+    return rc < 0 ? rc : unlisted;
 }

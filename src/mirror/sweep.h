@@ -17,5 +17,8 @@
 bool sweep_wants_manifest(const struct view *v, const json_t *ended);
 /* Call only while this writer's latest manifest has been checked. */
 int sweep(struct view *v, const json_t *ended, struct err *e) WARN_UNUSED;
+/* For a mirror that has no room for a manifest. Removes the packs that only deleted histories need,
+ * although the manifests that `state` replaces still list them. Returns how many it gave up. */
+int sweep_deleted(struct view *v, const json_t *state, struct err *e) WARN_UNUSED;
 
 #endif

@@ -158,6 +158,26 @@ void versions_unite_names(const json_t *versions, const char *lineage, json_t *w
         json_object_del(winner, "deleted");
 }
 
+bool versions_fast_forward(const json_t *versions, json_t *kernel, const json_t *lineage)
+{
+    struct family f = {versions, json_get_str(kernel, "lineage", "")};
+    const json_t *run = json_object_get(lineage, "last_run");
+    int64_t head = json_get_int(kernel, "head", 0), latest = json_get_int(run, "version", 0);
+    if (head <= 0 || latest <= head || !descends_from(f, latest, head))
+        return false;
+    const char *name, *branch = NULL;
+    json_t *tip;
+    json_object_foreach(json_object_get(lineage, "branches"), name, tip)
+    {
+        if (json_integer_value(tip) == latest)
+            branch = name;
+    }
+    json_object_update_new(kernel, json_pack("{s:I,s:s?,s:b}", "head", (json_int_t)latest, "branch",
+                                             branch, "covered", json_get_bool(run, "covered", 0)));
+    json_object_del(kernel, "autosave");
+    return true;
+}
+
 /* ---- damage ---- */
 
 struct fallback {
@@ -183,7 +203,7 @@ static bool move_back(struct fallback *f, const char *lineage, json_t *object, c
     if (number <= 0 || number == damaged)
         return false;
     json_object_set_new(object, field, json_integer(number));
-    json_object_set_new(object, "fallback", json_true());
+    json_object_set_new(object, "covered", json_false());
     return true;
 }
 
@@ -196,5 +216,12 @@ bool versions_fall_back(const json_t *versions, const char *key, json_t *value,
     if (strncmp(key, "lineage/", 8) != 0)
         return false;
     map_names(json_object_get(value, "autosaves"), key + 8, keep_if_whole, &f);
-    return move_back(&f, key + 8, json_object_get(value, "last_run"), "version");
+    json_t *run = json_object_get(value, "last_run");
+    if (!move_back(&f, key + 8, run, "version"))
+        return false;
+    int64_t time = time_of((struct family){versions, key + 8}, json_get_int(run, "version", 0));
+    json_object_set_new(run, "time", json_integer(time));
+    json_object_set_new(run, "fallback", json_true());
+    json_object_del(run, "cell");
+    return true;
 }

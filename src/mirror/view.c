@@ -50,7 +50,7 @@ static int64_t file_bytes(const struct view *v, const char *name, struct err *e)
     return bytes;
 }
 
-static int read_manifest(const struct view *v, const struct file *f, json_t **ret, struct err *e)
+int view_read(const struct view *v, const struct file *f, json_t **ret, struct err *e)
 {
     autobuf struct buf text = BUF_INIT(MANIFEST_MAX);
     autofd int fd = folder_open(v->source->folder, f->name, e);
@@ -78,7 +78,7 @@ static int scan_manifest(struct view *v, const struct file *f, json_t *manifests
         return (int)bytes;
     json_t *manifest = view_manifest(v, f);
     if (json_get_int(manifest, "bytes", -1) != bytes) {
-        int rc = read_manifest(v, f, &manifest, e);
+        int rc = view_read(v, f, &manifest, e);
         if (rc < 0)
             return rc;
         json_object_set_new(manifest, "bytes", json_integer(bytes));

@@ -29,6 +29,8 @@ int view_refresh(struct view *v, void (*lost)(void *arg, uint32_t pack), void *a
 /* Writes a manifest that manifest_write() has encoded as `text`. */
 int view_publish(struct view *v, const struct file *f, const json_t *manifest,
                  const struct buf *text, struct err *e) WARN_UNUSED;
+/* Reads a manifest again, with its records. New reference. */
+int view_read(const struct view *v, const struct file *f, json_t **ret, struct err *e) WARN_UNUSED;
 /* The manifest of a file in the listing. Borrowed; NULL for other kinds of file. */
 json_t *view_manifest(const struct view *v, const struct file *f);
 /* The writer's newest intact manifest (`age` 0), or the one before it (1). NULL if absent. */

@@ -71,7 +71,13 @@ int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, s
                 struct err *e)
 {
     autobuf struct buf stored = BUF_INIT(PACK_BODY_MAX);
-    int rc = s->remote->read(s->remote_arg, id, ret, &stored, e);
+    struct err local; /* callers may test `e` alone, so success must leave it untouched */
+    int rc = packs_read(s, id, ret, body, &local);
+    if (rc == 0)
+        return 0;
+    if (rc != ERR_NOT_FOUND && !(rc == ERR_IO && remote_find(s, id, ret)))
+        return err_set(e, rc, "%s", local.msg);
+    rc = s->remote->read(s->remote_arg, id, ret, &stored, e);
     if (rc < 0)
         return rc;
     cache_chunk(s, *ret, &stored);

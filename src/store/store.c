@@ -398,9 +398,7 @@ int store_get(struct store *s, const struct chunk_id *id, struct chunk *ret, str
     char text[CHUNK_ID_TEXT];
     struct entry n;
     autobuf struct buf body = BUF_INIT(PACK_BODY_MAX);
-    int r = packs_read(s, id, &n, &body, e);
-    if (s->remote && (r == ERR_NOT_FOUND || (r == ERR_IO && remote_find(s, id, &n))))
-        r = remote_read(s, id, &n, &body, e);
+    int r = s->remote ? remote_read(s, id, &n, &body, e) : packs_read(s, id, &n, &body, e);
     if (r == 0 && parse_body(&n, &body, ret) < 0)
         r = err_set(e, ERR_IO, "%s: chunk %s is malformed", s->path, chunk_id_text(id, text));
     return r;

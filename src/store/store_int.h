@@ -102,6 +102,7 @@ uint64_t packs_disk_room(const struct store *s, uint64_t *ret_reserve);
 
 /* Chunks that are not on the local disk (remote.c). Only remote_find() allows the lock. */
 bool remote_find(const struct store *s, const struct chunk_id *id, struct entry *ret);
+/* As packs_read(), but falls back to the remote. */
 int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,
                 struct err *e) WARN_UNUSED;
 int remote_locate(struct store *s, const struct entry *n, struct store_place *ret, int *ret_fd,

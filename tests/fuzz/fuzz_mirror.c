@@ -63,7 +63,7 @@ static void as_bodies(const char *text, size_t size)
     if (!theirs || !ours)
         return;
     autojson json_t *live = json_pack("{s:b}", "k", 1);
-    struct merge_context context = {"000000000001", 1000, live, is_whole, NULL};
+    struct merge_context context = {"000000000001", 1000, live, true, is_whole, NULL};
     autojson json_t *merged = merge_manifests(ours, theirs, &context, &fallbacks), *again = NULL;
     autobuf struct buf file = BUF_INIT(MANIFEST_MAX);
     if (manifest_write(merged, &file, NULL) < 0 ||

@@ -35,6 +35,7 @@ unit_tests = {
   'link': wire,
   'meta': meta,
   'meter': device,
+  'mirror_merge': mirror,
   'nb': wire,
   'nb_widgets': wire,
   'nbresume': cli,

@@ -146,6 +146,8 @@ class Recovery:
             restored.cause = run["cause"]
         if run and self.slept is None:
             restored.saved_at = datetime.datetime.fromisoformat(run["saved"].replace("Z", "+00:00")).timestamp()
+        if run and run.get("fallback"):
+            restored.notes.append("Later versions are damaged in the mirror, so this is the last whole one.")
 
     def _find_unfinished_cell(self, restored: Any) -> None:
         """Notes the cell that the last kernel was running, as a process that crashed would have."""

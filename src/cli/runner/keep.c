@@ -67,6 +67,7 @@ static int open_store(struct keep *k, const struct cli *c, struct err *e)
     if (rc < 0)
         return rc;
     rc = mirror_store_open(k->data, k->mirror, &o, &k->store, e);
+    uv_update_time(k->loop); /* that may have taken seconds, which timers must not count */
     k->ours = rc >= 0;
     if (k->ours && *k->mirror) /* a new machine has just received the user's limit */
         return history_limit_load(k->data, c->conf.history_limit, &k->limit, e);

@@ -1,0 +1,356 @@
+"""Saved state follows the user between machines through a shared folder.
+
+Each daemon is one machine, with its own data folder. A local folder stands in for the NFS server, and
+tests/doubles/network_fs.c for its failures.
+"""
+
+import hashlib
+import os
+import shutil
+import stat
+from pathlib import Path
+
+import pytest
+from cli import Cli, code, text_of
+from daemon import BUILD
+from jupyter_ws import Server
+from live_notebook import Notebook
+from waiting import wait_until
+
+LARGE = "import numpy as np\nbig = np.random.default_rng({seed}).random(1 << 20)"
+MIB = 1 << 20
+
+
+def network_fs(folder, fault=None):
+    env = {"LD_PRELOAD": str(BUILD / "tests/network_fs.so"), "NETWORK_FS": str(folder),
+           "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    return env | {"NETWORK_FS_FAULT": str(fault)} if fault else env
+
+
+class Opened(Notebook):
+    """Opens the file without rewriting it."""
+
+    def __init__(self, daemon, name="a.ipynb"):
+        self.d, self.name = daemon, name
+        self.server = Server(daemon.url, daemon.token)
+        self.session = self.server.start_session(name)
+        self.kid = self.session["kernel"]["id"]
+        self.c = self.server.connect(self.kid)
+
+
+class Home:
+    def __init__(self, folder, daemon_factory):
+        self.root, self.shared, self.fault = folder / "root", folder / "shared", folder / "fault"
+        self.files = self.shared / "mirror"
+        self.make = daemon_factory
+
+    def machine(self, faulty=False, **options):
+        env = network_fs(self.shared, self.fault) if faulty else {}
+        return self.make(root=str(self.root), mirror=self.shared, spares=0, env=env, **options)
+
+    def listed(self, suffix):
+        return sorted(self.files.glob("*" + suffix))
+
+
+@pytest.fixture
+def home(tmp_path, daemon_factory):
+    made = Home(tmp_path, daemon_factory)
+    yield made
+    made.fault.unlink(missing_ok=True)
+
+
+def api(daemon, method, path, body=None):
+    return Server(daemon.url, daemon.token).api(method, "reitos/api/" + path, body, expect=200).json()
+
+
+def status(daemon):
+    return api(daemon, "GET", "mirror")["mirror"]
+
+
+def flush(*daemons):
+    for daemon in daemons:
+        result = api(daemon, "POST", "mirror/flush", {})["mirror"]
+        assert result["reason"] is None, result
+
+
+def save(nb, source):
+    nb.run(source)
+    nb.calm()
+    return nb.log()["head"]
+
+
+def history(daemon):
+    return api(daemon, "GET", "versions?notebook=a.ipynb&limit=1000")
+
+
+def size(folder):
+    return sum(path.stat().st_size for path in Path(folder).rglob("*") if path.is_file())
+
+
+def test_new_machine_resumes_lazily_and_the_old_one_catches_up(home):
+    first = home.machine()
+    nb = Notebook(first)
+    save(nb, LARGE.format(seed=1) + "\nx = 41")
+    total = nb.text("print(big.sum())")
+    nb.calm()
+    flush(first)
+    first.lose()
+
+    second = home.machine()
+    assert Path(second.data, "hashseed").read_text() == Path(first.data, "hashseed").read_text()
+    nb = Opened(second)
+    assert nb.text("print(x + 1, big.sum())") == f"42 {total}"
+    maps = Path(f"/proc/{nb.pid()}/maps").read_text()
+    assert str(home.files) in maps, "the array is mapped from the mirror"
+    version = save(nb, "big[0] = -1; x = 'second'")
+    assert size(Path(second.data, "store")) < 4 * MIB, "the array was not copied"
+    flush(second)
+    assert status(second)["bytes"] > 8 * MIB
+    metrics = nb.server.api("GET", "metrics").text
+    assert 'reitos_mirror_state{state="failing"} 0' in metrics and "reitos_mirror_bytes " in metrics
+    save(nb, "last = 'not flushed before the stop'")
+    assert second.stop() == 0
+
+    first.start()
+    nb = Opened(first)
+    assert nb.text("print(x, big[0], last)") == "second -1.0 not flushed before the stop"
+    assert history(first)["count"] > version
+
+
+def test_two_machines_get_separate_branches(home):
+    one, two = home.machine(faulty=True), home.machine()
+    a = Notebook(one)
+    save(a, "who = 'base'")
+    flush(one, two)
+    b = Opened(two)
+    assert b.text("print(who)") == "base"
+    b.calm()
+    home.fault.write_text("read-only")  # so that both use the same version numbers
+    save(a, "who = 'one'")
+    a.run("%reitos tag by-one")
+    save(b, "who = 'two'")
+    b.run("%reitos tag by-two")
+    home.fault.unlink()
+    flush(one, two, one, two)
+    for nb, mine, other in (a, "one", "two"), (b, "two", "one"):
+        assert len(history(nb.d)["branches"]) == 2
+        save(nb, "after = who")
+        assert nb.text("print(after)") == mine
+        nb.run(f"%reitos checkout by-{other}")
+        assert nb.text("print(who)") == other
+
+
+@pytest.mark.extended
+def test_history_begun_without_the_mirror_joins_the_earlier_one(home):
+    first = home.machine()
+    nb = Notebook(first, cells=1)
+    save(nb, "day = 'yesterday'")
+    nb.run("%reitos tag yesterday")
+    assert first.stop() == 0
+    home.fault.write_text("hung")
+    second = home.machine(faulty=True)
+    nb = Opened(second)
+    save(nb, "day = 'today'")
+    nb.run("%reitos tag today")
+    home.fault.unlink()
+    wait_until(lambda: status(second)["state"] == "current", "the mirror to catch up")
+    assert set(history(second)["tags"]) == {"yesterday", "today"}
+    assert second.stop() == 0
+    for machine in first.start(), home.machine():
+        nb = Opened(machine)
+        assert nb.text("print(day)") == "today"
+        nb.run("%reitos checkout yesterday")
+        assert nb.text("print(day)") == "yesterday"
+
+
+@pytest.mark.parametrize("fault, reason", [
+    ("full", "quota"), pytest.param("read-only", "Read-only", marks=pytest.mark.extended),
+    pytest.param("missing", "does not exist", marks=pytest.mark.extended),
+    pytest.param("hung", "does not respond", marks=pytest.mark.extended)])
+def test_failing_mirror_blocks_no_cell_and_catches_up(home, fault, reason):
+    daemon = home.machine(faulty=True)
+    nb = Notebook(daemon)
+    save(nb, "x = 0")
+    flush(daemon)
+    away = home.shared.with_name("away")
+    if fault == "missing":
+        home.shared.rename(away)
+    else:
+        home.fault.write_text(fault)
+    for _ in range(3):
+        save(nb, "x += 1")
+    assert reason in wait_until(lambda: status(daemon)["reason"], "the status to report it")
+    save(nb, "x += 1")
+    if fault == "missing":
+        away.rename(home.shared)
+    else:
+        home.fault.unlink()
+    wait_until(lambda: status(daemon)["state"] == "current", "the mirror to catch up")
+    daemon.lose()
+    assert Opened(home.machine()).text("print(x)") == "4"
+
+
+@pytest.mark.extended
+def test_deleting_a_history_frees_space_in_a_full_mirror(home):
+    first = home.machine()
+    for seed, name in enumerate(["a.ipynb", "b.ipynb"]):
+        nb = Notebook(first, name)
+        save(nb, LARGE.format(seed=seed))
+        flush(first)
+    lineage = nb.log()["lineage"]
+    assert first.stop() == 0
+    home.fault.write_text("full")
+    second = home.machine(faulty=True)
+    assert size(home.files) > 16 * MIB
+    api(second, "DELETE", f"store/histories/{lineage}")
+    assert "quota" in api(second, "POST", "mirror/flush", {})["mirror"]["reason"]
+    assert size(home.files) < 9 * MIB
+    second.lose()
+    assert Opened(home.machine()).text("print(big[0] == np.random.default_rng(0).random())") == "True"
+
+
+@pytest.mark.extended
+def test_daemon_starts_and_stops_beside_a_hung_mirror(home):
+    home.fault.write_text("hung")
+    daemon = home.machine(faulty=True)
+    save(Notebook(daemon), "x = 1")
+    assert status(daemon)["state"] == "stalled"
+    assert daemon.stop() == 0
+    assert "saved on this machine only" in daemon.log
+    home.fault.unlink()
+    flush(daemon.start())
+    assert Opened(home.machine()).text("print(x)") == "1"
+
+
+@pytest.mark.parametrize("suffix", [".pack", pytest.param(".manifest", marks=pytest.mark.extended)])
+def test_truncated_file_falls_back_to_the_last_whole_version(home, suffix):
+    first = home.machine()
+    nb = Notebook(first)
+    save(nb, "x = 'whole'")
+    flush(first)
+    save(nb, LARGE.format(seed=2) + "\nx = 'damaged'")
+    flush(first)
+    first.lose()
+    files = home.listed(suffix)
+    victim = max(files, key=lambda path: path.stat().st_size) if suffix == ".pack" else files[-1]
+    os.truncate(victim, victim.stat().st_size // 2)
+
+    second = home.machine()
+    nb = Opened(second)
+    result = nb.run("print(x)")
+    assert "truncated" in wait_until(lambda: status(second)["notice"], "the notice")
+    if suffix == ".pack":
+        assert result.text == "whole\n"
+        assert "damaged" in nb.shown(result)
+        flush(first.start(), second)  # the machine that has the data repairs the mirror
+        third = Opened(home.machine())
+        third.run("%reitos checkout 2")
+        assert third.text("print(x, big.size)") == f"damaged {MIB}"
+    else:  # the previous manifest may have the second cell already
+        assert result.text in ("whole\n", "damaged\n")
+
+
+@pytest.mark.extended
+def test_forget_erases_the_value_from_the_mirror(home):
+    daemon = home.machine()
+    nb = Notebook(daemon)
+    value = hashlib.sha256(b"value").digest() * 1024
+    save(nb, "import hashlib, numpy as np\nkept = 1\n"
+             "private = np.frombuffer(hashlib.sha256(b'value').digest() * 65536, np.uint8).copy()")
+    flush(daemon)
+
+    def is_stored():
+        return any(value in path.read_bytes() for path in home.listed(".pack"))
+
+    assert is_stored()
+    save(nb, "del private")
+    api(daemon, "POST", f"kernels/{nb.kid}/versions", {"what": "forget", "name": "private"})
+    flush(daemon)
+    assert daemon.stop() == 0
+    assert not is_stored()
+    assert len(home.listed(".manifest")) == 2
+
+
+# ---- a home folder on a network file system ----
+
+
+@pytest.fixture
+def cli():
+    made = Cli()
+    made.shared = made.home / ".local/share/reitos"
+    del made.env["REITOS_DATA"]
+    yield made
+    made.close()
+
+
+def log_in(cli, host):
+    scratch = cli.home / host
+    scratch.mkdir(exist_ok=True)
+    cli.env |= network_fs(cli.home / ".local") | {"REITOS_SCRATCH": str(scratch)}
+    return scratch / f"reitos-{os.geteuid()}"
+
+
+def resumable(cli):
+    """Fails in its second cell until the file `go` exists, and counts the runs of the first."""
+    cli.notebook("n.ipynb", code("x = 41; print(1, file=open('runs', 'a'))"),
+                 code("open('go'); print(x + 1)"))
+
+
+def assert_resumes(cli):
+    (cli.work / "go").touch()
+    cli("run", "n.ipynb", "o.ipynb", "--resume")
+    assert text_of(cli.read("o.ipynb")["cells"][-1]) == "42\n"
+    assert (cli.work / "runs").read_text() == "1\n"
+
+
+def test_run_on_a_network_home_resumes_on_another_machine(cli):
+    (cli.home / ".local").mkdir()
+    private = log_in(cli, "first")
+    resumable(cli)
+    cli("run", "n.ipynb", "o.ipynb", "--resume", rc=1)
+    assert [path.name for path in cli.shared.iterdir()] == ["mirror"]
+    assert {path.suffix for path in (cli.shared / "mirror").iterdir()} == {".pack", ".manifest"}
+    assert stat.S_IMODE(private.stat().st_mode) == 0o700
+    shutil.rmtree(private)
+
+    log_in(cli, "second")
+    assert "x = 41" in cli("log", "o.ipynb").out
+    assert f"mirror    {cli.shared}" in cli("status", rc=3).out
+    assert_resumes(cli)
+
+
+@pytest.mark.extended
+def test_data_folder_from_before_the_mirror_is_imported_and_left_alone(cli):
+    resumable(cli)
+    cli("run", "n.ipynb", "o.ipynb", "--resume", rc=1)
+
+    def old_files():
+        return {path: path.read_bytes() for path in [*cli.shared.glob("meta.db*"), *cli.shared.glob("store/*/*")]}
+
+    before = old_files()
+    assert before
+    log_in(cli, "first")
+    assert_resumes(cli)
+    assert old_files() == before
+
+    for path in before:
+        path.unlink()
+    log_in(cli, "second")
+    assert "x = 41" in cli("log", "o.ipynb").out
+    assert cli.json("store", "verify")["faults"] == []
+
+
+def test_scratch_folder_of_someone_else_is_not_used(cli):
+    (cli.home / ".local").mkdir()
+    private = log_in(cli, "host")
+    private.symlink_to(cli.work)
+    Path(f"{private}.1").mkdir()
+    Path(f"{private}.1").chmod(0o777)
+    assert Path(cli.json("status", rc=3)["data"]).parent == Path(f"{private}.2")
+    private.parent.chmod(0o777)
+    assert "other users can replace folders" in cli("status", rc=2).err
+
+
+def test_mirror_must_differ_from_the_data_folder(cli):
+    cli.env |= {"REITOS_DATA": str(cli.data), "REITOS_MIRROR": str(cli.data)}
+    assert "is the data folder" in cli("status", rc=2).err
