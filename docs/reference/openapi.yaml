@@ -12,6 +12,19 @@ components:
   securitySchemes:
     token: {type: apiKey, in: header, name: Authorization, description: "token X or Bearer X"}
     cookie: {type: apiKey, in: cookie, name: username-HOST, description: "with X-XSRFToken on writes"}
+  schemas:
+    Mirror:
+      type: object
+      nullable: true
+      description: "null if the daemon has no mirror"
+      properties:
+        folder: {type: string}
+        state: {type: string, enum: [current, copying, failing, stalled]}
+        reason: {type: string, nullable: true, description: "why it is failing or stalled"}
+        notice: {type: string, nullable: true, description: "damage that was found"}
+        mirrored_until: {type: string, format: date-time, nullable: true, description: "all versions saved before it are mirrored"}
+        bytes: {type: integer, description: "size of the packs"}
+        packs: {type: integer}
 paths:
   /api:
     get:
@@ -594,6 +607,20 @@ paths:
       responses:
         "200": {description: "dropped, chunks, bytes, dead_chunks, freed, held, missing, unreadable, stuck"}
         "503": {description: "the store is disabled or unavailable, or garbage collection is already running"}
+  /reitos/api/mirror:
+    get:
+      summary: "Get the status of the mirror"
+      responses:
+        "200":
+          description: "the status"
+          content:
+            application/json:
+              schema: {type: object, properties: {mirror: {$ref: "#/components/schemas/Mirror"}}}
+  /reitos/api/mirror/flush:
+    post:
+      summary: "Wait until all saved versions are mirrored, the attempt fails or stalls, or 60 s have passed"
+      responses:
+        "200": {description: "as for GET /reitos/api/mirror"}
   /reitos/api/devices:
     get:
       summary: "List devices, leases and waiting requests"
