@@ -55,7 +55,8 @@ ALLOWED = {
     "cli/proxy": "base wire cli/core",
     "cli/provision": "base wire meta cli/core",
     "cli/commands": "gate base store wire meta device sched journal history shimc sim "
-                    "mirror state compare trace impact pool serving broker cli/core cli/runner cli/proxy cli/provision",
+                    "mirror state compare trace impact pool serving broker "
+                    "cli/core cli/runner cli/proxy cli/provision",
     # The shim and the gateway both define struct kernel, so no other program may include shim/.
     "main_dispatcher.c": "base sticky",
     "main_gpu_helper.c": "gpu",

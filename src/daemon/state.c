@@ -430,7 +430,7 @@ static int open_store(struct gw *gw, struct err *e)
     struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
     load_limit(gw);
     int rc = mirror_store_open(gw->data, gw->conf->mirror, &o, &gw->store, e);
-    uv_update_time(gw->loop); /* that may have taken seconds, which timers must not count */
+    uv_update_time(gw->loop);         /* that may have taken seconds, which timers must not count */
     if (rc == 0 && *gw->conf->mirror) /* a new machine has just received the user's limit */
         load_limit(gw);
     struct statechan_conf c = {.loop = gw->loop,

@@ -1,7 +1,9 @@
 #include "mirror/thread.h"
 
 #include <signal.h>
-#include <time.h>
+#include <stdlib.h>
+#include <sys/resource.h>
+#include <uv.h>
 
 int thread_start(void *(*run)(void *), void *arg, struct err *e)
 {
@@ -19,28 +21,20 @@ int thread_start(void *(*run)(void *), void *arg, struct err *e)
 
 void thread_cond_init(pthread_cond_t *cond)
 {
-    pthread_condattr_t attr;
-    pthread_condattr_init(&attr);
-    pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    pthread_cond_init(cond, &attr);
-    pthread_condattr_destroy(&attr);
+    if (uv_cond_init(cond) < 0) /* selects the monotonic clock; cannot fail on Linux */
+        abort();
 }
 
 void thread_wait(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t us)
 {
-    struct timespec until;
-    if (us <= 0)
-        return;
-    clock_gettime(CLOCK_MONOTONIC, &until);
-    int64_t ns = until.tv_nsec + us * 1000;
-    until.tv_sec += ns / 1000000000;
-    until.tv_nsec = ns % 1000000000;
-    pthread_cond_timedwait(cond, lock, &until);
+    if (us > 0)
+        IGNORE_RESULT(uv_cond_timedwait(cond, lock, (uint64_t)us * 1000)); /* the caller checks */
 }
 
 int64_t thread_cpu_us(void)
 {
-    struct timespec used;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
-    return (int64_t)used.tv_sec * 1000000 + used.tv_nsec / 1000;
+    struct rusage used = {0};
+    getrusage(RUSAGE_THREAD, &used);
+    return ((int64_t)used.ru_utime.tv_sec + used.ru_stime.tv_sec) * 1000000 +
+           used.ru_utime.tv_usec + used.ru_stime.tv_usec;
 }

@@ -222,7 +222,8 @@ def test_daemon_starts_and_stops_beside_a_hung_mirror(home):
     assert Opened(home.machine()).text("print(x)") == "1"
 
 
-@pytest.mark.parametrize("suffix", [".pack", pytest.param(".manifest", marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("suffix", [".pack", ".manifest"])
 def test_truncated_file_falls_back_to_the_last_whole_version(home, suffix):
     first = home.machine()
     nb = Notebook(first)
@@ -325,7 +326,8 @@ def test_data_folder_from_before_the_mirror_is_imported_and_left_alone(cli):
     cli("run", "n.ipynb", "o.ipynb", "--resume", rc=1)
 
     def old_files():
-        return {path: path.read_bytes() for path in [*cli.shared.glob("meta.db*"), *cli.shared.glob("store/*/*")]}
+        paths = [*cli.shared.glob("meta.db*"), *cli.shared.glob("store/*/*")]
+        return {path: path.read_bytes() for path in paths}
 
     before = old_files()
     assert before
