@@ -277,7 +277,8 @@ def test_source_build_with_conda_libraries(tmp_path):
 def test_conda_recipe(tmp_path):
     source, prefix = copy_sources(tmp_path / "source"), tmp_path / "env"
     run(conda_tools() / "rattler-build", "build", "--experimental", "--recipe", source / "packaging/conda",
-        "--output-dir", tmp_path / "channel", "--variant", "python=3.12")
+        "--output-dir", tmp_path / "channel", "--variant", "python=3.12",
+        "--env-isolation", "none")  # keeps npm's settings and the cached extension
     shutil.rmtree(source)
     run(require_conda_client(), "create", "-qy", "-p", prefix, "--override-channels",
         "-c", tmp_path / "channel", "-c", "conda-forge", "reitos")
