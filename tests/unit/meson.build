@@ -76,10 +76,23 @@ unit_tests = {
 }
 # These take longest, so they start first and the others fill the remaining cores.
 long_tests = ['lend', 'meta', 'sched_random', 'state_tree']
+# What these need of Linux, qemu does not emulate. A cross build only compiles them.
+native_tests = {
+  'child': 'the error of a failed posix_spawn()',
+  'kproc': 'PR_SET_CHILD_SUBREAPER',
+  'meter': 'CPU time in /proc/self/stat',
+  'pageout': 'process_madvise()',
+  'pages': 'userfaultfd()',
+  'store_kill': 'ptrace()',
+}
+emulated = meson.is_cross_build()
 foreach name, deps : unit_tests
   test(name, executable('test_' + name, 'test_' + name + '.c', dependencies: [deps, cmocka],
-    c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"']), suite: 'unit',
-    depends: nvml_double, protocol: 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'],
+    c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"'] +
+      (emulated and name == 'meta' ? ['-DEMULATED'] : [])),
+    suite: emulated and name in native_tests ? 'native' : 'unit',
+    # Meson takes cmocka's TAP line for a skipped case as a failure.
+    depends: nvml_double, protocol: emulated ? 'exitcode' : 'tap', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'],
     priority: name in long_tests ? 1 : 0)
 endforeach
 # 10,000 random schedules: 400 in `make check`, the rest in `make check-all`.

@@ -305,7 +305,11 @@ static void test_burst_and_close(void **state)
     meta_close(f->m); /* waits */
     f->m = NULL;
     assert_int_equal(done, 5000);
+#ifdef EMULATED
+    (void)start;
+#else
     assert_true(uv_hrtime() - start < 5000000000);
+#endif
     assert_int_equal(meta_open(&f->loop, f->url, &f->m, NULL), 0);
     struct result r = {0};
     meta_get(f->m, "n/", 1, note, &r);
