@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/fs.h"
 #include "base/loop.h"
+#include "base/stop_cause.h"
 #include "cli/commands/run_options.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
@@ -32,6 +33,7 @@ struct run {
     uv_signal_t signals[2];
     struct kern *kern;
     struct nbrun *nbrun;
+    bool takes_savepoints;
     struct keep *keep;         /* NULL: no state is kept */
     struct repeat *repeat;     /* NULL for reitos run */
     struct recorder *recorder; /* NULL unless the run is seeded or recorded */
@@ -249,6 +251,7 @@ static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc,
     if (rc >= 0 && cli_given(c, "resume"))
         rc = find_start(r, nc, restore, e);
     nc->keep = 1;
+    r->takes_savepoints = cli_given(c, "resume");
     if (rc >= 0 && (rc = keep_serve(r->keep, e)) >= 0)
         rc = keep_stand_by(r->keep, e);
     return rc;
@@ -301,10 +304,20 @@ static void on_ended(void *arg, const struct err *why)
     nbrun_lost(r->nbrun, why);
 }
 
+static void on_suspended(void *arg)
+{
+    struct run *r = arg;
+    nbrun_stop(r->nbrun, 128 + SIGTERM);
+}
+
+/* An interrupt would discard a loop's work since its last periodic savepoint. */
 static void on_signal(uv_signal_t *s, int signum)
 {
     struct run *r = s->data;
-    nbrun_stop(r->nbrun, 128 + signum);
+    if (signum == SIGTERM && r->takes_savepoints && nbrun_suspend(r->nbrun, 128 + signum))
+        kern_stop_because(r->kern, STOP_JOB, on_suspended, r);
+    else
+        nbrun_stop(r->nbrun, 128 + signum);
 }
 
 static void watch_signals(struct run *r)

@@ -630,6 +630,17 @@ void nbrun_stop(struct nbrun *r, int code)
     end_with(r, code);
 }
 
+bool nbrun_suspend(struct nbrun *r, int code)
+{
+    if (r->over || r->ending || !is_running(r))
+        return false;
+    r->ending = code;
+    r->deadline = loop_timer_stop(r->deadline);
+    progress_note(&r->progress, "Received SIGTERM; saving the cell's progress if possible. Repeat "
+                                "the command to resume.");
+    return true;
+}
+
 void nbrun_lost(struct nbrun *r, const struct err *why)
 {
     if (r->over)

@@ -8,6 +8,7 @@
 #ifndef REITOS_CLI_NBRUN_H
 #define REITOS_CLI_NBRUN_H
 
+#include <stdbool.h>
 #include <uv.h>
 
 #include "base/json.h"
@@ -47,6 +48,10 @@ void nbrun_message(struct nbrun *r, struct jmsg *m);
 /* Stops the running cell and ends with `code`: the first time by an interrupt that leaves the cell
  * time to end, the second time at once. */
 void nbrun_stop(struct nbrun *r, int code);
+/* Instead of the first nbrun_stop(), when the caller stops the kernel so that the running cell
+ * takes a savepoint. No further cell starts; call nbrun_stop() once the kernel has stopped. Returns
+ * false, and does nothing, if no cell is running or the run is already ending. */
+bool nbrun_suspend(struct nbrun *r, int code);
 /* The kernel is lost. */
 void nbrun_lost(struct nbrun *r, const struct err *why);
 

@@ -49,6 +49,24 @@ def test_run_continues_inside_the_cell(cli, stop, first_cell):
     assert f"after cell {3 - first_cell}" in cli("run", "a.ipynb", "--resume").err
 
 
+@pytest.mark.parametrize("others", ["", "os.getppid(), os.getpid()"], ids=["runner", "whole_job"])
+def test_sigterm_takes_a_savepoint(cli, others):
+    """A batch scheduler signals the shim and the kernel too."""
+    loop = f"""for i in itertools.count():
+    seen.append(i)
+    if os.path.exists('again'):
+        break
+    if i == 3:
+        [os.kill(pid, signal.SIGTERM) for pid in [int(open('runner').read()), {others}]]
+    time.sleep(0.01)
+print(i > 3, seen == list(range(i + 1)))"""
+    cli.notebook("a.ipynb", code("import itertools, os, signal, time; seen = []"), code(loop))
+    run_until_stopped(cli, 143)
+    assert "Resuming inside cell 2" in cli("run", "a.ipynb", "--resume").err
+    outputs = cli.read("a.out.ipynb")["cells"][1]["outputs"]
+    assert "".join(outputs[-1]["text"]) == "True True\n"
+
+
 def test_edited_cell_starts_again(cli):
     loop = LOOP.replace("STOP", "kill_if(True)")
     cli.notebook("a.ipynb", code(SETUP), code(loop))
