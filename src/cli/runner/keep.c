@@ -91,6 +91,12 @@ int keep_open(uv_loop_t *loop, const struct cli *c, const char *out, struct keep
     autofree char *url = xasprintf("sqlite:%s/meta.db", k->data);
     sys_uuid(k->kernel);
     int rc = fs_mkdirs(run, 0700, e);
+    const char *network = fs_network_type(k->data);
+    if (network) /* not refused, because earlier releases accepted it */
+        fprintf(stderr,
+                "Warning: %s is on a network file system (%s), where concurrent runs can damage "
+                "saved state. Give a local folder as --data and this one as --mirror.\n",
+                k->data, network);
     if (rc >= 0)
         rc = open_store(k, c, e);
     if (rc >= 0)
