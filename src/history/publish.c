@@ -151,6 +151,10 @@ static void plan(struct publish *p)
     p->revives = json_object_del(p->lineage, "deleted") == 0;
     p->number = (uint64_t)json_get_int(p->lineage, "next", 1);
     json_object_set_new(p->lineage, "next", json_integer((json_int_t)p->number + 1));
+    if (h->path)
+        json_object_del(p->lineage, "transient");
+    else if (p->number == 1)
+        json_object_set_new(p->lineage, "transient", json_true());
     plan_autosave_names(p);
     if (p->flags & PUBLISH_AUTOSAVE) {
         p->kernel = head_record(h, h->at, h->branch, p->seq, h->covered);

@@ -300,6 +300,13 @@ static int is_current_autosave(const struct run *r, const char *lineage,
            !version_ref_is_superseded(v, json_object_get(r->names, lineage));
 }
 
+/* Of a console or batch tool. No later kernel returns to it, and every run leaves another. */
+static bool is_transient(const struct run *r, const char *lineage)
+{
+    return json_get_bool(json_object_get(r->names, lineage), "transient", 0) &&
+           !json_object_get(r->used, lineage);
+}
+
 /* Heap. A pinned version that is coalesced also pins its ancestors up to one with state, and a
  * pinned autosave the state before its cell. */
 static unsigned char *find_pinned(const struct run *r, const struct family *f, bool ended_runs)
@@ -308,7 +315,7 @@ static unsigned char *find_pinned(const struct run *r, const struct family *f, b
     size_t newest = f->n - 1;
     while (newest > 0 && f->v[newest].autosave)
         newest--;
-    pinned[newest] = !f->v[newest].autosave;
+    pinned[newest] = !f->v[newest].autosave && (ended_runs || !is_transient(r, f->lineage));
     for (size_t i = f->n; i-- > 0;) {
         bool counts_runs = ended_runs || f->v[i].time_us < r->conf.limit.runs_since_us;
         pinned[i] = pinned[i] || f->v[i].keep ||
@@ -328,14 +335,13 @@ static bool stays(const struct family *f, const json_t *number)
     return v && !f->drop[v - f->v];
 }
 
-/* Removes the branches and kernel records of runs whose last state is gone. After a conflict the
- * next pass does it. */
-static void drop_runs(struct run *r, const struct family *f)
+/* Removes the branches of runs whose last state is gone. After a conflict the next pass does it. */
+static void drop_run_branches(struct run *r, const struct family *f)
 {
     struct meta *m = r->conf.lineages->m;
     autojson json_t *record = json_deep_copy(json_object_get(r->names, f->lineage));
     json_t *branches = json_object_get(record, "branches"), *v;
-    size_t before = json_object_size(branches), i;
+    size_t before = json_object_size(branches);
     const char *name;
     void *next;
     json_object_foreach_safe(branches, next, name, v)
@@ -349,6 +355,14 @@ static void drop_runs(struct run *r, const struct family *f)
         meta_put(m, key, text, strlen(text), (uint64_t)json_get_int(r->revisions, f->lineage, 0),
                  on_dropped, r);
     }
+}
+
+/* Likewise their kernel records. */
+static void drop_run_kernels(struct run *r, const struct family *f)
+{
+    struct meta *m = r->conf.lineages->m;
+    json_t *v;
+    size_t i;
     if (r->conf.lineages->node) /* a node that comes back must still find that its kernel ended */
         return;
     json_array_foreach(json_object_get(r->heads, f->lineage), i, v)
@@ -374,10 +388,15 @@ static void thin_family(struct run *r, struct family *f)
     for (size_t i = 0; i < f->n; i++)
         if (!exempt[i] && json_object_get(r->excess, f->kv[i].key))
             f->drop[i] = 1;
-    for (size_t i = 0; i < f->n; i++)
-        if (f->drop[i])
-            drop_one(r, f, i);
-    drop_runs(r, f);
+    if (is_transient(r, f->lineage) && !memchr(f->drop, 0, f->n)) {
+        drop_all(r, f);
+    } else {
+        for (size_t i = 0; i < f->n; i++)
+            if (f->drop[i])
+                drop_one(r, f, i);
+        drop_run_branches(r, f);
+    }
+    drop_run_kernels(r, f);
 }
 
 static void add_items(struct run *r, const struct family *f)

@@ -1,7 +1,7 @@
 /* Which versions stay, and the collection of what only the others held.
  *
  * Kept for ever: what a tag or a user's branch names, where a live kernel stands, and the latest
- * state of each lineage. The last state of every other run (a branch `run-N`) stays at any age. Of
+ * state of each notebook. The last state of every other run (a branch `run-N`) stays at any age. Of
  * the rest: all of the last day and the newest RETENTION_NEWEST of each lineage; then the last one
  * of each hour for a week; then the last one of each day. Versions whose parent goes get the
  * nearest ancestor that stays. Of a notebook that was deleted RETENTION_DELETED_US ago nothing

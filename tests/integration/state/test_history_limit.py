@@ -104,6 +104,25 @@ def test_old_runs_age_out_except_those_from_before_an_upgrade(daemon_factory):
     assert sorted(v["version"] for v in log_of(nb)["versions"]) == [1, 3, 4, 6]
 
 
+def test_kernels_without_a_notebook_count_towards_the_limit(daemon_factory):
+    """As those of papermill, which leaves another history with each run."""
+    d = daemon_factory(history_limit=3, spares=0)
+    nb = run_and_shut_down(d)
+
+    def histories():
+        return nb.server.api("GET", "reitos/api/store/histories", expect=200).json()["histories"]
+
+    live = nb.server.start_kernel()
+    nb.server.connect(live).execute("import os; x = os.urandom(4 << 20)")
+    wait_until(lambda: len(histories()) == 2, "the save")
+    collect_garbage(nb)
+    assert len(histories()) == 2
+    nb.server.stop_kernel(live)
+    wait_until(lambda: collect_garbage(nb) or len(histories()) == 1, "the history to be pruned")
+    assert histories()[0]["path"].endswith("a.ipynb")
+    assert nb.server.api("GET", "reitos/api/store").json()["bytes"] < 3 * MIB
+
+
 def store_command(daemon, *words, status=0):
     done = subprocess.run([BUILD / "reitos", "store", *words, "--data", daemon.data], cwd=daemon.root,
                           env=daemon.env, capture_output=True, text=True, timeout=60)
