@@ -259,7 +259,8 @@ static void on_term(uv_signal_t *h, int signum)
         if (signum == SIGTERM && container_of(it, struct client, link)->daemon && !s->ending)
             return;
     }
-    shim_end(s, s->ending, 1); /* the second one does not wait */
+    /* The second signal does not wait. The first may come just after the daemon's request. */
+    shim_end(s, s->signals++ > 0, 1);
 }
 
 static void on_tick(void *arg)

@@ -29,9 +29,10 @@ struct shim {
     struct loop_timer *tick, *grace, *end;
     int grace_s;
     int ending, ended;
-    int served; /* somebody said hello once */
-    int frozen; /* kernels' processes are stopped: this node is alone */
-    int idle;   /* the grace timer runs because there is nothing to keep */
+    int signals; /* SIGTERM and SIGINT received while ending, or that caused it */
+    int served;  /* somebody said hello once */
+    int frozen;  /* kernels' processes are stopped: this node is alone */
+    int idle;    /* the grace timer runs because there is nothing to keep */
     uint64_t messages;
     char *socket_path;
     int lock;
