@@ -10,7 +10,7 @@ import types
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state, state
-from reitos.state import ambient, moved_folder, reloaded, tensors
+from reitos.state import ambient, moved_folder, reloaded, secret_values, tensors
 from reitos.state.channel import Closed, close_all, read_json
 from reitos.state.errors import capture_setting
 from reitos.state.idle import woken
@@ -40,6 +40,7 @@ class Recovery:
         resume = os.environ.pop("REITOS_STATE_RESUME", None)
         self.resuming = resume == "wanted"  # it asks for the state of the notebook's last kernel
         self.continues = pending  # an earlier process of this kernel
+        self._shim_died = self.resuming and pending  # with that process, so it was not the kernel's fault
         self._cause = os.environ.pop("REITOS_STATE_CAUSE", None)  # why that ended, if the shim knows
         self.pending = pending or self.resuming
         self._last_run: dict[str, Any] | None = None  # how that kernel, or our last process, ended
@@ -142,7 +143,7 @@ class Recovery:
             restored.cause = self._cause
         elif self.slept is not None:
             restored.how = woken(self.slept)
-        elif run and (self.resuming or run["cause"] not in CAUSES_OF_ANY_CRASH):
+        elif run and (self.resuming or self._shim_died or run["cause"] not in CAUSES_OF_ANY_CRASH):
             restored.cause = run["cause"]
         if run and self.slept is None:
             restored.saved_at = datetime.datetime.fromisoformat(run["saved"].replace("Z", "+00:00")).timestamp()
@@ -187,7 +188,10 @@ class Recovery:
     def withdraw_notice(self) -> None:
         """The state that it describes is about to be replaced."""
         pending = self._keeper.notices.pending
+        count = len(pending)
         pending[:] = [notice for notice in pending if notice[0] != self._notice]
+        if len(pending) < count:
+            secret_values.repeat_notes()  # variables that stay in place are not loaded again
 
     def _load(self) -> Any:
         keeper, version = self._keeper, self._keeper.version

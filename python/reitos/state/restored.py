@@ -8,6 +8,7 @@ LOST_LINES = 20    # of a lost cell's source
 MISSING_MAX = 100  # variables in the details
 REASON_MAX = 120   # characters
 EXCERPT_MAX = 60   # characters of a lost cell's source
+SECRET_MISSING = "secrets are not saved to disk"
 NOT_RESTORED = " is not restored: "
 
 # Why the previous process ended.
@@ -67,7 +68,8 @@ def describe_time(seconds):
 
 def missing_of(report):
     """{name: why}. The reason begins with the object's path, which for the name itself says nothing new."""
-    return {n: why.removeprefix(f"{n}: ") for n, (how, why) in report.items() if how == "missing" and shown(n)}
+    return {n: why.removeprefix(f"{n}: ").removeprefix("Unsaveable: ")
+            for n, (how, why) in report.items() if how == "missing" and shown(n)}
 
 
 class Report(dict):
@@ -147,6 +149,8 @@ class Restored:
             return "" if self.notes else self.recompute_advice()  # a note is more specific
         first, last, source = self.lost
         cells = f"Cells [{first}] to [{last}] were" if first < last else f"Cell [{last}] was"
+        if self.offer and first == last != self.savepoint_cell:
+            return f"Cell [{last}] did not finish, and the variables are from before it. {self.offer}."
         if self.offer:
             return f"{cells} not saved. {self.offer}, or start cell [{last}] again."
         said = f"{cells} not saved. Run {'them' if first < last else 'it'} again"
@@ -155,7 +159,7 @@ class Restored:
         return said + ". The last one was" * (first < last) + f": {excerpt(source)}"
 
     def recompute_advice(self):
-        missing = self.missing()
+        missing = [n for n, why in self.missing().items() if SECRET_MISSING not in why]  # it has its own advice
         if not missing:
             return ""
         name, which = (next(iter(missing)), "it") if len(missing) == 1 else ("NAME", "one")

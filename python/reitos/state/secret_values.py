@@ -15,12 +15,11 @@ from typing import Any
 
 from reitos.state import vault
 from reitos.state.errors import SECRET_NAME, SECRET_VALUE, Unsaveable
-from reitos.state.restored import abridged, shown
+from reitos.state.restored import SECRET_MISSING, abridged, shown
 from reitos.state.vault import Secret
 
 ENVIRONMENT_MIN = 8  # characters; a shorter value is a flag or may match by chance. See enc_secrets.c.
 WORD_MAX = 15  # a longer run of only letters or only digits is not taken for ordinary data
-MISSING = "secrets are not saved to disk"
 INHERITED = "environment "  # prefix of the keys of secrets that the process started with
 
 included: set[str] = set()  # variables and environment variables that `%reitos include` has opted in
@@ -30,6 +29,7 @@ _holders: dict[str, set[str]] = {}  # variable -> keys of the secrets in its sav
 _scanned: dict[Any, Any] = {}  # the environment at the last scan
 _inherited: dict[str, str] = {}
 _masked: set[str] = set()  # for the next notice
+_noted: list[str] = []  # the masked variables of the last notice that had any
 _reread: set[str] = set()
 
 
@@ -197,9 +197,14 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
         _holders.setdefault(name, set()).add(secret.key)
         return secret.value
     if is_variable:
-        raise Unsaveable(f"{MISSING}; set it again")
+        raise Unsaveable(f"{SECRET_MISSING}; set it again")
     _masked.add(name.removeprefix("library state ") or "the settings")
     return "*" * size  # of the same length, because it may be part of an encoding
+
+
+def repeat_notes() -> None:
+    """The last notice was withdrawn unseen."""
+    _masked.update(_noted)
 
 
 def take_notes() -> list[str]:
@@ -208,6 +213,7 @@ def take_notes() -> list[str]:
     _reread.clear()
     notes = []
     if masked:
+        _noted[:] = masked
         notes.append(f"Secrets are not saved to disk; set them again in: {abridged(masked)}.")
     if reread:
         notes.append(f"Secrets were read from the environment again: {abridged(reread)}.")

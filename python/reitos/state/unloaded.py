@@ -15,10 +15,10 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from reitos import _state
-from reitos.state import modules, reloaded, secret_values, tensors
+from reitos.state import modules, reloaded, tensors
 from reitos.state.channel import Closed, close_all
 from reitos.state.link import Refusal
-from reitos.state.restored import abridged, shown
+from reitos.state.restored import SECRET_MISSING, abridged, shown
 
 if TYPE_CHECKING:
     from reitos.state.kernel import Keeper
@@ -71,7 +71,7 @@ class Unloaded:
     def add(self, version: int, name: str, why: str, variables: Iterable[str],
             namespace: dict[str, Any]) -> None:
         """Handlers and registrations are not kept: assigning them later could undo newer ones."""
-        if not shown(name) or " " in name or secret_values.MISSING in why:
+        if not shown(name) or " " in name or SECRET_MISSING in why:
             return
         if version not in self._sources:
             self._sources[version] = Source({}, filter(modules.is_variable, variables), namespace)

@@ -78,7 +78,7 @@ def test_stopping_the_server_keeps_the_day_and_shut_down_ends_it(daemon_factory)
     looping = reopen(d, "b.ipynb")
     result = looping.run("print(steps)")
     assert result.text == "[]\n" and "%reitos continue" in looping.shown(result)
-    assert "Cell [2] was not saved" in looping.shown(result) and result.reply["execution_count"] == 3
+    assert "Cell [2] did not finish" in looping.shown(result) and result.reply["execution_count"] == 3
     Path(d.root, "release").touch()
     assert looping.text("%reitos continue") == "finished True True"
 
@@ -132,6 +132,35 @@ def test_a_killed_server_does_not_bring_back_older_state_than_another_machine_ha
     second.stop()
     again = reopen(first.start())
     assert again.kid == nb.kid and again.text("print(x)") == "2"
+
+
+def test_a_killed_server_is_not_reported_as_a_kernel_crash(daemon_factory):
+    d = daemon_factory(spares=0)
+    nb = Notebook(d)
+    nb.run("x = 1")
+    nb.calm()
+    d.lose()
+    nb = reopen(d.start())
+    result = nb.run("print(x)")
+    assert result.text == "1\n" and "The server stopped unexpectedly" in nb.shown(result)
+    nb.kill(nb.pid())
+    assert "The kernel crashed" in nb.shown(nb.run("x"))
+
+
+def test_sigterm_reaches_the_shim_after_the_daemon(daemon_factory):
+    """A batch scheduler signals the processes of a job one by one."""
+    d = daemon_factory(spares=0)
+    nb = Notebook(d)
+    (shim,) = [pid for pid in d.processes() if Path(f"/proc/{pid}/comm").read_text() == "reitos-shim\n"]
+    nb.run("import os, signal, time; x = 1")
+    start_cell(nb, f"""try:
+    open("started", "w").close(); signal.pause()
+except KeyboardInterrupt:
+    os.kill({shim}, signal.SIGTERM)
+    time.sleep(0.2)  # a shim that does not wait kills the kernel meanwhile
+    x = 2""")
+    assert d.stop() == 0
+    assert reopen(d.start()).text("print(x)") == "2"
 
 
 def test_sigterm_to_every_process_of_a_job(daemon_factory):

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 from daemon import VENV, Daemon
+from live_notebook import Notebook
 from test_idle import Sleeper
+from test_resume_kernels import reopen, start_cell
 
 PYTHON = str(VENV / "bin/python")
 TYPED, PIN, INHERITED = "typed-4711-pässword", "1234", "inherited-0815-token"
@@ -73,6 +75,19 @@ def test_secrets_survive_a_crash_and_sleep_without_reaching_the_disk(server):
     nb.server.stop_kernel(nb.kid)
 
 
+@pytest.mark.extended
+def test_continuing_first_still_names_masked_secrets(daemon_factory):
+    """`%reitos continue` replaces the notice of the restore."""
+    d = daemon_factory(python=PYTHON)
+    nb = Notebook(d)
+    answer_prompts(nb, "import os, time; from getpass import getpass; headers = {'key': getpass()}", TYPED)
+    start_cell(nb, "while not os.path.exists('release'):\n    open('started', 'w').close(); time.sleep(0.01)")
+    d.stop()
+    Path(d.root, "release").touch()
+    nb = reopen(d.start())
+    assert "set them again in: headers" in nb.shown(nb.run("%reitos continue"))
+
+
 def test_later_kernel_names_the_secrets_that_it_lacks(server):
     nb = Sleeper(server, "later.ipynb")
     answer_prompts(nb, SETUP, TYPED, PIN)
@@ -85,7 +100,8 @@ def test_later_kernel_names_the_secrets_that_it_lacks(server):
     for expected in ("token", "pin", "secrets are not saved to disk", "set them again in: headers", "SERVICE",
                      "environment again: HUB_TOKEN"):
         assert expected in said
-    assert "Still saved" not in said
+    for unhelpful in "Still saved", "Unsaveable", "recompute":
+        assert unhelpful not in said
     assert nb.text("print('token' in globals(), 'SERVICE' in os.environ, headers['retries'], headers['pin'],\n"
                    "      set(headers['Authorization'][7:]), hub[::-1], numbers)") == (
         f"False False 3 **** {{'*'}} {INHERITED[::-1]} ['1234', '12345']")
