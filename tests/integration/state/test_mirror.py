@@ -320,6 +320,12 @@ def test_run_on_a_network_home_resumes_on_another_machine(cli):
     assert_resumes(cli)
 
 
+def test_run_warns_of_an_explicit_data_folder_on_the_network(cli):
+    log_in(cli, "first")
+    cli.notebook("n.ipynb", code("x = 1"))
+    assert "network file system (NFS)" in cli("run", "n.ipynb", "--resume", "--data", cli.shared).err
+
+
 @pytest.mark.extended
 def test_data_folder_from_before_the_mirror_is_imported_and_left_alone(cli):
     resumable(cli)
