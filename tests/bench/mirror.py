@@ -88,7 +88,7 @@ def evict(folder):
         os.close(descriptor)
 
 
-def first_answer(root, mirror):
+def first_answer(root, mirror, name="a.ipynb", source="print(small)"):
     """Seconds to start a daemon on an empty disk, and from opening the notebook to the cell's answer."""
     evict(mirror / "mirror")
     daemon = Daemon(root=str(root), mirror=mirror)
@@ -96,7 +96,7 @@ def first_answer(root, mirror):
         started = time.perf_counter()
         server = Server(daemon.start().url, daemon.token)
         opened = time.perf_counter()
-        result = server.connect(server.start_session("a.ipynb")["kernel"]["id"]).execute("print(small)")
+        result = server.connect(server.start_session(name)["kernel"]["id"]).execute(source)
         answered = time.perf_counter()
         assert result.text == "42\n", result.messages
         return opened - started, answered - opened
@@ -116,13 +116,15 @@ def measure_start(folder, mib, rounds):
         flush(daemon)
     finally:
         daemon.close()
-    plain, starts, answers = [], [], []
-    for _ in range(rounds):
+    plain, empty, starts, answers = [], [], [], []
+    for i in range(rounds):
         plain.append(plain_start())
+        empty.append(first_answer(root, mirror, f"empty-{i}.ipynb", "print(42)")[1])
         start, answer = first_answer(root, mirror)
         starts.append(start)
         answers.append(answer)
     print(f"plain ipykernel, from launch to the first answer: {format_distribution(plain, 's')}")
+    print(f"new machine, a notebook without state, to the first answer: {format_distribution(empty, 's')}")
     print(f"new machine with {mib} MiB, daemon start: {format_distribution(starts, 's')}")
     print(f"new machine with {mib} MiB, from opening to the first answer: {format_distribution(answers, 's')}")
     print(f"ratio {statistics.median(answers) / statistics.median(plain):.2f} (target: at most 2)")

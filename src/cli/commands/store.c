@@ -37,6 +37,11 @@ static int du(const struct cli *c, struct store *s, struct err *e)
     autojson json_t *rows = json_array();
     json_array_append(rows, row);
     cli_print_rows(c, rows, columns, COUNTOF(columns));
+    autojson json_t *mirror = mirror_status(s);
+    if (mirror)
+        printf("That is the local disk. The mirror %s holds %.1f MiB.\n",
+               json_get_str(mirror, "folder", ""),
+               (double)json_get_int(mirror, "bytes", 0) / (1 << 20));
     store_histories_print(c, histories);
     return 0;
 }

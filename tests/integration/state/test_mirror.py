@@ -110,6 +110,7 @@ def test_new_machine_resumes_lazily_and_the_old_one_catches_up(home):
     assert 'reitos_mirror_state{state="failing"} 0' in metrics and "reitos_mirror_bytes " in metrics
     save(nb, "last = 'not flushed before the stop'")
     assert second.stop() == 0
+    assert "damaged" not in second.log
 
     first.start()
     nb = Opened(first)
@@ -317,6 +318,7 @@ def test_run_on_a_network_home_resumes_on_another_machine(cli):
     log_in(cli, "second")
     assert "x = 41" in cli("log", "o.ipynb").out
     assert f"mirror    {cli.shared}" in cli("status", rc=3).out
+    assert f"The mirror {cli.shared} holds" in cli("store", "du").out
     assert_resumes(cli)
 
 
