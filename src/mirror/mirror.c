@@ -90,7 +90,7 @@ static void update_status(struct mirror *m)
 static void report_mirrored(struct mirror *m, const struct round *r, int64_t until_us)
 {
     pthread_mutex_lock(&m->lock);
-    m->attempted = m->mirrored = r->ticket;
+    m->mirrored = r->ticket;
     m->until_us = until_us;
     update_status(m);
     pthread_mutex_unlock(&m->lock);
@@ -409,8 +409,8 @@ bool mirror_flush_done(struct store *s, uint64_t ticket)
     if (!m)
         return true;
     pthread_mutex_lock(&m->lock);
-    bool done = (m->attempted >= ticket && !m->busy) || m->attempted > ticket ||
-                (m->mirrored >= ticket && !m->error.code) || is_stalled(m, STALL_US);
+    bool done = m->attempted >= ticket || (m->mirrored >= ticket && !m->error.code) ||
+                is_stalled(m, STALL_US);
     pthread_mutex_unlock(&m->lock);
     return done;
 }

@@ -69,6 +69,7 @@ def start_kernel(cleanup: ExitStack, timeout: int) -> Any:
     (home / "test/kernel.json").write_text(json.dumps({"argv": argv, "display_name": "test"}))
     env = {name: value for name, value in os.environ.items() if not name.startswith(("REITOS_", "JPY_"))}
     env |= {"REITOS_DATA": str(home / "data"), "REITOS_PYTHON": sys.executable, "REITOS_PRELOAD": "",
+            "REITOS_MIRROR": "none",
             "REITOS_BROKER": "none", "XDG_CONFIG_HOME": str(home), "IPYTHONDIR": str(home),
             "PYDEVD_DISABLE_FILE_VALIDATION": "1"}
     manager = KernelManager(kernel_name="test", kernel_spec_manager=KernelSpecManager(kernel_dirs=[str(home)]),
