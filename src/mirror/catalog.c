@@ -1,5 +1,6 @@
 #include "mirror/catalog.h"
 
+#include <assert.h>
 #include <pthread.h>
 #include <string.h>
 
@@ -68,9 +69,9 @@ static void index_pack(struct catalog *c, const struct pack *p)
 {
     for (size_t i = 0; i < p->n; i++) {
         const struct entry *known = index_find(&c->index, &p->entries[i].id);
-        if (known && known->pack == p->info.number)
-            continue;
-        if (!known || strcmp(find_pack(c, known->pack)->info.file.name, p->info.file.name) < 0)
+        const struct pack *other = known ? find_pack(c, known->pack) : NULL;
+        assert(!known || other);
+        if (!other || strcmp(other->info.file.name, p->info.file.name) < 0)
             index_add(&c->index, &p->entries[i]);
     }
 }

@@ -127,12 +127,13 @@ static void unite_name(struct family f, const char *kind, json_t *names, const c
     bool is_branch = !strcmp(kind, "branches");
     if (number == other || (is_branch && descends_from(f, number, other)))
         return;
-    if (!number || (is_branch && descends_from(f, other, number)))
+    bool is_autosave = !strcmp(kind, "autosaves");
+    bool supersedes = (is_branch && descends_from(f, other, number)) ||
+                      (is_autosave && time_of(f, other) > time_of(f, number));
+    if (!number || supersedes)
         json_object_set_new(names, name, json_integer(other));
-    else if (strcmp(kind, "autosaves") != 0)
+    else if (!is_autosave)
         split_name(f, names, name, number, other);
-    else if (time_of(f, other) > time_of(f, number))
-        json_object_set_new(names, name, json_integer(other));
 }
 
 void versions_unite_names(const json_t *versions, const char *lineage, json_t *winner,
