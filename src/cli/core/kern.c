@@ -27,9 +27,11 @@ struct kern {
     char *journal_dir;
     struct jreader *reader;
     struct loop_timer *again;
-    int held;     /* ops.ready said no */
-    int stopping; /* kern_stop was called: an end is no news */
-    int ended;    /* ops.ended is to be called, or was */
+    int owns_shim;                /* it is private, and must not outlive this program */
+    struct loop_timer *shim_exit; /* the deadline while its exit is awaited */
+    int held;                     /* ops.ready said no */
+    int stopping;                 /* kern_stop was called: an end is no news */
+    int ended;                    /* ops.ended is to be called, or was */
     int told;
     int keeps_state, shim_lost;
     int crashed; /* `why` has the cause, and `recovers` has not been asked yet */
@@ -190,12 +192,21 @@ static void on_gone(void *arg, const char *kid, int left)
         end_with(k, ERR_KERNEL, "the kernel was stopped by another client");
 }
 
+static void on_shim_exit(void *arg)
+{
+    struct kern *k = arg;
+    k->shim_exit = loop_timer_stop(k->shim_exit);
+    k->stopped(k->stopped_arg);
+}
+
 static void on_down(void *arg, const struct err *why)
 {
     autofree char *text = xasprintf("the connection to reitos-shim was lost: %s", why->msg);
     struct kern *k = arg;
     k->shim_lost = !k->ended;
     end_with(k, ERR_KERNEL, text);
+    if (k->shim_exit)
+        on_shim_exit(k);
 }
 
 int kern_keeps_state(const struct kern *k)
@@ -318,6 +329,7 @@ int kern_open(uv_loop_t *loop, const struct cli *c, const struct kern_conf *conf
     k->loop = loop;
     k->ops = *ops;
     k->recovers = conf->recovers;
+    k->owns_shim = conf->runtime != NULL;
     k->arg = arg;
     if (conf->id)
         snprintf(k->id, sizeof k->id, "%s", conf->id);
@@ -350,9 +362,15 @@ void kern_interrupt(struct kern *k)
 static void on_stopped(void *arg, const struct err *e, json_t *reply)
 {
     struct kern *k = arg;
-    (void)e; /* a kernel that is already gone is stopped */
     (void)reply;
-    k->stopped(k->stopped_arg);
+    /* Other errors are ignored: a kernel that is already gone is stopped. */
+    int shim_answers = !e || (e->code != ERR_UNAVAILABLE && e->code != ERR_TIMEOUT);
+    if (!k->owns_shim || !shim_answers) {
+        k->stopped(k->stopped_arg);
+        return;
+    }
+    k->shim_exit = loop_timer_start(k->loop, STOP_MS, 0, on_shim_exit, k);
+    shimc_call(k->shim, json_pack("{s:s}", "op", "shutdown"), STOP_MS, NULL, NULL);
 }
 
 static void stop(struct kern *k, int now, const char *cause, void (*done)(void *arg), void *arg)
@@ -380,6 +398,7 @@ void kern_close(struct kern *k)
     if (!k)
         return;
     k->again = loop_timer_stop(k->again);
+    loop_timer_stop(k->shim_exit);
     shimc_close(k->shim);
     jreader_close(k->reader);
     free(k->journal_dir);

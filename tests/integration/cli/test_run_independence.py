@@ -61,7 +61,7 @@ def test_run_outlives_the_job_that_started_first(cli):
     first.communicate(timeout=60)
     assert finish(cli, "b", second)[0] == f"2 {os.nice(0)} {CORES}"
     assert "Resuming after cell 3" in cli("run", "n.ipynb", "b.ipynb", "--resume").err  # it took the store over
-    cli.wait_for(lambda: len(list((cli.data / "jobs").iterdir())) == 1)
+    assert len(list((cli.data / "jobs").iterdir())) == 1  # that of the killed job
 
 
 def test_run_is_independent_of_a_server_that_starts_and_stops(cli):
