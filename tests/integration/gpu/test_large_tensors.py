@@ -70,7 +70,7 @@ def test_complete_save_queues_in_the_background(lab):
     a.calm(compared=False)
     finish = lab.occupy(lab.notebook())
     a.run(f"{KEEPER}.changes.forget()")
-    assert "the save is waiting for the GPU" in a.text("later = 1")
+    assert "the save is waiting for the GPU" in a.shown(a.run("later = 1"))
     wait_until(lambda: lab.states() == ["runs", "waits"], "the save to queue")
     finish()
     wait_until(lambda: not a.file("began.deferred").exists(), "the save")
