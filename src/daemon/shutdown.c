@@ -26,6 +26,7 @@
 #include "gateway/terminals/terminals.h"
 #include "history/lineage.h"
 #include "meta/meta.h"
+#include "mirror/mirror.h"
 
 #define SHUTDOWN_MS 8000 /* the shim kills what has not ended after six seconds */
 #define KILL_MS 2000     /* until what was killed is gone */
@@ -120,6 +121,7 @@ void daemon_fini(struct daemon *d)
     loop_timer_stop(d->trim);
     background_stop(&d->background);
     agreement_free(d->agreement);
+    mirror_cancel_reads(gw->store);
     loop_drain(&d->loop);
     cluster_end(gw);
     state_stop(gw);

@@ -29,6 +29,7 @@ struct mirror {
     struct source source;
     struct sync sync; /* the thread's */
     enum role role;
+    _Atomic bool reads_cancelled;
     pthread_mutex_t lock; /* guards the rest */
     pthread_cond_t changed;
     bool busy, pulled, closing, handed_over, stopped, abandoned;
@@ -231,6 +232,8 @@ static int remote_read_chunk(void *arg, const struct chunk_id *id, struct entry 
                              struct buf *stored, struct err *e)
 {
     struct mirror *m = arg;
+    if (m->reads_cancelled && remote_find_chunk(m, id, ret) && (ret->flags & ENTRY_PIECE))
+        return err_set(e, ERR_UNAVAILABLE, "the server is stopping");
     return source_read_remote(&m->source, id, ret, stored, e);
 }
 
@@ -376,6 +379,13 @@ void mirror_hand_over(struct store *s)
     pthread_mutex_lock(&m->lock);
     m->handed_over = true;
     pthread_mutex_unlock(&m->lock);
+}
+
+void mirror_cancel_reads(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    if (m)
+        m->reads_cancelled = true;
 }
 
 /* ---- status ---- */

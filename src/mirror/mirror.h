@@ -30,6 +30,10 @@ int mirror_pull(const char *data, const char *mirror, struct err *e) WARN_UNUSED
  */
 void mirror_hand_over(struct store *s);
 
+/* Makes reads of pieces fail, so that a stopping daemon need not wait for the check of large
+ * arrays. Saves read no pieces. */
+void mirror_cancel_reads(struct store *s);
+
 /* Reports a change of the metadata record `key`. Other changes are noticed within 2 s. */
 void mirror_changed(struct store *s, const char *key);
 /* Starts copying now. Returns a ticket for mirror_flush_done(). */
