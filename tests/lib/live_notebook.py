@@ -16,6 +16,13 @@ def notice_in_full(content):
     return text.removesuffix(" Details: `%reitos details`") + "\n" + details if details else text
 
 
+def has_exited(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 class Notebook:
     def __init__(self, daemon, name="a.ipynb", cells=0, create=True):
         """`cells`: so many empty ones, c0 and on. Without `create` the file must exist."""
@@ -102,3 +109,5 @@ class Notebook:
 
     def kill(self, pid, sig=signal.SIGKILL):
         os.kill(pid, sig)
+        if sig == signal.SIGTERM:  # the process saves first, and could still take a request
+            wait_until(lambda: has_exited(pid), "the end of the process")

@@ -200,7 +200,7 @@ class Changes:
         """(report or None, info, names that are needed too)"""
         from reitos import _state
         info, more, self.just_lost = {}, set(), {}
-        concealer = secret_values.Concealer()
+        concealer = secret_values.Concealer(self.namespace)
 
         def go():
             if only is not None:

@@ -9,7 +9,6 @@ another value becomes asterisks, which keeps the rest of that value.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -82,13 +81,13 @@ def is_secret_variable(name: str, value: str) -> bool:
     return known or bool(SECRET_NAME.search(name) or SECRET_VALUE.search(value))
 
 
-def _scan_environment() -> None:
+def _scan_environment(namespace: dict[str, Any]) -> None:
     now = getattr(os.environ, "_data", os.environ)
     if now == _scanned:
         return
     _scanned.clear()
     _scanned.update(now)
-    sources = [text for text in vars(sys.modules["__main__"]).get("_ih", ()) if type(text) is str]
+    sources = [text for text in namespace.get("_ih", ()) if type(text) is str]
     for name, value in os.environ.items():
         if len(value) < ENVIRONMENT_MIN or value in _by_value or not is_secret_variable(name, value):
             continue
@@ -127,8 +126,8 @@ def _secrets_in(text: str, is_variable: bool) -> Iterator[Secret]:
 class Concealer:
     """For one call of the encoder."""
 
-    def __init__(self) -> None:
-        _scan_environment()
+    def __init__(self, namespace: dict[str, Any]) -> None:
+        _scan_environment(namespace)
         self._holders: dict[str, set[str]] = {}
 
     def option(self) -> tuple[tuple[bytes, ...], Callable[..., Any]]:
