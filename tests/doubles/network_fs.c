@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #define NFS_MAGIC 0x6969
-#define NEXT(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define NEXT(name) ((__typeof__(&(name)))dlsym(RTLD_NEXT, #name))
 
 static int is_remote(const char *path)
 {

@@ -21,7 +21,8 @@ static void as_pack(char *bytes, size_t size)
     struct mpack p;
     size_t len = size >= PACK_HEADER ? (size_t)get_le32(bytes + 12) * INDEX_ENTRY : SIZE_MAX;
     if (size >= PACK_HEADER && len <= size - PACK_HEADER) {
-        memcpy(bytes, "RMIP", 4);
+        static const char magic[] = {'R', 'M', 'I', 'P'};
+        memcpy(bytes, magic, sizeof magic);
         put_le32(bytes + 16, crc32c(0, bytes + PACK_HEADER, len));
         put_le32(bytes + 4, crc32c(0, bytes + 8, PACK_HEADER - 8));
     }

@@ -24,7 +24,8 @@ from reitos.repeat.imports import ImportAudit, LocalModule
 from reitos.repeat.planner import NEEDS_HISTORY, Planner
 from reitos.repeat.process_state import ProcessAudit
 from reitos.repeat.variables import DISPLAY, Variables
-from reitos.state import ambient, patches, settings
+from reitos.state import patches, settings
+from reitos.state.errors import SECRET_NAME, SECRET_VALUE
 
 # The interpreter and libc read these before the audit starts.
 STARTUP_INPUTS = {
@@ -296,7 +297,7 @@ class CellAudit:
             and imported
             and record["imports"]
             or any(
-                ambient.SECRET_NAME.search(name) or ambient.SECRET_VALUE.search(value) or "/" in value
+                SECRET_NAME.search(name) or SECRET_VALUE.search(value) or "/" in value
                 for name, value in changes.items()
                 if value
             )

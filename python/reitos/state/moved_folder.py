@@ -73,7 +73,8 @@ def follow(state: dict[str, Any]) -> list[str]:
     old, wanted = state.get("folder"), state.get("folder_identity")
     if not old or not wanted:
         return []
-    device, inode, old_start = (*wanted, "")[:3]  # older images have no start folder
+    device, inode = wanted[:2]
+    old_start = wanted[2] if len(wanted) > 2 else ""  # older images have no start folder
     if inode_of(old) == inode:
         return []
     new = beside_notebook(old, inode, old_start)
