@@ -53,7 +53,7 @@ test('the status item and the history panel do not wake the kernel', async () =>
   const lab = new Lab(page);
   await lab.indicator('asleep').click();
   await lab.version(/globals.*v1/).click();
-  await lab.details.getByRole('row', { name: /^n int added/ }).waitFor();
+  await lab.details.getByRole('row', { name: /^n int 1 added/ }).waitFor();
   assert.equal((await kernel()).state, 'asleep');
 });
 

@@ -70,7 +70,6 @@ static void as_bodies(const char *text, size_t size)
     if (manifest_write(merged, &file, NULL) < 0 ||
         manifest_parse(file.data, file.len, &again, NULL) < 0)
         abort();
-    json_decref(again);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

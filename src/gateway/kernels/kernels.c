@@ -282,7 +282,9 @@ static void on_grown(void *arg, const char *kid, uint64_t head)
     if (!k || k->host != h || head <= k->head)
         return;
     k->head = head;
-    touch(k);
+    /* The last status message of a kernel's start may follow the reply that announced it. */
+    if (!list_empty(&k->clients) || json_get_int(k->model, "execution_count", 0))
+        touch(k);
     gw_activity(h->gw);
     channels_grown(k);
     if (h->name || k->found)
