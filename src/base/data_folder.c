@@ -17,10 +17,6 @@ const char *data_folder_network_type(const char *path)
 {
     autofree char *copy = xstrdup(path);
     char *folder = copy;
-    if (access(path, F_OK) < 0) { /* the parent's own file system decides, not an ancestor's */
-        folder = dirname(copy);
-        IGNORE_RESULT(fs_mkdirs(folder, 0700, NULL)); /* whoever needs it reports the error */
-    }
     while (access(folder, F_OK) < 0 && errno == ENOENT && strcmp(folder, ".") != 0)
         folder = dirname(folder);
     return fs_network_type(folder);

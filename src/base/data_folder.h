@@ -7,8 +7,7 @@
 
 #include "base/err.h"
 
-/* The network file system that holds `path`, or would if it were created; NULL for a local one.
- * Creates its parent folder. */
+/* The network file system that holds `path`, or would if it were created; NULL for a local one. */
 const char *data_folder_network_type(const char *path);
 /* Creates the local data folder that stands in for `shared`, in `scratch` or, if that is empty, in
  * /var/tmp or /tmp. Every process of the user on this machine gets the same path. Heap. */

@@ -306,6 +306,7 @@ def assert_resumes(cli):
 
 
 def test_run_on_a_network_home_resumes_on_another_machine(cli):
+    (cli.home / ".local").mkdir()
     private = log_in(cli, "first")
     resumable(cli)
     cli("run", "n.ipynb", "o.ipynb", "--resume", rc=1)
@@ -350,6 +351,7 @@ def test_data_folder_from_before_the_mirror_is_imported_and_left_alone(cli):
 
 
 def test_scratch_folder_of_someone_else_is_not_used(cli):
+    (cli.home / ".local").mkdir()
     private = log_in(cli, "host")
     private.symlink_to(cli.work)
     Path(f"{private}.1").mkdir()
