@@ -314,6 +314,9 @@ static void on_suspended(void *arg)
 static void on_signal(uv_signal_t *s, int signum)
 {
     struct run *r = s->data;
+    /* If the whole job is signalled, the kernel's end can be noticed before the signal. */
+    if (r->code == 1)
+        r->code = 128 + signum;
     if (signum == SIGTERM && r->takes_savepoints && nbrun_suspend(r->nbrun, 128 + signum))
         kern_stop_because(r->kern, STOP_JOB, on_suspended, r);
     else

@@ -55,6 +55,7 @@ BODIES = {
 PIPE = "Notebook from a pipe"
 HEADERS = "HTTP request line and headers"
 WEBSOCKET = "WebSocket message from a client"
+MANIFEST = "Manifest of a mirror"
 KERNELSPEC = "Kernelspec (`kernel.json`)"
 
 
@@ -90,7 +91,16 @@ def status_of(daemon, method, path, headers, body=None):
 
 
 def test_every_documented_limit_is_tested():
-    assert set(TOO_LARGE) == {*FILES, *TEXTS, *SERVED_FILES, *BODIES, PIPE, HEADERS, WEBSOCKET, KERNELSPEC}
+    others = PIPE, HEADERS, WEBSOCKET, KERNELSPEC, MANIFEST
+    assert set(TOO_LARGE) == {*FILES, *TEXTS, *SERVED_FILES, *BODIES, *others}
+
+
+def test_manifest(start_daemon, tmp_path):
+    manifest = tmp_path / "mirror" / f"{1:016x}-{1:012x}.manifest"
+    write_sparse(manifest, TOO_LARGE[MANIFEST])
+    daemon = start_daemon(under=MEMORY_CAP, env={"MALLOC_ARENA_MAX": "1"}, mirror=tmp_path)
+    wait_until(lambda: f"{manifest.name} is truncated or damaged" in daemon.log, "the warning")
+    assert Server(daemon.url, daemon.token).api("GET", "api/status").ok
 
 
 @pytest.mark.parametrize("limit", FILES)
