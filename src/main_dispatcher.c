@@ -6,7 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "base/number.h"
+#include "base/formats/number.h"
 #include "sticky/dispatcher.h"
 
 enum { SOCKET_ARG = 1, RETRIES_ARG, TIMEOUT_ARG, SETUP_LIMIT_ARG, COMMAND_ARG };

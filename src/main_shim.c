@@ -5,8 +5,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
-#include "base/json.h"
+#include "base/config/installed.h"
+#include "base/formats/json.h"
 #include "base/log.h"
 #include "shim/shim.h"
 #include "shimc/terminal_gate.h"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps the option table of docs/reference/configuration.md in step with src/base/conf.h: checks it, or with
+"""Keeps the option table of docs/reference/configuration.md in step with src/base/config/conf.h: checks it, or with
 --write rewrites it."""
 import re
 import sys
@@ -12,7 +12,7 @@ OPTION = re.compile(r"\bX\(\s*\w+,\s*" + TEXT + r",\s*(STR|INT|REAL|BOOL),\s*" +
 
 
 def table():
-    source = Path("src/base/conf.h").read_text().replace("\\\n", " ")
+    source = Path("src/base/config/conf.h").read_text().replace("\\\n", " ")
     lines = ["| option | default | meaning |", "|---|---|---|"]
     for name, kind, default, meta, help_ in OPTION.findall(source):
         shown = f"--{name}" if kind == "BOOL" else f"--{name} {meta}"

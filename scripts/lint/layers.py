@@ -102,7 +102,7 @@ PYTHON_ALLOWED = {
 }
 # library header -> files that may include it
 LIBRARIES = {
-    r"jansson\.h": r"src/base/json\.h",
+    r"jansson\.h": r"src/base/formats/json\.h",
     r"zmq\w*\.h": r"src/wire/zmq_uv\.[ch]",
     r"curl/.*": r"src/wire/httpc\w*\.[ch]",
     r"sqlite3\.h": r"src/meta/sqlite\.c",

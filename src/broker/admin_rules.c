@@ -5,8 +5,8 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
-#include "base/text.h"
 #include "broker/broker_own.h"
 #include "sched/groups.h"
 

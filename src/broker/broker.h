@@ -5,7 +5,7 @@
 
 #include <uv.h>
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "pool/pool.h"
 
 /* All pointers are borrowed until broker_close(). */

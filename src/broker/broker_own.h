@@ -6,7 +6,7 @@
 #ifndef REITOS_BROKER_BROKER_OWN_H
 #define REITOS_BROKER_BROKER_OWN_H
 
-#include "base/listener.h"
+#include "base/io/listener.h"
 #include "broker/admin.h"
 #include "broker/broker.h"
 #include "broker/container.h"

@@ -6,7 +6,7 @@
 #include <time.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 
 #define SECOND_US 1000000LL
 #define YEAR_MAX 2200

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/proc.h"
+#include "base/files/fs.h"
+#include "base/process/proc.h"
 
 #define PROC_FILE_MAX (1 << 20)
 #define NESTING_MAX 33 /* Linux allows 32 levels below the first */

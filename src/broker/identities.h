@@ -10,7 +10,7 @@
 #include <stdbool.h>
 #include <sys/types.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define IDENTITY_FIRST_ID 0xf0000000U /* Linux distributions assign no uid from 2^31 on */
 

@@ -7,7 +7,7 @@
 #include <sys/file.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 
 #define FORMAT "reitos-leases-1"
 #define SLOT_SIZE 4096

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "broker/calendar.h"
 
 #define TEXT_MAX 1024

@@ -6,8 +6,8 @@
 #include <sys/syscall.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/proc.h"
+#include "base/files/fs.h"
+#include "base/process/proc.h"
 #include "proc/kproc.h"
 
 #define DEPTH_MAX 64

@@ -2,7 +2,7 @@
 #ifndef REITOS_BROKER_QUERY_H
 #define REITOS_BROKER_QUERY_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Returns a new reference, as from lend_query(). If the broker does not answer, it has `fault` and
  * `unavailable`. */

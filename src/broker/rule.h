@@ -7,7 +7,7 @@
 #ifndef REITOS_BROKER_RULE_H
 #define REITOS_BROKER_RULE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "broker/limit_change.h"
 
 #define RULE_NAME_SIZE 128

@@ -1,8 +1,8 @@
 /* Reads the values and times of a new rule. Every field is text, as it was typed. */
 #include <string.h>
 
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "broker/calendar.h"
 #include "broker/rule.h"
 

@@ -4,7 +4,7 @@
 #ifndef REITOS_BROKER_SITE_H
 #define REITOS_BROKER_SITE_H
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "lease/lend.h"
 
 struct meta;

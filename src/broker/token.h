@@ -3,7 +3,7 @@
 #ifndef REITOS_BROKER_TOKEN_H
 #define REITOS_BROKER_TOKEN_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define TOKEN_AUDIENCE "reitos-broker"
 #define TOKEN_NAME_MAX 255 /* bytes in the name of a user or group */

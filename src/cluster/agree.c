@@ -6,8 +6,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "cluster/agree.h"
 #include "gateway/auth/auth.h"
 #include "meta/meta.h"

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "node/node.h"

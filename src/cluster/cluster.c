@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "cluster/takeover.h"
 #include "gateway/auth/auth.h"
 #include "gateway/kernels/kernels.h"

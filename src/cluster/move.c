@@ -10,8 +10,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "cluster/cluster.h"
 #include "cluster/takeover.h"
 #include "gateway/kernels/kernels.h"

@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "node/node.h"

@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "cluster/cluster.h"
 #include "history/lineage.h"
 #include "meta/meta.h"

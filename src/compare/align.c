@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 enum { UNRELATED, EDITED, EQUAL = 3 }; /* one equal cell outweighs two edited ones */
 

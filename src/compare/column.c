@@ -5,7 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/bytes.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 #include "state/tree_bytes.h"
 
 #define STEPS_PER_BYTE 256

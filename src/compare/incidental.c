@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 #include "compare/object.h"
 
 #define TIMING "timing"

@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 #include "compare/element.h"
 
 #define TUPLE_DEPTH_MAX 4

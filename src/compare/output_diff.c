@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/text.h"
+#include "base/formats/text.h"
 
 #define DIGITS "0123456789"
 #define CONTEXT_BYTES 40

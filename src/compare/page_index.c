@@ -1,7 +1,7 @@
 #include "compare/page_index.h"
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "state/tree_page.h"
 
 /* Sets are objects whose keys are the members. A page is named by the text of its id. */

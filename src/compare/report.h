@@ -2,7 +2,7 @@
 #ifndef REITOS_COMPARE_REPORT_H
 #define REITOS_COMPARE_REPORT_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Both append to `out`, whose maximum must be BUF_DEFAULT_MAX. */
 void report_text(struct buf *out, const json_t *report);

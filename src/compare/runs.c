@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/timestamp.h"
+#include "base/formats/timestamp.h"
 #include "compare/align.h"
 #include "compare/causes.h"
 #include "compare/label.h"

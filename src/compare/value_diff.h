@@ -7,7 +7,7 @@
 #ifndef REITOS_COMPARE_VALUE_DIFF_H
 #define REITOS_COMPARE_VALUE_DIFF_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "compare/element.h"
 #include "compare/incidental.h"
 

@@ -5,8 +5,8 @@
 #include <signal.h>
 
 #include "base/alloc.h"
-#include "base/daemon_lock.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
+#include "base/process/daemon_lock.h"
 #include "gateway/kernels/kernels.h"
 
 #define YIELD_US 60000000

@@ -5,8 +5,8 @@
 #include <sys/file.h>
 
 #include "base/alloc.h"
-#include "base/disk_reserve.h"
-#include "base/fs.h"
+#include "base/files/disk_reserve.h"
+#include "base/files/fs.h"
 #include "base/log.h"
 
 static bool has_space(const char *data)

@@ -2,7 +2,7 @@
 #ifndef REITOS_DAEMON_FULL_DISK_H
 #define REITOS_DAEMON_FULL_DISK_H
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 
 /* Releases the data folder's reserve if the disk is full. If that is not enough, points `conf` to
  * a temporary data folder without saved state, and returns its path (heap); otherwise NULL. */

@@ -3,7 +3,7 @@
 #ifndef REITOS_DAEMON_LIFECYCLE_H
 #define REITOS_DAEMON_LIFECYCLE_H
 
-#include "base/installed.h"
+#include "base/config/installed.h"
 #include "daemon/background.h"
 #include "gateway/core/gw.h"
 

@@ -1,8 +1,8 @@
 #include "daemon/mirror_api.h"
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "meta/meta.h"
 #include "mirror/mirror.h"

@@ -5,9 +5,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "cluster/agree.h"
 #include "cluster/cluster.h"

@@ -8,9 +8,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/disk_reserve.h"
+#include "base/files/disk_reserve.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "cluster/agree.h"
 #include "cluster/cluster.h"

@@ -4,10 +4,10 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/disk_reserve.h"
+#include "base/config/private_shim.h"
+#include "base/files/disk_reserve.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/private_shim.h"
 #include "cluster/cluster.h"
 #include "daemon/mirror_api.h"
 #include "daemon/state.h"

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "base/sys.h"
 #include "cluster/cluster.h"
 #include "device/usage_report.h"

@@ -5,8 +5,8 @@
 #include <strings.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/number.h"
+#include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "base/sys.h"
 #include "device/carbon_countries.h"
 #include "device/carbon_csv.h"

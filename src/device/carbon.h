@@ -16,7 +16,7 @@
 
 #include "base/buf.h"
 #include "base/err.h"
-#include "base/input.h"
+#include "base/files/input.h"
 
 #define CARBON_FILE_MAX ((size_t)64 << 20)
 

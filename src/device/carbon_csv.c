@@ -5,10 +5,10 @@
 #include <strings.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
-#include "base/table.h"
-#include "base/text.h"
-#include "base/timestamp.h"
+#include "base/formats/json.h"
+#include "base/formats/table.h"
+#include "base/formats/text.h"
+#include "base/formats/timestamp.h"
 #include "device/carbon_unit.h"
 
 #define TIME_NAMES "hour|time|date|datetime|timestamp"

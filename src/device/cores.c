@@ -5,8 +5,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/cgroup.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/process/cgroup.h"
 #include "device/device.h"
 
 static void limit_cores(void *arg, const struct cgroup *group)

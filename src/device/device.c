@@ -8,7 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "device/foreign.h"
 #include "device/nvml.h"
 

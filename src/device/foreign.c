@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 
 #define COMM_LENGTH 15 /* Linux truncates process names */
 #define NAMED_MAX 3

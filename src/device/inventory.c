@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 
 #define INVENTORY_MAX (1 << 20)
 

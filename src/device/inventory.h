@@ -3,7 +3,7 @@
 #ifndef REITOS_DEVICE_INVENTORY_H
 #define REITOS_DEVICE_INVENTORY_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 int inventory_write(const char *socket, const json_t *inventory, struct err *e) WARN_UNUSED;
 /* *ret is a new reference. ERR_UNAVAILABLE if no broker has run on this socket. */

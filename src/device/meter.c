@@ -3,9 +3,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 
 #define TEXT_MAX ((size_t)1 << 20)

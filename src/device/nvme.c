@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/text.h"
+#include "base/files/fs.h"
+#include "base/formats/text.h"
 
 /* Heap; NULL if it cannot be read. */
 static char *read_serial(const char *folder)

@@ -7,8 +7,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/json.h"
+#include "base/files/fs.h"
+#include "base/formats/json.h"
 #include "base/sys.h"
 
 #define JOULES_MAX 1e15   /* of one entry; more is no measurement */

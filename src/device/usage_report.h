@@ -2,7 +2,7 @@
 #ifndef REITOS_DEVICE_USAGE_REPORT_H
 #define REITOS_DEVICE_USAGE_REPORT_H
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "device/usage.h"
 
 /* usage_sum() on the broker's log, or without a broker on that of conf->data. The broker knows no

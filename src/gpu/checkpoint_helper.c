@@ -4,7 +4,7 @@
 #include <string.h>
 #include <sys/socket.h>
 
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 #include "gpu/checkpoint_driver.h"
 #include "gpu/checkpoint_probe.h"

@@ -7,9 +7,9 @@
 #include <sys/socket.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "gpu/driver_trust.h"
 #include "gpu/handover_cost.h"

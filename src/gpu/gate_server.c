@@ -12,7 +12,7 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
-#include "base/fdpass.h"
+#include "base/io/fdpass.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "proc/kproc.h"

@@ -6,8 +6,8 @@
 #include <stdbool.h>
 
 #include "base/err.h"
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "gate/protocol.h"
 
 #define GATE_CANCEL_WINDOW_US 2000000

@@ -6,7 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
 #include "gate/defaults.h"
 #include "gate/visible.h"
 #include "gpu/gpu_job.h"

@@ -6,7 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 #include "device/usage.h"
 #include "gpu/tenant_private.h"

@@ -5,7 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 #include "gpu/tenant_private.h"
 #include "lease/residency.h"

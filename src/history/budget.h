@@ -1,5 +1,5 @@
-/* Decides what the space budget (base/space.h) prunes: history first, then the latest states of
- * removed notebooks, then those of the notebooks that have been closed longest.
+/* Decides what the space budget (base/files/space.h) prunes: history first, then the latest states
+ * of removed notebooks, then those of the notebooks that have been closed longest.
  *
  * A closed notebook goes only after a warning, and the last one stays, unless a save needs the
  * space. With a mirror, the budget applies to the mirror. Any thread; calls block on the disk.
@@ -7,7 +7,7 @@
 #ifndef REITOS_HISTORY_BUDGET_H
 #define REITOS_HISTORY_BUDGET_H
 
-#include "base/space.h"
+#include "base/files/space.h"
 #include "history/limit.h"
 
 struct budget_plan {

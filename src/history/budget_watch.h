@@ -13,7 +13,7 @@ struct budget_watch_conf {
     struct lineages *lineages;
     const char *data; /* borrowed, as is `limit` */
     const struct history_limit *limit;
-    int64_t setting; /* base/space.h */
+    int64_t setting; /* base/files/space.h */
     /* Shows a notice in the running kernels. Returns false if there is none. */
     bool (*notify)(void *arg, const char *text);
     /* No pruning is due, and a save can take this many bytes. */

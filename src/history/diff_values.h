@@ -2,7 +2,7 @@
 #ifndef REITOS_HISTORY_DIFF_VALUES_H
 #define REITOS_HISTORY_DIFF_VALUES_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 /* Adds `value` to the variables in the answer's lists, and `before` to the changed ones. `from`,

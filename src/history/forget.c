@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "history/lineage_own.h"
 #include "history/retention.h"
 #include "state/forget.h"

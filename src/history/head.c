@@ -4,9 +4,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/config/private_shim.h"
+#include "base/formats/json.h"
 #include "base/log.h"
-#include "base/private_shim.h"
 #include "base/sys.h"
 
 struct waiter {

@@ -3,7 +3,7 @@
 #ifndef REITOS_HISTORY_HEAD_OWN_H
 #define REITOS_HISTORY_HEAD_OWN_H
 
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "history/lineage_own.h"
 
 struct head {

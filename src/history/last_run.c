@@ -7,8 +7,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/data_folder.h"
-#include "base/fs.h"
+#include "base/config/data_folder.h"
+#include "base/files/fs.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "history/head_own.h"

@@ -3,7 +3,7 @@
  * The lineage's record has the field
  *   last_run  {kernel, version, covered, time, host, boot, job, ended, cell, rival, rival_of}
  * where `time` is that of the last change in microseconds, `job` tells that the kernel ran in a
- * batch scheduler's job, `ended` is the cause of its end (base/stop_cause.h) and `cell` the
+ * batch scheduler's job, `ended` is the cause of its end (base/process/stop_cause.h) and `cell` the
  * execution count of a cell that it was running then. A kernel that was killed leaves no `ended`,
  * so everything but an explicit request of the user resumes. Kernels of batch tools leave no
  * record. `rival` is the version of another kernel that the kernel `rival_of` displaced as the

@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/json.h"
+#include "base/files/fs.h"
+#include "base/formats/json.h"
 #include "base/sys.h"
 #include "store/remote.h"
 

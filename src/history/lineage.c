@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "history/lineage_own.h"

@@ -34,7 +34,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "meta/meta.h"
 #include "store/hash.h"
 

@@ -9,7 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 
 #define READ_MAX ((size_t)16 << 20)
 #define HASH_DIGITS 12

@@ -11,7 +11,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define NOTEBOOK_CELLS_MAX 64 /* that are hashed */
 

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/sys.h"
 #include "history/head_own.h"
 #include "history/last_run.h"

@@ -14,7 +14,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "history/limit.h"
 #include "history/lineage.h"
 #include "store/store.h"

@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "history/diff_values.h"
 #include "history/forget.h"
 #include "mirror/mirror.h"

@@ -25,7 +25,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "history/lineage.h"
 #include "state/tree.h"
 #include "store/store.h"

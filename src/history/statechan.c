@@ -11,12 +11,12 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
-#include "base/fdpass.h"
+#include "base/config/conf.h"
+#include "base/io/fdpass.h"
+#include "base/io/loop.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "history/budget_watch.h"
 #include "history/last_run.h"

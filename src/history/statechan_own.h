@@ -2,7 +2,7 @@
 #ifndef REITOS_KERNEL_STATECHAN_OWN_H
 #define REITOS_KERNEL_STATECHAN_OWN_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/list.h"
 #include "history/stateask.h"
 #include "history/upload.h"

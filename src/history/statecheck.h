@@ -5,7 +5,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 typedef void (*statecheck_cb)(void *arg, const char *kernel, json_t *damaged);

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "history/stateask.h"
 #include "history/statechan_own.h"
 #include "state/image.h"

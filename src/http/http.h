@@ -19,7 +19,7 @@
 
 #include "base/buf.h"
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define HTTP_HOLD_S 120
 #define HTTP_HOLD (-1)

@@ -10,7 +10,7 @@
 #include <sys/socket.h>
 
 #include "base/alloc.h"
-#include "base/listener.h"
+#include "base/io/listener.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "http/http_int.h"

@@ -4,9 +4,9 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/utf8.h"
 #include "base/log.h"
 #include "base/sys.h"
-#include "base/utf8.h"
 #include "http/http_int.h"
 
 #define JUPYTER_SUBPROTOCOL "v1.kernel.websocket.jupyter.org"

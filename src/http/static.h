@@ -3,7 +3,7 @@
 #ifndef REITOS_GATEWAY_STATIC_H
 #define REITOS_GATEWAY_STATIC_H
 
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "http/http.h"
 
 /* Answers with the file, 304 or 404. */

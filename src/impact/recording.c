@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "trace/hash.h"
 
 static bool is_valid_function(const struct trace_function *f)

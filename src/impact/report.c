@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 #include "impact/ranking.h"
 
 #define NAME_COLUMN_MAX 48

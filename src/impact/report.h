@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "impact/query.h"
 
 /* Returns the document of `reitos impact -o json`, without the query. New reference. */

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
+#include "base/config/conf.h"
 
 #define SUGGESTIONS_MAX 5
 

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "journal/fold.h"
 #include "journal/segment.h"

@@ -8,7 +8,7 @@
 #include <sys/statvfs.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "journal/segment.h"
 
 #define PREFIX "reitos-journal-"

@@ -4,7 +4,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* `result` is borrowed. It is NULL after a failure: the broker's error, or ERR_UNAVAILABLE. */
 typedef void (*broker_call_fn)(void *arg, json_t *result, const struct err *e);

@@ -7,7 +7,7 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "lease/broker_protocol.h"
 #include "wire/frame.h"

@@ -7,7 +7,7 @@
 #include <stdbool.h>
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct broker_link_ops {
     size_t frame_max; /* bytes of an incoming frame */

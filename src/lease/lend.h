@@ -18,7 +18,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/list.h"
 #include "lease/loan.h"
 

@@ -6,8 +6,8 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "device/device.h"
 #include "lease/residency.h"

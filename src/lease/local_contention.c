@@ -1,7 +1,7 @@
 /* Which holders are in the way of queued requests, and which of them must release their devices. */
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "base/sys.h"
 #include "device/device.h"
 #include "lease/local.h"

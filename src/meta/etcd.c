@@ -16,8 +16,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 
 #define OP_MS 6000

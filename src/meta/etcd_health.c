@@ -2,8 +2,8 @@
  *
  * The probe is a write whose condition never holds. It changes nothing, but passes through
  * consensus, authorization and the space quota, and needs no administrator's role. */
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "meta/etcd_own.h"
 
 #define PROBE_KEY "health"

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/text.h"
+#include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "meta/etcd_own.h"
 
 #define PASSWORD_FILE_MAX 4096

@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/list.h"
 #include "meta/meta_own.h"
 #include "wire/httpc.h"

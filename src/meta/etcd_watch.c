@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "meta/etcd_own.h"
 
 #define AGAIN_MS 200

@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "meta/meta_file.h"
 #include "meta/meta_own.h"
 

@@ -7,7 +7,7 @@
 #ifndef REITOS_MIRROR_CATALOG_H
 #define REITOS_MIRROR_CATALOG_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "mirror/folder.h"
 #include "mirror/mpack.h"
 

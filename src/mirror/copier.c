@@ -7,7 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/bytes.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "store/index.h"
 
 #define PACK_BYTES ((uint64_t)256 << 20)

@@ -8,7 +8,7 @@
 #ifndef REITOS_MIRROR_COPIER_H
 #define REITOS_MIRROR_COPIER_H
 
-#include "base/space.h"
+#include "base/files/space.h"
 #include "mirror/source.h"
 
 /* The part of a volume's free space that the mirror may write to. */

@@ -9,7 +9,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/hash.h"
 
 #define MANIFEST_FORMAT 1

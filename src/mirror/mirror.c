@@ -6,9 +6,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/data_folder.h"
+#include "base/config/data_folder.h"
 #include "base/log.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"

@@ -14,8 +14,8 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
-#include "base/space.h"
+#include "base/files/space.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 /* Opens <data>/store with `mirror`: a folder, "" for none, or NULL for the one that the data folder
@@ -54,8 +54,8 @@ int64_t mirror_until_us(struct store *s);
 json_t *mirror_notebook_status(struct store *s, const char *lineage);
 /* Whether reads cannot be expected to succeed soon. */
 bool mirror_is_unreachable(struct store *s);
-/* Sets the budget (base/space.h), and returns the space as of the last round. *ret_wanted is the
- * smallest number of bytes that a notebook lacks there, or 0. The store must have a mirror. */
+/* Sets the budget (base/files/space.h), and returns the space as of the last round. *ret_wanted is
+ * the smallest number of bytes that a notebook lacks there, or 0. The store must have a mirror. */
 struct space mirror_budget(struct store *s, int64_t setting, uint64_t *ret_wanted);
 
 #endif

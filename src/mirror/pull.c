@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "mirror/backlog.h"
 #include "mirror/legacy.h"
 #include "mirror/sync.h"

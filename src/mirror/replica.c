@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/private_shim.h"
+#include "base/config/private_shim.h"
+#include "base/files/fs.h"
 #include "mirror/settings.h"
 
 #define MARKER_KEY "mirror"

@@ -20,7 +20,7 @@ struct sync {
     enum compaction compaction; /* wanted; the caller raises it */
     struct selection copied;    /* by the last pass */
     json_t *marks;              /* see mirror/backlog.h */
-    int64_t budget;             /* a setting of base/space.h; the caller's */
+    int64_t budget;             /* a setting of base/files/space.h; the caller's */
     struct space space;         /* as last measured */
     /* A quota that the file system does not report has refused this many bytes; 0: none has. */
     uint64_t refused_bytes;

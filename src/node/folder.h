@@ -18,7 +18,7 @@
 #ifndef REITOS_NODE_FOLDER_H
 #define REITOS_NODE_FOLDER_H
 
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "store/store.h"
 
 #define FOLDER_DEPTH_MAX 100

@@ -21,7 +21,7 @@
 #ifndef REITOS_NODE_NODE_H
 #define REITOS_NODE_NODE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "meta/meta.h"
 #include "node/timeouts.h"
 #include "store/store.h"

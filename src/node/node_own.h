@@ -2,8 +2,8 @@
 #ifndef REITOS_NODE_NODE_OWN_H
 #define REITOS_NODE_NODE_OWN_H
 
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "node/node.h"
 #include "node/pull.h"
 #include "node/splice.h"

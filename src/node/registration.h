@@ -3,7 +3,7 @@
 #ifndef REITOS_NODE_REGISTRATION_H
 #define REITOS_NODE_REGISTRATION_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "meta/meta.h"
 
 struct registration;

@@ -3,9 +3,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/listener.h"
+#include "base/io/listener.h"
+#include "base/io/outq.h"
 #include "base/log.h"
-#include "base/outq.h"
 
 #define AHEAD_MAX ((size_t)4 << 20) /* bytes read from one side and not yet taken by the other */
 

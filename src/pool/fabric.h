@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define FABRIC_BLOCKS_MAX 256 /* in one rack */
 #define FABRIC_TEXT_SIZE 64

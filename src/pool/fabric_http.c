@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
-#include "base/number.h"
+#include "base/formats/number.h"
+#include "base/io/loop.h"
 #include "base/sys.h"
 #include "pool/redfish_resource.h"
 #include "pool/table.h"

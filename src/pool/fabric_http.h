@@ -3,7 +3,7 @@
 #ifndef REITOS_POOL_FABRIC_HTTP_H
 #define REITOS_POOL_FABRIC_HTTP_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/fabric.h"
 
 #define FABRIC_ATTEMPTS 4 /* of a request that fails transiently */

@@ -4,9 +4,9 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
+#include "base/formats/text.h"
 #include "base/log.h"
-#include "base/text.h"
+#include "base/process/child.h"
 
 #define OUTPUT_KEPT 160 /* bytes at the end, for the message */
 #define SMI(...) ((const char *const[]){"nvidia-smi", __VA_ARGS__, NULL})

@@ -3,7 +3,7 @@
 #ifndef REITOS_POOL_JOURNAL_H
 #define REITOS_POOL_JOURNAL_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/table.h"
 
 /* `urls` has the URL of each of the table's racks. Returns a new reference. */

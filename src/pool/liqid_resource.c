@@ -3,8 +3,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "pool/table.h"
 
 #define NO_ID (-1)

@@ -3,7 +3,7 @@
 #ifndef REITOS_POOL_LIQID_RESOURCE_H
 #define REITOS_POOL_LIQID_RESOURCE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/fabric.h"
 
 /* The array in a reply's envelope, or NULL. */

@@ -3,8 +3,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 
 #define SEPARATORS " ,"
 

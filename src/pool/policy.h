@@ -2,7 +2,7 @@
 #ifndef REITOS_POOL_POLICY_H
 #define REITOS_POOL_POLICY_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/table.h"
 
 struct pool_quota {

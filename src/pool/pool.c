@@ -4,10 +4,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/formats/text.h"
+#include "base/io/loop.h"
 #include "base/sys.h"
-#include "base/text.h"
 #include "pool/journal.h"
 #include "pool/pool_own.h"
 

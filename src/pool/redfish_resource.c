@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 #include "pool/table.h"
 
 const char *redfish_local_path(const char *origin, const char *uri)

@@ -3,7 +3,7 @@
 #ifndef REITOS_POOL_REDFISH_RESOURCE_H
 #define REITOS_POOL_REDFISH_RESOURCE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/fabric.h"
 
 /* The path of a URI on the service at `origin`. NULL for any other URI, so that a reply cannot

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
+#include "base/formats/number.h"
 
 #define TTL_MAX_S (3650 * 86400.0)
 

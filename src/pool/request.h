@@ -2,7 +2,7 @@
 #ifndef REITOS_POOL_REQUEST_H
 #define REITOS_POOL_REQUEST_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "pool/table.h"
 
 #define POOL_SNAPSHOT_VERSION 1

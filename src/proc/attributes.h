@@ -9,7 +9,7 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct proc_attributes {
     mode_t umask;

@@ -1,6 +1,6 @@
 #include "proc/host_memory.h"
 
-#include "base/cgroup.h"
+#include "base/process/cgroup.h"
 
 #define RESERVE_DIVISOR 10
 

@@ -11,9 +11,9 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
-#include "base/cgroup.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/list.h"
+#include "base/process/cgroup.h"
 #include "base/sys.h"
 
 #define RECENT 128 /* exits of processes that nobody watched yet */

@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/proc.h"
+#include "base/files/fs.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 #include "proc/kproc.h"
 

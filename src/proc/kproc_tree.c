@@ -8,8 +8,8 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
-#include "base/fs.h"
-#include "base/proc.h"
+#include "base/files/fs.h"
+#include "base/process/proc.h"
 #include "proc/kproc.h"
 
 #define STATUS_MAX ((size_t)1 << 16)

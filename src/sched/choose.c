@@ -3,7 +3,7 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/number.h"
+#include "base/formats/number.h"
 #include "sched/policy.h"
 
 #define MINUTE (60 * SCHED_SECOND)

@@ -7,9 +7,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
+#include "base/formats/text.h"
 #include "base/log.h"
-#include "base/text.h"
 
 #define IDS_MAX 1024 /* groups of one user */
 

@@ -8,7 +8,7 @@
 #ifndef REITOS_SCHED_GROUPS_H
 #define REITOS_SCHED_GROUPS_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "sched/sched.h"
 
 struct group_limit {

@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "sched/policy.h"
 #include "sched/request.h"
 

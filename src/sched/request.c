@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 #include "sched/need.h"
 
 #define EXECUTING_MAGICS "%%time|%%timeit|%%capture|%%prun|%%bash|%%sh|%%script|%%python|%%python3"

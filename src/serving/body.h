@@ -5,7 +5,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define BODY_MAX ((size_t)64 << 20)
 #define BODY_BATCH_MAX 1000000

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 
 #define PROMPT "Write a long story about a lighthouse keeper who finds a message in a bottle."
 #define VARIANTS 1000000 /* six digits, which add only a few tokens */

@@ -3,7 +3,7 @@
 #ifndef REITOS_SERVING_REPORT_H
 #define REITOS_SERVING_REPORT_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "serving/bench.h"
 
 /* How many dedicated servers the peak's load would need; above 1, sharing saves money. */

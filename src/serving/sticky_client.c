@@ -7,9 +7,9 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
+#include "base/formats/number.h"
+#include "base/io/outq.h"
 #include "base/list.h"
-#include "base/number.h"
-#include "base/outq.h"
 #include "sticky/frame.h"
 
 #define SCHEME "sticky:"

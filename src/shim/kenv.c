@@ -6,10 +6,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/log.h"
 #include "base/sys.h"
-#include "base/text.h"
 #include "proc/kproc.h"
 #include "shimc/kspec.h"
 

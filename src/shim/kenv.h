@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* The whole environment of a kernel: this process's without REITOS_TOKEN, then `add` (object of
  * strings, may be NULL), then the mark of kernel `id` (may be NULL). If these have PYTHONHASHSEED,

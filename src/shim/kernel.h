@@ -9,9 +9,9 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/list.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "shim/kstate.h"
 #include "shim/zygote.h"
 #include "wire/jmsg.h"
@@ -76,7 +76,7 @@ void kernel_update_environment(struct kernel *k, json_t *env);
 void kernel_restart(struct kernel *k, const char *cwd, bool resume);
 void kernel_interrupt(struct kernel *k);
 /* `keep`: leave the folder when messages in it were not acknowledged. `cause`: see
- * base/stop_cause.h; for one that resumes, a running cell may take a savepoint first. */
+ * base/process/stop_cause.h; for one that resumes, a running cell may take a savepoint first. */
 void kernel_stop(struct kernel *k, int now, int keep, const char *cause);
 void kernel_annotate(struct kernel *k, json_t *annotation); /* borrowed */
 /* Shows `text` in the cell with this message ID, if it waits for resources that this node lacks,

@@ -7,9 +7,9 @@
 #include <sys/wait.h>
 
 #include "base/alloc.h"
-#include "base/disk_reserve.h"
+#include "base/files/disk_reserve.h"
 #include "base/log.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "shim/kenv.h"
 #include "shim/kernel_own.h"
 

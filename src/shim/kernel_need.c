@@ -11,8 +11,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/text.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
 #include "gpu/gpu_host.h"
 #include "lease/residency.h"
 #include "sched/request.h"

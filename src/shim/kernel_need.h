@@ -2,7 +2,7 @@
 #ifndef REITOS_SHIM_KERNEL_NEED_H
 #define REITOS_SHIM_KERNEL_NEED_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct kernel;
 struct jmsg;

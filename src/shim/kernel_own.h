@@ -7,7 +7,7 @@
 #ifndef REITOS_KERNEL_KERNEL_OWN_H
 #define REITOS_KERNEL_KERNEL_OWN_H
 
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "base/sys.h"
 #include "device/carbon.h"
 #include "gpu/gpu_host.h"

@@ -8,9 +8,9 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "base/log.h"
-#include "base/number.h"
 #include "base/sys.h"
 #include "journal/journal.h"
 

@@ -4,7 +4,7 @@
 #ifndef REITOS_KERNEL_KFILES_H
 #define REITOS_KERNEL_KFILES_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define KFILES_KEY 64
 

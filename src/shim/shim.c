@@ -10,9 +10,9 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "proc/kproc.h"
 #include "shim/kenv.h"

@@ -8,7 +8,7 @@
 struct shim_conf {
     const char *data; /* absolute */
     /* Absolute; for sockets and kernels' files. It is `data`, except in a private shim, which
-     * removes it on exit (base/private_shim.h). */
+     * removes it on exit (base/config/private_shim.h). */
     const char *runtime;
     const char *zygote; /* path of zygote.py */
     int grace_s;        /* until a client says otherwise */

@@ -2,9 +2,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "device/carbon.h"
 #include "device/usage.h"
 #include "lease/allowance.h"

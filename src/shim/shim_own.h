@@ -2,9 +2,9 @@
 #ifndef REITOS_KERNEL_SHIM_OWN_H
 #define REITOS_KERNEL_SHIM_OWN_H
 
+#include "base/io/loop.h"
+#include "base/io/outq.h"
 #include "base/list.h"
-#include "base/loop.h"
-#include "base/outq.h"
 #include "gpu/gpu_host.h"
 #include "shim/kernel.h"
 #include "shim/shim.h"

@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "device/usage.h"
 #include "lease/allowance.h"
 #include "shim/kernel_own.h"

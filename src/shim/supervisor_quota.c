@@ -6,7 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "gate/protocol.h"
 #include "shim/kernel_own.h"
 #include "shim/supervisor.h"

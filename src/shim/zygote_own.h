@@ -2,8 +2,8 @@
 #ifndef REITOS_KERNEL_ZYGOTE_OWN_H
 #define REITOS_KERNEL_ZYGOTE_OWN_H
 
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "shim/zygote.h"
 
 enum zstate { ZSTATE_DOWN, ZSTATE_STARTING, ZSTATE_READY };

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fdpass.h"
+#include "base/io/fdpass.h"
 
 #define TEXT_MAX 512
 #define ANSWER_MS 5000

@@ -8,9 +8,9 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
-#include "base/default_python.h"
-#include "base/fs.h"
+#include "base/config/conf.h"
+#include "base/config/default_python.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 
 #define SPEC_MAX ((size_t)1 << 20) /* bytes of a kernel.json */

@@ -12,7 +12,7 @@
 #define REITOS_KERNEL_KSPEC_H
 
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct kspec_conf {
     const char *prefix;         /* Python environment searched (may be NULL) */

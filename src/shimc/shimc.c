@@ -6,9 +6,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
+#include "base/io/outq.h"
 #include "base/list.h"
-#include "base/loop.h"
-#include "base/outq.h"
 #include "proc/kproc.h"
 #include "shimc/shimc_open.h"
 #include "wire/frame.h"

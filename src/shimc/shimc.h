@@ -26,8 +26,8 @@
 
 #include <uv.h>
 
-#include "base/conf.h"
-#include "base/json.h"
+#include "base/config/conf.h"
+#include "base/formats/json.h"
 #include "wire/jmsg.h"
 
 /* The notebook that a kernel with this annotation belongs to, as `run` and the proxy note it, else
@@ -53,13 +53,13 @@ struct shimc_ops {
 typedef void (*shimc_cb)(void *arg, const struct err *e, json_t *reply);
 
 struct shimc_conf {
-    const char *data;        /* data folder */
-    const char *runtime;     /* of a private shim (base/private_shim.h); NULL: the shared shim */
-    const char *shim;        /* path of the reitos-shim program */
-    const char *role;        /* "daemon" (NULL), "cli", "guest": keeps nothing alive */
-    int grace_s;             /* the shim ends its kernels when nobody is attached for so long */
-    int sleep_s;             /* the daemon's: processes of kernels idle for so long are dropped */
-    int64_t reclaim_s;       /* the daemon's: kernels idle for so long release memory */
+    const char *data;    /* data folder */
+    const char *runtime; /* of a private shim (base/config/private_shim.h); NULL: the shared shim */
+    const char *shim;    /* path of the reitos-shim program */
+    const char *role;    /* "daemon" (NULL), "cli", "guest": keeps nothing alive */
+    int grace_s;         /* the shim ends its kernels when nobody is attached for so long */
+    int sleep_s;         /* the daemon's: processes of kernels idle for so long are dropped */
+    int64_t reclaim_s;   /* the daemon's: kernels idle for so long release memory */
     int journal_limit_mib;   /* per kernel */
     const struct conf *lend; /* its options of devices; a daemon's overrule others; NULL: none */
     int start;               /* start a shim when none answers */

@@ -7,8 +7,8 @@
 #include <sys/un.h>
 
 #include "base/alloc.h"
-#include "base/detach.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/process/detach.h"
 #include "base/sys.h"
 
 #define START_US 5000000

@@ -3,7 +3,7 @@
 #ifndef REITOS_SHIMC_TERMINAL_GATE_H
 #define REITOS_SHIMC_TERMINAL_GATE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Returns a new object of variables to set. `devices` is the shim's reply to that operation, or
  * NULL if it gave none; the GPUs are then hidden. `name` is printable ASCII. Any thread. */

@@ -5,7 +5,7 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/number.h"
+#include "base/formats/number.h"
 #include "sim/trace.h"
 
 #define POINTS 11

@@ -4,8 +4,8 @@
 
 #include "base/alloc.h"
 #include "base/buf.h"
-#include "base/input.h"
-#include "base/timestamp.h"
+#include "base/files/input.h"
+#include "base/formats/timestamp.h"
 #include "sim/trace_format.h"
 #include "sim/trace_nvidia_smi.h"
 #include "sim/trace_sacct.h"

@@ -2,7 +2,7 @@
 #ifndef REITOS_SIM_TRACE_BUILDER_H
 #define REITOS_SIM_TRACE_BUILDER_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "sim/trace.h"
 
 #define TRACE_CELLS_MAX 100000000

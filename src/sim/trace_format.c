@@ -3,8 +3,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/timestamp.h"
+#include "base/formats/number.h"
+#include "base/formats/timestamp.h"
 #include "sched/sched.h"
 
 #define MINUTE (60 * SCHED_SECOND)

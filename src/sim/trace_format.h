@@ -1,9 +1,9 @@
 /* The column layouts of trace and node files, and their numeric fields. Errors are those of
- * base/table.h. */
+ * base/formats/table.h. */
 #ifndef REITOS_SIM_TRACE_FORMAT_H
 #define REITOS_SIM_TRACE_FORMAT_H
 
-#include "base/table.h"
+#include "base/formats/table.h"
 
 enum trace_field {
     TRACE_SUBMITTED, /* microseconds, up to and including TRACE_DEFERRABLE */

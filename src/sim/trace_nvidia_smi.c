@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/text.h"
+#include "base/formats/text.h"
 #include "sim/trace_format.h"
 
 #define RECIPE \

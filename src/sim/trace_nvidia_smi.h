@@ -1,9 +1,9 @@
 /* Reads a log of `nvidia-smi --query-gpu=... --format=csv` as a trace. One thread. Errors are those
- * of base/table.h. */
+ * of base/formats/table.h. */
 #ifndef REITOS_SIM_TRACE_NVIDIA_SMI_H
 #define REITOS_SIM_TRACE_NVIDIA_SMI_H
 
-#include "base/table.h"
+#include "base/formats/table.h"
 #include "sim/trace_builder.h"
 
 /* Fails with the command to run instead if `text` is the output of nvidia-smi dmon or pmon. */

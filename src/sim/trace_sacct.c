@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
-#include "base/text.h"
-#include "base/timestamp.h"
+#include "base/formats/number.h"
+#include "base/formats/text.h"
+#include "base/formats/timestamp.h"
 #include "sim/trace_format.h"
 
 #define RECIPE "run sacct -aXP -o JobID,User,Submit,Start,Elapsed,AllocTRES"

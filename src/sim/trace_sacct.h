@@ -1,8 +1,9 @@
-/* Reads the output of Slurm's sacct as a trace. One thread. Errors are those of base/table.h. */
+/* Reads the output of Slurm's sacct as a trace. One thread. Errors are those of
+ * base/formats/table.h. */
 #ifndef REITOS_SIM_TRACE_SACCT_H
 #define REITOS_SIM_TRACE_SACCT_H
 
-#include "base/table.h"
+#include "base/formats/table.h"
 #include "sim/trace_builder.h"
 
 /* If `text` has sacct's aligned columns, above a line of dashes, writes it to `out` as sacct -P

@@ -6,7 +6,7 @@
 #ifndef REITOS_STATE_FORGET_H
 #define REITOS_STATE_FORGET_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 struct state_forget {

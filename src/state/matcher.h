@@ -8,7 +8,7 @@
 #ifndef REITOS_STATE_MATCHER_H
 #define REITOS_STATE_MATCHER_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 struct matcher;

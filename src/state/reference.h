@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 #define REFERENCE_PIECES_MAX 128

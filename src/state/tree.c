@@ -6,8 +6,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/json.h"
-#include "base/utf8.h"
+#include "base/formats/json.h"
+#include "base/formats/utf8.h"
 #include "state/tree_bytes.h"
 #include "state/tree_page.h"
 

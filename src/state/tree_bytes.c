@@ -6,7 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/bytes.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "state/image.h"
 #include "state/reference.h"
 

@@ -5,7 +5,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "state/image.h"
 #include "store/store.h"
 

@@ -8,7 +8,7 @@
 #ifndef REITOS_STATE_VERSION_H
 #define REITOS_STATE_VERSION_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "store/store.h"
 
 #define VERSION_RECORD_MAX ((size_t)8 << 20) /* bytes of its text */

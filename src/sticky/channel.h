@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#include "base/outq.h"
+#include "base/io/outq.h"
 #include "sticky/frame.h"
 
 struct channel;

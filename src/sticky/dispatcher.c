@@ -8,8 +8,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/listener.h"
-#include "base/loop.h"
+#include "base/io/listener.h"
+#include "base/io/loop.h"
 #include "sticky/worker.h"
 
 #define CLIENTS_MAX 256

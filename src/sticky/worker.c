@@ -10,7 +10,7 @@
 #include <sys/socket.h>
 
 #include "base/alloc.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 
 #define TICKS_PER_SECOND (1000 / WORKER_TICK_MS)
 #define STOPPED_SECONDS 3

@@ -1,9 +1,9 @@
-/* The store's side of the space budget (base/space.h). Any thread. Not part of libreitos-store's
- * interface. */
+/* The store's side of the space budget (base/files/space.h). Any thread. Not part of
+ * libreitos-store's interface. */
 #ifndef REITOS_STORE_CEILING_H
 #define REITOS_STORE_CEILING_H
 
-#include "base/space.h"
+#include "base/files/space.h"
 #include "store/store.h"
 
 /* From now on, a batch that is not small fails with ERR_FULL at the ceiling. */

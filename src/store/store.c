@@ -11,7 +11,7 @@
 #include "base/alloc.h"
 #include "base/bytes.h"
 #include "base/crypto.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "store/store_int.h"
 
 /* ---- opening and closing ---- */

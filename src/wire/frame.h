@@ -7,7 +7,7 @@
 #ifndef REITOS_WIRE_FRAME_H
 #define REITOS_WIRE_FRAME_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/jmsg.h"
 
 #define FRAME_MAX (JMSG_MAX_BYTES + ((size_t)1 << 20))

@@ -4,9 +4,9 @@
 #include <strings.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "wire/httpc_own.h"
 
 struct httpc {

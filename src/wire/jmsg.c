@@ -4,8 +4,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/formats/utf8.h"
 #include "base/sys.h"
-#include "base/utf8.h"
 #include "wire/jscan.h"
 
 enum head_state { HEAD_UNKNOWN, HEAD_DECODED, HEAD_BAD };

@@ -14,7 +14,7 @@
 
 #include "base/buf.h"
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 enum jchan { JCHAN_SHELL, JCHAN_CONTROL, JCHAN_STDIN, JCHAN_IOPUB, JCHAN_COUNT };
 const char *jchan_name(enum jchan ch);                       /* "shell" ... */

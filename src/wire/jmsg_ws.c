@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 #include "wire/jmsg.h"
 
 #define V1_FIXED 6 /* offsets of a message without buffers: channel, four parts, end */

@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct cursor {
     const char *p, *end;

@@ -6,11 +6,11 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/io/listener.h"
+#include "base/io/loop.h"
+#include "base/io/outq.h"
 #include "base/list.h"
-#include "base/listener.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/outq.h"
 #include "base/sys.h"
 
 #define TELL_US 60000000 /* between two refusals that are told: each node tries all the time */

@@ -3,7 +3,7 @@
 #include <iconv.h>
 #include <string.h>
 
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 #include "wire/nb.h"
 
 static int has_prefix(const char *text, size_t len, const char *prefix)

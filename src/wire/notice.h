@@ -4,7 +4,7 @@
 #ifndef REITOS_WIRE_NOTICE_H
 #define REITOS_WIRE_NOTICE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 enum notice_level { NOTICE_INFO, NOTICE_WARNING };
 

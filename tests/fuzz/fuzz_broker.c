@@ -5,9 +5,9 @@
 #include <sys/socket.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "broker/broker_own.h"
 

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "compare/summary.h"
 #include "compare/value_diff.h"
 #include "state/tree_bytes.h"

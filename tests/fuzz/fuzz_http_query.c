@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 #include "http/http_parse.h"
 #include "http/ws_frame.h"
 

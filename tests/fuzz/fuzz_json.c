@@ -1,13 +1,13 @@
 /* JSON: what is read and written again is read as the same.
  *
- * The tag of numbers beyond 64 bits (base/json_repair.h) is a secret of the process. The fuzzer
- * sees what the input is compared with, so it can learn the tag; such input is left out. */
+ * The tag of numbers beyond 64 bits (base/formats/json_repair.h) is a secret of the process. The
+ * fuzzer sees what the input is compared with, so it can learn the tag; such input is left out. */
 #include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/nb.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

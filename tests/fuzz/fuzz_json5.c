@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "base/alloc.h"
-#include "base/json5.h"
+#include "base/formats/json5.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

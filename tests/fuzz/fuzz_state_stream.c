@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "state/stream.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/json.h"
+#include "base/files/fs.h"
+#include "base/formats/json.h"
 #include "state/tree.h"
 
 #define FOLDER_MAX ((uint64_t)64 << 20) /* then another store begins */

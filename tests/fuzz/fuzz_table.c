@@ -2,8 +2,8 @@
 #include <math.h>
 #include <stdlib.h>
 
-#include "base/table.h"
-#include "base/timestamp.h"
+#include "base/formats/table.h"
+#include "base/formats/timestamp.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "device/usage.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -5,7 +5,7 @@
 #include <sys/socket.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "gpu/checkpointer.h"
 #include "proc/kproc.h"
 

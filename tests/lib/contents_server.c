@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/kernels.h"
 #include "meta/meta.h"

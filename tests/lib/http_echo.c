@@ -11,9 +11,9 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/json.h"
+#include "base/formats/json.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "http/http.h"
 

@@ -17,8 +17,8 @@ def tree(tmp_path):
     shutil.copytree(REPO / "scripts", tmp_path / "scripts", ignore=shutil.ignore_patterns("node_modules"))
     shutil.copy(REPO / ".clang-format", tmp_path)
     (tmp_path / "scripts/lint/excused.txt").write_text("")
-    write(tmp_path, "src/base/conf.h", HEADER + 'X(listen, "listen", STR, "", "", "")\n', fmt=False)
-    write(tmp_path, "src/base/clean.c", '#include "base/conf.h"\n')
+    write(tmp_path, "src/base/config/conf.h", HEADER + 'X(listen, "listen", STR, "", "", "")\n', fmt=False)
+    write(tmp_path, "src/base/clean.c", '#include "base/config/conf.h"\n')
     write(tmp_path, "src/cli/commands/cli.c", 'const struct cli_command cli_ps = {"ps", "", "list"};\n')
     write(tmp_path, "docs/reference/configuration.md", "<!-- options begin -->\n<!-- options end -->\n")
     subprocess.run([tmp_path / "scripts/lint/config_docs.py", "--write"], cwd=tmp_path, check=True)
@@ -68,7 +68,7 @@ PLANTED = [
     ("layers.py", "src/cli/core/x.c", '#include "cli/commands/x.h"\n', "cli/core may not include"),
     ("layers.py", "src/main_reitosd.c", '#include "shim/kernel.h"\n', "main_reitosd.c may not include"),
     ("layers.py", "src/http/x.c", '#include "base/../daemon/state.h"\n', "http may not include"),
-    ("layers.py", "src/gate/x.c", "#include <base/conf.h>\n", "gate may not include base"),
+    ("layers.py", "src/gate/x.c", "#include <base/config/conf.h>\n", "gate may not include base"),
     ("layers.py", "src/gate/x.c", "#include <uv.h>\n", "only libc"),
     ("layers.py", "python/reitos/audit/x.py", "def f():\n    from reitos import magics\n",
      "audit may not import reitos.magics"),
@@ -82,7 +82,7 @@ PLANTED = [
     ("size.py", "src/base/big.c", "int x;\n" * 1001, "1001 lines"),
     ("size.py", "src/base/mute.h", "int x;\n", "does not begin with a comment"),
     ("size.py", "scripts/lint/excused.txt", "src/base/clean.c gone() reason\n", "does not exist"),
-    ("config_docs.py", "src/base/conf.h", HEADER + 'X(a, "new-one", INT, "", "", "")\n',
+    ("config_docs.py", "src/base/config/conf.h", HEADER + 'X(a, "new-one", INT, "", "", "")\n',
      "options differ"),
     ("docs.py", "src/cli/commands/new.c", 'struct cli_command n = {\n    "new", ""};\n', "command reitos new"),
     ("docs.py", "src/gateway/core/new.c", 'const struct route new_routes[] = {\n    {METHOD(PUT), "api/new/{}"'

@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 
 #define ETCD_MEMBERS_MAX 3
 #define PORT_RANGE_SIZE 200

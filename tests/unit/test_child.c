@@ -11,7 +11,7 @@
 #include <string.h>
 #include <sys/wait.h>
 
-#include "base/child.h"
+#include "base/process/child.h"
 
 #define SHELL(script) ((const char *const[]){"sh", "-c", script, NULL})
 

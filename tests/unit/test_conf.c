@@ -11,8 +11,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
-#include "base/fs.h"
+#include "base/config/conf.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 
 /* An environment of our own: name, value, name, value, NULL. */

@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gateway/auth/cookie.h"
 
 #define NOW ((int64_t)1800000000 * 1000000)

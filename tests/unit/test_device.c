@@ -17,7 +17,7 @@
 #include <uv.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "device/cores.h"
 #include "device/device.h"

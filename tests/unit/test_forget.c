@@ -12,8 +12,8 @@
 
 #include "bad_sector.h"
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "history/forget.h"
 #include "state/forget.h"
 #include "state/tree.h"

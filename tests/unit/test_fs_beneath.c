@@ -16,8 +16,8 @@
 #include <sys/syscall.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/fs_beneath.h"
+#include "base/files/fs.h"
+#include "base/files/fs_beneath.h"
 
 #define NOBODY 65534
 

@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gate/classify.h"
 #include "gate/ledger.h"
 #include "gate/visible.h"

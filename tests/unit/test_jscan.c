@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/jscan.h"
 
 static const char *const keys[] = {"msg_id", "msg_type", "session"};

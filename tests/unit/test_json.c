@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/nb.h"
 
 static void same(const char *text, const char *want)

@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/json5.h"
+#include "base/formats/json5.h"
 
 /* Parses `text`; the result must equal the JSON `want`. */
 static void same(const char *text, const char *want)

@@ -12,9 +12,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/json.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/formats/json.h"
+#include "base/io/loop.h"
 #include "proc/kproc.h"
 #include "shim/kfiles.h"
 

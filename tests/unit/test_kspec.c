@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "shimc/kspec.h"
 

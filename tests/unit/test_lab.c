@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gateway/auth/hub_api.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/lab/lab.h"

@@ -13,8 +13,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "wire/link.h"
 #include "wire/link_keys.h"
 

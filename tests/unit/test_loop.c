@@ -9,7 +9,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 
-#include "base/loop.h"
+#include "base/io/loop.h"
 
 #define ROUNDS 2000
 

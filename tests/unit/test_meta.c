@@ -14,8 +14,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "etcd_members.h"
 #include "meta/etcd_own.h"
 #include "meta/meta.h"

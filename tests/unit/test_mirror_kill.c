@@ -24,7 +24,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "meta/meta_file.h"
 #include "mirror/folder.h"

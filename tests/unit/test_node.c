@@ -15,8 +15,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/listener.h"
+#include "base/files/fs.h"
+#include "base/io/listener.h"
 #include "base/sys.h"
 #include "journal/journal.h"
 #include "node/node_own.h"

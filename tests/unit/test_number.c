@@ -7,7 +7,7 @@
 #include <cmocka.h>
 #include <string.h>
 
-#include "base/number.h"
+#include "base/formats/number.h"
 
 static int parse_decimal(const char *text, int64_t unit, int64_t *ret)
 {

@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "proc/pageout.h"
 
 #define SIZE ((size_t)64 << 20)

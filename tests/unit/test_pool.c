@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "device/nvme.h"
 #include "pool/journal.h"
 #include "pool/planner.h"

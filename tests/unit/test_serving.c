@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "serving/kserve.h"
 #include "serving/openai.h"
 #include "serving/peak.h"

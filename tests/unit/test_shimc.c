@@ -10,8 +10,8 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "shimc/shimc.h"
 #include "shimc/shimc_open.h"
 #include "wire/frame.h"

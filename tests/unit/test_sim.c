@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/number.h"
+#include "base/formats/number.h"
 #include "sim/plot.h"
 #include "sim/stats.h"
 

@@ -9,7 +9,7 @@
 
 #include "base/alloc.h"
 #include "base/bytes.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "state/tree.h"
 #include "state/tree_bytes.h"
 

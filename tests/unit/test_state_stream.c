@@ -8,7 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/bytes.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "state/tree.h"
 
 #define LEN (3 * STATE_PIECE + 5)

@@ -8,9 +8,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/table.h"
+#include "base/formats/timestamp.h"
 #include "base/sys.h"
-#include "base/table.h"
-#include "base/timestamp.h"
 
 static unsigned short seed[3] = {17, 4, 9};
 #define RANDOM(n) ((unsigned)(nrand48(seed) % (n)))

@@ -6,7 +6,7 @@
 #include <cmocka.h>
 #include <string.h>
 
-#include "base/utf8.h"
+#include "base/formats/utf8.h"
 
 static void test_valid(void **state)
 {

@@ -1,1 +1,1 @@
-"""The GPU checks of `reitos doctor --gpu`. Internal; src/cli/commands/doctor.c is the only caller."""
+"""The GPU checks of `reitos doctor --gpu`. Internal; src/cli/commands/admin/doctor.c is the only caller."""

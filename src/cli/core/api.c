@@ -4,7 +4,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "wire/httpc.h"
 
 #define INFO_MAX ((size_t)1 << 16)

@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/loop.h"
-#include "base/private_shim.h"
+#include "base/config/private_shim.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "cli/core/kern.h"
 
 #define LIST_MS 5000

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/quantity.h"
+#include "base/formats/quantity.h"
 
 #define NUMBER_MAX 1000000000
 

@@ -9,9 +9,9 @@
 #define REITOS_CLI_CLI_H
 
 #include "base/buf.h"
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct cli_option {
     const char *name; /* without dashes; NULL ends a table */

@@ -6,9 +6,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
-#include "base/stop_cause.h"
-#include "base/stop_deadline.h"
+#include "base/io/loop.h"
+#include "base/process/stop_cause.h"
+#include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "device/usage.h"
 #include "journal/journal.h"

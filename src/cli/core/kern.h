@@ -8,7 +8,7 @@
 
 #include <uv.h>
 
-#include "base/installed.h"
+#include "base/config/installed.h"
 #include "cli/core/cli.h"
 #include "shimc/shimc.h"
 #include "wire/jmsg.h"
@@ -62,7 +62,7 @@ void kern_send(struct kern *k, struct jmsg *m); /* borrowed */
 void kern_interrupt(struct kern *k);
 /* Stops the kernel (at once with `now`), then calls `done`, also when that failed. */
 void kern_stop(struct kern *k, int now, void (*done)(void *arg), void *arg);
-/* The same, not at once, and for a cause of base/stop_cause.h. */
+/* The same, not at once, and for a cause of base/process/stop_cause.h. */
 void kern_stop_because(struct kern *k, const char *cause, void (*done)(void *arg), void *arg);
 void kern_resume(struct kern *k);
 /* Takes the kernel `id` from the command that owns it, gives it `annotation` (borrowed) and kills

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
 
 #define LAUNCHER "python/reitos/repeat/launch.py"
 #define FIXED_ARGS_MAX 6

@@ -3,7 +3,7 @@
 #ifndef REITOS_CLI_PYTHON_MODULE_H
 #define REITOS_CLI_PYTHON_MODULE_H
 
-#include "base/child.h"
+#include "base/process/child.h"
 
 struct python_module {
     const char *python;

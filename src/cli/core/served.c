@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "cli/core/api.h"
 
 /* A folder that the configuration names counts when no daemon runs. */

@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/shell_word.h"
+#include "base/files/fs.h"
+#include "base/formats/shell_word.h"
 #include "cli/core/cli.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"

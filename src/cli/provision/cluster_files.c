@@ -7,8 +7,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/text.h"
+#include "base/files/fs.h"
+#include "base/formats/text.h"
 
 #define CLIENT_PORT 2379
 #define PEER_PORT 2380

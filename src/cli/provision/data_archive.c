@@ -8,9 +8,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
+#include "base/process/child.h"
 #include "base/sys.h"
 #include "cli/provision/cluster_files.h"
 

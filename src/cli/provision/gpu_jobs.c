@@ -5,9 +5,9 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
+#include "base/formats/utf8.h"
 #include "base/log.h"
 #include "base/sys.h"
-#include "base/utf8.h"
 #include "cli/core/api.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/slurm.h"

@@ -19,11 +19,11 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/data_folder.h"
-#include "base/fs.h"
-#include "base/installed.h"
+#include "base/config/data_folder.h"
+#include "base/config/installed.h"
+#include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "base/log.h"
-#include "base/number.h"
 #include "base/sys.h"
 #include "cli/core/api.h"
 #include "cli/provision/cluster.h"

@@ -15,12 +15,12 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/data_folder.h"
-#include "base/fs.h"
-#include "base/installed.h"
+#include "base/config/data_folder.h"
+#include "base/config/installed.h"
+#include "base/files/fs.h"
+#include "base/formats/shell_word.h"
 #include "base/log.h"
-#include "base/shell_word.h"
-#include "base/stop_deadline.h"
+#include "base/process/stop_deadline.h"
 #include "base/sys.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"

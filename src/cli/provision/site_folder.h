@@ -10,7 +10,7 @@
 #ifndef REITOS_CLI_SITE_FOLDER_H
 #define REITOS_CLI_SITE_FOLDER_H
 
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "cli/provision/cluster_files.h"
 
 /* etcd also takes a certificate's name as a user name. Host names have no dot, so these differ. */

@@ -5,7 +5,7 @@
 #include <sys/param.h>
 
 #include "base/alloc.h"
-#include "base/shell_word.h"
+#include "base/formats/shell_word.h"
 #include "cli/provision/site_folder.h"
 
 static int write_host_file(const struct site_folder *site, size_t index, struct err *e)

@@ -12,13 +12,13 @@
 #include <wordexp.h>
 
 #include "base/alloc.h"
-#include "base/child.h"
-#include "base/fs.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
+#include "base/files/fs.h"
+#include "base/formats/number.h"
+#include "base/formats/timestamp.h"
 #include "base/log.h"
-#include "base/number.h"
+#include "base/process/child.h"
 #include "base/sys.h"
-#include "base/timestamp.h"
 #include "cli/provision/cluster.h"
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */

@@ -7,10 +7,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/daemon_lock.h"
-#include "base/detach.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
+#include "base/process/daemon_lock.h"
+#include "base/process/detach.h"
 #include "base/sys.h"
 #include "cli/core/kern.h"
 

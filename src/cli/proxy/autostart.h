@@ -5,7 +5,7 @@
 
 #include <stdbool.h>
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 
 struct autostart {
     const struct conf *conf; /* borrowed */

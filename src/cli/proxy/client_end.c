@@ -10,7 +10,7 @@
 #include "base/alloc.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "cli/proxy/launch.h"
 

@@ -15,7 +15,8 @@ struct client_end {
 };
 
 void client_end_init(struct client_end *c, const char *connection_file);
-/* The cause (base/stop_cause.h) if the server is ending the kernel on its own; otherwise NULL. */
+/* The cause (base/process/stop_cause.h) if the server is ending the kernel on its own; otherwise
+ * NULL. */
 const char *client_end_by_server(const struct client_end *c);
 /* For VS Code, which keeps its client session only across a restart: whether an earlier proxy has
  * seen `session`. Call it once. */

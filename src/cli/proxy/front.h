@@ -10,7 +10,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/jmsg.h"
 
 #define FRONT_ROUTES_MAX \

@@ -9,9 +9,9 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/log.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "cli/core/api.h"
 #include "cli/core/ask.h"
 #include "cli/core/served.h"

@@ -4,7 +4,7 @@
 #ifndef REITOS_CLI_MISSED_FILES_H
 #define REITOS_CLI_MISSED_FILES_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* A cell is written to the notebook only if exactly one there has its source. ERR_CONFLICT if
  * someone saved the notebook meanwhile. */

@@ -8,7 +8,7 @@
 
 #include "base/alloc.h"
 #include "base/log.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "cli/core/ask.h"
 #include "cli/proxy/missed.h"
 #include "cli/proxy/missed_files.h"

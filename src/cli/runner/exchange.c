@@ -5,7 +5,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "wire/nb.h"
 
 int exchange_open(struct exchange *x, struct err *e)

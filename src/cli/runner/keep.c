@@ -9,9 +9,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/daemon_lock.h"
-#include "base/fs.h"
-#include "base/loop.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
+#include "base/process/daemon_lock.h"
 #include "base/sys.h"
 #include "history/limit.h"
 #include "history/retention.h"
@@ -34,7 +34,7 @@ struct keep {
     struct history_limit limit;
     struct store_options options;
     struct loop_timer *stand_by;
-    int roles_fd;          /* base/daemon_lock.h; open while `stand_by` runs */
+    int roles_fd;          /* base/process/daemon_lock.h; open while `stand_by` runs */
     uint64_t pruned_bytes; /* statechan_saved_bytes() at the last pruning */
     int ours;              /* the store is: nobody else writes to it */
     /* of the operation that is waited for */

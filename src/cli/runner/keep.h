@@ -9,7 +9,7 @@
 
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "cli/core/cli.h"
 
 struct keep;

@@ -3,7 +3,7 @@
 #ifndef REITOS_CLI_NBPREP_H
 #define REITOS_CLI_NBPREP_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define NBPREP_LITERAL_MAX ((size_t)16 << 20)
 

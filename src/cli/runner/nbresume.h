@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Whether a run has this cell; with its source (heap) in *ret then. */
 int nbresume_cell(const json_t *cell, char **ret);

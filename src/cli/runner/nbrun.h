@@ -11,7 +11,7 @@
 #include <stdbool.h>
 #include <uv.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "wire/jmsg.h"
 
 struct nbrun_conf {

@@ -2,7 +2,7 @@
 #ifndef REITOS_CLI_PARAM_FILE_H
 #define REITOS_CLI_PARAM_FILE_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define PARAM_FILE_MAX ((size_t)1 << 20) /* bytes */
 

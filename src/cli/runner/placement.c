@@ -6,7 +6,7 @@
 #include <sys/resource.h>
 
 #include "base/alloc.h"
-#include "base/private_shim.h"
+#include "base/config/private_shim.h"
 #include "cli/core/ask.h"
 #include "cli/runner/nbresume.h"
 #include "sched/request.h"

@@ -1,8 +1,8 @@
 /* Chooses the shim in which a run's kernel executes.
  *
- * A run gets a private shim (base/private_shim.h), so that it depends on no other program. The
- * exception is a run that must queue for resources on a host without a broker: that queue is in the
- * data folder's shared shim. Blocking. */
+ * A run gets a private shim (base/config/private_shim.h), so that it depends on no other program.
+ * The exception is a run that must queue for resources on a host without a broker: that queue is in
+ * the data folder's shared shim. Blocking. */
 #ifndef REITOS_CLI_RUNNER_PLACEMENT_H
 #define REITOS_CLI_RUNNER_PLACEMENT_H
 

@@ -5,8 +5,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
-#include "base/number.h"
+#include "base/config/installed.h"
+#include "base/formats/number.h"
 #include "base/sys.h"
 #include "cli/runner/exchange.h"
 #include "cli/runner/nbprep.h"

@@ -6,10 +6,10 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/config/installed.h"
 #include "base/crypto.h"
-#include "base/fs.h"
-#include "base/installed.h"
-#include "base/number.h"
+#include "base/files/fs.h"
+#include "base/formats/number.h"
 #include "base/sys.h"
 #include "cli/core/python_module.h"
 #include "cli/runner/exchange.h"

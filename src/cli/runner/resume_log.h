@@ -6,7 +6,7 @@
 #ifndef REITOS_CLI_RESUME_LOG_H
 #define REITOS_CLI_RESUME_LOG_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Appends and syncs one record. */
 int resume_log_append(const char *out, size_t done, json_t *cell, struct err *e) WARN_UNUSED;

@@ -5,8 +5,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
-#include "base/fs.h"
+#include "base/config/conf.h"
+#include "base/files/fs.h"
 #include "wire/nb.h"
 
 /* A pipe's size is unknown until it has been buffered, so its limit must fit in little memory. */

@@ -2,7 +2,7 @@
 #ifndef REITOS_CLI_RUN_IO_H
 #define REITOS_CLI_RUN_IO_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Whether `path` is "-", a pipe or a device, which can be read or written only once. */
 int run_io_is_stream(const char *path);

@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
+#include "base/config/conf.h"
 
 enum pattern {
     PY_INT,

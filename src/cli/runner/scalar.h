@@ -3,7 +3,7 @@
 #ifndef REITOS_CLI_SCALAR_H
 #define REITOS_CLI_SCALAR_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* For -p NAME VALUE: True, False, None, what Python's int() or float() accepts, otherwise a
  * string. NULL if the text is not UTF-8. */

@@ -10,7 +10,7 @@
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/crypto.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 
 #define COOKIE_VALUE_MAX 1024

@@ -4,7 +4,7 @@
 #include <strings.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "base/crypto.h"
 #include "base/log.h"
 #include "base/sys.h"

@@ -5,7 +5,7 @@
 
 #include <stdbool.h>
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "http/http.h"
 
 /* Zero-initialized, it is the policy without a Hub. */

@@ -8,8 +8,8 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "gateway/auth/auth.h"
 #include "gateway/auth/hub_api.h"

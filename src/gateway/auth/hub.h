@@ -7,7 +7,7 @@
 #ifndef REITOS_GATEWAY_HUB_H
 #define REITOS_GATEWAY_HUB_H
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "gateway/auth/cookie.h"
 #include "http/http.h"
 

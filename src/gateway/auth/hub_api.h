@@ -3,7 +3,7 @@
 #define REITOS_GATEWAY_HUB_API_H
 
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 #define HUB_TIMEOUT_MS 10000
 

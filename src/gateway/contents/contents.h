@@ -7,8 +7,8 @@
 #ifndef REITOS_GATEWAY_CONTENTS_H
 #define REITOS_GATEWAY_CONTENTS_H
 
-#include "base/fs.h"
-#include "base/json.h"
+#include "base/files/fs.h"
+#include "base/formats/json.h"
 #include "gateway/core/gw.h"
 #include "gateway/notebooks/cenv.h"
 #include "gateway/notebooks/notebook.h"

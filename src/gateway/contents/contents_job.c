@@ -5,7 +5,7 @@
 #include <time.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "gateway/contents/contents_int.h"
 #include "gateway/core/events.h"
 #include "gateway/notebooks/merge.h"

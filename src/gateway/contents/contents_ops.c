@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/fs_preserve.h"
+#include "base/files/fs_preserve.h"
 #include "gateway/contents/contents.h"
 #include "gateway/notebooks/trust.h"
 #include "wire/nb.h"

@@ -7,7 +7,7 @@
 #include <time.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "gateway/contents/contents_int.h"
 #include "http/mime.h"
 #include "http/range.h"

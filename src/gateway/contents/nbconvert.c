@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "gateway/contents/contents_int.h"
 #include "gateway/core/gw.h"
 #include "gateway/core/runas.h"

@@ -2,8 +2,8 @@
 #ifndef REITOS_GATEWAY_SERVED_ROOT_H
 #define REITOS_GATEWAY_SERVED_ROOT_H
 
-#include "base/conf.h"
-#include "base/fs.h"
+#include "base/config/conf.h"
+#include "base/files/fs.h"
 
 /* Applies --root and --symlink-targets, and logs the recovery copies that interrupted saves left
  * in the data folder. Warns if files cannot be opened. The caller closes *ret with fs_root_close().

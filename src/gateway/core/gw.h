@@ -1,7 +1,7 @@
 /* The gateway: what its modules share. One file per API area; each exports a table of routes.
  *
- * Loop thread only. Blocking file work goes to the thread pool (base/loop.h) with copies of what it
- * needs; its completion answers the request.
+ * Loop thread only. Blocking file work goes to the thread pool (base/io/loop.h) with copies of what
+ * it needs; its completion answers the request.
  */
 #ifndef REITOS_GATEWAY_GW_H
 #define REITOS_GATEWAY_GW_H
@@ -9,8 +9,8 @@
 #include <stdbool.h>
 #include <uv.h>
 
-#include "base/conf.h"
-#include "base/fs.h"
+#include "base/config/conf.h"
+#include "base/files/fs.h"
 #include "base/list.h"
 #include "http/http.h"
 #include "shimc/shimc.h"

@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/conf.h"
-#include "base/fs.h"
-#include "base/json5.h"
+#include "base/config/conf.h"
+#include "base/files/fs.h"
+#include "base/formats/json5.h"
 #include "base/sys.h"
 
 #define DIRS_MAX 64

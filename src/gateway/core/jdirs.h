@@ -6,7 +6,7 @@
 #ifndef REITOS_GATEWAY_JDIRS_H
 #define REITOS_GATEWAY_JDIRS_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 char **jdirs_data(const char *prefix);   /* $JUPYTER_PATH, user's, prefix/share/jupyter, ... */
 char **jdirs_config(const char *prefix); /* $JUPYTER_CONFIG_PATH, ~/.jupyter, prefix/etc, ... */

@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/proc.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 
 #define EXEC_FAILED 127

@@ -8,7 +8,7 @@
 #include <uv.h>
 
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Starts the user's login shell on a new pseudo-terminal, in its own session, in folder `cwd`.
  * The environment is the daemon's without its secrets; `programs` is a folder that stays in bash's

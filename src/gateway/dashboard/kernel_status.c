@@ -2,7 +2,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/loop.h"
+#include "base/io/loop.h"
 #include "gateway/dashboard/dashboard.h"
 #include "gateway/kernels/kernels.h"
 #include "history/last_run.h"

@@ -2,7 +2,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
 #include "gateway/dashboard/dashboard.h"
 #include "gateway/kernels/kernels.h"
 #include "http/static.h"

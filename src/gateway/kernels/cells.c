@@ -4,9 +4,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/shell_word.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/shell_word.h"
 #include "history/stateask.h"
 #include "journal/cellrun.h"
 #include "state/tree.h"

@@ -15,9 +15,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/kernels/resume.h"
 #include "gateway/kernels/vscode_session.h"

@@ -3,8 +3,8 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/notebooks/merge.h"

@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "gateway/core/events.h"
 #include "gateway/kernels/cells.h"
 #include "gateway/kernels/quotas.h"

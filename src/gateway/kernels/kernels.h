@@ -8,7 +8,7 @@
 #define REITOS_GATEWAY_KERNELS_H
 
 #include "base/list.h"
-#include "base/stop_cause.h"
+#include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/cluster_ops.h"
@@ -71,7 +71,7 @@ extern const struct shimc_ops kernels_shim_ops; /* `arg` is the struct host */
 void kernels_lost(struct host *h);              /* its node or shim is gone */
 /* Its node or shim is gone, and nobody goes on with it. */
 void kernels_forget(struct kernel *k, const char *why);
-/* One of ours. `why` is logged; `cause`: see base/stop_cause.h. */
+/* One of ours. `why` is logged; `cause`: see base/process/stop_cause.h. */
 void kernels_stop(struct kernel *k, const char *why, const char *cause);
 void kernels_keep(struct kernel *k); /* it was found here, and is ours */
 /* Another host runs it now; this node's process of it, if there is one, ends. */

@@ -6,8 +6,8 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "gateway/core/gw.h"
 #include "gateway/kernels/kspecs.h"
 #include "http/static.h"

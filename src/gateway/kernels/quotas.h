@@ -3,9 +3,9 @@
 #ifndef REITOS_GATEWAY_QUOTAS_H
 #define REITOS_GATEWAY_QUOTAS_H
 
-#include "base/conf.h"
+#include "base/config/conf.h"
 #include "base/err.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct quotas;
 int quotas_open(const struct conf *conf, struct quotas **ret, struct err *e) WARN_UNUSED;

@@ -3,7 +3,7 @@
 #ifndef REITOS_GATEWAY_SESSION_ROOT_H
 #define REITOS_GATEWAY_SESSION_ROOT_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "gateway/core/gw.h"
 
 /* A kernel's annotation with these sessions, whose reference it takes. New reference. */

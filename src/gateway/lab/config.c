@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/core/job.h"
 #include "gateway/lab/lab.h"

@@ -6,9 +6,9 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
+#include "base/io/loop.h"
 #include "base/log.h"
-#include "base/loop.h"
 #include "base/sys.h"
 #include "gateway/auth/auth.h"
 #include "gateway/auth/hub.h"

@@ -7,7 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/core/job.h"

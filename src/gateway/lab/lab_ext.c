@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gateway/core/jdirs.h"
 #include "gateway/lab/lab.h"
 

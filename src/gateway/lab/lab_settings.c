@@ -7,8 +7,8 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
-#include "base/fs.h"
-#include "base/json5.h"
+#include "base/files/fs.h"
+#include "base/formats/json5.h"
 #include "base/list.h"
 #include "base/sys.h"
 #include "gateway/core/jdirs.h"

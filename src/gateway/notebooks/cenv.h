@@ -2,7 +2,7 @@
 #ifndef REITOS_GATEWAY_NOTEBOOKS_CENV_H
 #define REITOS_GATEWAY_NOTEBOOKS_CENV_H
 
-#include "base/fs.h"
+#include "base/files/fs.h"
 #include "gateway/notebooks/pins.h"
 
 #define CONTENTS_FILE_MAX ((size_t)1 << 30)

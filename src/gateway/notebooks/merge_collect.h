@@ -2,7 +2,7 @@
 #ifndef REITOS_GATEWAY_MERGE_COLLECT_H
 #define REITOS_GATEWAY_MERGE_COLLECT_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 /* Folds the last execution of each cell that the journal in `dir` has at or after position `from`,
  * except those whose output ended before `since_us` (wall clock). Gives a new reference to the

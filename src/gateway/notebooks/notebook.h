@@ -2,7 +2,7 @@
 #ifndef REITOS_GATEWAY_NOTEBOOKS_NOTEBOOK_H
 #define REITOS_GATEWAY_NOTEBOOKS_NOTEBOOK_H
 
-#include "base/json.h"
+#include "base/formats/json.h"
 
 void notebook_mark(json_t *nb, int trusted); /* sets metadata.trusted of code cells */
 int notebook_strip_trust(json_t *nb);        /* removes it; 1 when all output may be trusted */

@@ -16,7 +16,7 @@
 #include <sys/stat.h>
 
 #include "base/crypto.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 
 struct meta;
 struct pins;

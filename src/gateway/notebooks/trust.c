@@ -7,7 +7,7 @@
 
 #include "base/alloc.h"
 #include "base/crypto.h"
-#include "base/json.h"
+#include "base/formats/json.h"
 #include "base/log.h"
 #include "meta/meta.h"
 

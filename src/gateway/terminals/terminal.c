@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/installed.h"
+#include "base/config/installed.h"
 #include "base/log.h"
 #include "base/sys.h"
 #include "gateway/core/runas.h"

@@ -3,8 +3,8 @@
 #ifndef REITOS_GATEWAY_TERMINALS_H
 #define REITOS_GATEWAY_TERMINALS_H
 
+#include "base/io/loop.h"
 #include "base/list.h"
-#include "base/loop.h"
 #include "gateway/core/gw.h"
 
 #define TERMINAL_REPLAY ((size_t)256 << 10) /* output kept for who comes later */

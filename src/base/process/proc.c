@@ -1,0 +1,93 @@
+#include "base/process/proc.h"
+
+#include <ctype.h>
+#include <dirent.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/files/fs.h"
+
+#define DEPTH_MAX 64
+#define CHILDREN_MAX ((size_t)1 << 20)
+
+/* Fields as proc_pid_stat(5) numbers them. */
+enum { STATE = 3, PARENT, GROUP, SESSION, USER_TIME = 14, CHILDREN_TIME = 17, START = 22 };
+
+bool proc_stat(pid_t pid, pid_t thread, struct proc_stat *ret)
+{
+    char path[64];
+    autobuf struct buf b = BUF_INIT(4096);
+    uint64_t field[START + 1] = {0}, ticks = 0;
+    if (thread)
+        snprintf(path, sizeof path, "/proc/%d/task/%d/stat", pid, thread);
+    else
+        snprintf(path, sizeof path, "/proc/%d/stat", pid);
+    if (fs_read_path(path, b.max, &b, NULL) < 0)
+        return false;
+    const char *name_end = strrchr(buf_str(&b), ')'); /* the name may contain anything */
+    if (!name_end || strlen(name_end) < 4)
+        return false;
+    char *at = (char *)name_end + 3;
+    for (int i = PARENT; i <= START; i++)
+        field[i] = strtoull(at, &at, 10);
+    for (int i = USER_TIME; i <= CHILDREN_TIME; i++)
+        ticks += field[i];
+    *ret = (struct proc_stat){.state = name_end[2],
+                              .parent = (pid_t)field[PARENT],
+                              .group = (pid_t)field[GROUP],
+                              .session = (pid_t)field[SESSION],
+                              .cpu_us = (int64_t)(ticks * 1000000 / (uint64_t)sysconf(_SC_CLK_TCK)),
+                              .start = field[START]};
+    return true;
+}
+
+struct walk {
+    bool descendants;
+    proc_visit_fn visit;
+    void *arg;
+};
+
+static void walk_process(const struct walk *w, pid_t pid, int depth);
+
+static void walk_children(const struct walk *w, pid_t pid, const char *thread, int depth)
+{
+    char path[96];
+    snprintf(path, sizeof path, "/proc/%d/task/%.20s/children", pid, thread);
+    autobuf struct buf b = BUF_INIT(CHILDREN_MAX);
+    if (fs_read_path(path, b.max, &b, NULL) < 0)
+        return; /* it has just exited */
+    for (char *at = b.data, *end; at && (pid = (pid_t)strtol(at, &end, 10)) > 0; at = end)
+        walk_process(w, pid, depth + 1);
+}
+
+static void walk_process(const struct walk *w, pid_t pid, int depth)
+{
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/task", pid);
+    DIR *d = depth < DEPTH_MAX ? opendir(path) : NULL;
+    for (struct dirent *de; d && (de = readdir(d));) {
+        if (!isdigit((unsigned char)de->d_name[0]))
+            continue;
+        w->visit(w->arg, pid, (pid_t)strtol(de->d_name, NULL, 10), depth);
+        if (w->descendants)
+            walk_children(w, pid, de->d_name, depth);
+    }
+    if (d)
+        closedir(d);
+}
+
+void proc_walk(pid_t pid, bool descendants, proc_visit_fn visit, void *arg)
+{
+    walk_process(&(struct walk){descendants, visit, arg}, pid, 0);
+}
+
+bool proc_waits_for_lock(pid_t pid)
+{
+    char path[64];
+    autobuf struct buf b = BUF_INIT(4096);
+    snprintf(path, sizeof path, "/proc/%d/wchan", pid);
+    if (fs_read_path(path, b.max, &b, NULL) < 0 || !b.len || !strcmp(buf_str(&b), "0"))
+        return true;
+    return strstr(buf_str(&b), "futex") != NULL;
+}

@@ -1,0 +1,599 @@
+/* reitos run and reitos repeat: a notebook from top to bottom, without a page. */
+#include <errno.h>
+#include <fnmatch.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/files/fs.h"
+#include "base/io/loop.h"
+#include "base/process/stop_cause.h"
+#include "cli/commands/notebooks/run_options.h"
+#include "cli/core/cli.h"
+#include "cli/core/kern.h"
+#include "cli/runner/keep.h"
+#include "cli/runner/nbprep.h"
+#include "cli/runner/nbresume.h"
+#include "cli/runner/nbrun.h"
+#include "cli/runner/params.h"
+#include "cli/runner/placement.h"
+#include "cli/runner/recorder.h"
+#include "cli/runner/repeat.h"
+#include "cli/runner/resume_log.h"
+#include "cli/runner/run_io.h"
+#include "wire/nb.h"
+
+#define HISTORY_MAX 10000 /* versions that are looked through for what is missing */
+
+struct run {
+    uv_loop_t loop;
+    uv_signal_t signals[2];
+    struct kern *kern;
+    struct nbrun *nbrun;
+    bool takes_savepoints;
+    struct keep *keep;         /* NULL: no state is kept */
+    struct repeat *repeat;     /* NULL for reitos run */
+    struct recorder *recorder; /* NULL unless the run is seeded or recorded */
+    json_t *notebook;
+    json_t *partial_outputs; /* see struct nbrun_conf */
+    char *in, *out, *folder;
+    int code;
+    int stopped; /* the kernel is */
+    int has_params;
+};
+
+/* --- input and output ---------------------------------------------------------------------- */
+
+/* "x.ipynb" becomes "x.out.ipynb". */
+static char *default_out(const char *in)
+{
+    size_t n = strlen(in), ext = strlen(".ipynb");
+    if (n > ext && !strcmp(in + n - ext, ".ipynb"))
+        n -= ext;
+    return xasprintf("%.*s.out.ipynb", (int)n, in);
+}
+
+static int choose_output(struct run *r, const struct cli *c, const struct params *params,
+                         struct err *e)
+{
+    const char *in = c->operands[0], *out = cli_value(c, "output");
+    if (c->noperands == 1) {
+        r->out = out ? xstrdup(out) : run_io_is_stream(in) ? xstrdup("-") : default_out(in);
+        return 0;
+    }
+    if (out)
+        return err_set(e, ERR_INVALID, "unexpected argument %.64s: -o already sets the output",
+                       c->operands[1]);
+    out = c->operands[1];
+    if (fnmatch("*.ipynb", out, 0) && fnmatch("*.json", out, 0) && !run_io_is_stream(out)) {
+        if (strchr(out, '='))
+            return err_set(e, ERR_INVALID,
+                           "unexpected argument %.64s; put -p before each parameter", out);
+        fprintf(stderr, "Warning: the output file %s does not end in .ipynb\n", out);
+    }
+    return params_expand_path(params, out, &r->out, e);
+}
+
+/* By default the kernel's working directory is the notebook's folder, as under Jupyter. */
+static int find_folder(struct run *r, const struct cli *c, struct err *e)
+{
+    const char *in = c->operands[0], *cwd = cli_value(c, "cwd");
+    int stream = run_io_is_stream(in);
+    r->in = stream ? xstrdup(in) : realpath(in, NULL);
+    if (!r->in)
+        return err_errno(e, errno, "%s", in);
+    if (!cwd && !stream) {
+        char *slash = strrchr(r->in, '/');
+        r->folder = slash == r->in ? xstrdup("/") : xstrndup(r->in, (size_t)(slash - r->in));
+        return 0;
+    }
+    autofree char *folder = xasprintf("%s/", cwd && *cwd ? cwd : "."); /* "/" rejects a file */
+    r->folder = realpath(folder, NULL);
+    if (!r->folder || access(r->folder, X_OK) < 0)
+        return err_set(e, ERR_INVALID, "--cwd %s: %s", folder, strerror(errno));
+    return 0;
+}
+
+static int add_path_params(const struct run *r, const struct cli *c, struct params *params,
+                           struct err *e)
+{
+    const struct {
+        const char *option, *name, *path;
+    } paths[] = {
+        {"inject-input-path", "PAPERMILL_INPUT_PATH", c->operands[0]},
+        {"inject-output-path", "PAPERMILL_OUTPUT_PATH", r->out},
+    };
+    int rc = 0;
+    for (size_t i = 0; i < COUNTOF(paths) && rc == 0; i++)
+        if ((cli_given(c, "inject-paths") || cli_given(c, paths[i].option)) &&
+            !json_object_get(params->values, paths[i].name))
+            rc = params_set(params, paths[i].name, json_string(paths[i].path), e);
+    return rc;
+}
+
+static int prepare(struct run *r, const struct cli *c, struct err *e)
+{
+    autojson json_t *values = json_object(), *literals = json_object();
+    struct params params = {values, literals};
+    struct err unknown_type = {0};
+    int rc = params_collect(&params, c, e);
+    if (rc < 0 || (rc = choose_output(r, c, &params, e)) < 0 ||
+        (rc = add_path_params(r, c, &params, e)) < 0)
+        return rc;
+    if (cli_given(c, "resume") && run_io_is_stream(r->out))
+        return err_set(e, ERR_INVALID, "--resume requires an output file; use -o FILE");
+    if ((rc = run_io_read_notebook(c->operands[0], &r->notebook, e)) < 0 ||
+        (rc = find_folder(r, c, e)) < 0)
+        return rc;
+    if (nb_check(r->notebook, &unknown_type) < 0)
+        fprintf(stderr, "Warning: %s; such cells are kept but not run\n", unknown_type.msg);
+    nbprep_upgrade(r->notebook);
+    recorder_clear(r->notebook);
+    r->has_params = json_object_size(values) > 0;
+    return params_apply(&params, r->notebook, e);
+}
+
+static int write_prepared(const struct run *r, struct err *e)
+{
+    const json_t *spec = json_object_get(json_object_get(r->notebook, "metadata"), "kernelspec");
+    const char *language = json_get_str(spec, "language", "python");
+    size_t bytes;
+    if (r->has_params && strcasecmp(language, "python") != 0)
+        return err_set(e, ERR_UNSUPPORTED,
+                       "parameters need a Python kernel; the notebook is for %s", language);
+    return run_io_write_notebook(r->out, r->notebook, &bytes, e);
+}
+
+/* --- going on where an earlier run ended ---------------------------------------------------------
+ */
+
+/* The folder has to be there, the file not yet. Heap. */
+static char *absolute_path(const char *path, struct err *e)
+{
+    const char *slash = strrchr(path, '/');
+    autofree char *folder = slash ? xstrndup(path, (size_t)(slash - path) + 1) : xstrdup(".");
+    char *real = realpath(folder, NULL);
+    if (!real) {
+        err_errno(e, errno, "%s", folder);
+        return NULL;
+    }
+    char *whole = xasprintf("%s/%s", strcmp(real, "/") ? real : "", slash ? slash + 1 : path);
+    free(real);
+    return whole;
+}
+
+static int tell_reason(struct run *r, const char *name, const json_t *version, struct err *e)
+{
+    autojson json_t *answer = NULL;
+    int rc =
+        keep_ask(r->keep, json_pack("{s:s,s:O}", "what", "show", "version", version), &answer, e);
+    size_t i;
+    json_t *n;
+    json_array_foreach(json_object_get(answer, "names"), i, n)
+    {
+        if (!strcmp(json_get_str(n, "name", ""), name))
+            fprintf(stderr, "Variable not restored: %s (%s)\n", name,
+                    json_get_str(n, "reason", ""));
+    }
+    return rc;
+}
+
+/* What the state that the run goes on with lacks. */
+static int tell_missing(struct run *r, uint64_t version, struct err *e)
+{
+    autojson json_t *history = NULL;
+    int rc = keep_ask(r->keep,
+                      json_pack("{s:s,s:I,s:i}", "what", "history", "version", (json_int_t)version,
+                                "limit", HISTORY_MAX),
+                      &history, e);
+    autojson json_t *lost = nbresume_lost(history);
+    const char *name;
+    json_t *at;
+    json_object_foreach(lost, name, at)
+    {
+        if (rc >= 0)
+            rc = tell_reason(r, name, at, e);
+    }
+    if (json_object_size(lost))
+        fprintf(stderr, "If a later cell needs it, delete %s to restart from the first cell.\n",
+                r->out);
+    return rc;
+}
+
+/* Fills nc->skip and *restore (heap); leaves them when there is nothing to go on with. */
+static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, struct err *e)
+{
+    autojson json_t *old = NULL, *answer = NULL;
+    size_t same = 0, done = 0;
+    if (run_io_read_notebook(r->out, &old, NULL) >= 0) {
+        int rc = resume_log_replay(r->out, old, e);
+        if (rc < 0)
+            return rc;
+        same = nbresume_same(r->notebook, old, nc->allow_errors);
+    }
+    if (old) {
+        int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
+        if (rc < 0)
+            return rc;
+    }
+    const json_t *versions = json_object_get(answer, "versions");
+    unsigned long long version =
+        nbresume_version(r->notebook, versions, same, nc->allow_errors, &done);
+    unsigned long long autosave = nbresume_autosave(r->notebook, versions, done, version);
+    if (!done && !autosave) {
+        fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
+        return 0;
+    }
+    nbresume_take(r->notebook, old, done);
+    nc->skip = done;
+    *restore =
+        xasprintf("__import__('reitos.state.resume', fromlist=['resume']).resume(%llu, %llu)",
+                  version, autosave);
+    if (autosave) {
+        nc->partial_outputs = r->partial_outputs = nbresume_partial_outputs(old, done);
+        fprintf(stderr, "Resuming inside cell %zu (version %llu).\n", done + 1, autosave);
+    } else {
+        fprintf(stderr, "Resuming after cell %zu (version %llu).\n", done, version);
+    }
+    return done ? tell_missing(r, version, e) : 0;
+}
+
+static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
+                      struct err *e)
+{
+    autofree char *out = absolute_path(r->out, e);
+    if (!out)
+        return ERR_NOT_FOUND;
+    int rc = keep_open(&r->loop, c, out, &r->keep, e);
+    if (rc >= 0 && cli_given(c, "resume"))
+        rc = find_start(r, nc, restore, e);
+    nc->keep = 1;
+    r->takes_savepoints = cli_given(c, "resume");
+    if (rc >= 0 && (rc = keep_serve(r->keep, e)) >= 0)
+        rc = keep_stand_by(r->keep, e);
+    return rc;
+}
+
+/* --- the run ------------------------------------------------------------------------------- */
+
+static void on_stopped(void *arg)
+{
+    struct run *r = arg;
+    r->stopped = 1;
+    uv_stop(&r->loop);
+}
+
+static void on_done(void *arg, int code, int now)
+{
+    struct run *r = arg;
+    r->code = code;
+    kern_stop(r->kern, now, on_stopped, r);
+}
+
+static void on_send(void *arg, struct jmsg *m)
+{
+    struct run *r = arg;
+    kern_send(r->kern, m);
+}
+
+static void on_interrupt(void *arg)
+{
+    struct run *r = arg;
+    kern_interrupt(r->kern);
+}
+
+static void on_up(void *arg, json_t *model)
+{
+    struct run *r = arg;
+    placement_check_priority(model);
+    nbrun_start(r->nbrun);
+}
+
+static void on_message(void *arg, struct jmsg *m)
+{
+    struct run *r = arg;
+    nbrun_message(r->nbrun, m);
+}
+
+static void on_ended(void *arg, const struct err *why)
+{
+    struct run *r = arg;
+    nbrun_lost(r->nbrun, why);
+}
+
+static void on_suspended(void *arg)
+{
+    struct run *r = arg;
+    nbrun_stop(r->nbrun, 128 + SIGTERM);
+}
+
+/* An interrupt would discard a loop's work since its last periodic savepoint. */
+static void on_signal(uv_signal_t *s, int signum)
+{
+    struct run *r = s->data;
+    /* If the whole job is signalled, the kernel's end can be noticed before the signal. */
+    if (r->code == 1)
+        r->code = 128 + signum;
+    if (signum == SIGTERM && r->takes_savepoints && nbrun_suspend(r->nbrun, 128 + signum))
+        kern_stop_because(r->kern, STOP_JOB, on_suspended, r);
+    else
+        nbrun_stop(r->nbrun, 128 + signum);
+}
+
+static void watch_signals(struct run *r)
+{
+    static const int which[] = {SIGINT, SIGTERM};
+    for (size_t i = 0; i < COUNTOF(which); i++) {
+        uv_signal_init(&r->loop, &r->signals[i]);
+        r->signals[i].data = r;
+        uv_signal_start(&r->signals[i], on_signal, which[i]);
+        uv_unref((uv_handle_t *)&r->signals[i]);
+    }
+}
+
+static const char *choose_kernelspec(const struct run *r, const struct cli *c)
+{
+    const char *spec = cli_value(c, "kernel");
+    return spec ? spec : nbprep_kernel(r->notebook);
+}
+
+static int open_kernel(struct run *r, const struct cli *c, struct kern_conf *kc, struct err *e)
+{
+    static const struct kern_ops ops = {on_up, on_message, on_ended, NULL};
+    struct placement placement;
+    int rc = placement_choose(c, r->notebook, kc, &placement, e);
+    if (rc < 0)
+        return rc;
+    struct cli placed = *c;
+    if (placement.runtime) {
+        placed.conf.broker = placement.broker;
+        kc->runtime = placement.runtime;
+        kc->no_zygote = 1; /* it would have no other kernel to fork */
+    }
+    kc->inherit_attributes = 1;
+    rc = kern_open(&r->loop, &placed, kc, &ops, r, &r->kern, e);
+    placement_free(&placement);
+    return rc;
+}
+
+static int start_kernel(struct run *r, const struct cli *c, struct err *e)
+{
+    const char *spec = cli_value(c, "kernel");
+    autojson json_t *annotation = json_pack("{s:s,s:s}", "path", r->in, "owner", "reitos run");
+    autojson json_t *env = kern_environ();
+    if (r->keep || c->conf.save_every_cell) /* a run must be resumable after any cell */
+        json_object_set_new(env, "REITOS_STATE_COALESCE", json_string("off"));
+    if (r->keep) /* the store may be passing from one process to another just then */
+        json_object_set_new(env, "REITOS_STATE_EXPECTED", json_string("1"));
+    if (!json_object_get(env, "REITOS_STATE_AUTOSAVE")) { /* only --resume uses autosaves */
+        long long interval_s = cli_given(c, "resume") ? c->conf.autosave_interval : 0;
+        json_object_set_new(env, "REITOS_STATE_AUTOSAVE", json_sprintf("%lld", interval_s));
+    }
+    struct kern_conf kc = {.id = r->keep ? keep_kernel(r->keep) : NULL,
+                           .spec = choose_kernelspec(r, c),
+                           .cwd = r->folder,
+                           .annotation = annotation,
+                           .env = env,
+                           .needs_python = r->has_params || r->keep};
+    if (r->repeat)
+        repeat_prepare_kernel(r->repeat, env);
+    if (r->recorder)
+        recorder_prepare_kernel(r->recorder, env);
+    /* A zygote has a hash seed already, and has imported libraries where no hook observed them. */
+    if (r->repeat || r->recorder) {
+        static char *const args[] = {"--HistoryManager.hist_file=:memory:"};
+        kc.needs_python = kc.no_zygote = 1;
+        kc.args = args;
+        kc.nargs = COUNTOF(args);
+    }
+    int rc = open_kernel(r, c, &kc, e);
+    if (rc != ERR_NOT_FOUND)
+        return rc;
+    autofree char *why = xstrdup(e->msg);
+    return err_set(e, ERR_INVALID, "%s%s", why,
+                   spec ? ""
+                        : "; the notebook requests this kernel, select another with --kernel NAME");
+}
+
+static void run_until_stopped(struct run *r)
+{
+    for (r->stopped = 0; !r->stopped;) {
+        uv_run(&r->loop, UV_RUN_DEFAULT);
+        if (!r->stopped && r->keep)
+            keep_hand_over(r->keep);
+    }
+}
+
+static int run_notebook(struct run *r, const struct cli *c, struct err *e)
+{
+    struct nbrun_conf nc = {.notebook = r->notebook,
+                            .out = r->out,
+                            .allow_errors = cli_given(c, "allow-errors"),
+                            .log_output = cli_given(c, "log-output"),
+                            .hide_progress = cli_given(c, "no-progress-bar"),
+                            .repeat = r->repeat,
+                            .recorder = r->repeat ? NULL : r->recorder, /* its steps seed */
+                            .send = on_send,
+                            .interrupt = on_interrupt,
+                            .done = on_done,
+                            .arg = r};
+    int rc = cli_number(c, "timeout", 0, &nc.timeout_s, e);
+    if (rc < 0)
+        return rc;
+    autofree char *restore = NULL;
+    uv_loop_init(&r->loop);
+    if ((cli_given(c, "resume") && !r->repeat) || cli_given(c, "record"))
+        rc = keep_state(r, c, &nc, &restore, e);
+    else
+        keep_tidy(c);
+    nc.restore = restore;
+    r->nbrun = nbrun_new(&r->loop, &nc);
+    if (rc >= 0)
+        rc = nbrun_save(r->nbrun, e); /* tells now whether the place can be written */
+    int left = !nc.skip || nc.skip < nbresume_count(r->notebook);
+    if (rc >= 0 && left)
+        rc = start_kernel(r, c, e);
+    if (rc >= 0 && left) {
+        watch_signals(r);
+        run_until_stopped(r);
+        rc = r->code;
+    }
+    kern_close(STEAL(r->kern));
+    r->nbrun = nbrun_free(r->nbrun);
+    keep_close(r->keep);
+    loop_fini(&r->loop);
+    return rc;
+}
+
+static int record_notebook(struct run *r, const struct cli *c, struct err *e)
+{
+    autofree char *out = NULL;
+    if (!run_io_is_stream(r->out) && !(out = absolute_path(r->out, e)))
+        return ERR_NOT_FOUND;
+    int rc = recorder_open(c, r->notebook, out, &r->recorder, e);
+    return rc < 0 ? rc : run_notebook(r, c, e);
+}
+
+/* A record and the position in a data order cover every cell, so none can be skipped. */
+static bool prevents_reuse(const struct cli *c)
+{
+    return cli_given(c, "record") || cli_given(c, "replay-order") || cli_given(c, "order-seed");
+}
+
+static int repeat_without_reuse(struct run *r, const struct cli *c, struct err *e)
+{
+    fputs("With --record, --replay-order or --order-seed, every cell runs.\n", stderr);
+    repeat_mark_executed(r->notebook);
+    return record_notebook(r, c, e);
+}
+
+/* `env` is the planner's environment, which must match the kernel's. */
+static int seed_repeat(struct run *r, const struct cli *c, json_t *env, struct err *e)
+{
+    repeat_pin_hash_seed(r->repeat, env);
+    if (!recorder_is_requested(c))
+        return 0;
+    int rc = recorder_open(c, r->notebook, NULL, &r->recorder, e);
+    if (rc < 0)
+        return rc;
+    recorder_prepare_kernel(r->recorder, env);
+    repeat_set_seed(r->repeat, recorder_seed(r->recorder), cli_given(c, "deterministic"));
+    return 0;
+}
+
+static int repeat_notebook(struct run *r, const struct cli *c, struct err *e)
+{
+    autojson json_t *env = kern_environ();
+    autofree char *out = run_io_is_stream(r->out) ? xstrdup("") : absolute_path(r->out, e);
+    struct kern_conf kernel = {
+        .spec = choose_kernelspec(r, c), .cwd = r->folder, .env = env, .needs_python = 1};
+    int64_t timeout_s;
+    if (!out)
+        return ERR_NOT_FOUND;
+    int rc = cli_number(c, "timeout", 0, &timeout_s, e);
+    if (rc < 0 || (rc = repeat_open(c, r->notebook, r->in, out, r->folder, &r->repeat, e)) < 0 ||
+        (rc = seed_repeat(r, c, env, e)) < 0)
+        return rc;
+    if (cli_given(c, "plan"))
+        return repeat_print_plan(r->repeat, c, &kernel, e);
+    rc = repeat_reuse_all(r->repeat, c, &kernel, e);
+    if (rc > 0) {
+        nbrun_clear_skipped(r->notebook);
+        rc = write_prepared(r, e);
+        if (rc == 0 && !cli_given(c, "allow-errors"))
+            rc = nbrun_report_shown_errors(r->notebook);
+    } else if (rc == 0) {
+        do /* the kernel bounds the restarts: the last one disables reuse */
+            rc = run_notebook(r, c, e);
+        while (rc == 1 && repeat_needs_restart(r->repeat));
+    }
+    if (rc >= 0)
+        repeat_print_summary(r->repeat);
+    return rc;
+}
+
+static int run_command(struct cli *c,
+                       int (*execute)(struct run *, const struct cli *, struct err *),
+                       struct err *e)
+{
+    struct run r = {0};
+    int rc = prepare(&r, c, e);
+    if (rc >= 0)
+        rc = cli_given(c, "prepare-only") ? write_prepared(&r, e) : execute(&r, c, e);
+    if (rc >= 0 && !cli_given(c, "plan"))
+        fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped",
+                strcmp(r.out, "-") ? r.out : "standard output");
+    repeat_free(r.repeat);
+    recorder_free(r.recorder);
+    json_decref(r.notebook);
+    json_decref(r.partial_outputs);
+    free(r.in);
+    free(r.out);
+    free(r.folder);
+    return rc;
+}
+
+static int run_run(struct cli *c, struct err *e)
+{
+    return run_command(c, recorder_is_requested(c) ? record_notebook : run_notebook, e);
+}
+
+static int run_repeat(struct cli *c, struct err *e)
+{
+    if (cli_given(c, "json") && !cli_given(c, "plan"))
+        return err_set(e, ERR_INVALID, "--json requires --plan");
+    if (cli_given(c, "plan") && prevents_reuse(c))
+        return err_set(
+            e, ERR_INVALID,
+            "with --record, --replay-order or --order-seed every cell runs; omit --plan");
+    return run_command(c, prevents_reuse(c) ? repeat_without_reuse : repeat_notebook, e);
+}
+
+const struct cli_command cli_repeat = {
+    .name = "repeat",
+    .operands = "NOTEBOOK [OUTPUT]",
+    .summary = "run only the cells that a change affects",
+    .description =
+        "Works like reitos run, but records what each cell reads and writes. Later runs "
+        "reuse a cell if its code, variables, files, environment and packages are unchanged.\n"
+        "A cell that uses the network or an untraceable program runs every time, unless it is "
+        "tagged not-volatile. A cell tagged volatile always runs. --resume is implied.",
+    .examples = "reitos repeat train.ipynb -o out.ipynb\n"
+                "reitos repeat train.ipynb -p lr=0.001 --plan",
+    .options = repeat_options,
+    .parse_option = run_options_parse,
+    .min = 1,
+    .max = 2,
+    .run = run_repeat,
+};
+
+const struct cli_command cli_run = {
+    .name = "run",
+    .operands = "NOTEBOOK [OUTPUT]",
+    .summary = "run a notebook from top to bottom",
+    .description = "Starts a kernel, runs the code cells in order and writes the result to OUTPUT. "
+                   "No daemon is needed. Use - for standard input or output. The output file is "
+                   "saved periodically and when the run stops.\n"
+                   "Parameters are injected after the cell tagged parameters, or at the top. "
+                   "Parameter options can be repeated. Cells tagged skip-execution are not run.\n"
+                   "The first error stops the run with exit code 1, unless --allow-errors is given "
+                   "or the cell is tagged raises-exception. sys.exit(0) stops it with exit code 0. "
+                   "Ctrl-C interrupts the cell, saves the notebook and exits with code 130.\n"
+                   "With --resume, a run that failed, timed out or was killed continues at the "
+                   "first unfinished or changed cell. The first run must also use --resume.\n"
+                   "With --record, the variables after each cell are kept for reitos compare.",
+    .examples = "reitos run train.ipynb\n"
+                "reitos run train.ipynb -o out/lr3.ipynb -p lr=0.001 -p layers='[64, 32]'\n"
+                "reitos run train.ipynb out.ipynb -p lr 0.001 -r tag 007 -f params.yaml\n"
+                "reitos run report.ipynb --timeout 600 --allow-errors\n"
+                "reitos run overnight.ipynb --resume\n"
+                "reitos run train.ipynb a.ipynb --record --seed 7 --deterministic",
+    .options = run_options,
+    .parse_option = run_options_parse,
+    .min = 1,
+    .max = 2,
+    .run = run_run,
+};
