@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Keeps the option table of docs/reference/configuration.md in step with src/base/config/conf.h: checks it, or with
---write rewrites it."""
+"""Keeps the option table of docs/reference/configuration.md in step with src/base/config/conf.h: checks it,
+or with --write rewrites it."""
 import re
 import sys
 from pathlib import Path

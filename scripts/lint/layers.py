@@ -70,7 +70,8 @@ ALLOWED = {
 PART_OF = {
     "sched/policies": "sched",
     **{f"base/{job}": "base" for job in ("config", "files", "formats", "io", "process")},
-    **{f"cli/commands/{job}": "cli/commands" for job in ("admin", "capacity", "history", "notebooks", "server")},
+    **{f"cli/commands/{job}": "cli/commands"
+       for job in ("admin", "capacity", "history", "notebooks", "server")},
 }
 STATE_BASE = "state/common state/process state/frames state/objects state/daemon"
 # package in python/reitos -> packages that it may import, with their subpackages; "modules" are the files

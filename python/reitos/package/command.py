@@ -1,4 +1,4 @@
-"""Runs the request that src/cli/commands/notebooks/pack.c built from the command line, and prints the result."""
+"""Runs the request that src/cli/commands/notebooks/pack.c built, and prints the result."""
 
 from __future__ import annotations
 
