@@ -24,8 +24,8 @@ struct value_diff_options {
 bool value_diff_is_ignored(const struct value_diff_options *options, const char *path);
 
 /* Returns a new object:
- *   differences   as in docs/guides/compare.md, each with an `identity` that is the same in all
- *                 variables that share the object. Those beyond the tolerance are preferred.
+ *   differences   as in docs/internals/run-formats.md, each with an `identity` that is the same in
+ *                 all variables that share the object. Those beyond the tolerance are preferred.
  *   incidental    likewise, with a `reason`: some of those that do not count (incidental.h)
  *   count         of all differences, listed or not
  *   exceeds       whether any is beyond the tolerance

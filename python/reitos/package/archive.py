@@ -1,4 +1,4 @@
-"""The package format (docs/guides/repeat.md): a notebook, and a ZIP file whose digest is in its metadata."""
+"""A package (docs/internals/run-formats.md): a notebook, and a ZIP file whose digest is in its metadata."""
 
 from __future__ import annotations
 

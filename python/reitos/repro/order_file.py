@@ -1,4 +1,4 @@
-"""The file that holds a run's data order: gzip-compressed JSON lines, specified in docs/guides/compare.md."""
+"""A run's data order: gzip-compressed JSON lines (docs/internals/run-formats.md)."""
 
 from __future__ import annotations
 
