@@ -1,4 +1,4 @@
-/* Messages between shims and the broker; docs/administration/broker.md lists the operations. Any
+/* Messages between shims and the broker; docs/internals/protocol.md lists the operations. Any
  * thread.
  *
  * Both sides send the whole state of a lease whenever it changes: the shim a report, the broker a

@@ -1,4 +1,4 @@
-/* A client's request to the pool; docs/administration/pools.md lists the fields. Pure functions. */
+/* A client's request to the pool; docs/reference/python-api.md lists the fields. Pure functions. */
 #ifndef REITOS_POOL_REQUEST_H
 #define REITOS_POOL_REQUEST_H
 
