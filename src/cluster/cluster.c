@@ -291,9 +291,16 @@ void cluster_spread(struct gw *gw, const char *kid, const struct chunk_id *body,
         done(arg, NULL);
 }
 
+static void on_given(void *arg)
+{
+    (void)arg; /* a failure has been logged, and it is repeated when the node stops */
+}
+
 void cluster_copy_anew(void *arg)
 {
-    const struct gw *gw = arg;
+    struct gw *gw = arg;
+    if (gw->cluster && meta_server(gw->meta)) /* the server must have every version */
+        copies_give(gw, on_given, NULL);
     if (gw->cluster)
         copies_look(gw->cluster->copies);
 }
@@ -819,6 +826,7 @@ int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct
                            .transient = conf->node_transient,
                            .copy_rate = conf->copy_rate,
                            .heartbeat_timeout_ms = conf->heartbeat_timeout,
+                           .serves_meta = !*conf->meta,
                            .zone = conf->node_zone};
     int rc = open_door(c, e);
     if (rc == 0)

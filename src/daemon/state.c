@@ -406,8 +406,6 @@ static int left_by(void *arg, const char *kernel, const char *node)
                            sys.mono_us());
 }
 
-static const struct lineages_ops lineages_ops = {lives, cluster_copy_anew, left_by};
-
 static void spread(void *arg, const char *kernel, const struct chunk_id *body,
                    void (*done)(void *done_arg, const struct err *e), void *done_arg)
 {
@@ -419,6 +417,15 @@ static void fetch(void *arg, const struct chunk_id *body,
 {
     cluster_fetch(arg, body, done, done_arg);
 }
+
+static struct store_fallback *open_reader(void *arg)
+{
+    const struct node *n = cluster_node(arg);
+    return n ? node_open_reader(n) : NULL;
+}
+
+static const struct lineages_ops lineages_ops = {lives, cluster_copy_anew, left_by, fetch,
+                                                 open_reader};
 
 static enum statechan_life life(void *arg, const char *kernel)
 {
@@ -448,10 +455,11 @@ static int open_store(struct gw *gw, struct err *e)
                                .saved = on_saved,
                                .spread = spread,
                                .fetch = fetch,
+                               .needs_replica = meta_server(gw->meta) != NULL,
                                .life = life,
                                .arg = gw};
     /* One node's small disk must not prune the versions of a whole cluster. */
-    if (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0)
+    if (*gw->conf->mirror || (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0))
         c.space_budget = gw->conf->space_budget;
     return rc < 0 ? rc : statechan_new(&c, &gw->statechan, e);
 }

@@ -55,6 +55,11 @@ struct lineages_ops {
     /* Whether a node that was to go on with a kernel of ours is up, and does not run it; NULL:
      * there are no others. */
     int (*left_by)(void *arg, const char *kernel, const char *node);
+    /* Both NULL without other nodes. The first copies a whole version here, and may call back at
+     * once. The second is for reading parts of versions (store/fallback.h), and may return NULL. */
+    void (*fetch)(void *arg, const struct chunk_id *body,
+                  void (*done)(void *done_arg, const struct err *e), void *done_arg);
+    struct store_fallback *(*open_reader)(void *arg);
 };
 void lineages_watch(struct lineages *ls, const struct lineages_ops *ops, void *arg);
 /* For a process that has no list of kernels: one lives while it has a folder in `data`, which must

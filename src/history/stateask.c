@@ -11,15 +11,20 @@
 #include "base/io/loop.h"
 #include "history/diff_values.h"
 #include "history/forget.h"
+#include "history/lineage_own.h"
 #include "mirror/mirror.h"
 #include "state/tree.h"
 #include "state/version.h"
+#include "store/fallback.h"
 
+#define PEER_READERS_MAX 2 /* they wait for links, which need the thread pool themselves */
 #define LOG_LIMIT 50
 #define SUMMARY_MAX 200 /* bytes of a cell's first line */
 
 struct ask {
     struct stateask_conf conf;
+    struct store_fallback *peers; /* NULL: no other node is up */
+    struct list waiting;          /* in peer_queue */
     char *lineage, *branch;
     uint64_t at;
     json_t *question;
@@ -691,14 +696,69 @@ static void work(void *arg)
 {
     struct ask *a = arg;
     const char *what = json_get_str(a->question, "what", "");
+    store_use_fallback(a->peers);
     for (size_t i = 0; i < COUNTOF(questions); i++)
         if (!strcmp(what, questions[i].what))
             questions[i].fn(a);
+    store_use_fallback(NULL);
+}
+
+static struct list peer_queue = {&peer_queue, &peer_queue}; /* a process has one thread pool */
+static int peer_readers;
+
+static void worked(void *arg);
+
+static void start_peer_reader(void)
+{
+    if (peer_readers == PEER_READERS_MAX || list_empty(&peer_queue))
+        return;
+    struct ask *a = container_of(peer_queue.next, struct ask, waiting);
+    list_remove(&a->waiting);
+    peer_readers++;
+    loop_work(a->conf.loop, work, worked, a);
 }
 
 static void worked(void *arg)
 {
-    ask_end(arg);
+    struct ask *a = arg;
+    if (a->peers) {
+        a->peers->close(a->peers);
+        peer_readers--;
+        start_peer_reader();
+    }
+    ask_end(a);
+}
+
+static void start_work(void *arg, const struct err *e)
+{
+    struct ask *a = arg;
+    const struct lineages *ls = a->conf.lineages;
+    if (e) {
+        a->e = *e;
+        ask_end(a);
+        return;
+    }
+    if (ls->ops && ls->ops->open_reader)
+        a->peers = ls->ops->open_reader(ls->arg);
+    if (!a->peers) {
+        loop_work(a->conf.loop, work, worked, a);
+        return;
+    }
+    list_append(&peer_queue, &a->waiting);
+    start_peer_reader();
+}
+
+/* A version that becomes a kernel's state is mapped, and is the base of its next save. */
+static void fetch_version(struct ask *a)
+{
+    const struct lineages *ls = a->conf.lineages;
+    const struct version_ref *v = asked(a, "version", "head");
+    if (!v)
+        ask_end(a);
+    else if (ls->ops && ls->ops->fetch)
+        ls->ops->fetch(ls->arg, &v->body, start_work, a);
+    else
+        start_work(a, NULL);
 }
 
 static void on_named(void *arg, const struct err *e, const json_t *record)
@@ -765,8 +825,10 @@ static void on_versions(void *arg, const struct err *e, const struct version_ref
         name_version(a, *what == 't' ? "tags" : "branches");
     else if (!strcmp(what, "forget"))
         forget(a);
+    else if (!strcmp(what, "checkout") || !strcmp(what, "verify"))
+        fetch_version(a);
     else
-        loop_work(a->conf.loop, work, worked, a);
+        start_work(a, NULL);
 }
 
 static void on_names(void *arg, const struct err *e, const json_t *record)

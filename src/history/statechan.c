@@ -197,11 +197,16 @@ static void not_saved(struct statejob *j)
     job_end(j->owner, j);
 }
 
-/* A version that too few others have is published all the same: it is durable here. */
+/* Except in a worker, a version without enough replicas is published: it is durable here. */
 static void on_spread(void *arg, const struct err *e)
 {
     struct statejob *j = arg;
     struct conn *c = j->owner;
+    if (e && c->sc->conf.needs_replica) {
+        j->e = *e;
+        not_saved(j);
+        return;
+    }
     if (e && !c->alone)
         log_warn("versions are not replicated", "kernel", c->kernel, "reason", e->msg, NULL);
     c->alone = e != NULL;

@@ -39,6 +39,7 @@ struct statechan_conf {
                    void (*done)(void *done_arg, const struct err *e), void *done_arg);
     void (*fetch)(void *arg, const struct chunk_id *body,
                   void (*done)(void *done_arg, const struct err *e), void *done_arg);
+    bool needs_replica; /* a save fails if `spread` does, because this disk ends with its job */
     /* Whether a kernel has a process, on any node. May be NULL: none has. */
     enum statechan_life (*life)(void *arg, const char *kernel);
     void *arg;

@@ -10,6 +10,8 @@ int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e
         return sqlite_open(loop, url + 7, ret, e);
     if (!strncmp(url, "etcd://", 7))
         return etcd_open(loop, url + 7, ret, e);
+    if (!strncmp(url, "node://", 7))
+        return meta_remote_open(loop, url + 7, ret, e);
     return err_set(e, ERR_CONFIG,
                    "metadata store: %s is neither sqlite:PATH nor etcd://HOST:PORT,...", url);
 }
@@ -17,6 +19,11 @@ int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e
 void meta_close(struct meta *m)
 {
     m->driver->close(m);
+}
+
+const char *meta_server(const struct meta *m)
+{
+    return m->server;
 }
 
 const char *meta_trouble(const struct meta *m)

@@ -1,5 +1,5 @@
 /* Control records: small keys and values with transactions. On one machine in SQLite (sqlite.c),
- * for several in etcd (etcd.c).
+ * for several in etcd (etcd.c) or in the SQLite store of one of them (remote.c).
  *
  * Every operation is asynchronous and ends in its callback, on the loop, exactly once and never
  * inside the call; `rc` is 0, a negative error, or META_UNKNOWN when it cannot be told whether a
@@ -33,9 +33,12 @@ typedef void (*meta_cb)(void *arg, int rc, const struct meta_kv *kv, size_t n);
 /* `url`: "sqlite:PATH", or "etcd://HOST:PORT[,HOST:PORT...][/PREFIX][?ca=FILE&cert=FILE&key=FILE]":
  * the members of a cluster, a word in front of all keys ("reitos"), and with `ca` over TLS. They
  * are to allow 10,000 operations in a transaction (--max-txn-ops). The options user=NAME and
- * password-file=FILE select password authentication. */
+ * password-file=FILE select password authentication.
+ * "node://NAME@HOST:PORT?key=FILE" is the store of that node; FILE is our key (wire/link.h). */
 int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e) WARN_UNUSED;
 void meta_close(struct meta *m); /* waits for pending operations */
+/* The node that holds the store, if the URL names one; otherwise NULL. Borrowed. */
+const char *meta_server(const struct meta *m);
 /* Why records cannot be read or written now, NULL when they can as far as is known. Borrowed. */
 const char *meta_trouble(const struct meta *m);
 enum meta_health { META_HEALTHY, META_FULL, META_UNAVAILABLE };

@@ -1,4 +1,4 @@
-/* What a driver of control records (sqlite.c, etcd.c) is for meta.c, and what both need. */
+/* What a driver of control records (sqlite.c, etcd.c, remote.c) is for meta.c. */
 #ifndef REITOS_META_META_OWN_H
 #define REITOS_META_META_OWN_H
 
@@ -17,6 +17,7 @@ struct meta_driver {
 struct meta { /* first member of a driver's own */
     const struct meta_driver *driver;
     uv_loop_t *loop;
+    char *server;  /* see meta_server() */
     char *trouble; /* why requests fail; NULL if the last one was answered */
     int full;      /* the last write that needed space was refused for lack of it */
 };
@@ -27,6 +28,8 @@ struct meta_watch { /* first member of a driver's own */
 
 int sqlite_open(uv_loop_t *loop, const char *path, struct meta **ret, struct err *e) WARN_UNUSED;
 int etcd_open(uv_loop_t *loop, const char *rest, struct meta **ret, struct err *e) WARN_UNUSED;
+int meta_remote_open(uv_loop_t *loop, const char *rest, struct meta **ret,
+                     struct err *e) WARN_UNUSED;
 
 /* Copies with keys and values. */
 struct meta_change *meta_changes_copy(const struct meta_change *c, size_t n);

@@ -27,9 +27,10 @@ void replica_free(struct replica *r)
 
 bool replica_includes(const char *key)
 {
-    /* Positions in local journals, and file hashes that this server has told its clients. */
+    /* Positions in local journals, file hashes that this server has told its clients, its workers.
+     */
     return strncmp(key, "merge/", 6) != 0 && strncmp(key, "pin/", 4) != 0 &&
-           strcmp(key, MARKER_KEY) != 0;
+           strncmp(key, "node/", 5) != 0 && strcmp(key, MARKER_KEY) != 0;
 }
 
 static void add_kernels(json_t *kernels, const char *runtime)

@@ -17,6 +17,7 @@
 #include "wire/frame.h"
 
 #define SPREAD_MS 10000
+#define UPLOAD_MS 3600000 /* from a worker to its server; missed heartbeats end it sooner */
 
 /* ---- fetching ---- */
 
@@ -167,6 +168,7 @@ struct spread {
     struct peer *asked[NODE_COPIES - 1]; /* NULL: it has answered, or will not */
     size_t open, wanted, held;
     struct loop_timer *late;
+    struct err refusal; /* the last one of a peer */
     node_cb cb;
     void *arg;
 };
@@ -177,7 +179,9 @@ static void spread_end(struct spread *s)
     int enough = s->held >= s->wanted;
     list_remove(&s->link);
     loop_timer_stop(s->late);
-    if (!enough)
+    if (!enough && s->refusal.code)
+        e = s->refusal;
+    else if (!enough)
         err_set(&e, ERR_UNAVAILABLE, "only %zu of %zu other nodes have a replica", s->held,
                 s->wanted);
     else if (!s->held && !list_empty(&s->n->peers))
@@ -216,7 +220,12 @@ static void on_held(const struct peer *p, const json_t *head)
     list_foreach(it, &p->n->spreads)
     {
         struct spread *s = container_of(it, struct spread, link);
-        if (chunk_id_equal(&s->root, &root) && answered(s, p, held))
+        if (!chunk_id_equal(&s->root, &root))
+            continue;
+        if (!held)
+            err_set(&s->refusal, ERR_UNAVAILABLE, "node %s: %s", p->name,
+                    json_get_str(head, "error", ""));
+        if (answered(s, p, held))
             return;
     }
 }
@@ -230,7 +239,8 @@ void node_spread(struct node *n, const char *kid, const struct chunk_id *root, n
     size_t count = s->open = node_holders(n, kid, s->asked);
     s->wanted = rules_copies(count);
     list_append(&n->spreads, &s->link);
-    s->late = loop_timer_start(n->conf.loop, count ? SPREAD_MS : 0, 0, on_spread_late, s);
+    uint64_t limit_ms = meta_server(n->conf.meta) ? UPLOAD_MS : SPREAD_MS;
+    s->late = loop_timer_start(n->conf.loop, count ? limit_ms : 0, 0, on_spread_late, s);
     autojson json_t *head =
         json_pack("{s:s,s:s,s:s}", "op", "hold", "k", kid, "root", chunk_id_text(root, text));
     for (size_t i = 0; i < count; i++) {
@@ -561,9 +571,17 @@ static void search_on(struct search *s)
     free(s);
 }
 
+/* A server also reads from its mirror. Without workers, nothing is gained by waiting for a peer. */
+static int needs_peers(const struct node *n, const struct chunk_id *root)
+{
+    if (n->conf.serves_meta && (list_empty(&n->peers) || store_refers(n->conf.store, root)))
+        return 0;
+    return !store_has(n->conf.store, NULL, root);
+}
+
 void node_fetch(struct node *n, const struct chunk_id *root, node_cb cb, void *arg)
 {
-    if (!n->conf.store || store_has(n->conf.store, NULL, root)) {
+    if (!n->conf.store || !needs_peers(n, root)) {
         cb(arg, NULL);
         return;
     }

@@ -10,6 +10,7 @@
 #include "base/files/fs.h"
 #include "base/log.h"
 #include "base/sys.h"
+#include "meta/service.h"
 #include "node/node_own.h"
 #include "node/registration.h"
 #include "node/rules.h"
@@ -117,12 +118,13 @@ int node_holds(const struct node *n, const char *kid, const char *runs_at)
 
 size_t node_holders(const struct node *n, const char *kid, struct peer **ret)
 {
+    const char *server = meta_server(n->conf.meta);
     size_t count = 0;
     list_foreach(it, (struct list *)&n->peers)
     {
         struct peer *p = container_of(it, struct peer, link);
         struct rules_node it_is = as_rules(p), last;
-        if (!p->up || !p->chunks)
+        if (!p->up || !p->chunks || (server && strcmp(p->name, server) != 0))
             continue;
         size_t at = count;
         while (at > 0 &&
@@ -407,7 +409,8 @@ void peer_free(struct peer *p)
     chunks_peer_down(p);
     door_close(p->shim);
     door_close(p->http);
-    p->shim = p->http = NULL;
+    door_close(p->reads);
+    p->shim = p->http = p->reads = NULL;
     p->left = 1;
     if (p->storing) /* comes back here */
         return;
@@ -434,6 +437,10 @@ static void open_doors(struct peer *p)
     c.service = "http";
     if (rc == 0)
         rc = door_open(&c, http, &p->http, &e);
+    autofree char *reads = xasprintf("%s/" READ_SOCKET, run);
+    c.service = "chunks";
+    if (rc == 0)
+        rc = door_open(&c, reads, &p->reads, &e);
     if (rc < 0)
         log_error("cannot create local endpoints for node", "node", p->name, "reason", e.msg, NULL);
 }
@@ -693,6 +700,10 @@ static int serve(struct guest *g, const char *service, struct buf *in, struct er
         guest_free(g);
         return chunks_serve(n, l, in, e);
     }
+    if (!strcmp(service, META_SERVICE) && n->conf.serves_meta) {
+        guest_free(g);
+        return meta_service_accept(n->conf.meta, &n->meta_sessions, l, in, e);
+    }
     if (!strcmp(service, "shim") || !strcmp(service, "http")) {
         autofree char *path = xasprintf("%s/run/%s.sock", n->data, service);
         guest_free(g);
@@ -753,6 +764,7 @@ int node_open(const struct node_conf *conf, const struct node_ops *ops, void *ar
     list_init(&n->spreads);
     list_init(&n->servers);
     list_init(&n->splices);
+    list_init(&n->meta_sessions);
     int rc = link_keys_load(conf->keys, &n->keys, e);
     if (rc == 0)
         rc = listen_to_others(n, e);
@@ -791,6 +803,7 @@ void node_close(struct node *n)
         guest_free(g);
     }
     splices_end(&n->splices);
+    meta_service_close(&n->meta_sessions);
     link_listener_close(n->listener);
     link_keys_free(n->keys);
     free(n->data);

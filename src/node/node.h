@@ -14,6 +14,7 @@
  * What another node offers is found here in a folder of its own, laid out like a data folder:
  *   <data>/nodes/<name>/run/shim.sock           leads to its reitos-shim
  *   <data>/nodes/<name>/run/http.sock           to its gateway
+ *   <data>/nodes/<name>/run/read.sock           to its chunks
  *   <data>/nodes/<name>/kernels/<id>/journal    copy of a kernel's journal that is followed
  *
  * Loop thread only.
@@ -42,6 +43,7 @@ struct node_conf {
     const char *zone;    /* rack or zone; "": nobody says */
     int64_t copy_rate;   /* MB a second that copies for others' kernels may take; 0: any */
     int64_t heartbeat_timeout_ms;
+    int serves_meta; /* `meta` is in SQLite, and the other nodes are this one's workers */
 };
 
 struct node_ops {
@@ -104,13 +106,16 @@ int node_is_fencing(const struct node *n, const char *name);
 typedef void (*node_cb)(void *arg, const struct err *e); /* `e` NULL: done */
 /* Copies a chunk, with all that it refers to, to the others that are to have it; done when a
  * majority has, and an error when it has not in time. What they have is kept until the kernel's
- * next version. */
+ * next version. A worker copies only to its server. */
 void node_spread(struct node *n, const char *kid, const struct chunk_id *root, node_cb cb,
                  void *arg);
 /* A kernel of another node has ended: only what is published of it stays here. */
 void node_let_go(struct node *n, const char *kid);
 /* Brings it here, from any node that has it. May call back at once. */
 void node_fetch(struct node *n, const struct chunk_id *root, node_cb cb, void *arg);
+/* Reads chunks from the nodes that are up now (store/fallback.h), for one thread other than the
+ * loop's. NULL if none is up. */
+struct store_fallback *node_open_reader(const struct node *n);
 
 /* ---- journals of kernels (node/mirror.c) ---- */
 

@@ -8,6 +8,8 @@
 #include "node/pull.h"
 #include "node/splice.h"
 
+#define READ_SOCKET "read.sock"
+
 struct node {
     struct node_conf conf;
     const struct node_ops *ops;
@@ -23,7 +25,7 @@ struct node {
     int64_t beat_us;
     struct list followed, followers;    /* of mirror.c */
     struct list held, spreads, servers; /* of chunks.c */
-    struct list splices;
+    struct list splices, meta_sessions;
     int64_t copied_us; /* monotonic: until then what has been copied takes, at conf.copy_rate */
 };
 
@@ -48,7 +50,7 @@ struct peer {
     int64_t fenced_us;            /* the same: after a timeout, it has frozen its kernels by then */
     int transient;                /* its record goes with it */
     json_t *load;
-    struct door *shim, *http;
+    struct door *shim, *http, *reads;
     char why[ERR_MSG_MAX]; /* it is down */
     int64_t skew_us;       /* of its clock */
 };

@@ -12,6 +12,7 @@
 #include "base/bytes.h"
 #include "base/crypto.h"
 #include "base/files/fs.h"
+#include "store/fallback.h"
 #include "store/store_int.h"
 
 /* ---- opening and closing ---- */
@@ -429,10 +430,19 @@ static int parse_body(const struct entry *n, struct buf *body, struct chunk *ret
     return 0;
 }
 
+static __thread struct store_fallback *fallback;
+
+void store_use_fallback(struct store_fallback *f)
+{
+    fallback = f;
+}
+
 int store_get(struct store *s, const struct chunk_id *id, struct chunk *ret, struct err *e)
 {
     char text[CHUNK_ID_TEXT];
     struct entry n;
+    if (fallback && !remote_find_local(s, id, &n) && !remote_find(s, id, &n))
+        return fallback->get(fallback, id, ret, e);
     autobuf struct buf body = BUF_INIT(PACK_BODY_MAX);
     int r = s->remote ? remote_read(s, id, &n, &body, e) : packs_read(s, id, &n, &body, e);
     if (r == 0 && parse_body(&n, &body, ret) < 0)

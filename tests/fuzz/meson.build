@@ -17,6 +17,7 @@ fuzz_targets = {
   'json5': base,
   'launch': cli,
   'login': gateway,
+  'meta': meta,
   'mirror': mirror,
   'pack': store,
   'pool': pool,

@@ -36,6 +36,7 @@ unit_tests = {
   'link': wire,
   'loop': [base, dependency('threads')],
   'meta': meta,
+  'meta_formats': meta,
   'meter': device,
   'mirror_merge': mirror,
   'nb': wire,

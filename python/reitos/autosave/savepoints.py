@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -86,17 +86,27 @@ def _current_names(ask: Ask) -> dict[str, int]:
     return ask("log", limit=0)[0].get("autosaves") or {}
 
 
-def find_all(ask: Ask) -> Iterator[Autosave]:
-    """The best savepoint of each execution, latest first. A resumable one wins over a later snapshot."""
+def find_all(ask: Ask, finished: set[str]) -> list[Autosave]:
+    """The best savepoint of each unfinished execution, latest first. A resumable one beats a later snapshot.
+
+    Raises Refusal if the first cannot be read: skipping it would silently continue from older state.
+    """
     names = _current_names(ask)
+    found: list[Autosave] = []
     for key in dict.fromkeys(map(key_of, sorted(names, key=names.__getitem__, reverse=True))):
+        if key in finished:
+            continue
         *resumable, snapshot = (names.get(name, 0) for name in savepoint_names(key))
         for version in filter(None, [*sorted(resumable, reverse=True), snapshot]):
             try:
-                yield Autosave.read(ask, version)
+                found.append(Autosave.read(ask, version))
                 break
-            except Refusal:
-                continue  # it has expired or was erased
+            except Refusal as error:
+                was_erased = str(error).startswith("no version ")
+                if not found and not was_erased:
+                    raise Refusal(f"savepoint {version} cannot be read ({error}). To use an earlier one from "
+                                  "`%reitos log`, run `%reitos continue VERSION`.") from error
+    return found
 
 
 def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
@@ -192,7 +202,7 @@ class Savepoints:
         self.files.on_crash(crashed_ns)
 
     def _find_latest(self, ask: Ask) -> Autosave | None:
-        found = [autosave for autosave in find_all(ask) if key_of(autosave.name) not in self._finished]
+        found = find_all(ask, self._finished)
         self._sources.update((key_of(autosave.name), autosave.source) for autosave in found)
         return found[0] if found else None
 

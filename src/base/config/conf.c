@@ -425,7 +425,7 @@ static void resolve_broker(struct conf *c)
     make_absolute(c, "broker", c->broker);
 }
 
-/* Nodes replicate among themselves, and the mirror reads meta.db. */
+/* Without being asked to. Nodes replicate among themselves, and the mirror reads meta.db. */
 static int can_mirror(const struct conf *c)
 {
     return !*c->nodes && !*c->meta;
@@ -457,8 +457,8 @@ static int resolve_mirror(struct conf *c, struct err *e)
         set_str(c, find("mirror", 6), "");
     if (!*c->mirror)
         return 0;
-    if (!can_mirror(c))
-        return err_set(e, ERR_CONFIG, "mirror cannot be combined with nodes or meta");
+    if (*c->meta)
+        return err_set(e, ERR_CONFIG, "mirror cannot be combined with meta");
     make_absolute(c, "mirror", c->mirror);
     autofree char *data = realpath(c->data, NULL); /* the mirror is not resolved: it may hang */
     if (!strcmp(c->mirror, c->data) || (data && !strcmp(c->mirror, data)))
