@@ -64,8 +64,7 @@ class Centre:
             self.slurm.cancel()
         finally:
             for log in sorted(self.accounts.folder.glob("home/*/**/*.log")):
-                if "etcd" not in log.name:
-                    print(f"--- {log}\n{log.read_text()[-5000:]}")  # shown when a test has failed
+                print(f"--- {log}\n{log.read_text()[-5000:]}")  # shown when a test has failed
             self.slurm.close()
             self.accounts.close()
 

@@ -23,7 +23,7 @@ static size_t members_of(const json_t *hosts)
     return MIN(json_array_size(hosts), ETCD_MEMBERS_MAX);
 }
 
-static const char *dir_of(const struct cli *c)
+const char *cluster_folder(const struct cli *c)
 {
     const char *dir = cli_value(c, "dir");
     return dir ? dir : "reitos-cluster";
@@ -34,7 +34,7 @@ static const char *dir_of(const struct cli *c)
 static int records_of(const struct cli *c, const json_t *hosts, json_t **ret, struct err *e)
 {
     const char *given = cli_value(c, "meta");
-    autofree char *path = xasprintf("%s/cluster.json", dir_of(c));
+    autofree char *path = xasprintf("%s/cluster.json", cluster_folder(c));
     autofree char *url = given ? xstrdup(given) : cluster_etcd_url(hosts, members_of(hosts));
     autojson json_t *known = NULL;
     int is_known = cluster_read_json(path, &known, NULL) == 0;
@@ -69,16 +69,16 @@ static int write_invitation(const struct cli *c, const struct link_identity *aut
         autofree char *config = cluster_etcd_config(hosts, members_of(hosts), i, false);
         json_object_set_new(settings, "etcd", json_string(config));
     }
-    int rc = cluster_write_join_file(dir_of(c), authority, host, settings, e);
+    int rc = cluster_write_join_file(cluster_folder(c), authority, host, settings, e);
     if (rc == 0)
-        printf("%s/%s.join\n", dir_of(c), json_get_str(host, "node", ""));
+        printf("%s/%s.join\n", cluster_folder(c), json_get_str(host, "node", ""));
     return rc;
 }
 
 int cluster_run_init(struct cli *c, struct err *e)
 {
     struct link_identity authority = {0};
-    const char *dir = dir_of(c);
+    const char *dir = cluster_folder(c);
     autojson json_t *records = NULL, *hosts = json_array();
     int rc = cluster_parse_hosts(c, hosts, e);
     size_t n = json_array_size(hosts);
@@ -130,14 +130,14 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
                  char **ret_meta, struct err *e)
 {
     struct link_identity authority = {0}, own = {0};
-    autofree char *path = xasprintf("%s/cluster.json", dir_of(c));
+    autofree char *path = xasprintf("%s/cluster.json", cluster_folder(c));
     autojson json_t *v = NULL;
     int rc = cluster_read_json(path, &v, e);
     if (rc < 0)
         return err_wrap(
             e,
             "no cluster configuration found (create one with reitos cluster init, or set --dir)");
-    rc = authority_in(dir_of(c), &authority, e);
+    rc = authority_in(cluster_folder(c), &authority, e);
     if (rc == 0)
         rc = link_identity_new(&authority, name, address, &own, e);
     if (rc == 0)
@@ -155,11 +155,18 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
 
 int cluster_is_of(const struct cli *c, const char *authority)
 {
-    autofree char *path = xasprintf("%s/ca.crt", dir_of(c));
+    autofree char *path = xasprintf("%s/ca.crt", cluster_folder(c));
     autobuf struct buf own = BUF_INIT(1 << 16), its = BUF_INIT(1 << 16);
     return fs_read_path(path, own.max, &own, NULL) == 0 &&
            fs_read_path(authority, its.max, &its, NULL) == 0 && own.len == its.len &&
            !memcmp(own.data, its.data, own.len);
+}
+
+bool cluster_has_server(const struct cli *c)
+{
+    autofree char *path = xasprintf("%s/cluster.json", cluster_folder(c));
+    autojson json_t *cluster = NULL;
+    return cluster_read_json(path, &cluster, NULL) == 0 && json_get_bool(cluster, "on_demand", 0);
 }
 
 int cluster_run_join(struct cli *c, struct err *e)

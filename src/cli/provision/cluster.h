@@ -2,6 +2,8 @@
 #ifndef REITOS_CLI_CLUSTER_H
 #define REITOS_CLI_CLUSTER_H
 
+#include <stdbool.h>
+
 #include "cli/core/cli.h"
 
 /* Makes the keys of one more node of the cluster whose folder --dir names, and puts them into `to`,
@@ -12,12 +14,15 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
 /* Whether this is the certificate of that cluster's authority. */
 int cluster_is_of(const struct cli *c, const char *authority);
 
+const char *cluster_folder(const struct cli *c); /* --dir, or its default */
+/* Whether the folder is that of an on-demand server, whose nodes are its workers. */
+bool cluster_has_server(const struct cli *c);
+
 int cluster_run_init(struct cli *c, struct err *e);
 int cluster_run_join(struct cli *c, struct err *e);
 int noderun_run(struct cli *c, struct err *e);   /* node: in the foreground (noderun.c) */
 int slurm_up(struct cli *c, struct err *e);      /* up: submits jobs that do that (slurm.c) */
 int on_demand_run(struct cli *c, struct err *e); /* up --on-demand (on_demand.c) */
 int slurm_down(struct cli *c, struct err *e);    /* down: lets them end */
-int slurm_submit(const char *script, char **ret_job, struct err *e) WARN_UNUSED; /* heap */
 
 #endif

@@ -50,11 +50,6 @@ static const char *host_field(const json_t *hosts, size_t index, const char *fie
     return json_get_str(json_array_get(hosts, index), field, "");
 }
 
-static int host_port(const json_t *hosts, size_t index, const char *field, int usual)
-{
-    return (int)json_get_int(json_array_get(hosts, index), field, usual);
-}
-
 static int add_host(const char *text, json_t *hosts, struct err *e)
 {
     size_t length = strcspn(text, "=");
@@ -97,8 +92,7 @@ char *cluster_etcd_url(const json_t *hosts, size_t members)
     struct buf url = BUF_INIT(FILE_MAX);
     buf_add(&url, "etcd://");
     for (size_t i = 0; i < members; i++)
-        buf_add(&url, "%s%s:%d", i ? "," : "", host_field(hosts, i, "address"),
-                host_port(hosts, i, "client_port", CLIENT_PORT));
+        buf_add(&url, "%s%s:%d", i ? "," : "", host_field(hosts, i, "address"), CLIENT_PORT);
     return buf_steal(&url);
 }
 
@@ -115,8 +109,6 @@ char *cluster_etcd_config(const json_t *hosts, size_t members, size_t index, boo
     assert(index < members);
     struct buf config = BUF_INIT(FILE_MAX);
     const char *address = host_field(hosts, index, "address");
-    int client = host_port(hosts, index, "client_port", CLIENT_PORT);
-    int peer = host_port(hosts, index, "peer_port", PEER_PORT);
     buf_add(&config,
             "name: %s\ndata-dir: {DIR}/etcd\n"
             "listen-client-urls: " ANY_LISTENER "%d\nadvertise-client-urls: https://%s:%d\n"
@@ -126,11 +118,11 @@ char *cluster_etcd_config(const json_t *hosts, size_t members, size_t index, boo
             "quota-backend-bytes: 8589934592\n"
             "auto-compaction-mode: revision\nauto-compaction-retention: \"10000\"\n"
             "initial-cluster: ",
-            host_field(hosts, index, "node"), client, address, client, peer, address, peer);
+            host_field(hosts, index, "node"), CLIENT_PORT, address, CLIENT_PORT, PEER_PORT, address,
+            PEER_PORT);
     for (size_t i = 0; i < members; i++)
         buf_add(&config, "%s=https://%s:%d%s", host_field(hosts, i, "node"),
-                host_field(hosts, i, "address"), host_port(hosts, i, "peer_port", PEER_PORT),
-                i + 1 < members ? "," : "\n");
+                host_field(hosts, i, "address"), PEER_PORT, i + 1 < members ? "," : "\n");
     add_tls_section(&config, "client", is_site ? "clients.crt" : "ca.crt");
     add_tls_section(&config, "peer", "ca.crt");
     /* Random 256-bit passwords need no slow hash, and all users log in at once after a failure. */
@@ -231,6 +223,8 @@ static char *build_meta_url(const json_t *join, const char *dir)
 {
     const char *url = json_get_str(join, "meta", "");
     const char *user = json_get_str(join, "etcd_user", NULL);
+    if (strncmp(url, "node://", 7) == 0)
+        return xasprintf("%s?key=%s/node.pem", url, dir);
     if (user)
         return xasprintf("%s?ca=%s/etcd-ca.crt&cert=%s/client.crt&key=%s/"
                          "client.key&user=%s&password-file=%s/password",

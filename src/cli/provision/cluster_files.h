@@ -13,8 +13,7 @@
 /* Appends {node, address} to `hosts` for each operand NAME or NAME=ADDRESS after the first operand.
  * A host that is listed already must have the same address. ERR_INVALID. */
 int cluster_parse_hosts(const struct cli *c, json_t *hosts, struct err *e) WARN_UNUSED;
-/* The first `members` hosts run etcd, on its usual ports unless they have client_port and
- * peer_port. */
+/* The first `members` hosts run etcd. */
 char *cluster_etcd_url(const json_t *hosts, size_t members);
 /* A template for cluster_install_etcd(). `is_site`: also accept the site's client certificates. */
 char *cluster_etcd_config(const json_t *hosts, size_t members, size_t index, bool is_site);

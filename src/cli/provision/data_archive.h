@@ -1,15 +1,18 @@
-/* Carries a stopped server's local data folder between hosts, as DIR/data.tar on a shared file
- * system. A cluster cannot have a mirror, because its metadata is in etcd. Blocking. The caller
- * ensures that no server uses `data` or `dir`. Both paths are absolute. */
+/* Imports the state of an earlier release's on-demand server, which kept its metadata in etcd and
+ * carried its data folder between hosts as DIR/data.tar. The archive is never changed. Blocking.
+ * Both paths are absolute. */
 #ifndef REITOS_CLI_DATA_ARCHIVE_H
 #define REITOS_CLI_DATA_ARCHIVE_H
 
+#include <stdbool.h>
+
 #include "base/err.h"
 
-/* Before the server starts: replaces `data` if another host has written the archive since. Contents
- * that were never archived are moved aside, with a warning. */
-int data_archive_restore(const char *dir, const char *data, struct err *e) WARN_UNUSED;
-/* After the server has stopped. A failure leaves the previous archive in place. */
-int data_archive_save(const char *dir, const char *data, struct err *e) WARN_UNUSED;
+/* Before the server starts. Local contents that an archive replaces and lacks are moved aside, with
+ * a warning. *ret_pending: call data_archive_finish() once the mirror has everything. */
+int data_archive_import(const char *dir, const char *data, bool *ret_pending,
+                        struct err *e) WARN_UNUSED;
+/* Servers on other hosts ignore this archive from now on. */
+int data_archive_finish(const char *dir, struct err *e) WARN_UNUSED;
 
 #endif

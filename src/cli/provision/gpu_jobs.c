@@ -1,5 +1,6 @@
 #include "cli/provision/gpu_jobs.h"
 
+#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/param.h>
@@ -9,8 +10,6 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "cli/core/api.h"
-#include "cli/provision/cluster.h"
-#include "cli/provision/slurm.h"
 
 #define PAUSE_MIN_US 1000000
 #define PAUSE_MAX_US 15000000  /* each query is a request to the site's controller */
@@ -20,9 +19,9 @@
 #define REPORT_MAX 1900
 #define CANCEL_HINT "Interrupt the kernel to cancel."
 
-void gpu_jobs_init(struct gpu_jobs *g, const struct cli *c, const char *dir)
+void gpu_jobs_init(struct gpu_jobs *g, const struct provider *provider)
 {
-    *g = (struct gpu_jobs){.cli = c, .dir = dir, .jobs = json_object()};
+    *g = (struct gpu_jobs){.cli = provider->cli, .provider = provider, .jobs = json_object()};
 }
 
 void gpu_jobs_free(struct gpu_jobs *g)
@@ -30,12 +29,12 @@ void gpu_jobs_free(struct gpu_jobs *g)
     json_decref(g->jobs);
 }
 
-/* Slurm's messages can be in any encoding. */
+/* A provider's messages can be in any encoding. */
 static json_t *text_value(const char *text)
 {
     autobuf struct buf valid = BUF_INIT(BUF_DEFAULT_MAX);
     int rc = utf8_repair(text, strnlen(text, REPORT_MAX / 3), &valid);
-    return json_string(rc < 0 ? "Slurm's message is unreadable" : buf_str(&valid));
+    return json_string(rc < 0 ? "the message is unreadable" : buf_str(&valid));
 }
 
 static void report(const struct gpu_jobs *g, const json_t *cell, const char *text, bool failed)
@@ -73,53 +72,42 @@ static json_t *job_for(const struct gpu_jobs *g, const json_t *cell)
     return NULL;
 }
 
-/* Slurm rejects some pairs of options, so a kind that the user has given is left to them. */
-static int write_script(const struct gpu_jobs *g, const json_t *cell, const char *path,
-                        struct err *e)
+static struct job_id job_id_of(const char *name, const json_t *job)
 {
-    const struct cli *c = g->cli;
-    long long cores = json_get_int(cell, "cores", 0), mib = json_get_int(cell, "memory", 0);
-    autofree char *gres = xasprintf("--gres=gpu:%lld", (long long)json_get_int(cell, "devices", 1));
-    autofree char *cpus = xasprintf("--cpus-per-task=%lld", cores);
-    autofree char *memory = xasprintf("--mem=%lldM", mib + SERVER_MIB);
-    const char *options[4] = {0}, **next = options;
-    if (!slurm_has_option(c, "--gpus") && !slurm_has_option(c, "-G"))
-        *next++ = gres;
-    if (cores && !slurm_has_option(c, "--cpus-per-gpu"))
-        *next++ = cpus;
-    if (mib && !slurm_has_option(c, "--mem"))
-        *next = memory;
-    return slurm_write_script(c, g->dir, options, path, e);
+    struct job_id id;
+    snprintf(id.name, sizeof id.name, "%s", name);
+    snprintf(id.scope, sizeof id.scope, "%s", json_get_str(job, "scope", ""));
+    return id;
 }
 
 static void submit(struct gpu_jobs *g, const json_t *cell)
 {
+    const struct provider *p = g->provider;
     struct err e = {0};
-    autofree char *id = NULL, *path = xasprintf("%s/on-demand.sh", g->dir);
+    struct job_id id;
+    struct job_size size = {json_get_int(cell, "devices", 1), json_get_int(cell, "cores", 0),
+                            json_get_int(cell, "memory", 0)};
+    if (size.memory_mib)
+        size.memory_mib += SERVER_MIB;
     const char *need = json_get_str(cell, "need", "");
-    autofree char *text = xasprintf("Submitting a Slurm job for %s. " CANCEL_HINT, need);
+    autofree char *text = xasprintf("Submitting a %s for %s. " CANCEL_HINT, p->ops->noun, need);
     report(g, cell, text, false);
-    if (write_script(g, cell, path, &e) < 0 || slurm_submit(path, &id, &e) < 0) {
-        autofree char *error = xasprintf("cannot submit a Slurm job for %s: %s", need, e.msg);
+    if (p->ops->submit(p, size, &id, &e) < 0) {
+        autofree char *error =
+            xasprintf("cannot submit a %s for %s: %s", p->ops->noun, need, e.msg);
         report(g, cell, error, true);
         return;
     }
-    log_info("submitted a GPU job", "job", id, "request", need, NULL);
+    log_info("submitted a GPU job", "job", id.name, "request", need, NULL);
     json_t *job = json_deep_copy(cell);
+    json_object_set_new(job, "scope", json_string(id.scope));
     json_object_set_new(job, "wanted", json_true());
-    json_object_set_new(g->jobs, id, job);
+    json_object_set_new(g->jobs, id.name, job);
     g->pause_us = PAUSE_MIN_US;
     g->query_us = sys.mono_us() + g->pause_us;
 }
 
 /* ---- progress ---- */
-
-static bool is_one_of(const char *word, const char *const *words)
-{
-    while (*words && strcmp(*words, word) != 0)
-        words++;
-    return *words != NULL;
-}
 
 /* How long `key` has held for the job; the first call starts the clock. */
 static int64_t elapsed_us(json_t *job, const char *key)
@@ -136,76 +124,56 @@ static void set_status(json_t *job, char *text, bool failed)
     free(text);
 }
 
-static char *describe_pending(const char *id, const json_t *job, const json_t *slurm)
+/* Heap. */
+static char *log_path(const struct provider *p, const char *name)
 {
-    const char *start = json_get_str(slurm, "start", "N/A");
-    return xasprintf("Waiting for Slurm job %s (%s; reason: %s; estimated start: %s). " CANCEL_HINT,
-                     id, json_get_str(job, "need", ""), json_get_str(slurm, "reason", "None"),
-                     strcmp(start, "N/A") == 0 ? "unknown" : start);
+    return xasprintf("%s/%s-%s.log", p->dir, p->ops->node_prefix, name);
 }
 
-/* `slurm` is NULL if Slurm has forgotten the job. */
-static void update_status(const struct gpu_jobs *g, const char *id, json_t *job,
-                          const json_t *slurm)
-{
-    static const char *const waiting[] = {"PENDING",       "CONFIGURING", "REQUEUED",
-                                          "REQUEUE_HOLD",  "REQUEUE_FED", "SUSPENDED",
-                                          "RESV_DEL_HOLD", NULL};
-    const char *state = json_get_str(slurm, "state", "ended");
-    const char *reason = json_get_str(slurm, "reason", "None");
-    if (strcmp(state, "RUNNING") != 0)
-        json_object_del(job, "running_us");
-    if (is_one_of(state, waiting))
-        set_status(job, describe_pending(id, job, slurm), false);
-    else if (strcmp(state, "RUNNING") == 0 && elapsed_us(job, "running_us") > JOIN_US)
-        set_status(
-            job,
-            xasprintf(
-                "Slurm job %s runs, but has not connected to this server; see %s/slurm-%s.log", id,
-                g->dir, id),
-            true);
-    else if (strcmp(state, "RUNNING") == 0 || strcmp(state, "COMPLETING") == 0)
-        set_status(job,
-                   xasprintf("Slurm job %s has started; waiting for its node. " CANCEL_HINT, id),
-                   false);
-    else if (strcmp(state, "CANCELLED") == 0)
-        set_status(job,
-                   xasprintf("Slurm job %s was cancelled (state CANCELLED). Run the cell again to "
-                             "submit another.",
-                             id),
-                   true);
-    else
-        set_status(
-            job,
-            xasprintf(
-                "Slurm job %s ended before the cell ran (state %s, reason %s); see %s/slurm-%s.log",
-                id, state, reason, g->dir, id),
-            true);
-}
-
-static void query_slurm(struct gpu_jobs *g)
+static void update_status(const struct provider *p, const char *name, json_t *job)
 {
     struct err e = {0};
-    autojson json_t *states = NULL;
+    struct job_id id = job_id_of(name, job);
+    struct job_status s;
+    autofree char *title = xasprintf("%s %s", p->ops->noun, name), *log = log_path(p, name);
+    if (p->ops->poll(p, &id, &s, &e) < 0) {
+        set_status(job, xasprintf("Waiting for %s (%s). " CANCEL_HINT, title, e.msg), false);
+        return;
+    }
+    if (s.phase != JOB_RUNNING)
+        json_object_del(job, "running_us");
+    bool is_overdue = s.phase == JOB_RUNNING && elapsed_us(job, "running_us") > JOIN_US;
+    char *text;
+    if (is_overdue)
+        text = xasprintf("%s runs, but has not connected to this server; see %s", title, log);
+    else if (s.phase == JOB_PENDING)
+        text = xasprintf("Waiting for %s (%s; %s). " CANCEL_HINT, title,
+                         json_get_str(job, "need", ""), s.detail);
+    else if (s.phase == JOB_CANCELLED)
+        text = xasprintf("%s was cancelled (%s). Run the cell again to submit another.", title,
+                         s.detail);
+    else if (s.phase == JOB_ENDED)
+        text = xasprintf("%s ended before the cell ran (%s); see %s", title, s.detail, log);
+    else
+        text = xasprintf("%s has started; waiting for its node. " CANCEL_HINT, title);
+    set_status(job, text, is_overdue || s.phase == JOB_CANCELLED || s.phase == JOB_ENDED);
+}
+
+static void query_jobs(struct gpu_jobs *g)
+{
     const char *id;
     json_t *job;
-    int rc = slurm_job_states(&states, &e);
     json_object_foreach(g->jobs, id, job)
     {
-        if (rc < 0)
-            set_status(job, xasprintf("Waiting for Slurm job %s (%s). " CANCEL_HINT, id, e.msg),
-                       false);
-        else
-            update_status(g, id, job, json_object_get(states, id));
+        update_status(g->provider, id, job);
         json_object_set_new(job, "fresh", json_true());
     }
     g->pause_us = MIN(g->pause_us * 3 / 2, PAUSE_MAX_US);
     g->query_us = sys.mono_us() + g->pause_us;
 }
 
-static bool node_is_up(const json_t *nodes, const char *id)
+static bool node_is_up(const json_t *nodes, const char *name)
 {
-    autofree char *name = xasprintf("slurm-%s", id);
     size_t i;
     json_t *node;
     json_array_foreach(nodes, i, node)
@@ -226,11 +194,13 @@ static void check_nodes(struct gpu_jobs *g)
         return; /* repeated at the next poll */
     json_object_foreach(g->jobs, id, job)
     {
-        if (node_is_up(nodes, id) && elapsed_us(job, "up_us") > UNSUITABLE_US)
+        const struct provider *p = g->provider;
+        autofree char *log = log_path(p, id), *name = xasprintf("%s-%s", p->ops->node_prefix, id);
+        if (node_is_up(nodes, name) && elapsed_us(job, "up_us") > UNSUITABLE_US)
             set_status(job,
-                       xasprintf("Slurm job %s does not have %s; check the sbatch options of "
-                                 "`reitos cluster up`, and %s/slurm-%s.log",
-                                 id, json_get_str(job, "need", ""), g->dir, id),
+                       xasprintf("%s %s does not have %s; check the options of "
+                                 "`reitos cluster up`, and %s",
+                                 p->ops->noun, id, json_get_str(job, "need", ""), log),
                        true);
     }
 }
@@ -271,7 +241,9 @@ static void drop_finished_jobs(struct gpu_jobs *g)
         json_object_del(job, "fresh");
         if (keep)
             continue;
-        if (!json_object_get(job, "up_us") && slurm_cancel(id, &e) < 0)
+        struct job_id unwanted = job_id_of(id, job);
+        if (!json_object_get(job, "up_us") &&
+            g->provider->ops->cancel(g->provider, &unwanted, &e) < 0)
             log_warn("cannot cancel a job that no cell waits for", "job", id, "reason", e.msg,
                      NULL);
         json_object_del(g->jobs, id);
@@ -284,7 +256,7 @@ void gpu_jobs_poll(struct gpu_jobs *g)
     size_t i;
     json_t *cell;
     if (json_object_size(g->jobs) && sys.mono_us() >= g->query_us)
-        query_slurm(g);
+        query_jobs(g);
     if (api_call(g->cli, "GET", "reitos/api/demand", NULL, &cells, NULL) < 0)
         return; /* the daemon is starting */
     if (json_object_size(g->jobs))

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
@@ -28,6 +29,7 @@
 #include "cli/core/api.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/slurm.h"
+#include "cli/provision/slurm_client.h"
 
 #define TICK_MS 500
 #define LOOK_US 2000000       /* between two looks at a node that stays */
@@ -36,6 +38,9 @@
 #define NOTICE_US 300000000LL /* default of --notice */
 #define FOLDER_MAX 70         /* sockets below it have at most 107 bytes */
 #define AGAIN_S 5             /* two that want to leave at once try again, not at once */
+/* A worker waits for an unreachable server for --idle, within these bounds. */
+#define ORPHAN_MIN_US 10000000
+#define ORPHAN_MAX_US 60000000
 
 struct noderun {
     struct cli *c;
@@ -44,6 +49,8 @@ struct noderun {
     int lock;                      /* on the folder, for as long as this runs */
     int inherited;                 /* the folder is that of a node which was killed */
     int served;                    /* reitosd has answered */
+    bool is_worker;                /* of an on-demand server */
+    int64_t orphaned_us;           /* monotonic: since when that is unreachable; 0: it is not */
     int64_t idle_us, notice_us;
     int64_t looked_us, used_us; /* monotonic: when it was looked at, and when a cell ran here */
     int64_t left_us;            /* it began to leave; 0: it stays */
@@ -123,6 +130,7 @@ static int start(struct noderun *n, struct err *e)
 struct view {
     int64_t kernels, busy, idle_s; /* of this node */
     int draining;
+    bool lacks_metadata;
     int others, open; /* nodes that are up; and those of them that take kernels */
 };
 
@@ -141,6 +149,7 @@ static int look(const struct noderun *n, struct view *ret)
             ret->kernels = json_get_int(load, "kernels", 0);
             ret->busy = json_get_int(load, "busy", 0);
             ret->idle_s = json_get_int(load, "gpu_idle", json_get_int(load, "idle", 0));
+            ret->lacks_metadata = json_object_get(load, "metadata_reason") != NULL;
             ret->draining = json_get_bool(load, "draining", 0);
         } else if (json_get_bool(node, "up", 0)) {
             ret->others++;
@@ -188,12 +197,12 @@ static void time_is_over(struct noderun *n)
 {
     const char *script = cli_value(n->c, "successor");
     struct err e = {0};
-    autofree char *job = NULL;
-    if (script &&
-        (slurm_check_renewal(n->notice_us / 1000000, &e) < 0 || slurm_submit(script, &job, &e) < 0))
+    struct job_id job = {0};
+    if (script && (slurm_check_renewal(n->notice_us / 1000000, &e) < 0 ||
+                   slurm_submit(cluster_folder(n->c), script, &job, &e) < 0))
         log_error("cannot submit a replacement job", "reason", e.msg, NULL);
     else if (script)
-        log_info("submitted a replacement job", "job", job, NULL);
+        log_info("submitted a replacement job", "job", job.name, NULL);
     /* What still runs a cell then is ended, and goes on elsewhere without that. */
     int64_t within = n->notice_us - SHUTDOWN_US;
     leave(n, "the job is near its time limit", within > 0 ? within : n->notice_us / 2);
@@ -218,6 +227,22 @@ static bool is_abandoned(const struct noderun *n, const struct view *v)
     return !v->others && !v->busy && cli_given(n->c, "on-demand");
 }
 
+/* A worker can save nothing without its server, and the next server has another address. Its
+ * kernels are fenced, so a running cell would never end. */
+static bool is_orphaned(struct noderun *n, const struct view *v, int64_t now)
+{
+    if (!n->is_worker || !v->lacks_metadata) {
+        n->orphaned_us = 0;
+        return false;
+    }
+    if (!n->orphaned_us)
+        n->orphaned_us = now;
+    int64_t patience_us = ORPHAN_MAX_US;
+    if (n->idle_us)
+        patience_us = MIN(MAX(n->idle_us, ORPHAN_MIN_US), ORPHAN_MAX_US);
+    return asked || now - n->orphaned_us > patience_us;
+}
+
 static void stay(struct noderun *n)
 {
     uint32_t chance = 0;
@@ -240,7 +265,7 @@ static void consider(struct noderun *n, int64_t now)
     if (now - v.idle_s * 1000000 > n->used_us)
         n->used_us = now - v.idle_s * 1000000;
     bool idle = n->idle_us && now - n->used_us > n->idle_us;
-    if (idle && is_abandoned(n, &v)) {
+    if (is_orphaned(n, &v, now) || (idle && is_abandoned(n, &v))) {
         log_warn("the server is gone; releasing the GPUs", "node", n->name, NULL);
         end_daemon(n);
     } else if (!n->left_us && idle && !is_needed(&v)) {
@@ -351,7 +376,8 @@ static void inherit(struct noderun *n, const char *path)
         flock(fd, LOCK_EX | LOCK_NB) < 0 || !is_free_file(fd, "run/reitosd.lock") ||
         !is_free_file(fd, "run/shim.lock"))
         return;
-    if (is_given(path)) {
+    /* A server has all versions of its workers. Their kernels would return with older state. */
+    if (is_given(path) || n->is_worker) {
         remove_folder(path);
         return;
     }
@@ -448,13 +474,13 @@ static int begin_anew(struct noderun *n, struct err *e)
 
 int noderun_run(struct cli *c, struct err *e)
 {
-    struct noderun n = {.c = c, .lock = -1};
+    struct noderun n = {.c = c, .lock = -1, .is_worker = cluster_has_server(c)};
     int rc = begin(&n, e);
     if (rc == 0)
         rc = watch(&n, e);
     if (rc < 0 && n.inherited && !n.served && !asked && (rc = begin_anew(&n, e)) == 0)
         rc = watch(&n, e);
-    if (n.folder && (is_given(n.folder) || (!n.daemon && !n.inherited)))
+    if (n.folder && (n.is_worker || is_given(n.folder) || (!n.daemon && !n.inherited)))
         remove_folder(n.folder);
     else if (n.folder)
         log_warn("keeping the data folder for the next node on this host", "folder", n.folder,

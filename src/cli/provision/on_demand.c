@@ -1,5 +1,6 @@
-/* reitos cluster up --slurm --on-demand: a personal cluster in one foreground process. It runs etcd
- * and reitosd on free ports, with their data on a local disk, and submits GPU jobs (gpu_jobs.c). */
+/* reitos cluster up --slurm --on-demand: a personal server in one foreground process. It runs
+ * reitosd on free ports, with its data on a local disk and a mirror in the cluster folder, and
+ * submits GPU jobs (gpu_jobs.c). Those are workers: they use the server's metadata store. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -22,19 +23,18 @@
 #include "base/log.h"
 #include "base/process/stop_deadline.h"
 #include "base/sys.h"
+#include "cli/core/api.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"
 #include "cli/provision/data_archive.h"
 #include "cli/provision/gpu_jobs.h"
 #include "cli/provision/slurm.h"
-#include "wire/httpc.h"
+#include "meta/meta_file.h"
 
 #define NODE_NAME "server"
 #define POLL_MS 500
 #define WAIT_MS 50
-#define ETCD_START_US 60000000
-#define CELL_GRACE_S 10 /* for cells that are running in jobs when the server stops */
-#define JOBS_END_S 30
+#define MIRROR_MS 150000 /* the daemon finishes a copy that makes progress */
 #define DEFAULT_LISTEN "127.0.0.1:8888"
 
 struct process {
@@ -45,12 +45,13 @@ struct process {
 struct server {
     struct cli *cli;
     char *dir;            /* the absolute cluster folder */
-    char *keys;           /* this node's keys and etcd's files, in the data folder */
+    char *keys;           /* this node's keys, in the data folder */
     char *address, *bind; /* for other nodes: where to connect, and the IP address to listen on */
-    char *meta;           /* --meta of reitosd */
+    int port;             /* for other nodes */
     int lock;
-    int etcd_port;
-    struct process etcd, daemon;
+    bool is_importing; /* the contents of data.tar are not in the mirror yet */
+    struct provider provider;
+    struct process daemon;
 };
 
 static volatile sig_atomic_t stop_requested;
@@ -63,9 +64,8 @@ static void on_signal(int signum)
 
 /* ---- processes ---- */
 
-/* In its own session, so that Ctrl-C reaches only us and the programs stop in order. `log`
- * receives its output, unless it is negative. */
-static int spawn(const char *const *argv, int log, struct process *ret, struct err *e)
+/* In its own session, so that Ctrl-C reaches only us and the programs stop in order. */
+static int spawn(const char *const *argv, struct process *ret, struct err *e)
 {
     fflush(stdout);
     pid_t pid = fork();
@@ -76,8 +76,7 @@ static int spawn(const char *const *argv, int log, struct process *ret, struct e
         return 0;
     }
     setsid();
-    if (prctl(PR_SET_PDEATHSIG, SIGTERM) < 0 ||
-        (log >= 0 && (dup2(log, 1) < 0 || dup2(log, 2) < 0)))
+    if (prctl(PR_SET_PDEATHSIG, SIGTERM) < 0)
         _exit(127);
     execvp(argv[0], (char *const *)(uintptr_t)argv);
     fprintf(stderr, "%s: %s\n", argv[0], strerror(errno));
@@ -93,7 +92,7 @@ static bool is_running(struct process *p)
 
 static void stop_process(struct process *p)
 {
-    int64_t deadline = sys.mono_us() + (int64_t)stop_deadline_left_ms() * 1000;
+    int64_t deadline = sys.mono_us() + ((int64_t)stop_deadline_left_ms() + MIRROR_MS) * 1000;
     if (is_running(p))
         kill(p->pid, SIGTERM);
     while (is_running(p)) {
@@ -105,23 +104,9 @@ static void stop_process(struct process *p)
 
 /* ---- folders and keys ---- */
 
-static int check_etcd_installed(struct err *e)
-{
-    autofree char *folders = xstrdup(sys.env("PATH") ? sys.env("PATH") : "");
-    char *rest = folders;
-    for (const char *folder; (folder = strsep(&rest, ":"));) {
-        autofree char *path = xasprintf("%s/etcd", *folder ? folder : ".");
-        if (access(path, X_OK) == 0)
-            return 0;
-    }
-    return err_set(e, ERR_UNAVAILABLE,
-                   "etcd is not on PATH; install it without root by running `conda install -c "
-                   "conda-forge etcd`, or unpack a release from etcd.io");
-}
-
 static int open_cluster_folder(struct server *s, struct err *e)
 {
-    const char *dir = cli_value(s->cli, "dir") ? cli_value(s->cli, "dir") : "reitos-cluster";
+    const char *dir = cluster_folder(s->cli);
     int rc = fs_mkdirs(dir, 0700, e);
     if (rc < 0)
         return rc;
@@ -158,24 +143,19 @@ static int choose_data_folder(struct server *s, struct err *e)
     return 0;
 }
 
-/* Both sockets are open at once, so that the ports differ. */
-static int find_free_ports(int ports[2], struct err *e)
+static int find_free_port(int *ret, struct err *e)
 {
-    autofd int first = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    autofd int second = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    for (int i = 0; i < 2; i++) {
-        int fd = i ? second : first;
-        struct sockaddr_in address = {.sin_family = AF_INET};
-        socklen_t size = sizeof address;
-        if (fd < 0 || bind(fd, (struct sockaddr *)&address, size) < 0 ||
-            getsockname(fd, (struct sockaddr *)&address, &size) < 0)
-            return err_errno(e, errno, "cannot find a free port");
-        ports[i] = ntohs(address.sin_port);
-    }
+    autofd int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    struct sockaddr_in address = {.sin_family = AF_INET};
+    socklen_t size = sizeof address;
+    if (fd < 0 || bind(fd, (struct sockaddr *)&address, size) < 0 ||
+        getsockname(fd, (struct sockaddr *)&address, &size) < 0)
+        return err_errno(e, errno, "cannot find a free port");
+    *ret = ntohs(address.sin_port);
     return 0;
 }
 
-/* The secret of an earlier server is kept, because it seals the credentials in etcd. */
+/* The secret of an earlier server is kept, because it seals the stored login token. */
 static int read_secret(const struct server *s, char **ret, struct err *e)
 {
     autofree char *path = xasprintf("%s/cluster.json", s->dir);
@@ -195,84 +175,65 @@ static int read_secret(const struct server *s, char **ret, struct err *e)
 static int configure(struct server *s, const char *secret, struct err *e)
 {
     char host[HOST_NAME_MAX + 1] = "";
-    int ports[2] = {0};
     gethostname(host, sizeof host - 1);
     s->address = xstrdup(cli_value(s->cli, "address") ? cli_value(s->cli, "address") : host);
     int rc = cluster_bind_address(s->cli, s->address, &s->bind, e);
     if (rc == 0)
-        rc = find_free_ports(ports, e);
+        rc = find_free_port(&s->port, e);
     if (rc < 0)
         return rc;
-    s->etcd_port = ports[0];
-    autojson json_t *hosts = json_pack("[{s:s,s:s,s:i,s:i}]", "node", NODE_NAME, "address",
-                                       s->address, "client_port", ports[0], "peer_port", ports[1]);
-    autofree char *url = cluster_etcd_url(hosts, 1),
-                  *etcd = cluster_etcd_config(hosts, 1, 0, false);
+    autofree char *url = xasprintf("node://" NODE_NAME "@%s:%d", s->address, s->port), *meta = NULL;
     autojson json_t *cluster =
-        json_pack("{s:s,s:b,s:s,s:b}", "meta", url, "tls", 1, "secret", secret, "on_demand", 1);
-    autojson json_t *member = json_pack("{s:s}", "etcd", etcd);
+        json_pack("{s:s,s:s,s:b}", "meta", url, "secret", secret, "on_demand", 1);
     rc = cluster_write_json(s->dir, "cluster.json", cluster, e);
+    return rc < 0 ? rc : cluster_keys(s->cli, NODE_NAME, s->address, s->keys, &meta, e);
+}
+
+static void collect_keys(void *keys, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)rc; /* a failed listing does not call back */
+    for (size_t i = 0; i < n; i++)
+        json_array_append_new(keys, json_string(kv[i].key));
+}
+
+/* Workers of a killed server may still answer, and would offer kernels that can no longer save. */
+static int forget_workers(const char *data, struct err *e)
+{
+    autofree char *path = xasprintf("%s/meta.db", data);
+    autojson json_t *keys = json_array();
+    struct meta_file *meta = NULL;
+    int rc = meta_file_open(path, &meta, e);
     if (rc == 0)
-        rc = cluster_keys(s->cli, NODE_NAME, s->address, s->keys, &s->meta, e);
-    return rc < 0 ? rc : cluster_install_etcd(member, s->keys, s->bind, e);
+        rc = meta_file_list(meta, "node/", collect_keys, keys, e);
+    for (size_t i = 0; i < json_array_size(keys) && rc == 0; i++) {
+        struct meta_change removal = {json_string_value(json_array_get(keys, i)), NULL, 0,
+                                      META_ANY};
+        rc = (int)meta_file_txn(meta, &removal, 1, e);
+    }
+    meta_file_close(meta);
+    return rc;
 }
 
 static int prepare(struct server *s, struct err *e)
 {
     autofree char *secret = NULL;
-    int rc = check_etcd_installed(e);
-    if (rc == 0)
-        rc = open_cluster_folder(s, e);
+    int rc = open_cluster_folder(s, e);
     if (rc == 0)
         rc = read_secret(s, &secret, e);
     if (rc < 0)
         return rc;
-    /* Reports wrong options now, rather than in the first cell that needs a GPU. */
-    autofree char *script = xasprintf("%s/on-demand.sh", s->dir);
-    autojson json_t *jobs = NULL;
-    rc = slurm_write_script(s->cli, s->dir, (const char *[]){NULL}, script, e);
-    if (rc == 0)
-        rc = slurm_job_states(&jobs, e);
+    s->provider = (struct provider){&slurm_provider, s->cli, s->dir};
+    rc = s->provider.ops->start(&s->provider, e);
     if (rc == 0)
         rc = choose_data_folder(s, e);
     if (rc == 0)
-        rc = data_archive_restore(s->dir, s->cli->conf.data, e);
+        rc = data_archive_import(s->dir, s->cli->conf.data, &s->is_importing, e);
+    if (rc == 0)
+        rc = forget_workers(s->cli->conf.data, e);
     return rc < 0 ? rc : configure(s, secret, e);
 }
 
 /* ---- running ---- */
-
-static bool etcd_answers(const struct server *s)
-{
-    autofree char *ca = xasprintf("%s/ca.crt", s->keys), *cert = xasprintf("%s/node.crt", s->keys);
-    autofree char *key = xasprintf("%s/node.key", s->keys);
-    autofree char *url = xasprintf("https://%s:%d/version", s->address, s->etcd_port);
-    struct httpc_tls tls = {ca, cert, key};
-    struct httpc_request request = {.url = url, .timeout_ms = 2000, .direct = 1, .tls = &tls};
-    struct httpc_response response = {0};
-    if (httpc_call(&request, &response, NULL) < 0)
-        return false;
-    buf_free(&response.body);
-    return response.status == 200;
-}
-
-static int start_etcd(struct server *s, struct err *e)
-{
-    autofree char *config = xasprintf("%s/etcd.yml", s->keys),
-                  *path = xasprintf("%s/etcd.log", s->dir);
-    autofd int log = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (log < 0)
-        return err_errno(e, errno, "%s", path);
-    int rc = spawn((const char *[]){"etcd", "--config-file", config, NULL}, log, &s->etcd, e);
-    int64_t deadline = sys.mono_us() + ETCD_START_US;
-    while (rc == 0 && !stop_requested && !etcd_answers(s)) {
-        if (!is_running(&s->etcd) || sys.mono_us() > deadline)
-            return err_set(e, ERR_UNAVAILABLE, "etcd does not answer at %s:%d; see %s", s->address,
-                           s->etcd_port, path);
-        poll(NULL, 0, WAIT_MS);
-    }
-    return rc;
-}
 
 static int start_daemon(struct server *s, struct err *e)
 {
@@ -280,18 +241,19 @@ static int start_daemon(struct server *s, struct err *e)
     const char *root = cli_value(s->cli, "root") ? cli_value(s->cli, "root") : conf->root;
     const char *listen = strcmp(conf->listen, DEFAULT_LISTEN) ? conf->listen : "127.0.0.1:0";
     autofree char *program = installed_program("reitosd"), *key = xasprintf("%s/node.pem", s->keys);
-    autofree char *nodes = xasprintf("%s:0", s->bind), *data = shell_word("%s", conf->data);
+    autofree char *nodes = xasprintf("%s:%d", s->bind, s->port),
+                  *data = shell_word("%s", conf->data);
     const char *argv[] = {program,
                           "--data",
                           conf->data,
                           "--mirror",
-                          "none",
+                          s->dir,
                           "--root",
                           root,
                           "--listen",
                           listen,
                           "--meta",
-                          s->meta,
+                          "",
                           "--nodes",
                           nodes,
                           "--node-address",
@@ -305,36 +267,42 @@ static int start_daemon(struct server *s, struct err *e)
     printf("Cells that start with `%%%%reitos gpu=1` run in Slurm jobs.\n"
            "For other commands on this host: export REITOS_DATA=%s\n",
            data);
-    return spawn(argv, -1, &s->daemon, e);
+    return spawn(argv, &s->daemon, e);
+}
+
+static void check_import(struct server *s)
+{
+    struct err e = {0};
+    autojson json_t *answer = NULL;
+    if (!s->is_importing || api_call(s->cli, "GET", "reitos/api/mirror", NULL, &answer, NULL) < 0 ||
+        !json_get_str(json_object_get(answer, "mirror"), "mirrored_until", NULL))
+        return;
+    s->is_importing = false;
+    if (data_archive_finish(s->dir, &e) < 0)
+        log_warn("cannot record that data.tar is imported; delete it", "reason", e.msg, NULL);
 }
 
 static int serve(struct server *s, struct err *e)
 {
     struct gpu_jobs jobs;
-    gpu_jobs_init(&jobs, s->cli, s->dir);
-    while (!stop_requested && is_running(&s->daemon) && is_running(&s->etcd)) {
+    gpu_jobs_init(&jobs, &s->provider);
+    while (!stop_requested && is_running(&s->daemon)) {
         gpu_jobs_poll(&jobs);
         poll(NULL, 0, POLL_MS);
+        check_import(s);
     }
     gpu_jobs_free(&jobs);
-    if (!stop_requested && !s->etcd.pid)
-        return err_set(e, ERR_UNAVAILABLE, "etcd has exited; see %s/etcd.log", s->dir);
     return s->daemon.status ? err_set(e, ERR_UNAVAILABLE, "reitosd has failed") : 0;
 }
 
-/* Jobs end first, so that their kernels return here, and etcd last, so that the final saves count.
- */
-static int stop(struct server *s, struct err *e)
+/* Jobs end first, so that their kernels return here. */
+static void stop(struct server *s)
 {
     struct err why = {0};
-    int rc = slurm_stop_jobs(s->dir, CELL_GRACE_S, &why);
-    if (rc == ERR_TIMEOUT)
-        rc = slurm_stop_jobs(s->dir, JOBS_END_S, &why);
-    if (rc < 0)
-        log_warn("cannot stop all jobs; check `squeue --me`", "reason", why.msg, NULL);
+    if (s->provider.ops->stop(&s->provider, &why) < 0)
+        log_warn("cannot stop all jobs; they end when they miss the server", "reason", why.msg,
+                 NULL);
     stop_process(&s->daemon);
-    stop_process(&s->etcd);
-    return data_archive_save(s->dir, s->cli->conf.data, e);
 }
 
 static int run(struct server *s, struct err *e)
@@ -347,19 +315,12 @@ static int run(struct server *s, struct err *e)
         if (signals[i] == SIGHUP && previous.sa_handler == SIG_IGN) /* under nohup */
             sigaction(SIGHUP, &previous, NULL);
     }
-    int rc = start_etcd(s, e);
-    if (rc == 0)
-        rc = start_daemon(s, e);
-    if (rc < 0) {
-        stop_process(&s->etcd);
+    int rc = start_daemon(s, e);
+    if (rc < 0)
         return rc;
-    }
-    struct err why = {0};
     rc = serve(s, e);
-    int stopped = stop(s, rc < 0 ? &why : e);
-    if (rc < 0 && stopped < 0)
-        log_error("cannot archive saved state", "reason", why.msg, NULL);
-    return rc < 0 ? rc : stopped;
+    stop(s);
+    return rc;
 }
 
 int on_demand_run(struct cli *c, struct err *e)
@@ -375,6 +336,5 @@ int on_demand_run(struct cli *c, struct err *e)
     free(s.keys);
     free(s.address);
     free(s.bind);
-    free(s.meta);
     return rc;
 }

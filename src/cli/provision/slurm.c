@@ -1,5 +1,5 @@
 /* reitos cluster up, down --slurm: nodes of a cluster as jobs of Slurm, each a batch script that
- * runs `reitos cluster node` (noderun.c). Slurm is asked by its commands. */
+ * runs `reitos cluster node` (noderun.c). */
 #include "cli/provision/slurm.h"
 
 #include <errno.h>
@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include <wordexp.h>
 
 #include "base/alloc.h"
 #include "base/config/installed.h"
@@ -17,96 +16,17 @@
 #include "base/formats/number.h"
 #include "base/formats/timestamp.h"
 #include "base/log.h"
-#include "base/process/child.h"
 #include "base/sys.h"
 #include "cli/provision/cluster.h"
+#include "cli/provision/slurm_client.h"
 
 #define JOBS_MAX 200 /* at once: a cluster has 256 nodes */
-#define ANSWER_MAX ((size_t)1 << 20)
-#define ANSWER_S 600 /* sbatch retries for minutes while the controller is busy */
+#define SCRIPT_MAX ((size_t)1 << 20)
 #define POLL_MIN_MS 500
 #define POLL_MAX_MS 15000 /* each poll is a request to the site's controller */
 #define NOTICE_S 300
 #define SIGNAL_EARLY_S 60 /* Slurm may send --signal so much earlier than requested */
 #define ON_DEMAND_IDLE "5m"
-#define DIRECTIVE "\n#SBATCH "
-#define FIRST_OPTION "--job-name=reitos"
-
-/* ---- Slurm's commands ---- */
-
-/* SQUEUE_* variables would hide jobs from squeue. The array is on the heap; its strings are not. */
-static char **environ_without_squeue_filters(void)
-{
-    size_t count = 0;
-    while (environ[count])
-        count++;
-    char **kept = xcalloc(count + 1, sizeof *kept), **end = kept;
-    for (char **entry = environ; *entry; entry++) {
-        if (strncmp(*entry, "SQUEUE_", 7) != 0)
-            *end++ = *entry;
-    }
-    return kept;
-}
-
-/* What the command says, without the line's end; heap. It reads from the file `in`. */
-static int ask(const char *const *argv, const char *in, char **ret, struct err *e)
-{
-    int status = 0;
-    autobuf struct buf said = BUF_INIT(ANSWER_MAX);
-    autofree char **envp = strcmp(argv[0], "squeue") ? NULL : environ_without_squeue_filters();
-    struct child child = {.argv = argv,
-                          .envp = envp,
-                          .input = in,
-                          .output = &said,
-                          .merge_errors = true,
-                          .timeout_s = ANSWER_S};
-    int rc = child_run(&child, &status, e);
-    while (said.len && said.data[said.len - 1] == '\n')
-        said.data[--said.len] = '\0';
-    if (rc == ERR_NOT_FOUND)
-        return err_set(e, ERR_UNAVAILABLE,
-                       "%s: not found; run this command on a host with the Slurm client tools",
-                       argv[0]);
-    if (rc == 0 && status)
-        return err_set(e, ERR_UNAVAILABLE, "%s: %s", argv[0],
-                       said.len ? buf_str(&said) : "the command failed");
-    if (rc == 0)
-        *ret = buf_steal(&said);
-    return rc;
-}
-
-/* The sbatch command for a script. SBATCH_* variables override a script's options but not
- * arguments, so the options that write_script() wrote are repeated as arguments. */
-static int submit_command(const char *script, wordexp_t *ret, struct err *e)
-{
-    autobuf struct buf text = BUF_INIT(ANSWER_MAX);
-    int rc = fs_read_path(script, ANSWER_MAX, &text, e);
-    if (rc < 0)
-        return rc;
-    const char *line = strstr(buf_str(&text), DIRECTIVE FIRST_OPTION " '");
-    line = line ? line + strlen(DIRECTIVE) : "";
-    autofree char *command = xasprintf("sbatch --parsable %.*s", (int)strcspn(line, "\n"), line);
-    if (wordexp(command, ret, WRDE_NOCMD) != 0)
-        return err_set(e, ERR_PARSE, "%s: cannot parse the #SBATCH line", script);
-    return 0;
-}
-
-int slurm_submit(const char *script, char **ret_job, struct err *e)
-{
-    wordexp_t command = {0};
-    autofree char *said = NULL;
-    int rc = submit_command(script, &command, e);
-    if (rc < 0)
-        return rc;
-    rc = ask((const char *const *)command.we_wordv, script, &said, e);
-    wordfree(&command);
-    if (rc < 0)
-        return rc;
-    const char *last = strrchr(said, '\n'); /* behind its warnings: JOB or JOB;CLUSTER */
-    last = last ? last + 1 : said;
-    *ret_job = xstrndup(last, strcspn(last, ";"));
-    return 0;
-}
 
 /* ---- up ---- */
 
@@ -157,9 +77,8 @@ static int check_time_limit(int64_t limit_s, int64_t notice_s, bool replaced, st
 int slurm_check_renewal(int64_t notice_s, struct err *e)
 {
     const char *job = sys.env("SLURM_JOB_ID");
-    autofree char *jobs = xasprintf("--jobs=%s", job ? job : ""), *limit = NULL;
-    const char *argv[] = {"squeue", "--noheader", jobs, "--format=%l", NULL};
-    if (!job || ask(argv, "/dev/null", &limit, NULL) < 0)
+    autofree char *limit = NULL;
+    if (!job || slurm_time_limit(job, &limit, NULL) < 0)
         return 0; /* sbatch reports an unreachable controller */
     return check_time_limit(timestamp_parse_time_limit(limit), notice_s, true, e);
 }
@@ -210,7 +129,7 @@ static int write_script(const struct cli *c, const char *dir, const char *const 
     autofree char *notice = xasprintf("%llds", (long long)notice_s);
     autofree char *signal = xasprintf("B:USR1@%lld", (long long)notice_s);
     autofree char *program = installed_program("reitos");
-    buf_add(b, "#!/bin/sh" DIRECTIVE FIRST_OPTION);
+    buf_add(b, "#!/bin/sh" SLURM_DIRECTIVE SLURM_FIRST_OPTION);
     add_option(b, "output", log);
     add_option(b, "time", cli_value(c, "time"));
     add_option(b, "partition", cli_value(c, "partition"));
@@ -239,7 +158,7 @@ static int write_script(const struct cli *c, const char *dir, const char *const 
 int slurm_write_script(const struct cli *c, const char *dir, const char *const *options,
                        const char *path, struct err *e)
 {
-    autobuf struct buf script = BUF_INIT(ANSWER_MAX);
+    autobuf struct buf script = BUF_INIT(SCRIPT_MAX);
     int rc = write_script(c, dir, options, &script, e);
     return rc < 0 ? rc : fs_write_path(path, buf_str(&script), script.len, 0600, e);
 }
@@ -295,11 +214,11 @@ int slurm_up(struct cli *c, struct err *e)
     autofree char *path = xasprintf("%s/slurm.sh", dir);
     rc = slurm_write_script(c, dir, (const char *[]){NULL}, path, e);
     for (int64_t i = 0; i < n && rc == 0; i++) {
-        autofree char *job = NULL;
-        rc = slurm_submit(path, &job, e);
-        autofree char *node = xasprintf("slurm-%s", job ? job : "");
+        struct job_id job = {0};
+        rc = slurm_submit(dir, path, &job, e);
+        autofree char *node = xasprintf("slurm-%s", job.name);
         if (rc == 0)
-            json_array_append_new(jobs, json_pack("{s:s,s:s}", "job", job, "node", node));
+            json_array_append_new(jobs, json_pack("{s:s,s:s}", "job", job.name, "node", node));
     }
     if (json_array_size(jobs))
         print_jobs(c, jobs);
@@ -307,56 +226,6 @@ int slurm_up(struct cli *c, struct err *e)
 }
 
 /* ---- down ---- */
-
-/* {job: state} of this cluster. New reference. */
-static int list_jobs(const char *dir, json_t **ret, struct err *e)
-{
-    autofree char *user = xasprintf("--user=%u", (unsigned)getuid()), *text = NULL;
-    const char *argv[] = {"squeue", "--all", "--noheader", user, "--format=%A %T %k", NULL};
-    int rc = ask(argv, "/dev/null", &text, e);
-    if (rc < 0)
-        return rc;
-    *ret = json_object();
-    for (char *line = text, *next; line && *line; line = next) {
-        next = strchr(line, '\n');
-        if (next)
-            *next++ = '\0';
-        char *state = line + strcspn(line, " "), *comment = state + (*state != '\0');
-        comment += strcspn(comment, " ");
-        if (!*comment || strcmp(comment + 1, dir) != 0)
-            continue;
-        *state++ = *comment = '\0';
-        json_object_set_new(*ret, line, json_string(state));
-    }
-    return 0;
-}
-
-int slurm_job_states(json_t **ret, struct err *e)
-{
-    autofree char *user = xasprintf("--user=%u", (unsigned)getuid()), *text = NULL;
-    const char *argv[] = {
-        "squeue", "--all", "--states=all", "--noheader", user, "--format=%A|%T|%S|%r", NULL};
-    int rc = ask(argv, "/dev/null", &text, e);
-    if (rc < 0)
-        return rc;
-    *ret = json_object();
-    char *lines = text;
-    for (char *line; (line = strsep(&lines, "\n"));) {
-        const char *job = strsep(&line, "|"), *state = strsep(&line, "|"),
-                   *start = strsep(&line, "|");
-        if (line) /* else it is a warning */
-            json_object_set_new(*ret, job,
-                                json_pack("{s:s,s:o*,s:o*}", "state", state, "start",
-                                          json_string(start), "reason", json_string(line)));
-    }
-    return 0;
-}
-
-int slurm_cancel(const char *job, struct err *e)
-{
-    autofree char *said = NULL;
-    return ask((const char *[]){"scancel", "--quiet", job, NULL}, "/dev/null", &said, e);
-}
 
 static int is_wanted(const struct cli *c, const char *job)
 {
@@ -368,22 +237,13 @@ static int is_wanted(const struct cli *c, const char *job)
     return c->noperands == 1;
 }
 
-/* Only the script is told: its kernels leave before they hear of it. */
-static int end_job(const char *job, const char *state, struct err *e)
-{
-    const char *begun[] = {"scancel", "--batch", "--signal=TERM", job, NULL};
-    const char *waits[] = {"scancel", job, NULL};
-    autofree char *said = NULL;
-    return ask(strcmp(state, "PENDING") ? begun : waits, "/dev/null", &said, e);
-}
-
 /* Those that were told, and are still there. */
 static int left_of(const char *dir, const json_t *told, size_t *ret, struct err *e)
 {
     autojson json_t *jobs = NULL;
     const char *job;
     json_t *state;
-    int rc = list_jobs(dir, &jobs, e);
+    int rc = slurm_list_jobs(dir, &jobs, e);
     *ret = 0;
     if (rc == 0)
         json_object_foreach((json_t *)(uintptr_t)told, job, state) *ret +=
@@ -419,11 +279,11 @@ int slurm_stop_jobs(const char *dir, int64_t deadline_s, struct err *e)
     autojson json_t *jobs = NULL;
     const char *job;
     json_t *state;
-    int rc = list_jobs(dir, &jobs, e);
+    int rc = slurm_list_jobs(dir, &jobs, e);
     json_object_foreach(jobs, job, state)
     {
         struct err why = {0};
-        if (end_job(job, json_string_value(state), &why) < 0) /* it may just have ended */
+        if (slurm_end_job(state, &why) < 0) /* it may just have ended */
             log_info("cannot signal a job", "job", job, "reason", why.msg, NULL);
     }
     return rc < 0 ? rc : wait_for_end(dir, jobs, deadline_s, e);
@@ -441,12 +301,12 @@ int slurm_down(struct cli *c, struct err *e)
     if (rc == 0)
         rc = cli_number(c, "deadline", 600, &deadline, e);
     if (rc == 0)
-        rc = list_jobs(dir, &jobs, e);
+        rc = slurm_list_jobs(dir, &jobs, e);
     json_object_foreach(jobs, job, state)
     {
         if (rc < 0 || !is_wanted(c, job))
             continue;
-        rc = end_job(job, json_string_value(state), e);
+        rc = slurm_end_job(state, e);
         json_object_set(told, job, state);
     }
     if (rc < 0)

@@ -1,4 +1,4 @@
-/* Slurm's commands, for the actions of `reitos cluster`. Blocking: a call may take minutes while
+/* Nodes as Slurm jobs, for the actions of `reitos cluster`. Blocking: a call may take minutes while
  * the controller is busy. `dir` is the absolute cluster folder, which identifies its jobs. Errors
  * carry Slurm's own message. */
 #ifndef REITOS_CLI_SLURM_H
@@ -16,10 +16,6 @@ int slurm_write_script(const struct cli *c, const char *dir, const char *const *
                        const char *path, struct err *e) WARN_UNUSED;
 /* Whether one of the user's sbatch options starts with `prefix`. */
 bool slurm_has_option(const struct cli *c, const char *prefix);
-/* {job: {state, start, reason}} for the user's jobs, with those that ended recently. New reference.
- */
-int slurm_job_states(json_t **ret, struct err *e) WARN_UNUSED;
-int slurm_cancel(const char *job, struct err *e) WARN_UNUSED;
 /* Asks all jobs of the cluster to migrate their kernels and end. A second call does not let
  * running cells finish. ERR_TIMEOUT if some remain after `deadline_s`. */
 int slurm_stop_jobs(const char *dir, int64_t deadline_s, struct err *e) WARN_UNUSED;

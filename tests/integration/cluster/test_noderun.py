@@ -186,7 +186,7 @@ def test_invitations(tmp_path):
       for limit in ("5", "1-0", "0-1", "0", "UNLIMITED", "1:2:3:4", "-", "9" * 30)),
     (["up", "--slurm", "1", "--time", "5", "--notice", "5m"], 2, "must exceed --notice"),
     (["up", "--slurm", "--on-demand", "3"], 2, "omit the number of nodes"),
-    (["up", "--slurm", "--on-demand"], 3, "conda-forge etcd"),
+    (["up", "--slurm", "--on-demand"], 1, "belongs to a cluster from"),
     (["down", "--slurm"], 3, "squeue: not found"),
     (["node", "--dir", "nowhere"], 1, "reitos cluster init"),
 ])

@@ -1,7 +1,6 @@
 """`reitos cluster up --slurm --on-demand` for unprivileged users, on Debian's Slurm and the CUDA doubles."""
 
 import contextlib
-import os
 import re
 import subprocess
 import time
@@ -168,19 +167,6 @@ def test_the_job_of_a_killed_server_releases_its_gpu(centre):
         wait_until(lambda: not centre.slurm.jobs(), "the job to end", 120)
     with serving(centre, "ada") as server:
         assert open_notebook(server).text("print(n)") == "1"
-
-
-def test_a_damaged_archive_does_not_replace_the_data_folder(centre):
-    with serving(centre, "ada") as server:
-        open_notebook(server).run("n = 1")
-    archive = centre.accounts.home("ada") / "reitos-cluster/data.tar"
-    os.truncate(archive, archive.stat().st_size // 2 + 1)
-    assert "move it away" in centre.run("ada", *UP, rc=1)
-    archive.unlink()
-    with serving(centre, "ada") as server:
-        nb = open_notebook(server)
-        result = nb.run("print(n)")
-        assert result.text == "1\n" and "The server was stopped" in nb.shown(result)
 
 
 def test_a_server_in_a_cpu_job_resumes_on_another_node(centre):

@@ -1,0 +1,46 @@
+/* What the on-demand server needs from a batch system. A job runs `reitos cluster node`.
+ * Blocking; one thread. Errors carry the system's own message. */
+#ifndef REITOS_CLI_PROVIDER_H
+#define REITOS_CLI_PROVIDER_H
+
+#include "cli/core/cli.h"
+
+struct job_id {
+    char name[64];
+    char scope[128]; /* in which the name is valid, such as a Slurm cluster; "": the default */
+};
+
+struct job_size {
+    int64_t gpus, cores, memory_mib; /* 0: the system's default */
+};
+
+enum job_phase { JOB_PENDING, JOB_RUNNING, JOB_ENDING, JOB_CANCELLED, JOB_ENDED };
+
+struct job_status {
+    enum job_phase phase;
+    char detail[256]; /* why it waits or has ended, in the system's terms */
+};
+
+struct provider {
+    const struct provider_ops *ops;
+    const struct cli *cli; /* borrowed; the options of `reitos cluster up` */
+    const char *dir;       /* borrowed; the absolute cluster folder */
+};
+
+struct provider_ops {
+    const char *noun;        /* for messages, such as "Slurm job" */
+    const char *node_prefix; /* a job's node is PREFIX-NAME, and logs to DIR/PREFIX-NAME.log */
+    /* Checks the options, and cancels the jobs of an earlier server. */
+    int (*start)(const struct provider *p, struct err *e);
+    int (*submit)(const struct provider *p, struct job_size size, struct job_id *ret,
+                  struct err *e);
+    int (*poll)(const struct provider *p, const struct job_id *job, struct job_status *ret,
+                struct err *e);
+    int (*cancel)(const struct provider *p, const struct job_id *job, struct err *e);
+    /* Ends all jobs, after giving their kernels time to return. */
+    int (*stop)(const struct provider *p, struct err *e);
+};
+
+extern const struct provider_ops slurm_provider;
+
+#endif

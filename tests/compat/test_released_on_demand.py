@@ -1,0 +1,54 @@
+"""The data.tar of a released on-demand server is imported without etcd. See record_on_demand.py."""
+
+import lzma
+import os
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from on_demand import UP, Facility
+from waiting import wait_until
+
+ARCHIVE = Path(__file__).parent / "d2ba73c7/on-demand.tar.xz"
+
+
+@pytest.fixture
+def facility():
+    with closing(Facility()) as f:
+        f.dir.mkdir()
+        (f.dir / "data.tar").write_bytes(lzma.decompress(ARCHIVE.read_bytes()))
+        yield f
+
+
+@pytest.mark.parametrize("repeated", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_the_archive_is_imported_whole(facility, repeated):
+    server, marker = facility.serve(), facility.dir / "data.tar.imported"
+    assert server.open().text("print(day, n, len(data)); day = 'Tuesday'") == "Monday 30 300000"
+    wait_until(marker.exists, "the import")
+    server.stop()
+    if repeated:  # as if the server had been killed just before it wrote this
+        marker.unlink()
+
+    server = facility.serve(host="other")
+    nb = server.open()
+    assert nb.text("print(day)") == "Tuesday"
+    nb.run("%reitos checkout early")
+    assert nb.text("print(n, data.count(b'a'))") == "0 300000"
+    assert server.api("GET", "reitos/api/versions?notebook=loop.ipynb").json()["autosaves"]
+    assert server.api("GET", "reitos/api/versions?notebook=deleted.ipynb").status_code == 404
+
+
+def test_a_damaged_archive_does_not_replace_the_data_folder(facility):
+    archive = facility.dir / "data.tar"
+    damaged = archive.rename(facility.top / "damaged")
+    os.truncate(damaged, damaged.stat().st_size // 2 + 1)
+    server = facility.serve()
+    server.open().run("n = 1")
+    server.stop()
+    damaged.rename(archive)
+    assert "move it away" in facility.run("reitos", *UP, rc=1)
+    assert Path(server.data, "meta.db").exists()
+    archive.unlink()
+    nb = facility.serve().open()
+    result = nb.run("print(n)")
+    assert result.text == "1\n" and "The server was stopped" in nb.shown(result)

@@ -1,0 +1,140 @@
+"""The on-demand server and its workers, without etcd, on a mock Slurm. test_on_demand.py uses a real one."""
+
+import shutil
+from contextlib import closing
+
+import pytest
+from long_cells import CUES
+from on_demand import Facility
+from test_on_demand import GPU, failure, wait_for_notice
+from waiting import wait_until
+
+pytestmark = pytest.mark.timeout(300)
+
+JOB = "__import__('os').environ.get('SLURM_JOB_ID')"
+LOOP = GPU + """\
+for i in range(8):
+    done.append(os.environ['SLURM_JOB_ID'])
+    save_if(i == 3)
+    if i == 6 and done[-1] == '1':
+        open('stuck', 'w').close(); time.sleep(600)
+"""
+
+
+@pytest.fixture
+def facility():
+    with closing(Facility()) as f:
+        yield f
+
+
+def lose_job_in_a_loop(facility, nb):
+    nb.run(CUES + "\nimport os, time; done = []")
+    request = nb.c.execute_async(LOOP)
+    wait_until((facility.home / "stuck").exists, "the loop")
+    wait_until(lambda: nb.log().get("autosaves"), "the savepoint")
+    facility.kill("gpu")
+    assert nb.collect(request).status == "error"
+
+
+def test_state_travels_through_workers_and_the_mirror(facility):
+    server = facility.serve("--", "--clusters=far")
+    nb = server.open()
+    nb.run("data = bytearray(b'a') * 3_000_000")
+    nb.run("%reitos tag early")
+    nb.run("data = None")
+    lose_job_in_a_loop(facility, nb)
+    nb.run(GPU + "%reitos continue", timeout=120)
+    assert nb.text("print(*done, sep='')") == "11112222"
+    assert "bytearray" in nb.text("%reitos log")
+    nb.run("%reitos checkout early")
+    assert nb.text(f"data[0] = 0; print(data.count(b'a'), {JOB})") == "2999999 2"
+    nb.calm()
+    server.flush()
+
+    facility.kill("login")
+    server = facility.serve("--", "--clusters=far", host="other")
+    assert server.open().run(f"{GPU}print(data.count(b'a'), {JOB})", timeout=120).text == "2999999 3\n"
+    server.stop()
+    assert not facility.jobs() and not (facility.dir / "data.tar").exists()
+
+
+def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
+    nb = facility.serve("--", "--clusters=far").open()
+    (facility.slurm / "refusal").write_text("Invalid account")
+    assert "Invalid account" in failure(nb, nb.c.execute_async(GPU + "pass"))
+    (facility.slurm / "refusal").rename(facility.slurm / "hold")
+
+    request = nb.c.execute_async(GPU + "pass")
+    wait_for_notice(nb, "Waiting for Slurm job 1 .*reason: Resources")
+    facility.run("scancel", "--clusters=far", "1")
+    assert "job 1 was cancelled" in failure(nb, request)
+
+    nb.c.execute_async(GPU + "pass")
+    wait_for_notice(nb, "Waiting for Slurm job 2")
+    nb.server.api("POST", f"api/kernels/{nb.kid}/interrupt")
+    wait_until(lambda: not facility.jobs(), "the job to be cancelled")
+
+
+@pytest.mark.parametrize("trusts_server", [False, True])
+def test_another_users_worker_is_refused(facility, trusts_server):
+    server, other = facility.serve(), facility.folder("keys")
+    facility.run("reitos", "cluster", "init", "--dir", other, "bob=127.0.0.1")
+    facility.run("reitos", "--data", other, "cluster", "join", other / "bob.join")
+    authority = (facility.dir if trusts_server else other) / "ca.crt"
+    parts = (other / "cluster/node.key", other / "cluster/node.crt", authority)
+    (other / "key").write_text("".join(part.read_text() for part in parts))
+    (node,) = server.api("GET", "reitos/api/nodes").json()
+    worker = facility.start("reitosd", f"--data={other}", "--listen=127.0.0.1:0", "--nodes=127.0.0.1:0",
+                            f"--node-key={other}/key", f"--meta=node://server@{node['address']}?key={other}/key")
+    wait_until(lambda: "cannot register this node" in worker.log.read_text(), "the worker to fail")
+    wait_until(lambda: "rejected a node connection" in server.process.log.read_text(), "the refusal")
+    assert len(server.api("GET", "reitos/api/nodes").json()) == 1
+
+
+@pytest.mark.extended
+def test_an_unreadable_savepoint_is_an_error(facility):
+    server = facility.serve()
+    lose_job_in_a_loop(facility, server.open())
+    server.stop()
+    for pack in (facility.dir / "mirror").glob("*.pack"):
+        pack.unlink()
+    shutil.rmtree(f"{server.data}/store")
+    result = facility.serve().open().run("%reitos continue", status="error")
+    assert "cannot be read" in str([message["content"] for message in result.messages])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("standing", [0, 1])
+def test_busy_jobs_of_a_killed_server_end_and_repeat_nothing(facility, standing):
+    server = facility.serve("--idle", "10s")
+    nb = server.open()
+    nb.run("n = 1")
+    nb.calm()
+    nb.start_blocked(GPU + "print('ran', file=open('runs', 'a'), flush=True)")
+    if standing:
+        facility.run("reitos", "cluster", "up", "--slurm", "1")
+        wait_until(lambda: sum(node["up"] for node in server.api("GET", "reitos/api/nodes").json()) == 3,
+                   "the node")
+    facility.kill("login")
+    wait_until(lambda: not facility.jobs(), "the jobs to end", 180)
+    nb = facility.serve().open()
+    result = nb.run(GPU + "print(n)", timeout=120)
+    assert result.text == "1\n" and "Restored" in nb.shown(result)
+    assert (facility.home / "runs").read_text() == "ran\n"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("killed", [False, True])
+def test_a_host_with_an_old_data_folder_resumes_the_latest_state(facility, killed):
+    for day, host in enumerate(["first", "second", "first", "first"]):
+        server = facility.serve(host=host)
+        nb = server.open()
+        assert nb.text("print(globals().get('days', 0))") == str(day)
+        nb.run(GPU * (day % 2) + f"days = {day + 1}", timeout=120)
+        assert len(server.api("GET", "api/sessions").json()) == 1
+        if killed:
+            nb.calm()
+            server.flush()
+            facility.kill()
+        else:
+            server.stop()
