@@ -58,15 +58,16 @@ def render(template, **values):
     return subprocess.check_output([*command, APP / "form.yml", APP / template, json.dumps(values)], text=True)
 
 
-def launch_app(centre, name, gpus, early_signal=True):
+def launch_app(centre, name, gpus, early_signal=True, gpu_mode="session"):
     """Submits the app, and logs in as its Connect button does. Returns the job and a notebook."""
     folder = centre.accounts.home("ada") / name
     shutil.copytree(APP / "template", folder)
     shutil.chown(folder, centre.accounts.uids["ada"])
     (folder / "script.sh.erb").rename(folder / "script.sh")  # with its mode, as in the portal
-    (folder / "script.sh").write_text(render("template/script.sh.erb", setup=f"PATH={BUILD}:$PATH"))
+    values = {"cores": "1", "memory": "2", "gpus": str(gpus), "gpu_mode": gpu_mode, "gpu_options": ""}
+    (folder / "script.sh").write_text(render("template/script.sh.erb", setup=f"PATH={BUILD}:$PATH", **values))
     (folder / "job.sh").write_text(BATCH_SCRIPT.format(folder=folder, port=free_port()))
-    options = json.loads(render("submit.yml.erb", cores="1", memory="2", gpus=str(gpus)))["script"]["native"]
+    options = json.loads(render("submit.yml.erb", **values))["script"]["native"]
     options = [option for option in options if early_signal or not option.startswith("--signal")]
     job = centre.run("ada", "sbatch", "--parsable", "--time=60", f"--output={folder}/output.log", *options,
                      folder / "job.sh", PATH="/usr/bin:/bin")
@@ -101,6 +102,20 @@ def test_ondemand_notebook_survives_the_time_limit_onto_a_gpu_node(centre, early
     (centre.accounts.home("ada") / "end").touch()
     nb.run("%reitos continue")
     assert nb.text("%%reitos gpu=1\nprint(i > 0)") == "True"
+
+
+@pytest.mark.skipif(not shutil.which("ruby"), reason="needs ruby")
+def test_ondemand_app_submits_gpu_jobs_and_follows_links(centre):
+    (centre.disk("login") / "data.csv").write_text("1")
+    (centre.accounts.home("ada") / "project").symlink_to(centre.disk("login"))
+    job, nb = launch_app(centre, "first", 1, gpu_mode="on-demand")
+    assert nb.server.api("GET", "api/contents/project/data.csv").json()["content"] == "1"
+    assert nb.text(NODE).startswith("s")
+    assert nb.text(f"%%reitos gpu=1\nn = 1\n{NODE}").startswith("g")
+    assert nb.server.api("GET", "api/contents/a.ipynb").ok  # the GPU job answers this
+    centre.slurm.ask("scancel", "--batch", "--signal=TERM", job)
+    wait_until(lambda: not centre.slurm.jobs(), "both jobs to end", 120)
+    assert launch_app(centre, "second", 0, gpu_mode="on-demand")[1].text("print(n)") == "1"
 
 
 def test_batchspawner_notebook_resumes_after_the_time_limit_and_after_a_stop(centre):
