@@ -1,4 +1,4 @@
-"""One request to the broker's pool, over its Unix socket (docs/administration/broker.md, "Protocol")."""
+"""One request to the broker's pool, over its Unix socket (docs/internals/protocol.md, "Broker")."""
 
 from __future__ import annotations
 
