@@ -19,6 +19,7 @@
 #include "wire/httpc.h"
 
 #define COPY_MS 5
+#define KNOWN_TRIES 400
 #define COPY_TRIES 2000
 
 struct move {
@@ -199,13 +200,14 @@ struct taking {
     char *kid;
     uint64_t head;
     int tries;
+    bool follows; /* it is counted in the kernel's `coming` */
     struct loop_timer *timer;
 };
 
 static void taking_end(struct taking *t, const struct err *e)
 {
     struct kernel *k = kernels_find(t->gw, t->kid);
-    if (k && k->coming && --k->coming == 0)
+    if (k && t->follows && k->coming && --k->coming == 0)
         cluster_listen(k);
     if (e)
         http_reply_err(t->r, e);
@@ -242,6 +244,13 @@ static void wait_for_copy(void *arg)
     struct kernel *k = kernels_find(t->gw, t->kid);
     struct err e = {0};
     const struct node *n = cluster_node(t->gw); /* NULL: the daemon ends */
+    if (n && !k && !t->gw->ending && ++t->tries <= KNOWN_TRIES)
+        return; /* a node that has just joined may be asked before it has the list of kernels */
+    if (n && k && !t->follows) {
+        t->follows = true;
+        k->coming++;
+        cluster_listen(k);
+    }
     if (t->gw->ending)
         err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     else if (!n || !k || !k->host->name)
@@ -267,16 +276,11 @@ static void post_take(struct gw *gw, struct http_req *r, const char *const *p)
 {
     struct err e = {0};
     autojson json_t *body = NULL;
-    struct kernel *k = kernels_find(gw, p[0]);
     if (gw->ending)
         err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     if (e.code || http_body_json(r, &body, &e) < 0) {
         http_reply_err(r, &e);
         return;
-    }
-    if (k) {
-        k->coming++;
-        cluster_listen(k);
     }
     struct taking *t = xcalloc(1, sizeof *t);
     *t = (struct taking){.gw = gw, .r = r, .kid = xstrdup(p[0])};

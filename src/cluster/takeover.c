@@ -177,6 +177,10 @@ static void consider(struct takeover *t, struct kernel *k, int64_t now)
                               .place = node_holds(t->n, k->id, k->host->name),
                               .begun = k->taken || !t->gw->shim || now - k->tried_us < AGAIN_US};
     lost.miss = node_miss(t->n, k->host->name, &lost.all);
+    /* A worker can reserve a kernel only through its server, which has then merely stalled. */
+    const char *server = meta_server(t->gw->meta);
+    if (server && !k->absent && strcmp(server, k->host->name) == 0)
+        return;
     enum rules_turn turn = rules_turn(&lost, node_longest_timeouts(t->n));
     if (turn == RULES_FORGET) {
         kernels_forget(k, "its node is down and no other node has a replica of its state");
@@ -252,7 +256,9 @@ static void on_probe(void *arg, int rc, const struct meta_kv *kv, size_t n)
 
 static void check_alone(struct takeover *t, int64_t now)
 {
-    int todo = rules_fence(&t->fence, node_fencing_timeouts(t->n), node_is_isolated(t->n), now);
+    /* A server holds the metadata store itself, and is alone whenever a job has just ended. */
+    int is_cut_off = node_is_isolated(t->n) && *t->gw->conf->meta;
+    int todo = rules_fence(&t->fence, node_fencing_timeouts(t->n), is_cut_off, now);
     obey(t, todo);
     if (todo & RULES_ASK)
         meta_get(t->gw->meta, "kernel/", 1, on_probe, t);

@@ -55,6 +55,18 @@ static int is_quiet(const struct kernel *k)
     return !k->busy && !works && sys.mono_us() - kernel_sent_us(k) > QUIET_US;
 }
 
+/* The request that waits for another node, or NULL. New reference. */
+static json_t *waiting_request(const struct kernel *k)
+{
+    const struct jmsg *cell = execq_next_cell(k->queue);
+    autojson json_t *header = NULL, *metadata = NULL, *content = NULL;
+    if (!cell || jmsg_json(cell, JPART_HEADER, &header, NULL) < 0 ||
+        jmsg_json(cell, JPART_METADATA, &metadata, NULL) < 0 ||
+        jmsg_json(cell, JPART_CONTENT, &content, NULL) < 0)
+        return NULL;
+    return json_pack("{s:O,s:O,s:O}", "header", header, "metadata", metadata, "content", content);
+}
+
 /* `now`: it is to end itself, until then or never. */
 static void ask(struct kernel *k, int now)
 {
@@ -63,6 +75,8 @@ static void ask(struct kernel *k, int now)
     autojson json_t *content =
         json_pack("{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->sleep->renews, "leaves",
                   k->sleep->leaves, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
+    if (json_get_bool(content, "leaves", 0))
+        json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
     const struct jhead *h;
     if (jmsg_head(m, &h, &e) < 0 || kconn_send(k->conn, m, &e) < 0)

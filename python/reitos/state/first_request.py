@@ -34,6 +34,7 @@ class FirstRequest:
         self._recovery, self._notebook = recovery, notebook
         self._savepoints, self._status_file = savepoints, status_file
         self._is_past = False
+        self.is_preparing = False  # read by the control thread
         self.describe_changes: Callable[[str], str] | None = None  # see reitos.stale.since_save
 
     def on_request(self, request: dict[str, Any]) -> None:
@@ -55,6 +56,18 @@ class FirstRequest:
                 self._notices.tell("Resuming failed; the kernel's log has the cause. The saved versions are "
                                    "unchanged (see `%reitos log`).", True)
             self._report_changes(code)
+
+    def before_migration(self, request: dict[str, Any]) -> None:
+        """`request` will run on another node, which cannot know how the notebook's last kernel ended."""
+        if self._is_past or is_hidden(request):
+            return
+        self.is_preparing = True
+        try:
+            self.on_request(request)
+        finally:
+            self.is_preparing = False
+        if self._recovery.slept is None:  # the next process repeats the notice of a sleep or migration
+            self._notices.show_pending_in(request)
 
     def _report_changes(self, code: str) -> None:
         if not self._recovery.has_resumed() or self.describe_changes is None:

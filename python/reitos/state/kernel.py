@@ -122,7 +122,8 @@ class Keeper:
             self.link.lose("the daemon does not answer")
         self.cells.count = self.shell.execution_count
         self.idle = Idle(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
-                         self.mark, self.notices, self.saver, self.background, self.recovery)
+                         self.mark, self.notices, self.saver, self.background, self.recovery,
+                         self.first_request)
         KernelHooks(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
                     self.saver, self.background, self.recovery, self.idle, self.autosave, self.final_save,
                     self.events, self.first_request).install()

@@ -9,6 +9,7 @@
 #include "base/alloc.h"
 #include "base/files/fs.h"
 #include "base/formats/text.h"
+#include "base/log.h"
 
 #define CLIENT_PORT 2379
 #define PEER_PORT 2380
@@ -41,6 +42,17 @@ int cluster_write_json(const char *dir, const char *name, const json_t *value, s
 {
     autofree char *text = json_text(value);
     return cluster_write_file(dir, name, text, e);
+}
+
+void cluster_copy_hash_seed(const char *from_dir, const char *to_dir)
+{
+    struct err e = {0};
+    autofree char *path = xasprintf("%s/hashseed", from_dir);
+    autobuf struct buf seed = BUF_INIT(FILE_MAX);
+    if (fs_read_path(path, seed.max, &seed, &e) < 0 ||
+        cluster_write_file(to_dir, "hashseed", buf_str(&seed), &e) < 0)
+        log_warn("cannot share the hash seed; the order of sets may differ between jobs", "reason",
+                 e.msg, NULL);
 }
 
 /* ---- init ---- */

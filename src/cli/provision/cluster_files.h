@@ -34,6 +34,10 @@ int cluster_install_keys(const json_t *join, const char *dir, char **ret_meta,
 int cluster_install_etcd(const json_t *join, const char *dir, const char *bind,
                          struct err *e) WARN_UNUSED;
 
+/* A server's workers use its hash seed, so that sets have the same order in every job. It travels
+ * through the cluster folder. A failure is logged. */
+void cluster_copy_hash_seed(const char *from_dir, const char *to_dir);
+
 int cluster_read_json(const char *path, json_t **ret, struct err *e) WARN_UNUSED;
 int cluster_write_json(const char *dir, const char *name, const json_t *value,
                        struct err *e) WARN_UNUSED;

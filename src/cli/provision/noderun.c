@@ -28,6 +28,7 @@
 #include "base/sys.h"
 #include "cli/core/api.h"
 #include "cli/provision/cluster.h"
+#include "cli/provision/cluster_files.h"
 #include "cli/provision/slurm.h"
 #include "cli/provision/slurm_client.h"
 
@@ -51,6 +52,7 @@ struct noderun {
     int served;                    /* reitosd has answered */
     bool is_worker;                /* of an on-demand server */
     int64_t orphaned_us;           /* monotonic: since when that is unreachable; 0: it is not */
+    bool discards;                 /* the daemon need not wait for its kernels, which cannot save */
     int64_t idle_us, notice_us;
     int64_t looked_us, used_us; /* monotonic: when it was looked at, and when a cell ran here */
     int64_t left_us;            /* it began to leave; 0: it stays */
@@ -102,6 +104,8 @@ static int start(struct noderun *n, struct err *e)
     int rc = cluster_keys(c, n->name, address, keys, &meta, e);
     if (rc < 0)
         return rc;
+    if (n->is_worker)
+        cluster_copy_hash_seed(cluster_folder(c), data);
     autofree char *program = installed_program("reitosd"), *key = xasprintf("%s/node.pem", keys);
     autofree char *door = xasprintf("unix:%s/people.sock", data);
     const char *fixed[] = {program,     "--data",
@@ -268,6 +272,7 @@ static void consider(struct noderun *n, int64_t now)
     if (is_orphaned(n, &v, now) || (idle && is_abandoned(n, &v))) {
         log_warn("the server is gone; releasing the GPUs", "node", n->name, NULL);
         end_daemon(n);
+        n->discards = n->is_worker;
     } else if (!n->left_us && idle && !is_needed(&v)) {
         leave(n, "idle", 0);
         n->bored = 1;
@@ -311,6 +316,9 @@ static int watch(struct noderun *n, struct err *e)
             end_daemon(n);
         if (n->killed_us && now > n->killed_us)
             kill(n->daemon, SIGKILL);
+        if (n->discards)
+            kill(n->daemon, SIGINT); /* to a stopping daemon, this means "now" */
+        n->discards = false;
         consider(n, now);
         poll(NULL, 0, TICK_MS);
     }

@@ -282,12 +282,25 @@ static void check_import(struct server *s)
         log_warn("cannot record that data.tar is imported; delete it", "reason", e.msg, NULL);
 }
 
+/* The daemon may take the seed from the mirror, so it is final only once the daemon answers. */
+static bool share_hash_seed(const struct server *s)
+{
+    autojson json_t *nodes = NULL;
+    if (api_call(s->cli, "GET", "reitos/api/nodes", NULL, &nodes, NULL) < 0)
+        return false;
+    cluster_copy_hash_seed(s->cli->conf.data, s->dir);
+    return true;
+}
+
 static int serve(struct server *s, struct err *e)
 {
     struct gpu_jobs jobs;
+    bool is_ready = false;
     gpu_jobs_init(&jobs, &s->provider);
     while (!stop_requested && is_running(&s->daemon)) {
-        gpu_jobs_poll(&jobs);
+        is_ready = is_ready || share_hash_seed(s);
+        if (is_ready)
+            gpu_jobs_poll(&jobs);
         poll(NULL, 0, POLL_MS);
         check_import(s);
     }

@@ -1,6 +1,9 @@
 """The on-demand server and its workers, without etcd, on a mock Slurm. test_on_demand.py uses a real one."""
 
+import json
+import os
 import shutil
+import signal
 from contextlib import closing
 
 import pytest
@@ -39,7 +42,7 @@ def lose_job_in_a_loop(facility, nb):
 def test_state_travels_through_workers_and_the_mirror(facility):
     server = facility.serve("--", "--clusters=far")
     nb = server.open()
-    nb.run("data = bytearray(b'a') * 3_000_000")
+    nb.run("data = bytearray(b'a') * 3_000_000; seed = hash('a')")
     nb.run("%reitos tag early")
     nb.run("data = None")
     lose_job_in_a_loop(facility, nb)
@@ -53,7 +56,9 @@ def test_state_travels_through_workers_and_the_mirror(facility):
 
     facility.kill("login")
     server = facility.serve("--", "--clusters=far", host="other")
-    assert server.open().run(f"{GPU}print(data.count(b'a'), {JOB})", timeout=120).text == "2999999 3\n"
+    nb = server.open()
+    result = nb.run(f"{GPU}print(data.count(b'a'), seed == hash('a'), {JOB})", timeout=120)
+    assert result.text == "2999999 True 3\n" and "may be older values" in nb.shown(result)
     server.stop()
     assert not facility.jobs() and not (facility.dir / "data.tar").exists()
 
@@ -119,8 +124,43 @@ def test_busy_jobs_of_a_killed_server_end_and_repeat_nothing(facility, standing)
     wait_until(lambda: not facility.jobs(), "the jobs to end", 180)
     nb = facility.serve().open()
     result = nb.run(GPU + "print(n)", timeout=120)
-    assert result.text == "1\n" and "Restored" in nb.shown(result)
+    assert result.text == "1\n" and "may be older values" in nb.shown(result)
     assert (facility.home / "runs").read_text() == "ran\n"
+
+
+@pytest.mark.extended
+def test_a_first_cell_that_requests_a_gpu_starts_clean(facility):
+    cell = {"id": "c", "cell_type": "code", "metadata": {}, "outputs": [], "execution_count": None,
+            "source": GPU + "print('n' in globals()); n = 1"}
+    notebook = {"cells": [cell, cell | {"id": "d", "source": "n"}], "metadata": {}, "nbformat": 4,
+                "nbformat_minor": 5}
+    (facility.home / "a.ipynb").write_text(json.dumps(notebook))
+    for _ in range(2):
+        server = facility.serve()
+        nb = server.open()
+        result = nb.run(cell["source"], timeout=120)
+        assert result.text == "False\n"
+        server.stop()
+    assert "starts clean" in nb.shown(result)
+
+
+@pytest.mark.extended
+def test_a_stalled_server_loses_no_cell(facility):
+    server = facility.serve()
+    here, there = server.open(), server.open("b.ipynb")
+    cells = {here: here.start_blocked("n = 1"), there: there.start_blocked(GPU + "n = 1")}
+    pids = list(facility.pids("login"))
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    wait_until(lambda: "it does not respond" in (facility.dir / "slurm-1.log").read_text(), "the timeout")
+    for pid in pids:
+        os.kill(pid, signal.SIGCONT)
+    for nb, (request, release) in cells.items():
+        release()
+        assert nb.collect(request).status == "ok"
+        nb.run("n += 1")
+        nb.calm()
+    assert [nb.text(f"print(n, {JOB})") for nb in cells] == ["2 None", "2 1"]
 
 
 @pytest.mark.extended

@@ -72,6 +72,12 @@ class Notices:
         for notice in pending:
             self.show(*notice)
 
+    def show_pending_in(self, request: dict[str, Any]) -> None:
+        """For a request that this process will not run."""
+        pending, self.pending = self.pending, []
+        for notice in pending:
+            self._kernel.session.send(self._kernel.iopub_socket, "display_data", notice.content(), request)
+
     def show(self, text: str, loud: bool, details: str = "") -> None:
         """Shows a notice in the current cell."""
         notice = Notice(text, loud, details)

@@ -71,7 +71,8 @@ class Idle:
     """Of one kernel. All but on_request() runs on its loop or in a cell."""
 
     def __init__(self, app, shell, loop, link, queue, changes, cells, mark, notices, saver, background,
-                 recovery):
+                 recovery, first_request):
+        self.first_request = first_request
         self.app, self.shell, self.loop = app, shell, loop
         self.link, self.queue, self.changes = link, queue, changes
         self.cells, self.mark, self.notices = cells, mark, notices
@@ -100,7 +101,7 @@ class Idle:
         try:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
-            copying = self.changes.encoding or self.queue.waiting
+            copying = self.changes.encoding or self.queue.waiting or self.first_request.is_preparing
             said = ({"reason": "", "saving": True} if copying
                     else {"reason": "the kernel's event loop is blocked"})
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
@@ -108,6 +109,8 @@ class Idle:
     async def answer(self, content):
         self.leaves_host = content.get("leaves", False)
         try:
+            if "request" in content:
+                self.first_request.before_migration(content["request"])
             if self.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
                 return {"reason": "", "saving": True}
             reasons = self.reasons(content.get("wanted", False))
