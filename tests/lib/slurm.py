@@ -133,12 +133,12 @@ class Slurm:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
 
-    @staticmethod
-    def processes_of(job):
-        found = []
+    def processes_of(self, job):
+        """Other tests' clusters use the same job numbers."""
+        found, marks = [], {f"SLURM_JOB_ID={job}".encode(), f"SLURM_CONF={self.env['SLURM_CONF']}".encode()}
         for entry in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if f"SLURM_JOB_ID={job}\0".encode() in (entry / "environ").read_bytes():
+                if marks.issubset((entry / "environ").read_bytes().split(b"\0")):
                     found.append(int(entry.name))
         return found
 
