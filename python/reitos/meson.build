@@ -54,6 +54,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
 subdir('analysis')
 subdir('audit')
 subdir('autosave')
+subdir('demand')
 subdir('missed_output')
 subdir('protection')
 subdir('stale')

@@ -111,7 +111,8 @@ void room_wait(struct room *r); /* a cell here waits for what others may have. N
 /* Another node in `nodes`, a node_list(), that has these resources; borrowed, or NULL. */
 const char *room_node_that_has(const struct gw *gw, const json_t *nodes,
                                const struct sched_need *need);
-int64_t room_gpu_idle_s(const struct room *r); /* since this node last leased a GPU, or started */
+/* Since this node last leased a GPU or received a kernel. Call it with each heartbeat. */
+int64_t room_gpu_idle_s(struct room *r);
 extern const struct route cluster_routes[], move_routes[], drain_routes[], demand_routes[];
 
 #endif

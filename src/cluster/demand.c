@@ -1,5 +1,6 @@
 /* Routes for whoever starts nodes on demand (cli/provision/gpu_jobs.c): which cells wait for
- * resources that their node lacks, and what to show in them meanwhile. */
+ * resources that their node lacks, and what to show in them meanwhile. Reports for a cell that is
+ * not "movable" yet also drive the check of its kernel. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -19,10 +20,12 @@ static json_t *waiting_cell(const struct kernel *k, const json_t *nodes)
     const char *text = json_get_str(k->model, "lacks", "");
     if (!*text || k->lost_us || need_parse(text, strlen(text), &need, NULL) < 0)
         return NULL;
-    return json_pack("{s:s,s:s,s:s,s:I,s:I,s:I,s:s*}", "kernel", k->id, "cell",
+    return json_pack("{s:s,s:s,s:s,s:I,s:I,s:I,s:s*,s:b,s:I}", "kernel", k->id, "cell",
                      json_get_str(k->model, "lacks_cell", ""), "need", text, "devices",
                      (json_int_t)need.devices, "cores", (json_int_t)need.cores, "memory",
-                     (json_int_t)need.memory, "node", room_node_that_has(k->gw, nodes, &need));
+                     (json_int_t)need.memory, "node", room_node_that_has(k->gw, nodes, &need),
+                     "movable", json_get_bool(k->model, "movable", 0), "job_of_cell",
+                     (json_int_t)json_get_int(k->model, "lacks_job", 0));
 }
 
 static void get_demand(struct gw *gw, struct http_req *r, const char *const *p)
@@ -67,8 +70,9 @@ static void post_demand(struct gw *gw, struct http_req *r, const char *const *p)
         return;
     }
     shimc_call(gw->shim,
-               json_pack("{s:s,s:s,s:s,s:s,s:b}", "op", "lack", "k", p[0], "cell", cell, "text",
-                         text, "failed", json_get_bool(body, "failed", 0)),
+               json_pack("{s:s,s:s,s:s,s:s,s:b,s:b}", "op", "lack", "k", p[0], "cell", cell, "text",
+                         text, "failed", json_get_bool(body, "failed", 0), "check",
+                         !json_get_bool(k->model, "movable", 0)),
                SHIM_MS, on_reported, r);
 }
 

@@ -195,6 +195,8 @@ static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
         if (gw->draining)
             drain(gw);
         drain_restore(gw);
+        if (json_get_bool(body, "expiring", 0) && gw->conf->node_on_demand && gw->shim)
+            shimc_call(gw->shim, json_pack("{s:s}", "op", "expiring"), 5000, NULL, NULL);
         http_reply_json(r, 200, json_pack("{s:s,s:b}", "node", p[0], "draining", gw->draining));
         return;
     }

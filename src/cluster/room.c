@@ -7,6 +7,7 @@
  * once lets one of them wait, and that one may go on. */
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/alloc.h"
 #include "base/io/loop.h"
@@ -16,10 +17,11 @@
 #include "node/node.h"
 #include "sched/need.h"
 
-#define LOOK_MS 200      /* while cells wait; who waits for less is better off here */
-#define AGAIN_US 2000000 /* a kernel that could not leave is asked again */
-#define ATTEMPTS 3       /* to migrate for a cell that cannot run here, before it fails */
-#define USE 5            /* numbers of a user: lend_room() */
+#define LOOK_MS 200         /* while cells wait; who waits for less is better off here */
+#define AGAIN_US 2000000    /* a kernel that could not leave is asked again */
+#define ATTEMPTS 3          /* to migrate for a cell that cannot run here, before it fails */
+#define ARRIVAL_US 10000000 /* until a new node has a kernel, and that has its lease */
+#define USE 5               /* numbers of a user: lend_room() */
 
 struct room {
     struct gw *gw;
@@ -210,9 +212,26 @@ static bool leases_gpu(const json_t *room)
     return false;
 }
 
-int64_t room_gpu_idle_s(const struct room *r)
+/* Such a kernel has come for a GPU, and may take minutes to restore its state. */
+static bool has_arriving_kernel(const struct gw *gw)
 {
-    return !r || leases_gpu(r->free) ? 0 : (sys.mono_us() - r->gpu_used_us) / 1000000;
+    list_foreach(it, kernels_list(gw))
+    {
+        const struct kernel *k = container_of(it, struct kernel, link);
+        bool starts = !strcmp(json_get_str(k->model, "state", ""), "starting");
+        if (k->coming || (!k->host->name && starts))
+            return true;
+    }
+    return false;
+}
+
+int64_t room_gpu_idle_s(struct room *r)
+{
+    if (!r || leases_gpu(r->free))
+        return 0;
+    if (has_arriving_kernel(r->gw))
+        r->gpu_used_us = sys.mono_us() + ARRIVAL_US;
+    return MAX(sys.mono_us() - r->gpu_used_us, 0) / 1000000;
 }
 
 void room_told(struct room *r, json_t *room)
@@ -248,7 +267,7 @@ struct room *room_new(struct gw *gw)
     struct room *r = xcalloc(1, sizeof *r);
     r->gw = gw;
     r->attempts = json_object();
-    r->gpu_used_us = sys.mono_us();
+    r->gpu_used_us = sys.mono_us() + ARRIVAL_US;
     return r;
 }
 

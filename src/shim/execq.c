@@ -1,5 +1,6 @@
 #include "shim/execq.h"
 
+#include <assert.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -258,6 +259,14 @@ void execq_died(struct execq *q, const char *cause, enum execq_end end)
     }
     if (!keep)
         abort_waiting(q);
+}
+
+void execq_suspend(struct execq *q, struct jmsg *next)
+{
+    assert(q->running);
+    q->ready = 0;
+    jmsg_unref(finish(q));
+    wait_again(q, next);
 }
 
 struct jmsg *execq_running(const struct execq *q)

@@ -63,6 +63,8 @@ enum execq_end {
     EXECQ_UNBEGUN,  /* ... and user code of the running request has not begun */
 };
 void execq_died(struct execq *q, const char *cause, enum execq_end end);
+/* The running request gets no reply. `next` takes its place, and waits in front. Not ready. */
+void execq_suspend(struct execq *q, struct jmsg *next);
 struct jmsg *execq_take(struct execq *q);            /* the first that waits, off the queue; NULL */
 struct jmsg *execq_running(const struct execq *q);   /* borrowed, NULL when none */
 struct jmsg *execq_next_cell(const struct execq *q); /* the first that waits; borrowed, or NULL */

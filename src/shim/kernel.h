@@ -28,6 +28,7 @@ struct kernel_host {
     int others;                             /* there are other nodes, to which a kernel can go */
     char *free_gpu_node;                    /* one of them that has a free GPU; or NULL */
     bool drained;                           /* cells wait until their kernel has migrated */
+    bool expiring;                          /* its job is near the time limit */
     int64_t sleep_s;   /* the process of a kernel idle for so long is dropped; 0: never */
     int64_t reclaim_s; /* a kernel idle for so long releases memory; 0: never */
     struct zygotes *zygotes;
@@ -82,6 +83,9 @@ void kernel_annotate(struct kernel *k, json_t *annotation); /* borrowed */
 /* Shows `text` in the cell with this message ID, if it waits for resources that this node lacks,
  * and extends its wait. With `failed`, the cell fails with that text instead. */
 void kernel_lack_report(struct kernel *k, const char *cell, const char *text, bool failed);
+/* Asks whether the kernel could migrate for that cell. Repeat it until the model has "movable", or
+ * the cell has failed with the reason. */
+void kernel_check_movable(struct kernel *k);
 void kernel_drain_changed(struct kernel *k); /* after host->drained has changed */
 /* Shows in its last cell why it has just refused to leave an on-demand job. */
 void kernel_warn_keeps_job(struct kernel *k);

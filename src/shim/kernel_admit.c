@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "shim/kernel_own.h"
+#include "shim/suspended.h"
 
 struct kernel_admit {
     struct loop_timer *timer;
@@ -29,6 +30,10 @@ static int read_request(void *arg, struct jmsg *cell, struct cell_request *ret, 
     int rc = kernel_need(k, cell, ret, e);
     if (rc < 0)
         return rc;
+    if (suspended_job(cell)) {
+        ret->need.devices = MAX(ret->need.devices, 1);
+        ret->defer_us = 0;
+    }
     if (need_none(&ret->need))
         return 0;
     rc = lend_check(k->host->lend, &ret->need, e);
@@ -89,7 +94,7 @@ static void show_node_wait(void *arg, struct jmsg *cell, const char *text, bool 
     if (text)
         kernel_show(k, cell, "node", text, update);
     else
-        kernel_say(k, JCHAN_IOPUB, "clear_output", cell, json_pack("{s:b}", "wait", 0));
+        kernel_unshow(k, cell, "node");
 }
 
 static void report_change(void *arg, bool urgent)
@@ -98,12 +103,19 @@ static void report_change(void *arg, bool urgent)
     k->host->changed(k->host->arg, k, urgent);
 }
 
+/* A sleeping kernel's queue checks no cell, not even to refuse it. */
+static void check_again(struct kernel *k)
+{
+    kernel_retry_admission(k);
+    kernel_wake(k);
+}
+
 static void on_timer(void *arg)
 {
     struct kernel *k = arg;
     k->admit->timer = loop_timer_stop(k->admit->timer);
     if (admission_tick(k->admission))
-        kernel_retry_admission(k);
+        check_again(k);
 }
 
 static void set_timer(void *arg, int64_t due_us)
@@ -139,6 +151,22 @@ int kernel_admit(struct kernel *k, struct jmsg *m, struct err *e)
     return admission_check(k->admission, m, e);
 }
 
+bool kernel_waits_asleep(struct kernel *k)
+{
+    struct cell_request request;
+    struct err e = {0};
+    struct jmsg *cell = execq_next_cell(k->queue);
+    if (!suspended_job(cell))
+        return false;
+    if (k->host->expiring)
+        return true; /* the drain moves it */
+    if (read_request(k, cell, &request, &e) != ADMISSION_ELSEWHERE)
+        return false;
+    if (admission_state(k->admission) == ADMISSION_IDLE)
+        IGNORE_RESULT(kernel_admit(k, cell, &e)); /* the first check of such a cell only holds it */
+    return admission_lacks(k->admission) != NULL;
+}
+
 void kernel_cell_ended(struct kernel *k, const struct jmsg *m)
 {
     kernel_gpu_end_wait(k);
@@ -158,7 +186,7 @@ void kernel_withdraw(struct kernel *k, const struct jmsg *m)
 void kernel_lack_report(struct kernel *k, const char *cell, const char *text, bool failed)
 {
     if (admission_report(k->admission, cell, text, failed))
-        kernel_retry_admission(k);
+        check_again(k);
 }
 
 void kernel_drain_changed(struct kernel *k)
@@ -183,6 +211,10 @@ void kernel_admit_describe(const struct kernel *k, json_t *model)
         need_text(admission_lacks(k->admission), lacks);
     json_object_set_new(model, "lacks", json_string(lacks));
     json_object_set_new(model, "lacks_cell", json_string(admission_lacking_cell(k->admission)));
+    json_int_t job = 0;
+    if (*lacks)
+        job = suspended_job(execq_next_cell(k->queue));
+    json_object_set_new(model, "lacks_job", json_integer(job));
     json_object_set_new(model, "seeks_gpu", json_boolean(admission_seeks_gpu(k->admission)));
 }
 

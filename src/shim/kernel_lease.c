@@ -88,7 +88,7 @@ static void tell_no_more(struct kernel *k)
 {
     k->lease->place_timer = loop_timer_stop(k->lease->place_timer);
     if (k->lease->place)
-        kernel_say(k, JCHAN_IOPUB, "clear_output", k->lease->cell, json_pack("{s:b}", "wait", 0));
+        kernel_unshow(k, k->lease->cell, "queue");
     set_place(k, 0);
 }
 

@@ -609,7 +609,7 @@ void kernel_stay(struct kernel *k)
 
 void kernel_wake(struct kernel *k)
 {
-    if (k->state == KSTATE_ASLEEP && !kernel_left(k) && kernel_wanted(k))
+    if (k->state == KSTATE_ASLEEP && !kernel_left(k) && kernel_wanted(k) && !kernel_waits_asleep(k))
         kernel_launch(k);
 }
 
@@ -641,6 +641,8 @@ int kernel_sleep_control(struct kernel *k, struct jmsg *m, const struct jhead *h
     kernel_say_status(k, "idle", m);
     if (shutdown)
         shut_down(k);
+    else if (k->state == KSTATE_ASLEEP)
+        kernel_interrupt(k); /* a suspended cell may be waiting */
     return 1;
 }
 
@@ -689,6 +691,7 @@ struct kernel *kernel_new(const struct kernel_host *host, const char *id)
     kernel_lease_init(k);
     kernel_need_init(k);
     kernel_interrupt_init(k);
+    kernel_suspend_init(k);
     kernel_sleep_init(k);
     kernel_reclaim_init(k);
     kernel_gpu_init(k);
@@ -710,6 +713,7 @@ void kernel_free(struct kernel *k)
     kernel_gpu_free(k);
     kernel_reclaim_free(k);
     kernel_sleep_free(k);
+    kernel_suspend_free(k);
     kernel_interrupt_free(k);
     kernel_need_free(k);
     kernel_loss_free(k);

@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "shim/kernel_own.h"
+#include "shim/suspended.h"
 
 #define RUNNING_ID_MAX 256
 
@@ -24,6 +25,8 @@ static const char *shown_state(const struct kernel *k)
             return "busy";
         return "idle";
     case KSTATE_ASLEEP:
+        if (suspended_job(execq_next_cell(k->queue)))
+            return "busy";
         return "asleep";
     case KSTATE_RESTARTING:
         return "restarting";

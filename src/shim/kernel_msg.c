@@ -90,6 +90,7 @@ void kernel_say_aborted(struct kernel *k, struct jmsg *request)
     if (request == kernel_lease_cell(k))
         kernel_lease_show_cancelled(k);
     kernel_withdraw(k, request);
+    kernel_suspend_show_offer(k, request);
     kernel_say_status(k, "busy", request);
     kernel_say(
         k, JCHAN_SHELL, "execute_reply", request,
@@ -143,6 +144,7 @@ static int on_queue_admit(void *arg, struct jmsg *m)
     if (rc >= 0)
         return rc;
     kernel_announce(k, m);
+    kernel_suspend_show_offer(k, m);
     kernel_say(k, JCHAN_IOPUB, "error", m, error_content("NoDevices", e.msg, -1));
     kernel_say(k, JCHAN_SHELL, "execute_reply", m,
                error_content("NoDevices", e.msg, k->execution_count));
@@ -253,6 +255,8 @@ void kernel_interrupt(struct kernel *k)
 {
     int rc = execq_interrupt(k->queue);
     abort_later(k);
+    kernel_suspend_note_interrupt(k);
+    kernel_wake(k); /* for requests that were behind a suspended cell */
     if (k->state != KSTATE_READY)
         return;
     /* An idle kernel may take a signal for the end of its loop. */
@@ -521,7 +525,9 @@ static void on_message(void *arg, struct jmsg *m)
     const struct jhead *h;
     if (jmsg_head(m, &h, NULL) < 0)
         return; /* decoded by the connection already */
-    if (m->channel == JCHAN_IOPUB)
+    if (m->channel == JCHAN_IOPUB && !strcmp(h->msg_type, "reitos_suspend"))
+        kernel_suspend_begin(k, m);
+    else if (m->channel == JCHAN_IOPUB)
         on_iopub(k, m, h);
     else if (m->channel == JCHAN_SHELL)
         on_shell(k, m, h);

@@ -2,8 +2,9 @@
  *
  * Each part keeps its state in a struct that only its file defines. A part calls only those that
  * are declared before it here, except that kernel_msg.c and kernel_life.c call each other: a
- * request wakes a process, and a process's end answers requests. Arguments are borrowed unless
- * noted. A `describe` function adds its part's fields to kernel_model(). */
+ * request wakes a process, and a process's end answers requests. kernel_admit.c also wakes one.
+ * Arguments are borrowed unless noted. A `describe` function adds its part's fields to
+ * kernel_model(). */
 #ifndef REITOS_KERNEL_KERNEL_OWN_H
 #define REITOS_KERNEL_KERNEL_OWN_H
 
@@ -78,6 +79,7 @@ struct kernel {
     struct kernel_lease *lease;
     struct kernel_need *need;
     struct kernel_interrupt *interrupt;
+    struct kernel_suspend *suspend;
     struct kernel_sleep *sleep;
     struct kernel_reclaim *reclaim;
     struct kernel_gpu *gpu_use;
@@ -113,6 +115,8 @@ void kernel_say_status(struct kernel *k, const char *state, const struct jmsg *p
 void kernel_status(struct kernel *k, const char *state); /* on iopub, without a parent */
 /* Shows a notice in cell `m`. With `again`, it replaces the last one of the kind `what`. */
 void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again);
+/* Removes that notice from a cell that has waited to start. */
+void kernel_unshow(struct kernel *k, struct jmsg *m, const char *what);
 
 /* kernel_outbox.c */
 void kernel_outbox_init(struct kernel *k);
@@ -194,6 +198,16 @@ bool kernel_interrupt_pending(const struct kernel *k); /* until the cell has sta
 bool kernel_interrupted(const struct kernel *k);       /* since kernel_interrupt_new_cell() */
 void kernel_interrupt_new_cell(struct kernel *k);
 
+/* kernel_suspend.c */
+void kernel_suspend_init(struct kernel *k);
+void kernel_suspend_free(struct kernel *k);
+void kernel_suspend_ask(struct kernel *k); /* the running cell, if any; repeat it while that runs */
+void kernel_suspend_begin(struct kernel *k, struct jmsg *message); /* the kernel's ticket */
+void kernel_suspend_note_interrupt(struct kernel *k);
+/* Its process has ended. Returns whether that was for a suspension; the kernel is then drowsy. */
+bool kernel_suspend_finish(struct kernel *k);
+void kernel_suspend_show_offer(struct kernel *k, const struct jmsg *cell); /* it will not run */
+
 /* kernel_sleep.c */
 void kernel_sleep_init(struct kernel *k);
 void kernel_sleep_free(struct kernel *k);
@@ -242,6 +256,8 @@ void kernel_admit_free(struct kernel *k);
 void kernel_admit_describe(const struct kernel *k, json_t *model);
 int kernel_admit(struct kernel *k, struct jmsg *m, struct err *e); /* as admission_check() */
 void kernel_cell_ended(struct kernel *k, const struct jmsg *m);    /* the admitted one */
+/* Whether the next cell is suspended and waits for another node, so that it needs no process. */
+bool kernel_waits_asleep(struct kernel *k);
 /* Must follow whenever a message is taken off the queue without being admitted or refused. */
 void kernel_withdraw(struct kernel *k, const struct jmsg *m);
 

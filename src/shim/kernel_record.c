@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/log.h"
 #include "shim/kernel_own.h"
+#include "shim/suspended.h"
 #include "wire/notice.h"
 
 #define BACKLOG_MAX ((size_t)64 << 20)
@@ -185,11 +186,32 @@ void kernel_status(struct kernel *k, const char *state)
     kernel_say_status(k, state, NULL);
 }
 
-void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again)
+/* Heap. */
+static char *display_id(struct jmsg *m, const char *what)
 {
     const struct jhead *h;
     const char *cell = jmsg_head(m, &h, NULL) < 0 ? "" : h->msg_id;
-    autofree char *id = xasprintf("reitos-%s-%s", what, cell);
+    long long job = suspended_job(m);
+    if (job)
+        return xasprintf("reitos-%s-%s-%lld", what, cell, job);
+    return xasprintf("reitos-%s-%s", what, cell);
+}
+
+void kernel_unshow(struct kernel *k, struct jmsg *m, const char *what)
+{
+    if (!suspended_job(m)) {
+        kernel_say(k, JCHAN_IOPUB, "clear_output", m, json_pack("{s:b}", "wait", 0));
+        return;
+    }
+    autofree char *id = display_id(m, what); /* its earlier output must stay */
+    kernel_say(k, JCHAN_IOPUB, "update_display_data", m,
+               json_pack("{s:{s:s},s:{},s:{s:s}}", "data", "text/plain", "", "metadata",
+                         "transient", "display_id", id));
+}
+
+void kernel_show(struct kernel *k, struct jmsg *m, const char *what, const char *text, int again)
+{
+    autofree char *id = display_id(m, what);
     kernel_say(k, JCHAN_IOPUB, again ? "update_display_data" : "display_data", m,
                notice_content(NOTICE_INFO, text, id));
 }

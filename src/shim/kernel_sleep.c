@@ -30,6 +30,8 @@ struct kernel_sleep {
     int leaves;                  /* ... on another node */
     char *awake;                 /* why it did not sleep when it was idle; or NULL */
     char *refusal;               /* why its last migration failed; or NULL */
+    char *checked_cell; /* the ID of the cell of the last kernel_check_movable(); or NULL */
+    bool movable;       /* its result */
 };
 
 static void on_doze(void *arg);
@@ -67,14 +69,21 @@ static json_t *waiting_request(const struct kernel *k)
     return json_pack("{s:O,s:O,s:O}", "header", header, "metadata", metadata, "content", content);
 }
 
+static bool checks_movable(const struct kernel *k)
+{
+    return k->sleep->checked_cell &&
+           !strcmp(k->sleep->checked_cell, admission_lacking_cell(k->admission));
+}
+
 /* `now`: it is to end itself, until then or never. */
 static void ask(struct kernel *k, int now)
 {
     struct err e = {0};
+    bool checks = checks_movable(k);
     k->sleep->asked_us = sys.mono_us();
-    autojson json_t *content =
-        json_pack("{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->sleep->renews, "leaves",
-                  k->sleep->leaves, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
+    autojson json_t *content = json_pack(
+        "{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->sleep->renews || checks, "leaves",
+        k->sleep->leaves || checks, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
     if (json_get_bool(content, "leaves", 0))
         json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
@@ -207,6 +216,41 @@ void kernel_leave(struct kernel *k)
         stays_here(k, "it does not save its state");
     else
         kernel_renew(k);
+    if (k->host->expiring && kernel_keeps_state(k))
+        kernel_suspend_ask(k);
+}
+
+static void refuse_lacking_cell(struct kernel *k, const char *why)
+{
+    autofree char *text =
+        xasprintf("no job was submitted, because the kernel cannot migrate: %s", why);
+    if (admission_report(k->admission, k->sleep->checked_cell, text, true))
+        kernel_retry_admission(k);
+}
+
+void kernel_check_movable(struct kernel *k)
+{
+    if (!admission_lacks(k->admission) || k->state != KSTATE_READY || !k->pid || k->sleep->leaves)
+        return;
+    if (!checks_movable(k)) {
+        free(k->sleep->checked_cell);
+        k->sleep->checked_cell = xstrdup(admission_lacking_cell(k->admission));
+        k->sleep->movable = false;
+    }
+    if (kernel_keeps_state(k))
+        ask(k, 0);
+    else
+        refuse_lacking_cell(k, "it does not save its state");
+}
+
+static void note_movable(struct kernel *k, const char *refusal, bool saving)
+{
+    if (*refusal) {
+        refuse_lacking_cell(k, refusal);
+    } else if (!saving) {
+        k->sleep->movable = true;
+        k->host->changed(k->host->arg, k, 1);
+    }
 }
 
 int kernel_left(const struct kernel *k)
@@ -262,6 +306,8 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
         refuse(k, why);
     } else if (k->state == KSTATE_DROWSY) {
         stay(k);
+    } else if (checks_movable(k) && !k->sleep->renews) {
+        note_movable(k, why, json_get_bool(content, "saving", 0));
     } else if (k->state != KSTATE_READY || *why || kernel_sent_us(k) >= k->sleep->asked_us ||
                !is_quiet(k)) {
         return; /* asked again by the timer */
@@ -277,14 +323,15 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
 
 bool kernel_fall_asleep(struct kernel *k)
 {
+    bool suspended = kernel_suspend_finish(k);
     if (k->state != KSTATE_DROWSY)
         return false;
     autofree char *mark = kfiles_mark(&k->files);
-    if (strcmp(mark, MARK) != 0)
+    if (!suspended && strcmp(mark, MARK) != 0)
         return false; /* it has crashed just then */
     k->sleep->timer = loop_timer_stop(k->sleep->timer);
     k->next.restore = k->next.slept = 1;
-    k->next.renewed = k->sleep->renews;
+    k->next.renewed = k->sleep->renews || suspended;
     k->sleep->renews = 0;
     k->ready_us = 0;
     kfiles_rest(&k->files);
@@ -298,6 +345,8 @@ void kernel_sleep_describe(const struct kernel *k, json_t *model)
 {
     json_object_set_new(model, "awake", json_string(k->sleep->awake ? k->sleep->awake : ""));
     json_object_set_new(model, "leaves", json_boolean(k->sleep->leaves));
+    bool movable = k->state == KSTATE_ASLEEP || (checks_movable(k) && k->sleep->movable);
+    json_object_set_new(model, "movable", json_boolean(movable));
 }
 
 void kernel_sleep_init(struct kernel *k)
@@ -310,5 +359,6 @@ void kernel_sleep_free(struct kernel *k)
     loop_timer_stop(k->sleep->timer);
     free(k->sleep->awake);
     free(k->sleep->refusal);
+    free(k->sleep->checked_cell);
     free(k->sleep);
 }

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "shim/kernel_own.h"
+#include "shim/suspended.h"
 #include "wire/notice.h"
 
 #define NUMBERS_MAX ((size_t)4096)
@@ -122,6 +123,15 @@ static void skip_lost_positions(struct journal *journal)
         journal_skip(journal, lowest - head);
 }
 
+/* It is queued from the journal, so that no cell overtakes it. Whatever gateways send again under
+ * its ID, which may be the original code, is then a duplicate. */
+static void queue_suspended(struct kernel *k, struct last *l)
+{
+    struct err e = {0};
+    if (execq_push(k->queue, l->request, &e) < 0)
+        fail(k, l, e.msg);
+}
+
 void kernel_take(struct kernel *k, const json_t *after)
 {
     autofree char *cause = xasprintf("its node %s is gone", json_get_str(after, "node", ""));
@@ -144,7 +154,9 @@ void kernel_take(struct kernel *k, const json_t *after)
         kfiles_mark_cells(&k->files, l.count, l.numbers.len ? l.numbers.data : "0", l.changing,
                           l.source ? l.source : "");
     autofree char *in_doubt = xasprintf("%s, and the cell may have run in part or in full", cause);
-    if (l.request && left)
+    if (left && suspended_job(l.request))
+        queue_suspended(k, &l);
+    else if (l.request && left)
         kernel_had_not(k, l.request); /* it was journalled while it waited there */
     else if (l.request)
         fail(k, &l, in_doubt);

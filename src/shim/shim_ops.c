@@ -362,6 +362,8 @@ static int op_lack(struct op_call *o, struct err *e)
         return err_set(e, ERR_TOO_LARGE, "lack: text has more than %d bytes", NOTICE_MAX);
     kernel_lack_report(o->kernel, json_get_str(o->r, "cell", ""), text,
                        json_get_bool(o->r, "failed", 0));
+    if (json_get_bool(o->r, "check", 0))
+        kernel_check_movable(o->kernel);
     return 0;
 }
 
@@ -377,6 +379,13 @@ static int op_drain(struct op_call *o, struct err *e)
     (void)e;
     o->shim->host.drained = json_get_bool(o->r, "on", 0);
     list_foreach(it, &o->shim->kernels) kernel_drain_changed((struct kernel *)(void *)it);
+    return 0;
+}
+
+static int op_expiring(struct op_call *o, struct err *e)
+{
+    (void)e;
+    o->shim->host.expiring = true;
     return 0;
 }
 
@@ -473,6 +482,7 @@ static const struct op {
     {"stay", op_stay, 1},           {"ping", op_ping, 0},
     {"lack", op_lack, 1},           {"drain", op_drain, 0},
     {"keeps_job", op_keeps_job, 1}, {"own", op_own, 1},
+    {"expiring", op_expiring, 0},
 };
 
 static int run_op(struct op_call *o, const char *name, struct err *e)

@@ -34,9 +34,11 @@ class Execution:
         self.source, self.began, self.count = cells.source, cells.began, cells.count
         self._files, self._on_change = files, on_change
         self.key = key_of(name) or os.urandom(8).hex()
-        self._last_name = name
+        self.last_name = name  # of the last savepoint that it can continue from; or empty
+        self.in_gpu_job = False
         self._written: Written | None = None
-        self.has_saved = False
+        self.has_saved = False  # other than provisionally, see RunningCell.save_before()
+        self.has_provisional = False
         self.where: str | None = None  # of the last savepoint that it can continue from
         self.time = ""
         self.obstacle: str | None = None  # why there is no later one
@@ -85,8 +87,8 @@ class Execution:
         if self._written:
             self._files.start_log(self._written, open_files.saved or {})
         self.where, self.time = where, time.strftime("%H:%M")
-        self._last_name = second if self._last_name == first else first
-        return {self._last_name: True, snapshot: False}
+        self.last_name = second if self.last_name == first else first
+        return {self.last_name: True, snapshot: False}
 
 
 class AutosaveRecord(Savepoint):
@@ -105,4 +107,6 @@ class AutosaveRecord(Savepoint):
         self.resumable = obstacle is None
         self.autosave_names = self._execution.on_encoded(self._where, obstacle)
         details = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle}
+        if self._execution.in_gpu_job:
+            details["gpu_job"] = True
         return {**super().record(notes), "autosave": details}

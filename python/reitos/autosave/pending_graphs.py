@@ -18,6 +18,7 @@ from reitos.analysis.names import codes
 from reitos.autosave.call_stack import Level, is_library
 from reitos.state.common.reflection import is_a, own_modules
 from reitos.state.frames import frame_reader
+from reitos.state.frames.syntax import BEFORE, Body, number_of
 from reitos.state.objects import autograd
 from reitos.state.saving.changes import package_of
 from reitos.state.saving.effects import Walk
@@ -120,6 +121,15 @@ class PendingGraphs:
             ages = [self._age(tensor) for tensor in _tensors_in(roots, torch.Tensor)
                     if autograd.graph_status(tensor) == autograd.LIVE]
         return any(age < ABANDONED_S for age in ages)
+
+    @staticmethod
+    def find_at_top_level(body: Body, statement: ast.stmt, namespace: dict[str, object]) -> list[str]:
+        """The variables with a graph that the cell may differentiate from `statement` on."""
+        later = [node for *_, node in body.paths if getattr(node, "lineno", 0) >= statement.lineno]
+        if "torch" not in sys.modules or DIFFERENTIATES.isdisjoint(getattr(node, "attr", "") for node in later):
+            return []
+        live = frame_reader.live_at(body, (BEFORE, number_of(statement)))
+        return [name for name in autograd.variables_with_live_graphs(namespace) if name in live]
 
     def _age(self, tensor: object) -> float:
         key, table, now = id(tensor), self._first_seen, time.monotonic()

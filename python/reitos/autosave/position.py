@@ -18,7 +18,7 @@ from reitos.state.common import continue_options
 from reitos.state.frames import definitions, frame_reader, reentry
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.remainder import Remainder
-from reitos.state.frames.syntax import Body, Point
+from reitos.state.frames.syntax import BEFORE, Body, Point, number_of
 from reitos.state.process import ambient, modules
 from reitos.state.saving.effects import Walk
 
@@ -100,6 +100,19 @@ def capture(levels: list[Level], namespace: dict[str, object]) -> Position:
             reached.value(value)
             if type(value) is types.MethodType and type(value.__self__) is inference_mode:
                 stack[index] = InferenceMode(value.__self__)
+    position["needs"] = sorted(reached.names)
+    return position
+
+
+def before_statement(body: Body, statement: ast.stmt, namespace: dict[str, object]) -> Position:
+    """Of a cell that is about to start one of its top-level statements."""
+    position, reached = capture([], namespace), Walk(namespace)
+    assert len(body.paths[number_of(statement)]) == 2
+    point = BEFORE, number_of(statement)
+    position["top_levels"].append({"shape": shape_of(body), "point": point, "stack": []})
+    for name in frame_reader.live_at(body, point) & namespace.keys():
+        reached.names.add(name)
+        reached.value(namespace[name])
     position["needs"] = sorted(reached.names)
     return position
 

@@ -56,7 +56,8 @@ def report_unseen(since_ns: int, known: set[str]) -> list[str]:
                 if is_ours or item.name.startswith((".", "__pycache__")) or item.is_symlink():
                     continue
                 if item.is_dir():
-                    folders.append(item.path)
+                    if not os.path.exists(os.path.join(item.path, "on-demand.json")):  # our logs and mirror
+                        folders.append(item.path)
                 elif item.stat().st_size and item.stat().st_mtime_ns > since_ns:
                     changed.append(shown(item.path))
     if not changed:

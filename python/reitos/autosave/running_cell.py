@@ -21,6 +21,7 @@ from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
 from reitos.autosave.schedule import Schedule
+from reitos.state.common.event import Event
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import RUNNING_CELL, missing_of
@@ -60,6 +61,8 @@ class RunningCell:
         self.code = CellCode()
         self.resumption: Resumes | None = None
         self.saving = False
+        self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
+        self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
         self._boundaries = Boundaries(self.code, shell, self._on_boundary, self._guarded)
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # since the last poll
@@ -76,12 +79,17 @@ class RunningCell:
             call: Any = getattr(statement, "value", statement)
             if is_transparent_magic(call, self.shell) and "def " in str(getattr(call.args[-1], "value", "")):
                 definitions.add_source(self.shell.transform_cell(call.args[-1].value))
+        is_root = self.code.root is None
         if self.resumption is None:
+            if is_root:
+                self.unstarted = list(tree.body)
             self.code.add_body(body, tree.body)
             return
         definitions.add_source(self.shell.transform_cell(self.source))  # its file name was another process's
         tree.body = self.resumption.remainder_of(body)
         if isinstance(self.resumption, position.Resumption):
+            if is_root:
+                self.unstarted = tree.body[1:]
             self.code.add_body(body, tree.body)
         else:
             self.code.add_body(body, [statement for statement in tree.body if statement in body.root.body])
@@ -194,6 +202,27 @@ class RunningCell:
 
     # ---- saving ----
 
+    def save_before(self, statement: ast.stmt, compares_all: bool = False) -> bool:
+        """Returns whether the cell can continue at `statement`, the next one of `unstarted`.
+
+        The savepoint is provisional: a cell that ends in this process does not offer it.
+        """
+        def save() -> None:
+            assert self.code.root is not None
+            if names := self._graphs.find_at_top_level(self.code.root, statement, self.namespace):
+                raise NotResumable(f"{names[0]} has an autograd graph that is waiting for backward()")
+            frames = position.before_statement(self.code.root, statement, self.namespace)
+            if compares_all:
+                self._saver.ran.append(None)
+            self._save(frames, f"before line {statement.lineno}", lambda: self._find_unsaved(frames, False))
+
+        execution = self.execution
+        name, has_saved = execution.last_name, execution.has_saved
+        if self._saver.can_autosave(math.inf):
+            self._guarded(save)
+            execution.has_saved, execution.has_provisional = has_saved, True
+        return execution.last_name != name
+
     def _save_snapshot(self, where: str) -> None:
         if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
             self._save(None, where, lambda: self._last_obstacle)
@@ -214,6 +243,8 @@ class RunningCell:
                     self.namespace[VARIABLE] = {"frames": frames, "where": where,
                                                 "written": self.execution.capture_files()}
                 self._saver.ran.append(self.source)
+                if self.schedule.requested:
+                    self._saver.ran.append(None)  # no later comparison will find what the code does not show
                 self._saver.save(record)
             except BaseException as error:  # a reducer of the notebook may raise anything
                 self._notices.log_error(f"cannot autosave cell [{self.count}]")
@@ -225,21 +256,29 @@ class RunningCell:
                 self.saving = False
             self._cells.watch_libraries()
             self.schedule.record_save(started, record.resumable)
+        if record.resumable:
+            self.saved.emit()
 
     def _find_obstacle(self, frames: Position, levels: list[Level]) -> str | None:
+        in_trainer = any(str(level.frame.f_globals.get("__name__")).startswith(TRAINERS) for level in levels)
+        obstacle = self._find_unsaved(frames, in_trainer)
+        if obstacle is None:
+            self._obstacles.pop(site_of(levels), None)
+        else:
+            self._obstacles[site_of(levels)] = self._last_obstacle = obstacle
+        return obstacle
+
+    def _find_unsaved(self, frames: Position, in_trainer: bool) -> str | None:
         """Called once the state is encoded."""
         missing = {**dict.fromkeys(ambient.excluded, "excluded"), **missing_of(self._changes.report)}
-        in_trainer = any(str(level.frame.f_globals.get("__name__")).startswith(TRAINERS) for level in levels)
         for name, parts in self._changes.lost.items():
             for path, why in parts.items():
                 if path not in self._lost_before and (why in ITERATORS or not in_trainer):
                     missing[name] = why
         name = next((name for name in (*frames["needs"], VARIABLE) if name in missing), None)
         if name is None:
-            self._obstacles.pop(site_of(levels), None)
             return None
         path, _, why = missing[name].rpartition(": ")
         if name == VARIABLE:
             name = position.name_of_part(frames, path)
-        self._obstacles[site_of(levels)] = self._last_obstacle = f"{name} could not be saved ({why})"
-        return self._last_obstacle
+        return f"{name} could not be saved ({why})"

@@ -37,6 +37,7 @@ class Autosave:
     name: str = ""  # see savepoint_names(); empty once it is released
     previous: int | None = None  # the version of the execution's savepoint before it
     cell_id: str = ""  # in the notebook, if the client sent it
+    in_gpu_job: bool = False  # it was taken in one
     needs_number: bool = False  # other work has followed it, which a bare `%reitos continue` must not replace
 
     @classmethod
@@ -54,7 +55,7 @@ class Autosave:
         return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
                    shown["autosave"]["where"], shown["autosave"]["obstacle"],
                    saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name, max(earlier, default=None),
-                   shown.get("cell_id", ""))
+                   shown.get("cell_id", ""), shown["autosave"].get("gpu_job", False))
 
     @property
     def command(self) -> str:
@@ -72,9 +73,12 @@ class Autosave:
             return ""
         return f". To try the previous savepoint, run `%reitos continue {self.previous}`"
 
-    def offer(self) -> str:
+    def quoted_command(self) -> str:
         command = " and then ".join(f"`{line}`" for line in self.command.splitlines())
-        command += " in one cell" * ("\n" in self.command)
+        return command + " in one cell" * ("\n" in self.command)
+
+    def offer(self) -> str:
+        command = self.quoted_command()
         if self.needs_number:
             return f"Run {command} to return to the earlier run [{self.count}], with the variables it had then"
         if self.obstacle:
@@ -84,6 +88,13 @@ class Autosave:
 
 def _current_names(ask: Ask) -> dict[str, int]:
     return ask("log", limit=0)[0].get("autosaves") or {}
+
+
+def find_named(ask: Ask, name: str) -> Autosave:
+    version = _current_names(ask).get(name)
+    if version is None:
+        raise Refusal("it has expired")
+    return Autosave.read(ask, version)
 
 
 def find_all(ask: Ask, finished: set[str]) -> list[Autosave]:
@@ -165,6 +176,8 @@ class Savepoints:
         if has_savepoint:
             self._sources[execution.key] = execution.source
             self._is_overtaken = finished
+        elif execution.has_provisional:
+            self._finished.add(execution.key)
         if finished:
             self._release(execution.source)
         elif execution.has_saved:

@@ -21,6 +21,7 @@ class Schedule:
         self._started = self._last_resumable = self._last_save = clock()
         self._spent = self._last_cost = 0.0
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
+        self.requested = False  # likewise, but only a resumable one, and there is time to wait for it
 
     def _is_affordable(self, now: float, share: float) -> bool:
         return self._spent + self._last_cost <= share * (now - self._started)
@@ -28,7 +29,7 @@ class Schedule:
     def resumable_is_due(self) -> bool:
         now = self._clock()
         is_time = now - self._last_resumable >= self.interval
-        return self.urgent or is_time and self._is_affordable(now, RESUMABLE_SHARE)
+        return self.urgent or self.requested or is_time and self._is_affordable(now, RESUMABLE_SHARE)
 
     def snapshot_is_due(self, in_loop: bool) -> bool:
         if self.urgent:

@@ -10,7 +10,7 @@ import os
 import sys
 import types
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Protocol
 
 from IPython.core.error import UsageError
 
@@ -51,6 +51,19 @@ def _step_hooks() -> dict[Any, Any] | None:
     return getattr(sys.modules.get("torch.optim.optimizer"), "_global_optimizer_post_hooks", None)
 
 
+class Observer(Protocol):
+    """Follows the cells of the main thread. Implemented by reitos.demand."""
+
+    def on_request(self, code: str, continued: Autosave | None) -> None: ...
+
+    def on_cell_start(self, cell: RunningCell) -> None: ...
+
+    def before_statement(self, statement: ast.stmt | None, code: types.CodeType) -> None:
+        """`statement` is None where no savepoint can precede the code. An exception fails the cell."""
+
+    def on_cell_end(self) -> None: ...
+
+
 class Autosaver:
     """Runs on the main thread, except for its timer, which uses ipykernel's output thread."""
 
@@ -71,6 +84,7 @@ class Autosaver:
         self._failure: str | None = None  # why the running cell cannot continue
         self._display_hook: displays.FirstUpdates | None = None  # while a cell continues
         self._timer_is_set = False
+        self.observer: Observer | None = None
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
@@ -97,7 +111,8 @@ class Autosaver:
         armed = self._armed if self._armed and self._armed.source == info.raw_cell else None
         self._armed = None
         can_observe = info.shell_futures and self._shell.compile is self._compiler
-        if not armed and not (self.interval and info.store_history and can_observe and not self._saver.off):
+        is_wanted = self.observer or self.interval and not self._saver.off
+        if not armed and not (is_wanted and info.store_history and can_observe):
             return
         self._info = info
         _active = RunningCell(self._shell, self._queue, self._changes, self._cells, self._notices, self._saver,
@@ -106,6 +121,8 @@ class Autosaver:
             self._load(armed, _active)
             self._display_hook = displays.FirstUpdates()
             self._publisher.register_hook(self._display_hook)
+        if self.observer:
+            self.observer.on_cell_start(_active)
         if _step_hooks():  # the timer could not add ours while another hook runs
             self._add_step_hook()
         if self.interval and not self._timer_is_set:
@@ -133,6 +150,9 @@ class Autosaver:
         code = self._constants.bind(code)
         if _active is not None:
             _active.code.add_code(tree, code)
+            if self.observer and _active.code.root and _active.code.body_of(code) is _active.code.root:
+                statement = vars(tree)["body"][0]  # IPython compiles each one just before it runs
+                self.observer.before_statement(statement if statement in _active.unstarted else None, code)
         return code
 
     def fail(self) -> NoReturn:
@@ -151,6 +171,8 @@ class Autosaver:
             self._display_hook = None
         if cell is not None:
             cell.close()
+            if self.observer:
+                self.observer.on_cell_end()
             self._constants.clear()
             (_step_hooks() or {}).pop(STEP_HOOK, None)
             self.savepoints.end(succeeded=bool(result and result.success))
@@ -194,6 +216,11 @@ class Autosaver:
         self._armed = autosave
 
     def on_request(self, content: dict[str, Any]) -> None:
+        self._replace_command(content)
+        if self.observer and not content.get("silent") and runs_on(self._loop):
+            self.observer.on_request(content.get("code", ""), self._armed)
+
+    def _replace_command(self, content: dict[str, Any]) -> None:
         """Replaces the code `%reitos continue` with the interrupted cell. Errors are left to the magic."""
         code = content.get("code", "")
         match = is_command(code)

@@ -115,6 +115,10 @@ class WrittenFiles:
     def watch(self) -> None:
         _state.watch_writes(self._on_event)
 
+    def unobserved(self) -> contextlib.AbstractContextManager[None]:
+        """What this thread writes in the context is not the cell's output."""
+        return self._exclusive()
+
     def end(self, finished: bool) -> None:
         _state.watch_writes(None)
         if not self._logs:

@@ -175,10 +175,24 @@ class Keeper:
         self.status_file.publish()
 
 
+def prepare_demand(notices):
+    """None unless this is a kernel of an on-demand server or of its jobs, which may inherit its variable."""
+    job, server = (os.environ.pop(f"REITOS_STATE_DEMAND_{role}", "") for role in ("JOB", "SERVER"))
+    if not job and not server:
+        return None
+    from reitos.demand.service import Demand
+    try:
+        return Demand(job or server, bool(job), notices)
+    except (OSError, ValueError) as error:
+        notices.tell(f"Only cells with a request get a GPU job: {error}. Restart the server.", True)
+        return None
+
+
 def attach(app, path, restore, log_fd):
     """Called once, before an initialised kernel serves. True when state is kept from now on."""
     global keeper
     made = Keeper(app, path, restore, log_fd)
+    demand = prepare_demand(made.notices)
     secret_values.begin()
     secret_values.watch_getpass(app.kernel)
     ambient.begin()  # without the variables that were for us
@@ -191,5 +205,7 @@ def attach(app, path, restore, log_fd):
     gate.trim_on_request(made.notices.log)
     gate_interrupt.install(app.shell)
     keeper = None if made.link.refused else made
+    if demand and keeper:
+        demand.start(app.shell, keeper.autosave, keeper.idle)
     magics.register(app.shell, keeper, made.link.refused or "", os.path.dirname(os.path.dirname(path)))
     return keeper is not None

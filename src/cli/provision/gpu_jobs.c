@@ -16,17 +16,22 @@
 #define UNSUITABLE_US 10000000 /* for a node that is up to report its devices */
 #define JOIN_US 300000000      /* for a running job to connect */
 #define SERVER_MIB 1024        /* for the job's daemon and shim */
+#define ATTEMPTS_MAX 3
 #define REPORT_MAX 1900
 #define CANCEL_HINT "Interrupt the kernel to cancel."
 
 void gpu_jobs_init(struct gpu_jobs *g, const struct provider *provider)
 {
-    *g = (struct gpu_jobs){.cli = provider->cli, .provider = provider, .jobs = json_object()};
+    *g = (struct gpu_jobs){.cli = provider->cli,
+                           .provider = provider,
+                           .jobs = json_object(),
+                           .attempts = json_object()};
 }
 
 void gpu_jobs_free(struct gpu_jobs *g)
 {
     json_decref(g->jobs);
+    json_decref(g->attempts);
 }
 
 /* A provider's messages can be in any encoding. */
@@ -207,6 +212,19 @@ static void check_nodes(struct gpu_jobs *g)
 
 /* ---- cells ---- */
 
+/* Jobs that end while their kernel is being restored would otherwise follow each other for ever. */
+static bool count_attempt(struct gpu_jobs *g, const json_t *cell)
+{
+    const char *kernel = json_get_str(cell, "kernel", "");
+    const json_t *last = json_object_get(g->attempts, kernel);
+    json_int_t count = 1;
+    if (json_equal(json_object_get(last, "cell"), cell))
+        count += json_get_int(last, "count", 0);
+    json_object_set_new(g->attempts, kernel,
+                        json_pack("{s:o,s:I}", "cell", json_deep_copy(cell), "count", count));
+    return count <= ATTEMPTS_MAX;
+}
+
 static void serve_cell(struct gpu_jobs *g, const json_t *cell)
 {
     const char *node = json_get_str(cell, "node", NULL);
@@ -216,6 +234,12 @@ static void serve_cell(struct gpu_jobs *g, const json_t *cell)
     if (node) {
         autofree char *text = xasprintf("Migrating the kernel to %s.", node);
         report(g, cell, text, false);
+    } else if (!job && !json_get_bool(cell, "movable", 0)) {
+        report(g, cell, "Checking that the kernel can migrate. " CANCEL_HINT, false);
+    } else if (!job && !count_attempt(g, cell)) {
+        report(g, cell,
+               "several jobs have ended before the kernel was restored in them; raise --time",
+               true);
     } else if (!job) {
         submit(g, cell);
     } else {

@@ -9,6 +9,7 @@
 struct gpu_jobs {
     const struct cli *cli;           /* borrowed; conf.data is the server's data folder */
     const struct provider *provider; /* borrowed */
+    json_t *attempts; /* {kernel ID: {cell, count}}: jobs submitted since that cell last ran */
     json_t *jobs;     /* {job: {devices, cores, memory, ...}} whose node is not in use yet */
     int64_t query_us; /* monotonic: when the provider is asked next */
     int64_t pause_us; /* between two queries; grows while jobs are pending */

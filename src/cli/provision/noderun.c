@@ -29,6 +29,7 @@
 #include "cli/core/api.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"
+#include "cli/provision/demand_settings.h"
 #include "cli/provision/slurm.h"
 #include "cli/provision/slurm_client.h"
 
@@ -58,6 +59,7 @@ struct noderun {
     int64_t left_us;            /* it began to leave; 0: it stays */
     int64_t until_us;           /* reitosd is told to end then; 0: when the kernels have left */
     int64_t killed_us;          /* reitosd was told to end, and has so long; 0: not yet */
+    bool expiring;              /* its job is near the time limit */
     int bored;                  /* it leaves for it is idle, and stays when it is needed */
 };
 
@@ -168,7 +170,7 @@ static void drain(const struct noderun *n, int on)
 {
     struct err e = {0};
     autojson json_t *answer = NULL;
-    autojson json_t *body = json_pack("{s:b}", "on", on);
+    autojson json_t *body = json_pack("{s:b,s:b}", "on", on, "expiring", n->expiring);
     autofree char *path = xasprintf("reitos/api/nodes/%s/drain", n->name);
     if (api_call(n->c, "POST", path, body, &answer, &e) < 0)
         log_warn("cannot drain the node", "reason", e.msg, NULL);
@@ -207,6 +209,9 @@ static void time_is_over(struct noderun *n)
         log_error("cannot submit a replacement job", "reason", e.msg, NULL);
     else if (script)
         log_info("submitted a replacement job", "job", job.name, NULL);
+    n->expiring = true;
+    if (n->left_us)
+        drain(n, 1); /* a drain for another cause waits for running cells */
     /* What still runs a cell then is ended, and goes on elsewhere without that. */
     int64_t within = n->notice_us - SHUTDOWN_US;
     leave(n, "the job is near its time limit", within > 0 ? within : n->notice_us / 2);
@@ -460,6 +465,8 @@ static int begin(struct noderun *n, struct err *e)
     for (size_t i = 0; i < COUNTOF(signals); i++)
         sigaction(signals[i], &act, NULL);
     log_setup(LOG_INFO, 0, "reitos");
+    if (cli_given(n->c, "on-demand") && cli_value(n->c, "dir"))
+        demand_settings_for_job(cli_value(n->c, "dir"));
     int rc = read_time(n->c, "idle", 0, &n->idle_us, e);
     if (rc == 0)
         rc = read_time(n->c, "notice", NOTICE_US, &n->notice_us, e);

@@ -27,6 +27,7 @@
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"
 #include "cli/provision/data_archive.h"
+#include "cli/provision/demand_settings.h"
 #include "cli/provision/gpu_jobs.h"
 #include "cli/provision/slurm.h"
 #include "meta/meta_file.h"
@@ -225,6 +226,8 @@ static int prepare(struct server *s, struct err *e)
     s->provider = (struct provider){&slurm_provider, s->cli, s->dir};
     rc = s->provider.ops->start(&s->provider, e);
     if (rc == 0)
+        rc = demand_settings_for_server(s->cli, s->dir, e);
+    if (rc == 0)
         rc = choose_data_folder(s, e);
     if (rc == 0)
         rc = data_archive_import(s->dir, s->cli->conf.data, &s->is_importing, e);
@@ -264,8 +267,9 @@ static int start_daemon(struct server *s, struct err *e)
                           ON_DEMAND_HEARTBEAT_MS,
                           NULL};
     sys_default_env("REITOS_KEEP_DEVICE", "on"); /* tensors follow their kernel to the next job */
-    printf("Cells that start with `%%%%reitos gpu=1` run in Slurm jobs.\n"
+    printf("Cells that %s run in Slurm jobs.\n"
            "For other commands on this host: export REITOS_DATA=%s\n",
+           cli_given(s->cli, "explicit-requests") ? "start with `%%reitos gpu=1`" : "use a GPU",
            data);
     return spawn(argv, &s->daemon, e);
 }

@@ -89,7 +89,7 @@ def test_two_users_run_gpu_cells_from_one_login_host(centre):
 
 
 def test_tensors_return_to_the_gpu_of_the_next_job(centre):
-    with serving(centre, "ada", "--idle", "15s", REITOS_PYTHON=ML_PYTHON) as server:
+    with serving(centre, "ada", "--idle", "15s", "--explicit-requests", REITOS_PYTHON=ML_PYTHON) as server:
         nb = open_notebook(server)
         nb.run(f"{GPU}import torch\nsmall, large = torch.arange(4.).cuda(), torch.ones(1 << 20).cuda()\n"
                "host = torch.zeros(2)", timeout=180)

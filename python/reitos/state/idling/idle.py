@@ -156,10 +156,10 @@ class Idle:
     def on_post_execute(self):
         self.context = contextvars.copy_context()
 
-    def compare(self):
+    def compare(self, may_yield=True):
         """Nothing ran since the last cell, but its threads and callbacks may have."""
         if self.saver.last is not None:
-            self.context.run(self.background.compare, True)
+            self.context.run(self.background.compare, True, may_yield=may_yield)
         self.context = None
 
     # ---- what prevents it ----

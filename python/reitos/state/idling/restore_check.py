@@ -135,9 +135,31 @@ class RestoreCheck:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
-    async def run(self, version: int | None, urgent: bool) -> None:
+    def run_now(self, version: int, compares: bool) -> list[str]:
+        """Blocks, for a request that occupies the loop, and returns the failures.
+
+        compares: the variables are still those of `version`. Otherwise they only have to load.
+        """
+        self.cancel()
+        if version != self.version or self.reasons:
+            try:
+                with contextlib.suppress(StopIteration):  # without a task, pause() never yields
+                    self.run(version, True, compares).send(None)
+            finally:
+                self.stop_process()
+        return self.reasons
+
+    async def pause(self, seconds: float) -> None:
+        if self.task is None:
+            time.sleep(seconds)
+        else:
+            await asyncio.sleep(seconds)
+
+    async def run(self, version: int | None, urgent: bool, compares: bool = True) -> None:
         try:
-            fingerprints = await self.take_fingerprints()
+            fingerprints = {}
+            if compares:
+                fingerprints = await self.take_fingerprints()
             skipped = {name: found.skipped for name, found in fingerprints.items()}
             failures = judge(await self.restore(version, skipped, urgent), fingerprints)
         except (Refusal, Closed, OSError) as e:
@@ -155,7 +177,7 @@ class RestoreCheck:
             if paths < PATHS_MAX and name in shell.user_ns:
                 found[name] = Fingerprint(name, shell.user_ns[name], skip=lambda _, value: id(value) in shared)
                 paths += len(found[name].exact)
-                await asyncio.sleep(0)
+                await self.pause(0)
         return found
 
     async def restore(self, version: int | None, names: dict[str, list[str]], urgent: bool) -> dict[str, Any]:
@@ -187,8 +209,7 @@ class RestoreCheck:
                 return {"error": f"its process {cause}"}
             return json.loads(text)
 
-    @staticmethod
-    async def wait_for(process: subprocess.Popen[bytes]) -> str | None:
+    async def wait_for(self, process: subprocess.Popen[bytes]) -> str | None:
         """Returns why it has to be stopped, or None once it has exited."""
         deadline = time.monotonic() + TIMEOUT_S
         while process.poll() is None:
@@ -196,7 +217,7 @@ class RestoreCheck:
                 return f"it did not finish within {TIMEOUT_S} s"
             if host_memory.free_share() < FREE_SHARE_MIN:
                 return "there is not enough free memory for it"
-            await asyncio.sleep(POLL_S)
+            await self.pause(POLL_S)
         return None
 
     @staticmethod

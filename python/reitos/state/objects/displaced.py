@@ -52,6 +52,17 @@ def home_device(storage: UntypedStorage) -> str | None:
     return None
 
 
+def home_of(value: object) -> str | None:
+    """The GPU of a tensor that is on the host instead."""
+    if home := _homes.get(_key_of(value)):
+        return home.device
+    return None
+
+
+def exist() -> bool:
+    return any(not home.source.expired() for home in _homes.values())
+
+
 def waiting() -> list[UntypedStorage]:
     """The storages whose GPU was full."""
     found = (sys.modules["torch"].UntypedStorage._new_with_weak_ptr(key)
@@ -231,20 +242,25 @@ def _with_hidden(tensor: Tensor) -> Iterator[Tensor]:
         yield from _with_hidden(tensor.grad)
 
 
-def may_hold_waiting(values: Iterable[object], namespace: dict[str, object]) -> bool:
-    """Whether code that uses only `values` may reach a waiting tensor."""
+def holds_displaced(values: Iterable[object], namespace: dict[str, object],
+                    only_waiting: bool = False) -> bool | None:
+    """Whether code that uses only `values` can reach such a tensor. None: there is too much to search."""
+    if not _homes:
+        return False
     todo, seen = list(values), {id(namespace)}
     while todo and len(seen) < SEARCH_MAX:
         value = todo.pop()
         if id(value) in seen:
             continue
         seen.add(id(value))
-        if _is_waiting(value):
+        if home_of(value) and (not only_waiting or _is_waiting(value)):
             return True
         is_own_code = callable(value) and getattr(value, "__module__", None) == "__main__"
         if is_own_code or autograd.is_container(value):
             todo += filter(gc.is_tracked, gc.get_referents(value))
-    return bool(todo)
+    if todo:
+        return None
+    return False
 
 
 def _find_waiting_tensors(namespace: dict[str, object]) -> list[Tensor]:

@@ -58,7 +58,8 @@ class _Interruption(ast.NodeTransformer):
         return ast.parse("raise KeyboardInterrupt")
 
 
-def _may_use_waiting(shell: Any, changes: Changes, source: str) -> bool:
+def may_use(shell: Any, changes: Changes, source: str, only_waiting: bool = False) -> bool:
+    """Whether a cell may use a GPU tensor that is on the host."""
     if all(line.startswith("%reitos") for line in source.strip().splitlines()):
         return False
     code = compiled(shell.transform_cell(source))
@@ -67,12 +68,14 @@ def _may_use_waiting(shell: Any, changes: Changes, source: str) -> bool:
     names, variables = mentions([code]), collect(shell.user_ns, shell)
     if names is not None:
         names = changes.closed(reached(names, variables), variables)
-    return names is None or displaced.may_hold_waiting(map(variables.get, names), shell.user_ns)
+    if names is None:
+        return True
+    return displaced.holds_displaced(map(variables.get, names), shell.user_ns, only_waiting) is not False
 
 
 def before_cell(shell: Any, changes: Changes, cells: CellTracker, notices: Notices, source: str) -> None:
     """Tries to move the waiting tensors if the cell may use one. Other cells never wait for the GPU."""
-    if not displaced.waiting() or not _may_use_waiting(shell, changes, source):
+    if not displaced.waiting() or not may_use(shell, changes, source, only_waiting=True):
         return
     try:
         with cells.shielded(in_cell=True):

@@ -114,18 +114,18 @@ class BackgroundCheck:
                     gate.set_save_pending(False)
         self._schedule()
 
-    def compare(self, process: bool = False, cell: Any = None) -> None:
+    def compare(self, process: bool = False, cell: Any = None, may_yield: bool = True) -> None:
         """Saves what differs from the last state. Raises BlockingIOError if a request arrives.
 
         process: also save if only the state of the process differs.
-        cell: the running cell, if it is the caller; requests then do not interrupt.
+        cell: the running cell, if it is the caller; requests then do not interrupt, as without `may_yield`.
         """
         saver = self._saver
         saver.flush_large_saves()
         self._changes.load_all()
         saver.model_files.before_save()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
-        stop = wakeup_fd(self._loop) if cell is None else None
+        stop = wakeup_fd(self._loop) if cell is None and may_yield else None
         sent = False
         try:
             if changed := self._changes.look(*saver.captured(), image, stop, process):

@@ -42,6 +42,8 @@ static const struct cli_option options[] = {
     {"slurm", 0, NULL, "up, down: run nodes as Slurm jobs"},
     {"on-demand", 0, NULL,
      "up: run a server here, and submit GPU jobs when cells need them; node: be such a job"},
+    {"explicit-requests", 0, NULL, "up --on-demand: submit jobs only for cells that request a GPU"},
+    {"max-jobs", 0, "N", "up --on-demand: jobs that one cell may run in (default: 10)"},
     {"time", 't', "TIME", "up: time limit of each job, in sbatch format"},
     {"partition", 'p', "NAME", "up: Slurm partition"},
     {"renew", 0, NULL, "up: submit a replacement when a job reaches its time limit"},
@@ -75,7 +77,7 @@ const struct cli_command cli_cluster = {
         "up --slurm N [-- SBATCH_OPTIONS]: adds N nodes as Slurm jobs. Kernels migrate to other "
         "nodes before a job reaches its time limit.\n"
         "up --slurm --on-demand [-- SBATCH_OPTIONS]: runs a personal server in the foreground, on "
-        "free ports, and submits a job when a cell requests a GPU. Needs no etcd or init.\n"
+        "free ports, and submits a job when a cell uses a GPU. Needs no etcd or init.\n"
         "down --slurm [JOB...]: drains and stops the given jobs, or all of them.\n"
         "node [-- REITOSD_OPTIONS]: runs one node, for Slurm jobs and autoscalers. Creates a key, "
         "starts reitosd, and migrates the kernels on SIGTERM. Without --data, the node stores its "

@@ -1,0 +1,4 @@
+"""Runs the GPU work of an unmodified notebook in batch jobs (docs/internals/admission.md).
+
+Only the kernels of `reitos cluster up --slurm --on-demand` import this package.
+"""

@@ -1,0 +1,17 @@
+demand_files = files(
+  '__init__.py',
+  'displaced_use.py',
+  'in_job.py',
+  'on_server.py',
+  'prediction.py',
+  'profile.py',
+  'remote_gpu.py',
+  'repeated_output.py',
+  'service.py',
+  'side_effects.py',
+  'suspension.py',
+)
+foreach f : demand_files
+  fs.copyfile(f)
+endforeach
+install_data(demand_files, install_dir: package_dir / 'demand')

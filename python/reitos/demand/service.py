@@ -1,0 +1,45 @@
+"""Sets up a kernel of an on-demand server, or of one of its jobs."""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import Any
+
+from reitos.autosave.service import Autosaver
+from reitos.demand.in_job import InJob
+from reitos.demand.on_server import OnServer
+from reitos.demand.profile import Profile
+from reitos.demand.remote_gpu import RemoteGpu
+from reitos.demand.repeated_output import RepeatedOutput
+from reitos.demand.suspension import Suspension
+from reitos.state.common.notices import Notices
+from reitos.state.idling.idle import Idle
+
+
+class Demand:
+    """Create it before the state of libraries is first recorded, so that its hooks are not saved.
+
+    `folder` has the settings (src/cli/provision/demand_settings.c). Raises OSError or ValueError without them.
+    """
+
+    def __init__(self, folder: str, in_job: bool, notices: Notices) -> None:
+        with open(os.path.join(folder, "on-demand.json"), "rb") as file:
+            settings = json.load(file)
+        self._in_job, self._max_jobs, self._notices = in_job, settings["max_jobs"], notices
+        self._profile = Profile(folder, settings["job_options"])
+        self._output = RepeatedOutput()
+        self._gpu: RemoteGpu | None = None
+        if not in_job and not settings["explicit_requests"]:
+            self._gpu = RemoteGpu(self._profile, notices)
+
+    def start(self, shell: Any, autosave: Autosaver, idle: Idle) -> None:
+        """Once the kernel's state is restored."""
+        suspension = Suspension(shell.kernel, idle, autosave.savepoints.files)
+        self._output.watch_displays(shell.display_pub)
+        if self._in_job:
+            autosave.observer = InJob(shell.kernel, suspension, self._profile,
+                                      self._output, self._notices, self._max_jobs)
+        elif self._gpu is not None:
+            autosave.observer = OnServer(shell, suspension, self._gpu, self._output, idle.changes, idle.cells,
+                                         self._notices)

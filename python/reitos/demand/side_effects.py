@@ -1,0 +1,66 @@
+"""What a cell has done outside its process since a point from which it might be repeated."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+
+from reitos import _state
+from reitos.autosave import file_events
+from reitos.state.saving.effects import Watch, effects_of
+
+WAKEUP_BYTES = 8  # ZeroMQ writes so many to an eventfd when the cell prints
+FILE_CLOCK_S = 0.02  # the resolution of time stamps
+
+
+def _written_bytes() -> int:
+    """By this thread, without wake-ups. It covers native code, which raises no audit events."""
+    try:
+        with open("/proc/thread-self/io") as file:
+            counts = dict(line.split(": ") for line in file)
+    except OSError:  # Linux was built without I/O accounting
+        return 0
+    return int(counts["wchar"]) - WAKEUP_BYTES * int(counts["syscw"])
+
+
+class SideEffects:
+    """Collects audit events in place of `watch`, which gets them at flush(). For the main thread."""
+
+    def __init__(self, watch: Watch) -> None:
+        self._watch = watch
+        self._notes: dict[tuple[str, object], None] = {}
+        self._since, self._written = 0.0, 0
+        self.has_read_input = False
+
+    def flush(self) -> None:
+        self._watch.notes.update(self._notes)
+        self._notes.clear()
+
+    def restart(self) -> None:
+        self.flush()
+        _state.effects(self._notes)
+        self._since, self._written, self.has_read_input = time.time(), _written_bytes(), False
+
+    def describe(self) -> str | None:
+        """One of them, to follow "it has"."""
+        found, cached_bytes = effects_of(dict(self._notes)), 0
+        for path in found.get("files", ()):
+            if file_events.is_output(path) and not self._is_old_folder(path):
+                return f"written {path}"
+            with contextlib.suppress(OSError):  # a temporary name
+                cached_bytes += os.path.getsize(path) * os.path.isfile(path)
+        if "programs" in found:
+            return f"started {found['programs'][0]}"
+        if "network" in found:
+            return f"connected to {found['network'][0]}"
+        if self.has_read_input:
+            return "asked for input"
+        written = _written_bytes() - self._written
+        if written > cached_bytes or written and not cached_bytes:
+            return "written to a file"
+        return None
+
+    def _is_old_folder(self, path: str) -> bool:
+        """os.makedirs() also tries to create one that exists."""
+        return os.path.isdir(path) and os.path.getctime(path) < self._since - FILE_CLOCK_S

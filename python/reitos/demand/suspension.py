@@ -1,0 +1,108 @@
+"""Ends this process in the middle of a request, which the shim resumes in a job (src/shim/suspended.h)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import time
+from typing import Any, NoReturn
+
+from reitos.autosave.execution import Execution
+from reitos.autosave.savepoints import Autosave, find_named
+from reitos.autosave.written_files import WrittenFiles
+from reitos.demand.repeated_output import Digests
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import Refusal
+from reitos.state.idling.idle import Idle
+from reitos.state.objects import workers
+
+TICKET = "reitos_suspended"
+DURABLE_S = 900
+KILL_S = 60
+
+
+class CannotMove(Exception):
+    """Its text says why."""
+
+
+class Suspension:
+    """For the main thread. It applies the checks of a migration between cells, which `idle` knows."""
+
+    def __init__(self, kernel: Any, idle: Idle, files: WrittenFiles) -> None:
+        self._kernel, self._idle, self._files = kernel, idle, files
+        self._queue, self._saver = idle.queue, idle.saver
+        self._streams = sys.stdout, sys.stderr
+        restored = idle.recovery.restored
+        if restored is not None and not restored.error:  # a trial restore would only repeat this one
+            idle.check.version = restored.version
+
+    def ticket(self) -> dict[str, Any]:
+        """Of the current request; empty unless it was suspended."""
+        return dict(self._kernel.get_parent("shell").get("metadata", {}).get(TICKET, {}))
+
+    def head(self) -> int | None:
+        """Identifies the last save, if a new process would start from it and it has all finished cells."""
+        if self._saver.deferred or self._queue.checked_out or self._queue.after_autosave:
+            return None
+        return int(self._queue.seq)
+
+    def save_finished_cells(self) -> None:
+        """Between cells. Compares all variables, as before sleep."""
+        if self._saver.due is not None:
+            self._saver.context.copy().run(self._saver.save_due)
+        if self._idle.context is not None:
+            with self._idle.cells.shielded(in_cell=True):
+                self._idle.compare(may_yield=False)
+        self._flush()
+
+    def _flush(self) -> None:
+        if not self._queue.flush(DURABLE_S):
+            raise CannotMove("the daemon does not answer")
+        if self._queue.complaint:
+            raise CannotMove(f"the last save failed: {self._queue.complaint}")
+
+    def last_savepoint(self, execution: Execution) -> Autosave:
+        self._flush()
+        try:
+            return find_named(self._saver.ask, execution.last_name)
+        except (Refusal, Closed) as error:
+            raise CannotMove(f"its savepoint cannot be read: {error}") from None
+
+    def require_nothing_lost(self) -> None:
+        self._idle.leaves_host = True
+        if reasons := self._idle.reasons(wanted=True):
+            raise CannotMove("; ".join(reasons))
+
+    def require_restorable(self, savepoint: Autosave | None, is_current: bool) -> None:
+        """Tries the savepoint, or else the head. is_current: no code has run since it was saved."""
+        self._flush()
+        version = self._queue.version
+        if savepoint is not None:
+            version = savepoint.version
+        with self._files.unobserved():
+            if version is not None and (failures := self._idle.check.run_now(version, compares=is_current)):
+                raise CannotMove("; ".join(failures))
+
+    def suspend(self, savepoint: Autosave | None, job: int, shown: Digests | None = None) -> NoReturn:
+        """Without a savepoint, the request starts again from the head. `shown`: the output since then."""
+        ticket: dict[str, object] = {"job": job, "shown": shown or {}}
+        if savepoint is not None:
+            savepoint.needs_number = True
+            ticket["code"] = savepoint.command
+            ticket["offer"] = (f"The cell is unfinished, and the variables are as before it. To resume it at "
+                               f"{savepoint.describe()}, run {savepoint.quoted_command()}.")
+        self.flush_output()
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        try:
+            workers.unlink_semaphores()
+            self._kernel.send_response(self._kernel.iopub_socket, "reitos_suspend", ticket)
+            time.sleep(KILL_S)
+        finally:
+            os._exit(1)  # no `finally` block of the cell may run
+
+    def flush_output(self) -> None:
+        for stream in self._streams:
+            with contextlib.suppress(OSError, ValueError):  # the cell has closed it
+                stream.flush()

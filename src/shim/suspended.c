@@ -1,0 +1,40 @@
+#include "shim/suspended.h"
+
+#include "base/alloc.h"
+
+#define TICKET "reitos_suspended" /* as in python/reitos/demand/suspension.py */
+
+struct jmsg *suspended_request(const struct jmsg *cell, json_t *ticket)
+{
+    autojson json_t *metadata = NULL, *content = NULL;
+    if (json_get_int(ticket, "job", 0) < 1 ||
+        jmsg_json(cell, JPART_METADATA, &metadata, NULL) < 0 ||
+        jmsg_json(cell, JPART_CONTENT, &content, NULL) < 0 ||
+        json_object_set(metadata, TICKET, ticket) < 0)
+        return NULL;
+    json_t *code = json_object_get(ticket, "code");
+    if (json_is_string(code) && json_object_set(content, "code", code) < 0)
+        return NULL;
+    return jmsg_with(cell, metadata, content);
+}
+
+/* A new reference, or NULL. */
+static json_t *read_ticket(const struct jmsg *cell)
+{
+    autojson json_t *metadata = NULL;
+    if (!cell || jmsg_json(cell, JPART_METADATA, &metadata, NULL) < 0)
+        return NULL;
+    return json_incref(json_object_get(metadata, TICKET));
+}
+
+int64_t suspended_job(const struct jmsg *cell)
+{
+    autojson json_t *ticket = read_ticket(cell);
+    return json_get_int(ticket, "job", 0);
+}
+
+char *suspended_offer(const struct jmsg *cell)
+{
+    autojson json_t *ticket = read_ticket(cell);
+    return xstrdup(json_get_str(ticket, "offer", NULL));
+}

@@ -1,0 +1,17 @@
+/* The request of a suspended cell: one whose process has ended so that the cell can continue on a
+ * node with a GPU (docs/internals/admission.md). It keeps its message ID, so clients see one
+ * execution. Its metadata has the kernel's ticket, and its code continues from the savepoint.
+ * Pure; arguments are borrowed. */
+#ifndef REITOS_SHIM_SUSPENDED_H
+#define REITOS_SHIM_SUSPENDED_H
+
+#include "wire/jmsg.h"
+
+/* A new reference; NULL if `cell` is malformed or would be too large. */
+struct jmsg *suspended_request(const struct jmsg *cell, json_t *ticket);
+/* Which of the cell's jobs it waits for or runs in, from 1. 0 if it is NULL or not suspended. */
+int64_t suspended_job(const struct jmsg *cell);
+/* How the user can continue it, if it does not get its node. Heap; NULL if it has no savepoint. */
+char *suspended_offer(const struct jmsg *cell);
+
+#endif
