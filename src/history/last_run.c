@@ -357,6 +357,10 @@ static void on_kernel_read(void *arg, int rc, const struct meta_kv *kv, size_t n
         json_get_int(kernel.value, "head", 0) == json_get_int(r->run, "version", 0))
         json_object_set_new(r->run, "covered", json_true());
     record_free(&kernel);
+    if (!r->h->ls->notebooks) { /* known by path; only an offline command wrote such a record */
+        finish_reading(r, NULL);
+        return;
+    }
     autofree char *key = record_key("file", r->h->id);
     meta_get(r->h->ls->m, key, 0, on_file_read, r);
 }

@@ -45,6 +45,7 @@ def test_a_damaged_archive_does_not_replace_the_data_folder(facility):
     server = facility.serve()
     server.open().run("n = 1")
     server.stop()
+    assert "n = 1" in facility.run("reitos", "log", "a.ipynb", REITOS_DATA=server.data)
     damaged.rename(archive)
     assert "move it away" in facility.run("reitos", *UP, rc=1)
     assert Path(server.data, "meta.db").exists()
