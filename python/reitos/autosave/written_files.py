@@ -51,6 +51,7 @@ class WrittenFiles:
         self._thread, self._log_error = output_thread, notices.log_error
         self.lineage = ""
         self.stopping = False  # the process exits at its next savepoint
+        self.may_have_run_on = True  # the cell that continues next, beyond its savepoint
         self._pid, self._lock = os.getpid(), threading.RLock()
         self._is_inside = False  # the thread that holds the lock writes files of its own
         self._folder = ""  # of the running cell's logs
@@ -239,6 +240,8 @@ class WrittenFiles:
                     writer.appender.seek(0, os.SEEK_END)  # the saved position would overwrite its content
             if log is None:
                 self.start_log(written, {writer.content[0]: not writer.appender for writer in writers})
+        if not self.may_have_run_on:
+            return rewind.notices()
         return rewind.notices() + report_unseen(written["time_ns"], {*entries, os.path.dirname(self._root)})
 
 

@@ -30,7 +30,7 @@ class InJob:
         kernel.control_handlers["reitos_suspend_request"] = self._on_notice
 
     def on_request(self, code: str, continued: Autosave | None) -> None:
-        pass
+        self._suspension.on_request()
 
     def on_cell_start(self, cell: RunningCell) -> None:
         ticket = self._suspension.ticket()

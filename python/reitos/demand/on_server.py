@@ -15,6 +15,7 @@ import time
 import types
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from reitos.autosave.cell_code import is_transparent_magic
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.demand.prediction import Signs
@@ -158,6 +159,9 @@ class OnServer:
         self._gpu.report_undetected_libraries()
         if statement is None or self._obstacle:
             return
+        call: Any = getattr(statement, "value", statement)
+        if is_transparent_magic(call, self._shell):
+            code = compiled(self._shell.transform_cell(str(getattr(call.args[-1], "value", "")))) or code
         signs = Signs(code, cell.namespace)
         if cell.source in self._gpu_cells or signs.predict_gpu():
             self._move_before(cell, statement)

@@ -6,6 +6,7 @@ A miss is caught at the first CUDA call, and a false alarm costs a job, so only 
 from __future__ import annotations
 
 import dis
+import gc
 import inspect
 import re
 import sys
@@ -13,16 +14,35 @@ import types
 
 from reitos.autosave.call_stack import is_library
 from reitos.demand.remote_gpu import DRIVER
-from reitos.state.objects import displaced
+from reitos.state.objects import autograd, displaced
 
 CUDA_DEVICE = re.compile(r"cuda(:\d+)?")
-TRAINING_METHODS = {"backward", "fit", "train", "evaluate", "predict", "generate"}
+TRAINING_METHODS = {"fit", "train", "evaluate", "validate", "test", "predict", "generate"}
+SEARCH_MAX, ITEMS_MAX = 20_000, 1000  # objects in all, and in one container
 COMPREHENSIONS = "<listcomp>", "<dictcomp>", "<setcomp>"
 
 
 def _is_cuda_device(value: object) -> bool:
     is_device = type(value) in (str, getattr(sys.modules.get("torch"), "device", str))
     return is_device and bool(CUDA_DEVICE.fullmatch(str(value)))
+
+
+def _holds_cuda_device(roots: list[object], as_text: bool) -> bool:
+    """as_text: a string such as "cuda" counts, although it may also be one of a library's choices."""
+    queue, seen = list(roots), set()
+    for value in queue:
+        if _is_cuda_device(value) and (as_text or type(value) is not str):
+            return True
+        if id(value) not in seen and len(queue) < SEARCH_MAX and autograd.is_container(value):
+            seen.add(id(value))
+            queue += gc.get_referents(value)[:ITEMS_MAX]
+    return False
+
+
+def _loads_method(instruction: dis.Instruction) -> bool:
+    if sys.version_info >= (3, 12):
+        return bool((instruction.arg or 0) & 1)
+    return instruction.opname == "LOAD_METHOD"
 
 
 class Signs:
@@ -33,6 +53,8 @@ class Signs:
         self._seen: set[types.CodeType] = set()
         self._values: list[object] = []
         self._attributes: set[str] = set()  # of anything but modules
+        self._trainers: list[object] = []  # the owners of TRAINING_METHODS
+        self._calls_cuda = self._function_places = False
         self._read(code, namespace)
 
     def allow_gpu(self) -> bool:
@@ -43,24 +65,29 @@ class Signs:
     def predict_gpu(self) -> bool:
         if not getattr(sys.modules.get("torch.version"), "cuda", None):
             return False
-        if "cuda" in self._attributes or "to" in self._attributes and any(map(_is_cuda_device, self._values)):
+        if self._calls_cuda or "to" in self._attributes and any(map(_is_cuda_device, self._values)):
             return True
-        trains = not TRAINING_METHODS.isdisjoint(self._attributes)
-        return trains and displaced.holds_displaced(self._values, self._namespace) is True
+        if self._function_places and _holds_cuda_device(self._values, as_text=True):  # x.to(config.device)
+            return True
+        if "backward" in self._attributes and displaced.holds_displaced(self._values, self._namespace):
+            return True
+        return (_holds_cuda_device(self._trainers, as_text=False)
+                or bool(displaced.holds_displaced(self._trainers, self._namespace)))
 
     def _read(self, code: types.CodeType, variables: dict[str, object]) -> None:
         if code in self._seen:
             return
         self._seen.add(code)
         in_function = code.co_flags & inspect.CO_NEWLOCALS
+        words = {*code.co_names, *(text for text in code.co_consts if type(text) is str)}
+        self._function_places |= bool(in_function) and {"to", "device"} <= words
         value: object = None  # that the last instruction has loaded, if it is known
         for instruction in dis.get_instructions(code):
             operation, argument = instruction.opname, instruction.argval
-            if operation in ("LOAD_NAME", "LOAD_GLOBAL", "LOAD_FAST") and argument == "torch":
-                value = sys.modules.get("torch")  # the code may import it first
-            elif operation in ("LOAD_NAME", "LOAD_GLOBAL"):
+            if operation in ("LOAD_NAME", "LOAD_GLOBAL"):
                 value = variables.get(argument)
             elif operation in ("LOAD_ATTR", "LOAD_METHOD"):
+                self._calls_cuda |= argument == "cuda" and _loads_method(instruction)
                 value = self._read_attribute(value, argument)
             elif operation in ("LOAD_CONST", "IMPORT_NAME"):
                 value = argument
@@ -75,10 +102,11 @@ class Signs:
 
     def _read_attribute(self, owner: object, name: str) -> object:
         """Runs no descriptor."""
-        found = inspect.getattr_static(owner, name, None)
-        if not issubclass(type(owner), types.ModuleType) and type(found) is not bool:  # as in `if args.cuda`
+        if not issubclass(type(owner), types.ModuleType):
             self._attributes.add(name)
-        return found
+            if name in TRAINING_METHODS:
+                self._trainers.append(owner)
+        return inspect.getattr_static(owner, name, None)
 
     def _read_function(self, function: types.FunctionType) -> None:
         inner = vars(function).get("__wrapped__")

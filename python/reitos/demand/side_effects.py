@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
+import sys
 import time
 
 from reitos import _state
@@ -11,6 +13,7 @@ from reitos.autosave import file_events
 from reitos.state.saving.effects import Watch, effects_of
 
 WAKEUP_BYTES = 8  # ZeroMQ writes so many to an eventfd when the cell prints
+SEMAPHORE_BYTES = 32  # sem_open() writes a sem_t, as for the lock of the first tqdm bar
 FILE_CLOCK_S = 0.02  # the resolution of time stamps
 
 
@@ -24,6 +27,13 @@ def _written_bytes() -> int:
     return int(counts["wchar"]) - WAKEUP_BYTES * int(counts["syscw"])
 
 
+def _semaphores() -> set[bytes]:
+    if "multiprocessing.synchronize" not in sys.modules:
+        return set()
+    with open("/proc/self/maps", "rb") as file:
+        return set(re.findall(rb"/dev/shm/sem\.\S+", file.read()))
+
+
 class SideEffects:
     """Collects audit events in place of `watch`, which gets them at flush(). For the main thread."""
 
@@ -31,6 +41,7 @@ class SideEffects:
         self._watch = watch
         self._notes: dict[tuple[str, object], None] = {}
         self._since, self._written = 0.0, 0
+        self._semaphores: set[bytes] = set()
         self.has_read_input = False
 
     def flush(self) -> None:
@@ -41,6 +52,7 @@ class SideEffects:
         self.flush()
         _state.effects(self._notes)
         self._since, self._written, self.has_read_input = time.time(), _written_bytes(), False
+        self._semaphores = _semaphores()
 
     def describe(self) -> str | None:
         """One of them, to follow "it has"."""
@@ -57,6 +69,8 @@ class SideEffects:
         if self.has_read_input:
             return "asked for input"
         written = _written_bytes() - self._written
+        if written:
+            written -= len(_semaphores() - self._semaphores) * (SEMAPHORE_BYTES - WAKEUP_BYTES)
         if written > cached_bytes or written and not cached_bytes:
             return "written to a file"
         return None

@@ -42,6 +42,9 @@ class Suspension:
         """Of the current request; empty unless it was suspended."""
         return dict(self._kernel.get_parent("shell").get("metadata", {}).get(TICKET, {}))
 
+    def on_request(self) -> None:
+        self._files.may_have_run_on = not self.ticket().get("has_just_stopped")
+
     def head(self) -> int | None:
         """Identifies the last save, if a new process would start from it and it has all finished cells."""
         if self._saver.deferred or self._queue.checked_out or self._queue.after_autosave:
@@ -88,6 +91,7 @@ class Suspension:
     def suspend(self, savepoint: Autosave | None, job: int, shown: Digests | None = None) -> NoReturn:
         """Without a savepoint, the request starts again from the head. `shown`: the output since then."""
         ticket: dict[str, object] = {"job": job, "shown": shown or {}}
+        ticket["has_just_stopped"] = self._idle.cells.busy  # otherwise the user continues an earlier run
         if savepoint is not None:
             savepoint.needs_number = True
             ticket["code"] = savepoint.command

@@ -8,7 +8,7 @@ from waiting import wait_until
 pytestmark = pytest.mark.timeout(300)
 
 SETUP = """
-import ctypes, os, time
+import ctypes, multiprocessing.synchronize, os, time
 def job(): return os.environ.get("SLURM_JOB_ID")
 def use_gpu(): assert ctypes.CDLL("libcuda.so.1").cuInit(0) == 0
 def note(text):
@@ -16,9 +16,10 @@ def note(text):
 steps = []
 def train():
     print("starting")
+    lock = multiprocessing.Lock()  # as tqdm does
     steps.append("first")
     use_gpu()
-    step = 0
+    step = lock = 0
     while not os.path.exists("finish"):
         step += 1
         steps.append(step)
@@ -64,6 +65,7 @@ def test_a_cell_moves_at_its_first_cuda_call_and_outlasts_time_limits(facility):
     result = nb.collect(cell)
     assert (result.status, result.text, result.value) == ("ok", "None\nstarting\n", "'3'")
     assert result.reply["execution_count"] == 2 and not result.of("clear_output")
+    assert "NOT returned" not in nb.shown(result)
     first, *steps = nb.collect(queued).text.split()
     assert first == "first" and steps == [str(n + 1) for n in range(len(steps))]
     assert (facility.home / "effects").read_text().split() == ["once", *steps]

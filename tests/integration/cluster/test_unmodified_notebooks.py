@@ -144,3 +144,31 @@ copy, part = x.cpu(), x[0, [1, 2]]
 print(copy.sum().item(), part.tolist(), sum(p.numel() for p in small.parameters()))
 """) == [answer, "10.0 [2.0, 3.0] 5", "None"]
     assert run("print(small(x).device, copy.device, part.device)") == ["cuda:0 cpu cuda:0", "2"]
+
+
+LIGHTNING = """
+import lightning as L
+class Lit(L.LightningModule):
+    def __init__(self): super().__init__(); self.net = Net()
+    def training_step(self, batch, index): return self.net(**batch)
+    def configure_optimizers(self): return torch.optim.Adam(self.parameters())
+trainer = L.Trainer(max_epochs=1)
+trainer.fit(Lit(), torch.utils.data.DataLoader(data, 50))
+"""
+LOGS_FIRST = """
+def train(config):
+    print("started", file=open("log", "a"), flush=True)
+    for batch in torch.utils.data.DataLoader(data, 50, num_workers=1):
+        Net().to(config["device"])(batch["x"].to(config["device"]), batch["labels"])
+config = {"device": device}
+%time train(config)
+assert open("log").read() == "started\\n"
+"""
+
+
+@pytest.mark.parametrize("cell", [LIGHTNING, LOGS_FIRST], ids=["lightning", "function"])
+def test_training_that_first_writes_a_log_moves_before_that(facility, cell):
+    nb = facility.serve(REITOS_PYTHON=str(ML_PYTHON), REITOS_PRELOAD="torch").open()
+    assert nb.run(FIRST_CELL, timeout=WAIT_S).text == "cuda\n"
+    assert "before line" in nb.shown(nb.run(cell, timeout=WAIT_S))
+    assert nb.text("print(jobs)") == "['1', '1']"
