@@ -65,7 +65,7 @@ static void post_demand(struct gw *gw, struct http_req *r, const char *const *p)
         err_set(&e, ERR_NOT_FOUND, "Kernel does not exist: %.64s", p[0]);
     else if (!*cell || !*text || strlen(cell) > TEXT_MAX || strlen(text) > TEXT_MAX)
         err_set(&e, ERR_INVALID, "cell and text must be strings of 1 to %d bytes", TEXT_MAX);
-    if (e.code) {
+    if (!k || e.code) {
         http_reply_err(r, &e);
         return;
     }
