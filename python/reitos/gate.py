@@ -68,6 +68,21 @@ def set_save_pending(pending: bool) -> None:
         gate.reitos_gate_set_save_pending(int(pending))
 
 
+def allocated_bytes() -> int:
+    """This process's GPU memory, rounded up to MiB."""
+    return int(getattr(_library(), "reitos_gate_allocated_mib", int)()) << 20
+
+
+def set_pause_delay(seconds: float) -> None:
+    """The shim pauses the running cell this long after deciding to, or once it needs more GPU memory."""
+    getattr(_library(), "reitos_gate_set_pause_delay", int)(round(seconds * 1000))
+
+
+def pause_is_pending() -> bool:
+    """Whether the delay of set_pause_delay() is running."""
+    return bool(getattr(_library(), "reitos_gate_pause_pending", int)())
+
+
 def work_is_stranded(since: int | None) -> bool:
     """Whether the GPU was released with results of PyTorch work submitted after the epoch `since`."""
     cuda = sys.modules.get("torch.cuda")

@@ -331,6 +331,21 @@ void reitos_gate_set_save_pending(int pending)
         connection_notify(GATE_SAVED);
 }
 
+unsigned reitos_gate_allocated_mib(void)
+{
+    return (unsigned)((client_page->allocated + (1 << 20) - 1) >> 20);
+}
+
+void reitos_gate_set_pause_delay(unsigned ms)
+{
+    client_page->pause_delay_ms = ms;
+}
+
+int reitos_gate_pause_pending(void)
+{
+    return client_page->pause_pending != 0;
+}
+
 void reitos_gate_request_restore(int requested)
 {
     client_page->restore_requested = requested != 0;

@@ -91,6 +91,9 @@ struct gate_page {
      * process, or by the shim if the request fails. */
     atomic_uint restore_requested;
     atomic_uint yield; /* set by the shim: enum gate_yield */
+    /* These two fill padding, so the page keeps its size. */
+    atomic_uint pause_delay_ms; /* set by the process: the time that it needs for a savepoint */
+    atomic_uint pause_pending;  /* set by the shim: that time is running */
     /* Per thread: a serial number while it is inside the driver, otherwise 0. */
     _Alignas(64) atomic_uint calls[GATE_THREAD_SLOTS];
 

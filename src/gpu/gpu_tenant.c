@@ -156,14 +156,37 @@ static void evict(struct gpu_tenant *t)
         t->ops->evict(t->loan->arg);
 }
 
+static bool delays_pause(const struct gate_process *p)
+{
+    return p->page->pause_pending;
+}
+
+/* A cell may take a savepoint before its pause, unless it is blocked: no request is served now. */
+static void announce_pause(struct gpu_tenant *t, int64_t now)
+{
+    if (!loan_status(t->loan)->preempting)
+        t->preempted_us = 0;
+    else if (!t->preempted_us)
+        t->preempted_us = now;
+    bool may_delay = t->preempted_us && !t->target && !gpu_tenant_waits(t);
+    foreach_process(p, t)
+    {
+        int64_t delay_us = p->page->pause_delay_ms * 1000LL;
+        bool has_time = now - t->preempted_us < MIN(delay_us, SAVE_TIMEOUT_US);
+        p->page->pause_pending = may_delay && has_time && is_resident(p) && !is_exiting(p);
+    }
+}
+
 /* Returns whether a release is in progress, during which no request is served. */
 static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
 {
     if (loan_status(t->loan)->preempting) {
         if (loan_status(t->loan)->resident && gpu_tenant_can_checkpoint(t)) {
-            tenant_swap_out_next(t);
+            if (!find_process(t, delays_pause))
+                tenant_swap_out_next(t);
             return true;
         }
+        t->preempted_us = 0;
         residency_finish_preemption(t->host->lend, t->loan);
     }
     if (loan_status(t->loan)->unconfirmed)
@@ -472,6 +495,7 @@ static void reconcile(void *arg)
     tenant_reject_queueing(t);
     bool shrinking = tenant_shrink(t, now);
     publish_residency(t);
+    announce_pause(t, now);
     if (!t->target && !release_if_wanted(t, shrinking, now)) {
         if (gpu_tenant_waits(t))
             serve_requests(t, now);
@@ -491,7 +515,7 @@ static void reconcile(void *arg)
         gpu_host_poll(t->host, now);
     bool active = loan_idle_devices(t->loan) || t->evicted_us ||
                   (loan_state(t->loan) && t->loan->implicit) || !list_empty(&t->processes);
-    bool urgent = find_process(t, is_exiting) ||
+    bool urgent = find_process(t, is_exiting) || find_process(t, delays_pause) ||
                   (gpu_tenant_waits(t) && checkpointer_testing(t->host->checkpointer));
     if (active && !t->timer)
         t->timer =

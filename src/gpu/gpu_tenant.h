@@ -57,6 +57,7 @@ struct gpu_tenant {
     int64_t sampled_us;       /* the last poll of the shared pages */
     int64_t waiting_us;       /* a process has waited since */
     int64_t wanted_us;        /* another tenant has waited since */
+    int64_t preempted_us;     /* its cell has been due to pause since */
     int64_t evicted_us;       /* it was last told to leave a GPU that returns to the pool */
     int64_t blocking_us;      /* it has blocked others, uncharged, since */
     uint32_t blocked_devices; /* how many GPUs that concerns */

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from reitos import _state
 from reitos.autosave import NotResumable, call_stack, position
+from reitos.autosave.before_pause import PauseDelay
 from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
@@ -55,6 +56,7 @@ class RunningCell:
         self._queue, self._changes, self._cells = queue, changes, cells
         self._notices, self._saver = notices, saver
         self.schedule = Schedule(interval)
+        self.pause_delay = PauseDelay(self.schedule)
         self.source, self.count = cells.source, cells.count
         self.shell = shell
         self.namespace: dict[str, Any] = shell.user_ns
@@ -98,6 +100,7 @@ class RunningCell:
 
     def close(self) -> None:
         self._is_closed, self.resumption = True, None
+        self.pause_delay.withdraw()
         self._boundaries.stop()
 
     def _guarded(self, action: Callable[[], object]) -> None:
@@ -158,6 +161,11 @@ class RunningCell:
         self._exit, self.schedule.urgent = exit_process, True
         self.poll()
 
+    def review_pause_delay(self) -> None:
+        """From the timer's thread."""
+        if not self._is_busy:
+            self.pause_delay.review(self.pause_delay.is_worthwhile() and self.is_in_loop())
+
     def is_in_loop(self) -> bool:
         """From any thread."""
         return call_stack.is_in_loop(sys._current_frames()[threading.main_thread().ident or 0], self.code)
@@ -167,6 +175,13 @@ class RunningCell:
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 
     def _on_boundary(self, levels: list[Level]) -> None:
+        with self.pause_delay.boundary():
+            if self.pause_delay.was_missed() and not self.schedule.resumable_is_due():
+                self._boundaries.stop()
+            else:
+                self._save_at_boundary(levels)
+
+    def _save_at_boundary(self, levels: list[Level]) -> None:
         if not self._can_save(waiting_max=1):  # after a snapshot, the next iteration may be an epoch away
             self._boundaries.stop()
             return
@@ -256,6 +271,7 @@ class RunningCell:
                 self.saving = False
             self._cells.watch_libraries()
             self.schedule.record_save(started, record.resumable)
+            self.pause_delay.on_save(record.resumable)
         if record.resumable:
             self.saved.emit()
 

@@ -22,6 +22,7 @@ class Schedule:
         self._spent = self._last_cost = 0.0
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
         self.requested = False  # likewise, but only a resumable one, and there is time to wait for it
+        self.early = False  # a resumable save is due before its time
 
     def _is_affordable(self, now: float, share: float) -> bool:
         return self._spent + self._last_cost <= share * (now - self._started)
@@ -29,7 +30,15 @@ class Schedule:
     def resumable_is_due(self) -> bool:
         now = self._clock()
         is_time = now - self._last_resumable >= self.interval
-        return self.urgent or self.requested or is_time and self._is_affordable(now, RESUMABLE_SHARE)
+        is_forced = self.urgent or self.requested or self.early
+        return is_forced or is_time and self._is_affordable(now, RESUMABLE_SHARE)
+
+    def allows_early_save(self, unsaved_min: float, cost_max: float, first_cost: float) -> bool:
+        """first_cost: an estimate, for a cell that has not saved yet."""
+        now = self._clock()
+        is_cheap = (self._last_cost or first_cost) <= cost_max
+        has_work = now - self._last_resumable >= unsaved_min
+        return is_cheap and has_work and self._is_affordable(now, RESUMABLE_SHARE)
 
     def snapshot_is_due(self, in_loop: bool) -> bool:
         if self.urgent:

@@ -15,7 +15,7 @@ from typing import Any, NoReturn, Protocol
 from IPython.core.error import UsageError
 
 from reitos import resource_requests
-from reitos.autosave import NotResumable, cell_code, continuation, displays
+from reitos.autosave import NotResumable, before_pause, cell_code, continuation, displays
 from reitos.autosave.constants import Constants
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints, is_command
@@ -85,6 +85,7 @@ class Autosaver:
         self._display_hook: displays.FirstUpdates | None = None  # while a cell continues
         self._timer_is_set = False
         self.observer: Observer | None = None
+        self._polls_for_pause = False
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
@@ -202,6 +203,18 @@ class Autosaver:
         self._set_timer()
         if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
+        cell.review_pause_delay()
+        if not self._polls_for_pause:
+            self._poll_for_pause(cell)
+
+    def _poll_for_pause(self, cell: RunningCell) -> None:
+        if cell is not _active:
+            cell.pause_delay.withdraw()  # it may have ended during the review
+        elif cell.pause_delay.poll():
+            cell.poll()
+        self._polls_for_pause = cell.pause_delay.is_requested
+        if self._polls_for_pause:
+            self._app.iopub_thread.io_loop.call_later(before_pause.POLL_S, self._poll_for_pause, cell)
 
     @staticmethod
     def _add_step_hook() -> None:

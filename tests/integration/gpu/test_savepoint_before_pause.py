@@ -1,0 +1,55 @@
+"""A pause waits for a savepoint, up to a deadline."""
+
+from pathlib import Path
+
+from waiting import wait_until
+
+# The limits do not depend on the machine's speed. The timer is restarted with a short period.
+SETUP = """from reitos.autosave import before_pause, service
+import gc
+service.POLLS_PER_INTERVAL = 10 ** 7
+before_pause.UNSAVED_MIN_S, before_pause.FINISH_S = 0, 30
+get_ipython().kernel.iopub_thread.schedule(
+    next(each for each in gc.get_objects() if type(each) is service.Autosaver)._set_timer)"""
+LOOP = """p = cu.put(b'long', 80)
+print('started')
+while not os.path.exists('done'):
+    if service._active.pause_delay.is_requested:
+        open('ready', 'w').close()
+        {step}
+    time.sleep(0.01)
+print('finished')"""
+
+
+def pause_a_loop(gpu_lab, reach_s, step):
+    """Returns the paused notebook, its process and its cell. No savepoint is due by the interval."""
+    lab = gpu_lab(shared=True, lend_preempt=1, env={"REITOS_STATE_AUTOSAVE": str(10 ** 6)})
+    long, short = lab.notebook(SETUP, f"before_pause.REACH_S = {reach_s}"), lab.notebook()
+    pid = long.pid()
+    long.calm()
+    cell = long.c.execute_async(LOOP.format(step=step))
+    wait_until(Path(lab.daemon.root, "ready").exists, "the cell to request a delay")
+    assert not savepoints(long)
+    assert short.text("print(cu.get(cu.put(b'mine', 80)))") == "mine"
+    return long, pid, cell
+
+
+def savepoints(notebook):
+    return [version for version in notebook.log()["versions"] if version["kind"] != "cell"]
+
+
+def test_a_cell_continues_from_its_pause(gpu_lab):
+    long, pid, cell = pause_a_loop(gpu_lab, reach_s=30, step="cu.get(p)")
+    wait_until(lambda: savepoints(long), "the savepoint")
+    long.kill(pid)
+    long.collect(cell)
+    Path(long.d.root, "done").touch()
+    output = long.text("%reitos continue")
+    assert "finished" in output and "started" not in output
+
+
+def test_a_cell_that_reaches_no_iteration_is_paused_anyway(gpu_lab):
+    endless = "all(cu.get(p) for _ in iter(lambda: time.sleep(0.01), 1))"
+    long, pid, _ = pause_a_loop(gpu_lab, reach_s=0.1, step=endless)
+    assert not savepoints(long)
+    long.kill(pid)
