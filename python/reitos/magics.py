@@ -288,7 +288,10 @@ class Commands:
         if removed:
             print("  removed: " + ", ".join(removed))
         for name, why in missing.items():
-            print(f"  {name} is missing: {why}")
+            if self.keeper.checkout.recovery.unloaded.predates_gpu_error(name):
+                print(f"  {name} returns with the next cell, as it was saved before the CUDA error")
+            else:
+                print(f"  {name} is missing: {why}")
         for note in notes:
             print(f"  {note}")
 

@@ -201,7 +201,8 @@ static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
     }
     if (!wanted)
         return false;
-    if (shrinking)
+    bool awaits_save = find_process(t, is_saving) && now - t->wanted_us <= SAVE_TIMEOUT_US;
+    if (shrinking || (awaits_save && find_process(t, is_poisoned)))
         return true;
     if (!gpu_tenant_can_checkpoint(t)) {
         /* A release ahead of demand is not worth a restart, and is about to be withdrawn. */
@@ -210,7 +211,7 @@ static bool release_if_wanted(struct gpu_tenant *t, bool shrinking, int64_t now)
         evict(t);
         return false;
     }
-    if (!find_process(t, is_saving) || now - t->wanted_us > SAVE_TIMEOUT_US)
+    if (!awaits_save)
         tenant_swap_out_next(t);
     return true;
 }

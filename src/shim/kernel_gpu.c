@@ -45,7 +45,7 @@ static bool is_busy(void *arg)
     return execq_running(((struct kernel *)arg)->queue) != NULL;
 }
 
-/* A kernel that saves its state reports this itself, with the version to return to. */
+/* A kernel that saves its state reports this itself, with the way to recover. */
 static void show_fatal_error(void *arg, pid_t pid, const char *text)
 {
     struct kernel *k = arg;

@@ -21,16 +21,28 @@ def test_libraries_grow_unless_the_user_decides(gpu_lab):
     terminal.until("false false None", 60)
 
 
-def test_no_version_follows_a_fatal_error(gpu_lab):
-    lab = gpu_lab()
-    a = lab.notebook("p = cu.put(b'mine')")
-    lab.cuda.poison(a.pid())
-    a.calm()
-    head = a.log()["head"]
-    a.c.execute_async("cu.get(p)")
-    assert f"`%reitos checkout {head}`" in await_notice(a, "CUDA error 710")
-    assert not a.shown(a.run("x = 1"))
-    assert f"`%reitos checkout {head}`" in a.refused() and a.log()["head"] == head
+# Like the arrays of CuPy and JAX, it holds a pointer and reads the GPU when it is pickled.
+ARRAY = """import ctypes, cu
+class Array:
+    def __init__(self, text): self.data = ctypes.c_void_p(cu.put(text.encode()))
+    def __reduce__(self): return Array, (cu.get(self.data.value),)"""
+
+
+@pytest.mark.parametrize("code", ["cu.get(weights.data.value)", "weights.data"], ids=["in a cell", "in a save"])
+def test_saves_continue_after_a_fatal_error(gpu_lab, code):
+    lab = gpu_lab(env={"REITOS_STATE_LOOK": "1000000"})
+    (lab.folder / "arrays.py").write_text(ARRAY)
+    a = lab.notebook("from arrays import Array; weights = Array('mine')")
+    pid = a.pid()
+    a.calm(compared=False)
+    lab.cuda.poison(pid)
+    a.c.execute_async(f"x = 1; {code}")
+    assert "`%reitos checkout head`" in await_notice(a, "CUDA error 710 has")
+    a.calm(compared=False)
+    a.server.api("POST", f"api/kernels/{a.kid}/restart")
+    assert "weights returns with the next cell" in a.text("%reitos checkout head")
+    result = a.run("print(x, cu.get(weights.data.value), type(weights) is Array)")
+    assert result.text == "1 mine True\n" and "from before the CUDA error" in a.shown(result)
 
 
 @pytest.mark.extended
@@ -39,18 +51,16 @@ def test_tensors_are_recovered_after_a_fatal_error(gpu_lab):
     a = lab.notebook("import torch; x = torch.full((4,), 7).cuda()")
     pid = a.pid()
     a.calm()
-    head = a.log()["head"]
     # The cell succeeds, so its save is the first to see the error.
     cell, finish = a.start_blocked("x.fill_(7)")
     lab.cuda.poison(pid)
     finish()
     assert a.collect(cell).status == "ok"
     a.run("y = 1")
-    advice = re.search(r"CUDA error 710 .* `(%reitos checkout \d+)`", a.refused())
-    assert advice and a.log()["head"] == head
+    a.calm()
     a.server.api("POST", f"api/kernels/{a.kid}/restart")
-    a.run(advice[1])
-    assert a.text("print(x.tolist(), x.device)") == "[7, 7, 7, 7] cuda:0"
+    a.run("%reitos checkout head")
+    assert a.text("print(x.tolist(), x.device, y)") == "[7, 7, 7, 7] cuda:0 1"
 
 
 def test_memory_is_shown_by_tenant(gpu_lab):

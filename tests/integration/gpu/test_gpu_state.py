@@ -1,5 +1,7 @@
 """Saving and restoring GPU tensors, with and without sharing, on a test double of 128 MiB."""
 
+import os
+
 import pytest
 from gpu_lab import GpuLab
 from long_cells import CUES, install_cues
@@ -63,17 +65,34 @@ def test_only_changed_pieces_are_read(lab):
         assert nb.text("print(all(a.cpu().equal(b) for a, b in zip(model, host)))") == "True"
 
 
-def test_fatal_error_keeps_the_last_version(lab):
+def test_fatal_error_loses_neither_tensors_nor_later_variables(lab):
     nb = lab.notebook(HELPERS, "large, small = block(2, 5), torch.ones(3).cuda()")
     pid = nb.pid()
     nb.calm()
-    head = nb.log()["head"]
     lab.cuda.poison(pid)
-    nb.run("small.cpu()", "error")
+    nb.run("losses = torch.ones(2); small.cpu()", "error")
     nb.run("shapes = large.shape, small.shape")
-    assert "CUDA error 710" in nb.refused() and nb.log()["head"] == head
-    nb.kill(pid)
-    assert nb.text("print(large[0].item(), small[0].item(), small.device)") == "5 1.0 cuda:0"
+    for _ in range(2):
+        crash(nb)
+        assert nb.text("print(large[0].item(), small[0].item(), small.device)") == "5 1.0 cuda:0"
+        assert nb.text("print(losses.tolist(), *shapes[1])") == "[1.0, 1.0] 3"
+
+
+@without_sharing
+def test_a_cell_continues_after_a_fatal_error(lab):
+    nb = lab.notebook(CUES, HELPERS, MODEL)
+    pid = nb.pid()
+    nb.calm()
+    flag = lab.folder / nb.name
+    wait = f"first_time('fatal') and open({str(flag)!r}).read()"
+    os.mkfifo(flag)
+    cell = nb.c.execute_async(TRAIN.format(name=nb.name, stop=wait))
+    with open(flag, "w"):
+        lab.cuda.poison(pid)
+    assert nb.collect(cell).status == "error"
+    crash(nb)
+    nb.run("%reitos continue", timeout=120)
+    assert nb.text(SHOW) == "{(10, 'cuda', True)}"
 
 
 def train_until(nb, stop):

@@ -164,11 +164,11 @@ def test_managed_memory_is_never_checkpointed(lab):
 
 
 def test_a_poisoned_context_frees_its_gpu(lab):
-    a = lab.notebook("p = cu.put(b'held', 80); x = 42")
+    a = lab.notebook("p = cu.put(b'held', 80)")
     pid = a.pid()
     a.calm()
     lab.cuda.poison(pid)
-    assert "error 710" in error_of(a, "cu.get(p)")
+    assert "error 710" in error_of(a, "x = 42; cu.get(p)")
     assert lab.notebook().text("print(cu.get(cu.put(b'mine', 80)))") == "mine"
     result = a.run("print(x)")
     assert result.text == "42\n" and "a CUDA error had invalidated it" in a.shown(result)

@@ -37,6 +37,7 @@ BUFFER_MIN = 1 << 20  # as STATE_BUFFER_MIN
 WINDOW = 16 << 20  # as DEVICE_WINDOW_PIECES
 LIMITS = "REITOS_DEVICE_"  # occurs in the reason for every variable that exceeds a limit
 STRANDED = "its latest changes are waiting for the GPU"  # stored in images, as a reason
+DESTROYED = "a CUDA error destroyed its data on the GPU"
 
 
 class GpuReleased(SaveTooLarge):
@@ -99,6 +100,7 @@ buffers: dict[int, DeviceBuffer] = {}
 lifted_limit: float | None = None  # bytes; None: the usual limits apply
 may_queue = True
 omits_all = False
+destroyed = False  # by a fatal CUDA error, for the life of the process
 
 
 @contextlib.contextmanager
@@ -210,6 +212,8 @@ class Copier:
             del buffers[key]
 
     def charge(self, size: int, device: str) -> None:
+        if destroyed:
+            raise Unsaveable(DESTROYED)
         if omits_all:
             raise Unsaveable(STRANDED)
         if self.bytes_used + size > limit("REITOS_DEVICE_MIB", 1 << 20):
@@ -291,7 +295,7 @@ class Copier:
 
 def refresh_mirrors() -> None:
     """After a save: updates the mirrors that it did not read, while the GPU is still this kernel's."""
-    if not mirrors or gate.epoch() is None or gate.released():
+    if not mirrors or gate.epoch() is None or gate.released() or gate.fatal_error():
         return
     copier = Copier()
     for mirror in list(mirrors.values()):

@@ -13,7 +13,8 @@ from typing import Any
 
 from reitos import gate
 from reitos.state.common import cuda_driver
-from reitos.state.common.errors import restore_notes
+from reitos.state.common.errors import Unsaveable, restore_notes
+from reitos.state.objects import device_memory
 
 # Stored in images. Pinning copies a storage, so one that a NumPy array shares is restored unpinned.
 PINNED, ALIASED = "pinned", "aliased"
@@ -44,7 +45,7 @@ def _is_managed(storage: Any) -> bool:
 def status(storage: Any, may_be_pinned: bool) -> str | None:
     """One of the stored kinds, or None for pageable memory. may_be_pinned: the result of in_use()."""
     uses_cuda = may_be_pinned or sys.modules["torch"].cuda.is_initialized()
-    if uses_cuda and not gate.released() and storage not in known:
+    if uses_cuda and not gate.released() and not device_memory.destroyed and storage not in known:
         with gate.copying_state():
             if _is_managed(storage):
                 known[storage] = MANAGED
@@ -54,8 +55,10 @@ def status(storage: Any, may_be_pinned: bool) -> str | None:
 
 
 def await_writes(storage: Any) -> None:
-    """GPU work that a cell has submitted may still be writing to managed memory."""
+    """GPU work that a cell has submitted may still be writing to managed memory. Raises Unsaveable."""
     if known.get(storage) in (MANAGED, MANAGED_ALIASED) and not gate.released():
+        if device_memory.destroyed:
+            raise Unsaveable(device_memory.DESTROYED)
         with gate.copying_state():
             if _is_managed(storage):
                 sys.modules["torch"].cuda.synchronize()

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos import gate
+from reitos.state.common import cuda_driver
 
 Call = tuple[Any, ...]  # the name of a function of torch.cuda, then its arguments
 MAX_CACHED = 256
@@ -30,6 +31,8 @@ def read_state(generator: Any) -> bytes:
 
     Every change to a generator asks the same, so the state is constant until the gate has seen that query.
     """
+    if generator in cached_states and cuda_driver.fatal_error():
+        return cached_states[generator][1]  # as of the last save that has the GPU's data
     stamp = gate.epoch(), gate.capture_queries(), generator.initial_seed()
     cached = cached_states.pop(generator, None)
     if cached is None or cached[0] != stamp or not gate.released():

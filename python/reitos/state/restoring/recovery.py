@@ -117,7 +117,7 @@ class Recovery:
         """Additions to the ambient state, with which the next restore detects what changed on disk."""
         readers = {"packages": self.imports.capture, "module_summaries": reloaded.capture,
                    "folder_identity": moved_folder.identity, "unloaded": self.unloaded.capture,
-                   "stranded": self.unloaded.capture_stranded,
+                   "stranded": self.unloaded.capture_stranded, "gpu_error": self.unloaded.capture_gpu_error,
                    "python": lambda: PYTHON, "starting_values": starting_values.capture}
         return {name: part for name, read in readers.items() if (part := capture_setting(name, read))}
 

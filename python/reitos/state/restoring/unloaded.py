@@ -19,12 +19,12 @@ from typing import Any
 
 from reitos import _state
 from reitos.state.common.notices import Notices
-from reitos.state.common.restored import SECRET_MISSING, abridged, shown
+from reitos.state.common.restored import SECRET_MISSING, abridged, missing_of, shown
 from reitos.state.daemon.channel import Closed, close_all
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.mirror_status import MirrorStatus
 from reitos.state.daemon.save_queue import SaveQueue
-from reitos.state.objects import displaced, tensors
+from reitos.state.objects import device_memory, displaced, tensors
 from reitos.state.process import library_state, modules
 from reitos.state.restoring import placement, reloaded
 from reitos.state.saving.changes import Changes
@@ -32,6 +32,8 @@ from reitos.state.saving.saver import Saver
 from reitos.state.saving.stranded import omitted_in
 
 TAG = "unloaded-{}"
+# Not TAG, which only a later restore removes: after each restart that restores nothing, one would remain.
+GPU_ERROR_TAG = "before-gpu-error"
 CHEAP_S = 0.1  # a slower attempt is repeated only for a cell that needs it, or after an import
 NOT_FETCHED = re.compile(r"its data is missing: chunk|\bmirror (/|cannot be read)")  # the daemon's reasons
 RESET = re.compile(r"^\s*%reset\s+-f\s*$", re.M)
@@ -76,6 +78,10 @@ class Unloaded:
         return {name: why for source in self._sources.values() for name, why in source.reasons.items()
                 if not library_state.is_entry(name)}
 
+    def predates_gpu_error(self, name: str) -> bool:
+        """Whether it is about to be loaded from the last version before a fatal CUDA error."""
+        return any(source.reasons.get(name) == device_memory.DESTROYED for source in self._sources.values())
+
     def adopt(self, version: int, report: Any, incoming: dict[str, Any] | None = None) -> None:
         """The kernel now has the state of `version`; `report` is a restored.Report. `incoming`: values that are
         about to be bound."""
@@ -91,7 +97,13 @@ class Unloaded:
                 self.add(version, name, "its data is not available from the mirror", report, namespace)
         if "stranded" in report.ambient:
             earlier, unchanged = report.ambient["stranded"]
-            for name, why in omitted_in(report).items():
+            omitted = omitted_in(report)
+            if "gpu_error" in report.ambient:  # each library reports it in its own words
+                omitted = {name: device_memory.DESTROYED for name, why in missing_of(report).items()
+                           if name not in report.failures and not NOT_FETCHED.search(why)
+                           and name not in report.ambient["gpu_error"]["unsaved_before"]}
+                self._last_attempt = 0.0, 0
+            for name, why in omitted.items():
                 self.add(earlier, name, why, unchanged, namespace)
 
     def _last_version_with_state(self) -> int | str | None:
@@ -104,17 +116,20 @@ class Unloaded:
             number = version.get("parent")
         return None
 
-    def _on_omission_started(self) -> None:
+    def _on_omission_started(self, after_capture: bool) -> None:
         version, known = self._last_version_with_state(), self._changes.names
         if not version:
             return
         unchanged = [name for name, value in self._namespace.items()
                      if name in known and known[name].identity.matches(value)]
-        if self._queue.after_autosave:  # `known` describes that, and a cell may have rebound any data before it
+        if after_capture or self._queue.after_autosave:  # `known` is newer, and any data may have been rebound
             unchanged = [name for name in unchanged if callable(self._namespace[name])]
         self._stranded = version, Source({}, unchanged, self._namespace)
-        self._finished.pop(version, None)
-        self._tag(version, keep=True)
+        if device_memory.destroyed:
+            self._link.ask("tag", name=GPU_ERROR_TAG, version=version)
+        else:
+            self._finished.pop(version, None)
+            self._tag(version, keep=True)
 
     def _on_omission_ended(self) -> None:
         if self._stranded and self._stranded[0] not in self._sources:
@@ -126,6 +141,11 @@ class Unloaded:
             return None
         version, source = self._stranded
         return version, source.unchanged(self._namespace)
+
+    def capture_gpu_error(self) -> dict[str, list[str]] | None:
+        if not device_memory.destroyed:
+            return None
+        return {"unsaved_before": self._saver.stranded.unsaved_before}
 
     def add(self, number: int | str, name: str, why: str, variables: Iterable[str],
             namespace: dict[str, Any]) -> None:
@@ -221,6 +241,8 @@ class Unloaded:
         # A module variable stays unloaded if it cannot be assigned. One that was removed above is done.
         loaded = [name for name in decoded if not modules.place_all([name], values, self._shell)]
         namespace.update(values)
+        if device_memory.DESTROYED in map(source.reasons.get, loaded):
+            notes.append("These values are from before the CUDA error. Other variables may be newer.")
         # A variable that is absent from the report was erased with `%reitos forget`.
         source.reasons = {name: report[name][1] or why for name, why in source.reasons.items()
                           if name in report and name not in loaded}

@@ -13,7 +13,6 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from reitos import gate
-from reitos.state.common import cuda_driver
 from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on, wakeup_fd
@@ -43,6 +42,10 @@ REPLY_S = 0.1  # for ipykernel's threads to send a cell's output and reply
 LARGE_S = 300  # for a large save to become durable
 DEFER_POLL_S = 0.02  # between checks whether a deferred save must be captured
 DEFERRED_BUDGET_S = 0.02  # a deferred save that turns out to be quick is not abandoned
+
+
+class GpuFailed(StreamError):
+    """The capture lacks the GPU's data, and does not refer to the version that has it."""
 
 
 class Saver:
@@ -80,6 +83,7 @@ class Saver:
         queue.dropped.subscribe(changes.forget)
         queue.failed.subscribe(self._on_failure)
         queue.became_durable.subscribe(self._on_durable)
+        self.stranded.gpu_failed.subscribe(self.unsaved.on_gpu_failure)
         device_digest.fell_back.subscribe(notices.log)
 
     # ---- events ----
@@ -94,19 +98,14 @@ class Saver:
 
     def on_checkout(self) -> None:
         self.covered, self._last_looked = False, []
-        self.stranded.on_captured({})
+        self.stranded.end_omission()
         self.ran.clear()
 
     def _on_failure(self, count: int, why: str) -> None:
         if self.due is None:
             self._set_deferred(False)
-        if self._queue.complaint == why:
-            return
-        text = f"State not saved after [{count}]: {why}."
-        if cuda_driver.fatal_error():  # the user may restart the kernel without running another cell
-            self.unsaved.show(text)
-        else:
-            self._notices.tell(text, True)
+        if self._queue.complaint != why:
+            self._notices.tell(f"State not saved after [{count}]: {why}.", True)
 
     def _on_durable(self, seq: int, count: int) -> None:
         self._cells.on_durable(count)
@@ -229,11 +228,11 @@ class Saver:
             self._queue.record_failure(cell, STALLED)
             return True
         self.model_files.before_save()
+        self.stranded.detect_failure(after_capture=False)
         omits_gpu = cell.done and self.stranded.must_omit()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         self._needs_gpu = False
         try:
-            self._require_intact_gpu()
             variables, process = self.captured()
             cell.names = self._cells.watch.fields(process)
             with device_memory.omitting(omits_gpu):
@@ -247,14 +246,17 @@ class Saver:
             if isinstance(error, SaveTooSlow):
                 self.coalescer.note_yielded()
             return False
-        except StreamError as error:
+        except BaseException as error:
             os.close(image)
-            self._changes.forget()
+            try:
+                gpu_failed = isinstance(error, GpuFailed) or self.stranded.detect_failure(after_capture=True)
+            finally:
+                self._changes.forget()
+            if gpu_failed and not cell.autosave:
+                return self.save(cell)
+            if not isinstance(error, StreamError):
+                raise
             self._queue.record_failure(cell, str(error))  # the background check tries again
-        except BaseException:
-            os.close(image)
-            self._changes.forget()
-            raise
         self.ran.clear()
         self.last, self.context = cell, contextvars.copy_context()
         self.cell_saved.emit()
@@ -262,7 +264,8 @@ class Saver:
 
     def send(self, cell: Any, image: int, whole: bool, looked: Collection[str] | None, started: float) -> None:
         """Takes ownership of `image`. whole: it is no delta. looked: the variables compared; None for all."""
-        self._require_intact_gpu()  # the capture may have been the first to see an asynchronous error
+        if self.stranded.detect_failure(after_capture=True):  # CUDA reports errors asynchronously
+            raise GpuFailed("a CUDA error interrupted the save")
         seal(image)
         self.held.saw(self._changes.report, self._shell.user_ns, cell)
         if not cell.autosave:
@@ -305,13 +308,6 @@ class Saver:
         if queue.failures is not failures:
             raise RuntimeError(f"the version was not saved: {queue.failures[-1][1]}")
         return self._queue.version if wait else None
-
-    def _require_intact_gpu(self) -> None:
-        """A version without the GPU's data must not replace the last one that has it."""
-        if error := cuda_driver.fatal_error():
-            version = self._queue.version
-            advice = f", then run `%reitos checkout {version}` for the last saved state" if version else ""
-            raise StreamError(f"CUDA error {error} has destroyed the GPU's data. Restart the kernel{advice}")
 
     def can_autosave(self, waiting_max: float) -> bool:
         """Whether a running cell can save without waiting for the daemon or for its GPU.

@@ -1,4 +1,4 @@
-"""Lets saves go on when a cell has ended without its GPU, as after an interrupted pause.
+"""Lets saves go on when a cell has ended without its GPU, as after an interrupted pause or a fatal CUDA error.
 
 A save waits briefly for the GPU, and then omits the variables with GPU tensors. A restore takes those from the
 last version that has them (unloaded.py). Once the GPU is back, they are saved again.
@@ -10,6 +10,7 @@ import asyncio
 import time
 
 from reitos import gate
+from reitos.state.common import cuda_driver
 from reitos.state.common.event import Event
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.objects import device_memory
@@ -26,7 +27,7 @@ def omitted_in(report: dict[str, tuple[str, str | None]]) -> dict[str, str]:
 
 
 class StrandedWork:
-    """GPU work that no save has seen, on a GPU that is released. Runs on the kernel's loop."""
+    """GPU work that no save has seen, on a GPU that is released or has failed. Runs on the kernel's loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, queue: SaveQueue, cells: CellTracker) -> None:
         self._loop, self._queue, self._cells = loop, queue, cells
@@ -34,17 +35,22 @@ class StrandedWork:
         self._deadline: float | None = None
         self._timer: asyncio.TimerHandle | None = None
         self.omitted = False  # the last capture lacks the GPU's data
-        self.omission_started: Event[[]] = Event()  # before that capture
+        # Before that capture. Its argument: an abandoned capture has seen the variables since the last one.
+        self.omission_started: Event[[bool]] = Event()
+        self.unsaved_before: list[str] = []  # missing even from the last capture with the GPU's data
+        self.gpu_failed: Event[[int]] = Event()  # once, with the CUDA error
         self.omission_ended: Event[[]] = Event()
         self.gpu_returned: Event[[]] = Event()  # repeated in an idle kernel, until a capture has the data
 
     def exists(self) -> bool:
-        return gate.work_is_stranded(self._epoch)
+        return bool(cuda_driver.fatal_error()) or gate.work_is_stranded(self._epoch)
 
     def is_overdue(self) -> bool:
         """The first call that finds stranded work starts the clock."""
         if not self.exists():
             return False
+        if cuda_driver.fatal_error():
+            return True
         if self._deadline is None:
             self._deadline = time.monotonic() + PATIENCE_S
         return time.monotonic() >= self._deadline
@@ -60,14 +66,34 @@ class StrandedWork:
         self._wait_for_gpu()
         if not self.exists():
             return False
-        if not self.omitted:
-            self._queue.wait_until_durable(self._queue.seq, DURABLE_S)  # for the last version's number
-            self.omission_started.emit()
-            self.omitted = True
+        self._start_omission(after_capture=False)
         return True
 
+    def detect_failure(self, after_capture: bool) -> bool:
+        """Returns whether the GPU has failed since the last call. From then on, all captures omit its data."""
+        error = cuda_driver.fatal_error()
+        if not error or device_memory.destroyed and self.omitted:
+            return False
+        if not device_memory.destroyed:
+            device_memory.destroyed = True
+            self.gpu_failed.emit(error)
+        self._start_omission(after_capture)
+        return True
+
+    def _start_omission(self, after_capture: bool) -> None:
+        if not self.omitted:
+            self._queue.wait_until_durable(self._queue.seq, DURABLE_S)  # for the last version's number
+            self.omission_started.emit(after_capture)
+            self.omitted = True
+
     def on_captured(self, report: dict[str, tuple[str, str | None]]) -> None:
-        if self.omitted and not omitted_in(report):
+        if self.omitted and (device_memory.destroyed or omitted_in(report)):
+            return
+        self.unsaved_before = [name for name, (how, _) in report.items() if how == "missing"]
+        self.end_omission()
+
+    def end_omission(self) -> None:
+        if self.omitted:
             self.omitted = False
             self._request_gpu(False)
             self.omission_ended.emit()
@@ -76,7 +102,7 @@ class StrandedWork:
         """After a cell: queues for the GPU in the background, if its data is still to be saved."""
         if self._timer is not None:
             self._timer.cancel()
-        if self.omitted:
+        if self.omitted and not device_memory.destroyed:
             self._request_gpu(True)
             self._timer = self._loop.call_later(POLL_S, self._poll, POLL_S)
 
@@ -96,7 +122,7 @@ class StrandedWork:
             self._timer = self._loop.call_later(delay, self._poll, delay)
 
     def _wait_for_gpu(self) -> None:
-        if not self.exists():
+        if not self.exists() or cuda_driver.fatal_error():
             return
         self._request_gpu(True)
         while self.exists() and not self.is_overdue():

@@ -11,6 +11,7 @@ from typing import Any
 
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import abridged, internal_cause, missing_of, shortened
+from reitos.state.objects.device_memory import DESTROYED
 from reitos.state.process import secret_values
 from reitos.state.saving.changes import Changes
 
@@ -46,7 +47,7 @@ class UnsavedNotice:
         if self._request is not None and (warning := secret_values.take_warning()):
             self.show(warning)
         missing = {name: why for name, why in missing_of(self._changes.report).items()
-                   if name in self._shell.user_ns}
+                   if name in self._shell.user_ns and DESTROYED not in why}
         self._reported &= missing.keys()
         new = [name for name, why in missing.items()
                if name not in self._reported and not why.endswith(POSTPONED)]
@@ -58,6 +59,11 @@ class UnsavedNotice:
         new = [name for name in new if internal_cause(missing[name]) not in known]
         if new:
             self.show(describe({name: missing[name] for name in new}))
+
+    def on_gpu_failure(self, error: int) -> None:
+        self.show(f"CUDA error {error} has destroyed the GPU's data. Restart the kernel, then run "
+                  "`%reitos checkout head` before any other cell.\n"
+                  "Variables with GPU data return as last saved before the error. Others are still saved.")
 
     def show(self, text: str) -> None:
         """Adds a warning to the last visible cell or, if there was none, to the next."""
