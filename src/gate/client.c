@@ -70,8 +70,9 @@ static int register_and_init(int (*init)(unsigned), unsigned flags)
     struct gate_message reply;
     const char *setting = getenv(VISIBLE_ENV);
     struct gate_naming naming = visible_naming(setting);
-    if (!naming.count)
-        naming.count = (uint8_t)command_line_named_gpus();
+    unsigned in_code = naming.count ? 0 : command_line_named_gpus();
+    if (in_code > 1) /* code with cuda:0 has not chosen to see only that */
+        naming.count = (uint8_t)in_code;
     struct gate_page *page = connection_open(visible_requested(setting), naming, &reply);
     if (!page) {
         client_report(reply.text);

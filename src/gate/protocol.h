@@ -15,6 +15,7 @@
 #define GATE_LIBRARY "libreitos-gate.so"
 #define GATE_ENV_SOCKET "REITOS_GATE_SOCKET"
 #define GATE_ENV_TENANT "REITOS_GATE_TENANT" /* a kernel's id, or GATE_JOB_PREFIX and a name */
+#define GATE_ENV_HOST_GPUS "REITOS_GATE_HOST_GPUS" /* their number, for hidden_gpus.py */
 #define GATE_JOB_PREFIX "exec:"
 #define GATE_BACKGROUND_PREFIX GATE_JOB_PREFIX "sticky:" /* a job that yields to other tenants */
 #define GATE_DEVICES_MAX 64

@@ -85,12 +85,17 @@ static uint32_t most_gpus(const struct gpu_tenant *t)
     return MIN((uint32_t)__builtin_popcountll(devices), limit);
 }
 
+static bool has_requested_gpus(const struct gpu_tenant *t)
+{
+    return loan_granted(t->loan) && loan_devices(t->loan) && !t->loan->implicit && !t->elastic;
+}
+
 /* Processes that see one GPU each, and name different indexes, get different GPUs. Returns 0 if
  * the indexes count within a set of GPUs that the tenant has already. */
 static uint64_t choose_by_index(const struct gpu_tenant *t, unsigned index)
 {
     uint64_t same = 0, others = 0;
-    if (loan_granted(t->loan) && loan_devices(t->loan) && !t->loan->implicit && !t->elastic)
+    if (has_requested_gpus(t))
         return 0;
     foreach_process(p, t)
     {
@@ -170,6 +175,10 @@ static void on_hello(void *arg, struct gate_process *p, const char *name, uint32
         return;
     }
     gpu_tenant_adopt(t, p, assign_devices(t, p->naming, gpus));
+    bool has_chosen = p->naming.count || has_requested_gpus(t);
+    if (!has_chosen && !t->knows_hidden_gpus && residency_gpu_count(host->lend) > 1)
+        t->obtainable_gpus = most_gpus(t);
+    tenant_report_hidden_gpus(t);
     autofree char *ids = residency_device_list(host->lend, p->devices);
     gate_process_send(p, GATE_WELCOME, ids);
     checkpointer_prepare(host->checkpointer);
@@ -238,6 +247,8 @@ void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const ch
                             json_sprintf("%s%s%s", host->library_path, *others ? ":" : "", others));
         json_object_set_new(env, GATE_ENV_SOCKET, json_string(host->socket_path));
         json_object_set_new(env, GATE_ENV_TENANT, json_string(tenant ? tenant : ""));
+        json_object_set_new(env, GATE_ENV_HOST_GPUS,
+                            json_sprintf("%u", residency_gpu_count(host->lend)));
         visible_placeholder(gpus ? gpus : 1, visible);
         for (size_t i = 0; i < COUNTOF(gate_defaults); i++)
             if (!json_object_get(env, gate_defaults[i].name))

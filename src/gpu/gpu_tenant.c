@@ -126,7 +126,7 @@ static void publish_residency(struct gpu_tenant *t)
 static void report_poisoned_context(struct gpu_tenant *t)
 {
     struct gate_process *p = find_process(t, is_poisoned);
-    if (!p || p->poison_reported || !t->ops->poisoned)
+    if (!p || p->poison_reported || !t->ops->notify)
         return;
     p->poison_reported = true;
     autofree char *text = xasprintf(
@@ -134,17 +134,17 @@ static void report_poisoned_context(struct gpu_tenant *t)
         "it is restarted. When others need its GPU memory, it is stopped, and a kernel resumes "
         "from its last saved state.",
         (unsigned)p->page->fatal_error, (int)p->pid);
-    t->ops->poisoned(t->loan->arg, p->pid, text);
+    t->ops->notify(t->loan->arg, p->pid, text);
 }
 
 static void report_driver_fault(struct gpu_tenant *t)
 {
-    if (!t->ops->poisoned || !find_process(t, has_context) || find_process(t, is_exiting) ||
+    if (!t->ops->notify || !find_process(t, has_context) || find_process(t, is_exiting) ||
         !t->ops->is_busy(t->loan->arg))
         return;
     autofree char *text = checkpointer_take_notice(t->host->checkpointer);
     if (text)
-        t->ops->poisoned(t->loan->arg, 0, text);
+        t->ops->notify(t->loan->arg, 0, text);
 }
 
 static void evict(struct gpu_tenant *t)
@@ -497,6 +497,7 @@ static void reconcile(void *arg)
     bool shrinking = tenant_shrink(t, now);
     publish_residency(t);
     announce_pause(t, now);
+    tenant_report_hidden_gpus(t);
     if (!t->target && !release_if_wanted(t, shrinking, now)) {
         if (gpu_tenant_waits(t))
             serve_requests(t, now);

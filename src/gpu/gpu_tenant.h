@@ -27,7 +27,7 @@ struct gpu_tenant_ops {
     void (*killed)(void *arg, pid_t pid, const char *reason); /* before SIGKILL; optional */
     void (*show_wait)(void *arg, const char *text);           /* NULL: the wait is over */
     const char *(*usage_path)(void *arg);                     /* for the usage log */
-    void (*poisoned)(void *arg, pid_t pid, const char *text); /* for its user; optional */
+    void (*notify)(void *arg, pid_t pid, const char *text);   /* for its user; optional */
     bool (*is_busy)(void *arg);                               /* a cell runs; optional */
     void (*reconciled)(void *arg);                            /* may free the tenant */
 };
@@ -46,7 +46,9 @@ struct gpu_tenant {
     uint32_t share;                      /* thousandths of a GPU in the last lease that it used */
     char failure[CHECKPOINT_REASON_MAX]; /* why the last checkpoint failed */
     uint32_t named_gpus;                 /* see gpu_host_note_code() */
-    bool warned;                         /* of the pending revocation */
+    uint32_t obtainable_gpus; /* when a process last left their number to the gate; or 0 */
+    bool knows_hidden_gpus;   /* its user was told that it sees fewer */
+    bool warned;              /* of the pending revocation */
     /* monotonic microseconds; 0: not applicable */
     int64_t retry_us;         /* no checkpoint is attempted before this */
     int64_t restore_us;       /* nor a restore before this */

@@ -12,5 +12,6 @@ gpu_lib = static_library('gpu',
   'handover_cost.c',
   'tenant_checkpoint.c',
   'tenant_memory.c',
+  'tenant_visibility.c',
   dependencies: gpu_deps)
 gpu = declare_dependency(link_with: gpu_lib, dependencies: gpu_deps)

@@ -86,4 +86,7 @@ bool tenant_shrink(struct gpu_tenant *t, int64_t now);
 bool tenant_is_trimmable(const struct gpu_tenant *t, int64_t now);
 void tenant_publish_limits(struct gpu_tenant *t); /* for the processes' memory queries */
 
+/* tenant_visibility.c */
+void tenant_report_hidden_gpus(struct gpu_tenant *t); /* before requests are answered */
+
 #endif

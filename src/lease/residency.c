@@ -196,6 +196,11 @@ uint64_t residency_responding_devices(struct lend *l)
     return select_by_health(l, false);
 }
 
+unsigned residency_gpu_count(const struct lend *l)
+{
+    return (unsigned)__builtin_popcountll(select_by_health(l, false));
+}
+
 uint64_t residency_lost_devices(const struct lend *l)
 {
     return select_by_health(l, true);

@@ -31,6 +31,7 @@ bool residency_unreachable(const struct lend *l);
 /* For choosing home GPUs: the load on `device` of one loan, and of all outside this shim. */
 unsigned residency_load(const struct loan *loan, uint64_t home, uint64_t device);
 unsigned residency_load_elsewhere(const struct lend *l, uint64_t device);
+unsigned residency_gpu_count(const struct lend *l); /* that responded to the last poll */
 bool residency_devices_known(const struct lend *l); /* false until the broker has run once */
 /* Why the loan waits, for its user; the caller frees it. NULL if it does not wait. */
 char *residency_describe_wait(struct lend *l, const struct loan *loan);

@@ -45,8 +45,8 @@ static bool is_busy(void *arg)
     return execq_running(((struct kernel *)arg)->queue) != NULL;
 }
 
-/* A kernel that saves its state reports this itself, with the way to recover. */
-static void show_fatal_error(void *arg, pid_t pid, const char *text)
+/* A kernel that saves its state reports its own fatal error, with the way to recover. */
+static void show_notice(void *arg, pid_t pid, const char *text)
 {
     struct kernel *k = arg;
     if (k->last_cell && !(pid == k->pid && kernel_keeps_state(k)))
@@ -209,7 +209,7 @@ void kernel_gpu_init(struct kernel *k)
                                               .killed = record_kill_reason,
                                               .show_wait = show_wait,
                                               .usage_path = usage_path,
-                                              .poisoned = show_fatal_error,
+                                              .notify = show_notice,
                                               .is_busy = is_busy,
                                               .reconciled = resume_held_requests};
     k->gpu_use = xcalloc(1, sizeof *k->gpu_use);

@@ -110,6 +110,8 @@ const char *cudaGetErrorString(cudaError_t error)
         return "CUDA-capable device(s) is/are busy or unavailable";
     case cudaErrorNoDevice:
         return "no CUDA-capable device is detected";
+    case cudaErrorInvalidDevice:
+        return "invalid device ordinal";
     case cudaErrorAssert:
         return "device-side assert triggered";
     case cudaErrorNotSupported:

@@ -16,7 +16,7 @@ import os
 import sys
 import time
 
-from reitos import gate, gate_interrupt, magics
+from reitos import gate, gate_interrupt, hidden_gpus, magics
 from reitos.autosave.service import Autosaver
 from reitos.state.cell_events import CellEvents
 from reitos.state.common.event_loop import runs_on
@@ -203,6 +203,8 @@ def attach(app, path, restore, log_fd):
         made.notices.log(f"no state is kept: {made.link.refused}")
     gate.follow_leases(app.shell, ambient.given)
     gate.trim_on_request(made.notices.log)
+    if gate.is_loaded():
+        app.shell.events.register("post_run_cell", lambda done: hidden_gpus.explain(made.notices.show, done))
     gate_interrupt.install(app.shell)
     keeper = None if made.link.refused else made
     if demand and keeper:

@@ -8,6 +8,7 @@ import sys
 import pytest
 from gpu_lab import GpuLab
 from live_notebook import has_exited
+from variations import without_broker
 from waiting import wait_until
 
 BOTH = "os.environ['CUDA_VISIBLE_DEVICES'] = '0,1'"
@@ -60,6 +61,31 @@ def test_children_with_different_indexes_get_different_gpus(lab):
     first, second, third = map(int, a.text(CHILDREN).split())
     assert sorted((lab.cuda.processes(gpu) for gpu in (0, 1)), key=len) == [[second], sorted([first, third])]
     assert a.text("print(*(child.communicate('\\n')[0].strip() for child in children))") == "mine mine mine"
+
+
+def test_hidden_gpus_are_reported_once(lab):
+    a = lab.notebook()
+    assert "sees 1 of 2 shared GPUs" in a.shown(a.run(COUNT))
+    assert "shared GPUs" not in a.shown(a.run(COUNT))
+    chosen = lab.notebook("os.environ['CUDA_VISIBLE_DEVICES'] = '0'")
+    assert "shared" not in chosen.shown(chosen.run(f"{COUNT}  # device_count()"))
+    job = lab.start("exec", "--", sys.executable, "-c", f"import cu; device = 'cuda:0'; {COUNT}")
+    assert job.communicate(timeout=60)[1].count("`reitos exec --gpus 2`") == 1
+
+
+@without_broker
+def test_computed_ordinals_come_with_the_remedy(gpu_lab):
+    a = gpu_lab(gpus=2, shared=True, torch=True).notebook("import torch; n = 1")
+    remedy, count = "%%reitos gpu=2", "print(torch.cuda.device_count())"
+    uses = ("torch.empty(1, device=f'cuda:{n}')", "torch.ones(1).to(torch.device('cuda', n))",
+            "torch.cuda.set_device(n)", "torch.cuda.get_device_name(n)")
+    assert remedy in a.shown(a.run(count))
+    a.run("x = torch.ones(1).cuda()")
+    for code in uses:
+        assert remedy in a.shown(a.run(code, "error"))
+    a.run("\n".join([remedy, *uses]), timeout=120)
+    result = a.run(f"{count}; print(x.item())")
+    assert result.text == "2\n1.0\n" and remedy not in a.shown(result)
 
 
 def test_a_limit_reduces_their_number(gpu_lab):
