@@ -10,10 +10,12 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "broker/broker_own.h"
+#include "lease/hotplug.h"
 #include "lease/residency.h"
 
 #define TICK_MS 200
 #define POLL_TICKS 5    /* between polls of NVML */
+#define DRIVER_TICKS 15 /* between attempts to load a missing driver */
 #define RECORD_TICKS 25 /* between writes of the metrics and of running leases' usage */
 
 static void record_leases(struct broker *b, bool usage)
@@ -70,6 +72,8 @@ static void poll_devices(struct broker *b)
 {
     struct err e = {0};
     int64_t now = sys.mono_us();
+    if (!b->pool.pool && b->ticks % DRIVER_TICKS == 0)
+        devices_retry_driver(hotplug_devices(b->lend));
     if (status_update_inventory(b, &e) < 0)
         log_warn("cannot write the inventory", "reason", e.msg, NULL);
     unleased_settle(b, now);

@@ -2,6 +2,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/log.h"
 #include "broker/broker_own.h"
 #include "device/inventory.h"
 #include "lease/allowance.h"
@@ -11,6 +12,18 @@
 
 #define BARRED_LOAD 1000 /* keeps new kernels off the GPUs that their user cannot get */
 
+static bool lacks_gpus(const struct broker *b)
+{
+    return lend_gpus(b->lend) && !b->devices && !b->pool.pool;
+}
+
+/* A broker for pods runs only on nodes with GPUs. Any other may be there to share cores. */
+static void describe_readiness(const struct broker *b, json_t *model)
+{
+    if (lacks_gpus(b) && b->identities)
+        json_object_set_new(model, "unready", json_true());
+}
+
 /* A slow driver may add devices after the broker has started. */
 int status_update_inventory(struct broker *b, struct err *e)
 {
@@ -19,6 +32,8 @@ int status_update_inventory(struct broker *b, struct err *e)
     if (b->inventory && devices == b->devices)
         return 0;
     b->devices = devices;
+    if (lacks_gpus(b))
+        log_warn("no GPU was found; waiting for NVIDIA's driver", NULL);
     json_decref(b->inventory);
     b->inventory = lend_model(b->lend);
     json_object_del(b->inventory, "loans");
@@ -28,6 +43,7 @@ int status_update_inventory(struct broker *b, struct err *e)
                                                    "simulated", lend_simulates(b->lend), "hold_us",
                                                    (json_int_t)lend_hold_most(b->lend)));
     json_object_set_new(b->inventory, "has_admin", json_true());
+    describe_readiness(b, b->inventory);
     if (b->site)
         json_object_set_new(b->inventory, "site_host", json_string(site_host_name(b->site)));
     if (b->pool.pool)
@@ -150,6 +166,7 @@ json_t *status_model(struct broker_client *client, bool history)
 {
     struct broker *b = client->broker;
     json_t *model = lend_model(b->lend);
+    describe_readiness(b, model);
     json_object_set_new(model, "unleased", unleased_model(b));
     json_object_set_new(model, "allowance", lend_allowance(b->lend, client->account->name));
     json_object_set_new(model, "administrator", json_boolean(client->account->is_administrator));

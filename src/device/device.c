@@ -320,6 +320,12 @@ void devices_request_rescan(struct devices *d)
     d->rescan = !d->library || *d->library;
 }
 
+void devices_retry_driver(struct devices *d)
+{
+    if (!d->gpus_known && !(d->nvml && nvml_is_starting(d->nvml)))
+        devices_request_rescan(d);
+}
+
 void devices_expect_gpu(struct devices *d, bool expect)
 {
     autobuf struct buf ids = BUF_INIT(BUF_DEFAULT_MAX);

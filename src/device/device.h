@@ -106,6 +106,8 @@ int devices_add_slot(struct devices *d, const char *id, enum device_kind kind) W
 bool devices_set_slot(struct devices *d, size_t i, const char *id, const char *name, bool attached);
 /* Makes the next devices_refresh() reload NVML, which enumerates GPUs only when it starts. */
 void devices_request_rescan(struct devices *d);
+/* Likewise, but only if the driver is missing or has listed no GPU. */
+void devices_retry_driver(struct devices *d);
 /* Notes which GPUs the driver lists now. While one is expected, no GPU is added to the list. */
 void devices_expect_gpu(struct devices *d, bool expect);
 /* The ID of the only GPU that has appeared since, or NULL. Valid until the next refresh. */

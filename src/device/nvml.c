@@ -4,11 +4,14 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 #include <uv.h>
 
 #include "base/alloc.h"
 #include "base/list.h"
+#include "base/sys.h"
 
+#define LIBRARY "libnvidia-ml.so.1"
 #define PIDS_MAX 65536
 
 /* Return codes and structures of the library, as far as they are used here. */
@@ -177,6 +180,18 @@ static void errands_wait(struct nvml *n)
 
 /* ---- the library: everything below until nvml_open() runs in those threads ---- */
 
+/* The dynamic linker never returns to a folder of its path that was missing at its first search. */
+static void *open_in_new_folder(void)
+{
+    autofree char *folders = xstrdup(sys.env("LD_LIBRARY_PATH"));
+    for (char *rest = folders, *folder; (folder = strsep(&rest, ":"));) {
+        autofree char *path = xasprintf("%s/" LIBRARY, folder);
+        if (*folder == '/' && access(path, R_OK) == 0)
+            return dlopen(path, RTLD_NOW | RTLD_LOCAL);
+    }
+    return NULL;
+}
+
 static int load(struct nvml *n, const char *path, struct err *e)
 {
     static const struct {
@@ -186,7 +201,9 @@ static int load(struct nvml *n, const char *path, struct err *e)
         CALLS(X)
 #undef X
     };
-    n->dl = dlopen(path ? path : "libnvidia-ml.so.1", RTLD_NOW | RTLD_LOCAL);
+    n->dl = dlopen(path ? path : LIBRARY, RTLD_NOW | RTLD_LOCAL);
+    if (!n->dl && !path)
+        n->dl = open_in_new_folder();
     if (!n->dl)
         return err_set(e, ERR_NOT_FOUND, "cannot load NVML: %s", dlerror());
     for (size_t i = 0; i < COUNTOF(symbols); i++) {
@@ -195,7 +212,7 @@ static int load(struct nvml *n, const char *path, struct err *e)
             f = dlsym(n->dl, symbols[i].other);
         if (!f && i < CALLS_NEEDED)
             return err_set(e, ERR_UNSUPPORTED, "%s has no %s; update the NVIDIA driver",
-                           path ? path : "libnvidia-ml.so.1", symbols[i].name);
+                           path ? path : LIBRARY, symbols[i].name);
         memcpy((char *)&n->f + i * sizeof f, &f, sizeof f);
     }
     return 0;
@@ -462,6 +479,11 @@ size_t nvml_refresh(struct nvml *n, bool all)
 const struct nvml_gpu *nvml_at(const struct nvml *n, size_t i)
 {
     return &n->gpus[i].shown;
+}
+
+bool nvml_is_starting(const struct nvml *n)
+{
+    return n->listing.late;
 }
 
 const char *nvml_fault(const struct nvml *n)

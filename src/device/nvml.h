@@ -32,6 +32,7 @@ void nvml_close(struct nvml *n); /* NULL-safe */
  * known: 0 until the driver has answered for the first time, then always the same. */
 size_t nvml_refresh(struct nvml *n, bool all);
 const struct nvml_gpu *nvml_at(const struct nvml *n, size_t i);
+bool nvml_is_starting(const struct nvml *n);  /* the last refresh gave up waiting for the list */
 const char *nvml_fault(const struct nvml *n); /* as devices_fault() */
 
 #endif

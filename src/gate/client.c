@@ -65,9 +65,17 @@ static int init_on_devices(int (*init)(unsigned), unsigned flags, const char *le
     return result;
 }
 
+static int init_unmanaged(int (*init)(unsigned), unsigned flags)
+{
+    if (visible_is_placeholder(getenv(VISIBLE_ENV)) && unsetenv(VISIBLE_ENV) < 0)
+        client_report("cannot reset " VISIBLE_ENV);
+    initialized = true;
+    return init(flags);
+}
+
 static int register_and_init(int (*init)(unsigned), unsigned flags)
 {
-    struct gate_message reply;
+    struct gate_message reply = {0};
     const char *setting = getenv(VISIBLE_ENV);
     struct gate_naming naming = visible_naming(setting);
     unsigned in_code = naming.count ? 0 : command_line_named_gpus();
@@ -76,6 +84,8 @@ static int register_and_init(int (*init)(unsigned), unsigned flags)
     struct gate_page *page = connection_open(visible_requested(setting), naming, &reply);
     if (!page) {
         client_report(reply.text);
+        if (reply.op == GATE_UNMANAGED)
+            return init_unmanaged(init, flags);
         return CUDA_ERROR_DEVICE_UNAVAILABLE;
     }
     page->save_pending = private_page.save_pending;

@@ -39,7 +39,8 @@ enum gate_op {
      * answer, which is GATE_GRANTED (try again), GATE_NO_MEMORY or GATE_DENIED. */
     GATE_GROW,
     GATE_NO_MEMORY, /* to the gate: fail the call as out of memory; fields as in GATE_DENIED */
-    GATE_CHANGED    /* to the shim: `trims_done` or `fatal_error` changed; not answered */
+    GATE_CHANGED,   /* to the shim: `trims_done` or `fatal_error` changed; not answered */
+    GATE_UNMANAGED  /* instead of GATE_WELCOME: use the driver directly; text: for stderr */
 };
 
 enum gate_grow_flag {

@@ -23,7 +23,7 @@ static unsigned split_list(const char *list, struct entry entries[GATE_DEVICES_M
     return count;
 }
 
-static bool is_placeholder(const char *setting)
+bool visible_is_placeholder(const char *setting)
 {
     return setting && !strncmp(setting, "00", 2);
 }
@@ -40,7 +40,7 @@ const char *visible_placeholder(unsigned count, char out[GATE_TEXT_MAX])
 unsigned visible_requested(const char *setting)
 {
     struct entry entries[GATE_DEVICES_MAX];
-    return is_placeholder(setting) ? split_list(setting, entries) : 1;
+    return visible_is_placeholder(setting) ? split_list(setting, entries) : 1;
 }
 
 /* The index in `gpus` that an entry names; `count` if it names another GPU; -1 if it is invalid. */
@@ -62,7 +62,7 @@ struct gate_naming visible_naming(const char *setting)
 {
     struct entry entries[GATE_DEVICES_MAX];
     struct gate_naming naming = {0};
-    unsigned count = setting && !is_placeholder(setting) ? split_list(setting, entries) : 0;
+    unsigned count = setting && !visible_is_placeholder(setting) ? split_list(setting, entries) : 0;
     while (naming.count < count && find_gpu(entries[naming.count], entries, 0) >= 0)
         naming.count++;
     if (naming.count == 1)
@@ -107,7 +107,8 @@ unsigned visible_map(const char *setting, const char *leased, char out[GATE_TEXT
     assert(strlen(leased) < GATE_TEXT_MAX);
     struct entry gpus[GATE_DEVICES_MAX], wanted[GATE_DEVICES_MAX];
     unsigned ngpus = split_list(leased, gpus), count = 0;
-    unsigned nwanted = split_list(!setting || is_placeholder(setting) ? leased : setting, wanted);
+    unsigned nwanted =
+        split_list(!setting || visible_is_placeholder(setting) ? leased : setting, wanted);
     uint64_t used = 0;
     size_t length = 0;
     *out = '\0';

@@ -7,6 +7,8 @@
 #ifndef REITOS_GATE_VISIBLE_H
 #define REITOS_GATE_VISIBLE_H
 
+#include <stdbool.h>
+
 #include "gate/protocol.h"
 
 #define VISIBLE_ENV "CUDA_VISIBLE_DEVICES"
@@ -14,6 +16,7 @@
 
 /* Writes the placeholder for 1 to GATE_DEVICES_MAX GPUs. Returns `out`. */
 const char *visible_placeholder(unsigned count, char out[GATE_TEXT_MAX]);
+bool visible_is_placeholder(const char *setting);
 /* How many GPUs to request: as many as a placeholder has entries, otherwise one. */
 unsigned visible_requested(const char *setting);
 /* The GPUs that the user has listed; none for a placeholder. */

@@ -7,6 +7,7 @@
 #include "base/alloc.h"
 #include "base/buf.h"
 #include "base/config/installed.h"
+#include "base/log.h"
 #include "gate/defaults.h"
 #include "gate/visible.h"
 #include "gpu/gpu_job.h"
@@ -52,6 +53,16 @@ uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count)
     return choose_except(host, count, 0);
 }
 
+uint64_t gpu_host_add_devices(struct gpu_host *host, uint64_t devices, uint32_t count)
+{
+    if ((uint32_t)__builtin_popcountll(devices) >= count)
+        return devices;
+    uint64_t more = gpu_host_choose_devices(host, count);
+    for (; more && (uint32_t)__builtin_popcountll(devices) < count; more &= more - 1)
+        devices |= more & -more;
+    return devices;
+}
+
 void gpu_host_poll(struct gpu_host *host, int64_t now)
 {
     if (now - host->polled_us < SCHED_SECOND)
@@ -68,13 +79,7 @@ static uint64_t choose_home(struct gpu_host *host, const struct gpu_tenant *t, u
     uint64_t devices = loan_granted(t->loan) ? loan_devices(t->loan) : 0;
     if (!devices)
         devices = tenant_bound_devices(t);
-    devices &= ~residency_lost_devices(host->lend);
-    if ((uint32_t)__builtin_popcountll(devices) >= count)
-        return devices;
-    uint64_t more = gpu_host_choose_devices(host, count);
-    for (; more && (uint32_t)__builtin_popcountll(devices) < count; more &= more - 1)
-        devices |= more & -more;
-    return devices;
+    return gpu_host_add_devices(host, devices & ~residency_lost_devices(host->lend), count);
 }
 
 static uint32_t most_gpus(const struct gpu_tenant *t)
@@ -127,7 +132,7 @@ static uint64_t assign_devices(const struct gpu_tenant *t, struct gate_naming na
     return device ? device : choose_home(t->host, t, count);
 }
 
-static struct gpu_tenant *find_tenant(struct gpu_host *host, const char *name)
+static struct gpu_tenant *find_existing_tenant(struct gpu_host *host, const char *name)
 {
     list_foreach(it, &host->tenants)
     {
@@ -135,7 +140,13 @@ static struct gpu_tenant *find_tenant(struct gpu_host *host, const char *name)
         if (!strcmp(t->loan->kernel, name))
             return t;
     }
-    return gpu_job_new(host, name);
+    return NULL;
+}
+
+static struct gpu_tenant *find_tenant(struct gpu_host *host, const char *name)
+{
+    struct gpu_tenant *t = find_existing_tenant(host, name);
+    return t ? t : gpu_job_new(host, name);
 }
 
 static bool is_enabled(const struct gpu_host *host)
@@ -161,9 +172,29 @@ uint32_t gpu_host_note_code(struct gpu_tenant *t, pid_t pid, const char *code)
     return 0;
 }
 
+/* Kubernetes has allocated the pod its GPU, so a broker that cannot lease it must not hide it. */
+static void admit_unmanaged(struct gpu_tenant *t, struct gate_process *p, const char *cause)
+{
+    autofree char *text = xasprintf(
+        "This process uses the GPU outside the queue until it exits, because %s. Others cannot "
+        "make memory available for it. Ask your administrator to check the REITOS broker.",
+        cause);
+    bool in_cell = t && t->ops->notify && t->ops->is_busy(t->loan->arg);
+    log_warn("a process uses the GPU without a lease", "reason", cause, NULL);
+    if (in_cell)
+        t->ops->notify(t->loan->arg, 0, text);
+    gate_process_send(p, GATE_UNMANAGED, in_cell ? "" : text);
+    gate_process_free(p);
+}
+
 static void on_hello(void *arg, struct gate_process *p, const char *name, uint32_t gpus)
 {
     struct gpu_host *host = arg;
+    const char *unmanaged = residency_unmanaged(host->lend);
+    if (unmanaged) {
+        admit_unmanaged(find_existing_tenant(host, name), p, unmanaged);
+        return;
+    }
     bool known = residency_devices_known(host->lend);
     struct gpu_tenant *t = known && is_enabled(host) ? find_tenant(host, name) : NULL;
     if (!t) {

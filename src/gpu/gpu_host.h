@@ -33,6 +33,8 @@ void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const ch
                               uint32_t gpus);
 /* Up to `count` responding GPUs, least loaded first; a bit for each. */
 uint64_t gpu_host_choose_devices(struct gpu_host *host, uint32_t count);
+/* `devices` and such GPUs, up to `count` in all. */
+uint64_t gpu_host_add_devices(struct gpu_host *host, uint64_t devices, uint32_t count);
 /* While processes use CUDA: measures outside use and keeps the helpers, at most once a second. */
 void gpu_host_poll(struct gpu_host *host, int64_t now);
 /* Before the kernel `pid` runs `code`: the GPUs that it names by ordinal will be visible once CUDA

@@ -561,6 +561,8 @@ void gpu_tenant_constrain(struct gpu_tenant *t)
         need->devices = count;
         need->share = keeps_share ? t->share : SCHED_WHOLE;
     }
+    if (residency_inaccessible_devices(t->host->lend)) /* the broker would choose among all */
+        t->loan->required = gpu_host_add_devices(t->host, t->loan->required, need->devices);
     uint32_t share = shared && count == 1 ? tenant_needed_share(t) : 0;
     t->loan->share = t->elastic || share > need->share ? share : 0;
     publish_residency(t);

@@ -62,6 +62,8 @@ struct lend_ops {
     unsigned (*load_elsewhere)(const struct lend *l, uint64_t device);
     struct footprint (*footprint_elsewhere)(const struct lend *l, uint64_t device);
     bool (*devices_known)(const struct lend *l);
+    uint64_t (*inaccessible)(const struct lend *l);
+    const char *(*unmanaged)(const struct lend *l);
     const char *(*pool_broker)(const struct lend *l);
     bool (*send)(struct lend *l, json_t *message); /* borrows it */
 };

@@ -134,7 +134,7 @@ void broker_link_send(struct broker_link *link, json_t *message)
 void broker_link_send_hello(struct broker_link *link)
 {
     json_t *hello = json_pack("{s:s,s:i}", "op", "hello", "version", BROKER_PROTOCOL);
-    const char *path = sys.env("REITOS_BROKER_TOKEN_FILE");
+    const char *path = sys.env(BROKER_TOKEN_ENV);
     autobuf struct buf text = BUF_INIT(BROKER_TOKEN_MAX);
     if (path && fs_read_path(path, text.max, &text, NULL) == 0)
         json_object_set_new(hello, "token",

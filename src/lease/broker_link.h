@@ -26,6 +26,7 @@ struct broker_link *broker_link_open(uv_loop_t *loop, int fd, const struct broke
 void broker_link_close(struct broker_link *link); /* NULL-safe; drops unsent messages */
 /* Takes `message`. If the peer does not read its messages, the link fails later. */
 void broker_link_send(struct broker_link *link, json_t *message);
+#define BROKER_TOKEN_ENV "REITOS_BROKER_TOKEN_FILE"
 /* A client's first message. It carries the token in the file that REITOS_BROKER_TOKEN_FILE names,
  * if that can be read; a broker that needs one says so. */
 void broker_link_send_hello(struct broker_link *link);

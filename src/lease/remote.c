@@ -7,6 +7,7 @@
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
+#include "device/device.h"
 #include "device/inventory.h"
 
 #define POLL_MS 250 /* for reconnecting, and for fields that owners change without a call */
@@ -73,6 +74,34 @@ static bool inventory_compatible(struct remote *r, const json_t *inventory)
     return true;
 }
 
+/* Kubernetes may have given a pod only some of its node's GPUs. Empty if NVML lists none. */
+static json_t *list_pod_gpus(void)
+{
+    struct devices *devices;
+    struct err e = {0};
+    json_t *ids = json_object();
+    if (devices_open(&(struct devices_conf){0}, &devices, &e) < 0) {
+        log_warn("cannot list the pod's GPUs", "reason", e.msg, NULL);
+        return ids;
+    }
+    for (size_t i = 0; i < devices_count(devices); i++)
+        json_object_set_new(ids, devices_at(devices, i)->id, json_true());
+    devices_close(devices);
+    return ids;
+}
+
+static uint64_t find_inaccessible(const struct remote *r)
+{
+    uint64_t devices = 0;
+    if (!json_object_size(r->pod_gpus) || r->lend->conf.simulated ||
+        json_get_bool(r->inventory, "has_pool", 0))
+        return 0;
+    for (size_t i = 0; i < r->lend->ndevices; i++)
+        if (!json_object_get(r->pod_gpus, inventory_id(r->inventory, i)))
+            devices |= 1ULL << i;
+    return devices;
+}
+
 static int accept_inventory(struct remote *r, json_t *inventory, struct err *e)
 {
     struct lend *l = r->lend;
@@ -91,6 +120,8 @@ static int accept_inventory(struct remote *r, json_t *inventory, struct err *e)
     l->conf.simulated = (uint32_t)json_get_bool(inventory, "simulated", 0);
     l->conf.exclusive = !json_get_bool(inventory, "shared", 0);
     l->conf.hold_us = json_get_int(inventory, "hold_us", 0);
+    r->inaccessible = find_inaccessible(r);
+    size.devices -= (uint32_t)__builtin_popcountll(r->inaccessible);
     sched_free(r->checker);
     r->checker = sched_new(&conf, NULL, NULL);
     sched_node(r->checker, 0, &size);
@@ -319,9 +350,27 @@ static bool devices_known(const struct lend *l)
     return remote_backend(l)->inventory != NULL;
 }
 
+static uint64_t inaccessible_devices(const struct lend *l)
+{
+    return remote_backend(l)->inaccessible;
+}
+
+static const char *why_unmanaged(const struct lend *l)
+{
+    const struct remote *r = remote_backend(l);
+    if (r->pod_gpus && !r->inventory)
+        return "no broker has started on this node";
+    if (json_get_bool(r->inventory, "unready", 0))
+        return "this node's broker finds no GPU";
+    if (r->inaccessible && (uint32_t)__builtin_popcountll(r->inaccessible) == l->ndevices)
+        return "this node's broker does not see this pod's GPU";
+    return NULL;
+}
+
 static bool device_lost(const struct lend *l, size_t index)
 {
-    return (uint64_t)json_get_int(remote_backend(l)->capacity, "lost", 0) >> index & 1;
+    const struct remote *r = remote_backend(l);
+    return ((uint64_t)json_get_int(r->capacity, "lost", 0) | r->inaccessible) >> index & 1;
 }
 
 static const char *device_name(const struct lend *l, size_t index)
@@ -410,6 +459,8 @@ void remote_start(struct lend *l, const char *path)
     struct err e = {0};
     autojson json_t *inventory = NULL;
     *r = (struct remote){.lend = l, .path = xstrdup(path)};
+    if (sys.env(BROKER_TOKEN_ENV))
+        r->pod_gpus = list_pod_gpus();
     list_init(&r->loans);
     list_init(&r->queries);
     lend_replace_backend(l, &remote_ops, r);
@@ -437,6 +488,7 @@ static void destroy(struct lend *l)
     json_decref(r->inventory);
     json_decref(r->capacity);
     json_decref(r->allowance);
+    json_decref(r->pod_gpus);
     free(r->fault);
     free(r->path);
     free(r);
@@ -478,4 +530,6 @@ static const struct lend_ops remote_ops = {.reconfigure = reconfigure,
                                            .set_processes = remote_loan_set_processes,
                                            .load_elsewhere = load_elsewhere,
                                            .devices_known = devices_known,
+                                           .inaccessible = inaccessible_devices,
+                                           .unmanaged = why_unmanaged,
                                            .pool_broker = pool_broker};

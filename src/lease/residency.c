@@ -89,6 +89,16 @@ bool residency_devices_known(const struct lend *l)
     return !l->ops->devices_known || l->ops->devices_known(l);
 }
 
+uint64_t residency_inaccessible_devices(const struct lend *l)
+{
+    return l->ops->inaccessible ? l->ops->inaccessible(l) : 0;
+}
+
+const char *residency_unmanaged(const struct lend *l)
+{
+    return l->ops->unmanaged ? l->ops->unmanaged(l) : NULL;
+}
+
 bool residency_wanted(const struct loan *loan)
 {
     const struct loan_status *s = loan_status(loan);
@@ -174,7 +184,7 @@ uint64_t residency_same_model(const struct lend *l, uint64_t device)
             !strcmp(l->ops->device_name(l, i), l->ops->device_name(l, index)) &&
             l->ops->device_bytes(l, i) == l->ops->device_bytes(l, index))
             others |= 1ULL << i;
-    return others;
+    return others & ~residency_inaccessible_devices(l);
 }
 
 uint32_t residency_running_share(const struct lend *l, uint64_t device)

@@ -31,6 +31,10 @@ bool residency_unreachable(const struct lend *l);
 /* For choosing home GPUs: the load on `device` of one loan, and of all outside this shim. */
 unsigned residency_load(const struct loan *loan, uint64_t home, uint64_t device);
 unsigned residency_load_elsewhere(const struct lend *l, uint64_t device);
+/* The broker's GPUs that this pod was not given. They also count as lost. */
+uint64_t residency_inaccessible_devices(const struct lend *l);
+/* Why the broker can lease none of this pod's GPUs, as a static string; NULL if it can. */
+const char *residency_unmanaged(const struct lend *l);
 unsigned residency_gpu_count(const struct lend *l); /* that responded to the last poll */
 bool residency_devices_known(const struct lend *l); /* false until the broker has run once */
 /* Why the loan waits, for its user; the caller frees it. NULL if it does not wait. */

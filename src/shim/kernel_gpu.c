@@ -49,8 +49,16 @@ static bool is_busy(void *arg)
 static void show_notice(void *arg, pid_t pid, const char *text)
 {
     struct kernel *k = arg;
-    if (k->last_cell && !(pid == k->pid && kernel_keeps_state(k)))
+    if (pid == k->pid && kernel_keeps_state(k))
+        return;
+    /* A cell's first CUDA call can overtake the message that it has started. */
+    struct jmsg *running = execq_running(k->queue);
+    if (running && running != k->last_cell) {
+        autofree char *earlier = k->gpu_use->notice;
+        k->gpu_use->notice = earlier ? xasprintf("%s\n%s", earlier, text) : xstrdup(text);
+    } else if (k->last_cell) {
         kernel_show(k, k->last_cell, "gpu-error", text, 0);
+    }
 }
 
 static void evict_kernel(void *arg)

@@ -191,6 +191,9 @@ static int run_devices(struct cli *c, struct err *e)
         cli_print_json(answer);
     else
         print_text(c, answer, kernels);
+    if (json_get_bool(answer, "unready", 0))
+        return err_set(e, ERR_UNAVAILABLE,
+                       "the broker finds no GPU; give its container NVIDIA's driver and devices");
     return 0;
 }
 
@@ -203,7 +206,8 @@ const struct cli_command cli_devices = {
     .description =
         "A cell gets a lease by a resource request, such as %%reitos gpu=1 cpu=4 mem=8G, or by "
         "using CUDA under --lend-gpus. With a broker, lists all users. Exit code 3 when the broker "
-        "is unavailable or, without one, no kernel has been started yet.",
+        "is unavailable, or serves pods and finds no GPU, or, without one, no kernel has been "
+        "started yet.",
     .examples =
         "reitos devices\nreitos devices -o json | jq '.loans[] | select(.state == \"waits\")'",
     .options = options,
