@@ -40,7 +40,7 @@ class Kubernetes:
         self._spawn("apiserver", self.bin / "kube-apiserver", f"--etcd-servers={etcd}", "--cert-dir=.",
                     "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--secure-port={self.port}",
                     "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
-                    "--token-auth-file=tokens", "--authorization-mode=RBAC",
+                    "--token-auth-file=tokens", "--authorization-mode=RBAC", "--allow-privileged",
                     "--service-account-key-file=accounts.key", f"--service-account-issuer={self.url}",
                     "--service-account-signing-key-file=accounts.key",
                     "--disable-admission-plugins=TaintNodesByCondition")

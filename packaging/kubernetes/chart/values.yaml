@@ -11,15 +11,23 @@ imagePullSecrets: []
 options: {}
 
 broker:
-  # NVIDIA's GPU Operator and GPU Feature Discovery set this label. Set it to null to use another.
-  nodeSelector:
-    nvidia.com/gpu.present: "true"
+  # If it is empty, brokers run on the nodes that have any of these labels.
+  nodeSelector: {}
+  gpuNodeLabels:
+    - {key: nvidia.com/gpu.present, operator: In, values: ["true"]}  # NVIDIA's GPU Operator
+    - {key: feature.node.kubernetes.io/pci-10de.present, operator: In, values: ["true"]}  # Node Feature Discovery
+    - {key: cloud.google.com/gke-accelerator, operator: Exists}
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
     - {key: hub.jupyter.org/dedicated, operator: Exists, effect: NoSchedule}
     - {key: hub.jupyter.org_dedicated, operator: Exists, effect: NoSchedule}
   # Set it, usually to nvidia, unless NVIDIA's container runtime is the nodes' default.
+  # GPU Operator 25.10 and later need it, unless their NRI plugin is enabled.
   runtimeClassName: ""
+  # For nodes that give an unprivileged pod only the GPUs that it requests, as on GKE and Bottlerocket.
+  privileged: false
+  # The node's folder with the driver's lib64, if no runtime mounts it. GKE: /home/kubernetes/bin/nvidia
+  driverFolder: ""
   priorityClassName: ""
   resources:
     requests: {cpu: 50m, memory: 128Mi}

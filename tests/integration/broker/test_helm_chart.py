@@ -62,7 +62,7 @@ def cluster(tmp_path_factory):
     with contextlib.closing(Kubernetes(tmp_path_factory.mktemp("chart"))) as kubernetes:
         kubernetes.start()
         for name, labels in (("gpu-a", {"nvidia.com/gpu.present": "true"}), ("cpu", {}),
-                             ("gpu-b", {"nvidia.com/gpu.present": "true"})):
+                             ("gpu-b", {"feature.node.kubernetes.io/pci-10de.present": "true"})):
             kubernetes.create("/api/v1/nodes", {"metadata": {"name": name, "labels": labels}})
         result = install(kubernetes)
         assert result.returncode == 0, result.stderr
@@ -136,6 +136,20 @@ def test_brokers_run_on_gpu_nodes_with_little_privilege(cluster):
     assert [container["securityContext"]["capabilities"] for container in spec["containers"]] == [
         {"drop": ["ALL"], "add": ["KILL"]}, {"drop": ["ALL"]}]
     assert "--revoke-after=1000000" in spec["containers"][0]["args"]
+
+
+def test_values_for_a_node_without_nvidias_runtime(cluster, tmp_path):
+    broker = {"privileged": True, "driverFolder": "/home/kubernetes/bin/nvidia",
+              "nodeSelector": {"nvidia.com/gpu.present": None, "pool": "gpu"}}
+    (tmp_path / "values.json").write_text(json.dumps(VALUES | {"broker": broker}))
+    result = cluster.helm("template", CHART, "-f", tmp_path / "values.json", "-s", "templates/broker.yaml")
+    daemon_set = yaml.safe_load(result.stdout)
+    daemon_set["metadata"]["name"] = "other"
+    cluster.create(f"/apis/apps/v1/namespaces/{NAMESPACE}/daemonsets?dryRun=All", daemon_set)
+    spec = daemon_set["spec"]["template"]["spec"]
+    assert spec["nodeSelector"] == {"pool": "gpu"} and "affinity" not in spec
+    assert spec["containers"][0]["securityContext"]["privileged"]
+    assert "/usr/local/nvidia" in [mount["mountPath"] for mount in spec["containers"][0]["volumeMounts"]]
 
 
 def test_an_upgrade_keeps_the_keys_and_bad_values_are_rejected(cluster):

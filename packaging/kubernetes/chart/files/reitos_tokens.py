@@ -24,7 +24,7 @@ SOCKET_VOLUME, SOCKET_FOLDER = "reitos-broker", "/run/reitos-broker"
 ENVIRONMENT = {
     "REITOS_BROKER": f"{SOCKET_FOLDER}/broker.sock",
     "REITOS_BROKER_TOKEN_FILE": f"{TOKEN_FOLDER}/token",
-    # The broker may grant any GPU of the node, not only the one whose replica the pod was given.
+    # Where the runtime accepts this, the pod can lease any GPU of the node, not only that of its replica.
     "NVIDIA_VISIBLE_DEVICES": "all",
 }
 

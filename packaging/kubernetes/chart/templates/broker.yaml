@@ -20,7 +20,22 @@ spec:
     spec:
       {{- include "reitos.pod" . | nindent 6 }}
       hostPID: true  # NVML reports the node's PIDs
-      nodeSelector: {{ toJson .Values.broker.nodeSelector }}
+      {{- /* Values written for an earlier chart remove its default label with null. */}}
+      {{- $selector := dict }}
+      {{- range $label, $value := .Values.broker.nodeSelector }}
+      {{- if not (kindIs "invalid" $value) }}{{ $_ := set $selector $label $value }}{{ end }}
+      {{- end }}
+      {{- if $selector }}
+      nodeSelector: {{ toJson $selector }}
+      {{- else if .Values.broker.gpuNodeLabels }}
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              {{- range .Values.broker.gpuNodeLabels }}
+              - matchExpressions: [{{ toJson . }}]
+              {{- end }}
+      {{- end }}
       tolerations: {{ toJson .Values.broker.tolerations }}
       {{- with .Values.broker.runtimeClassName }}
       runtimeClassName: {{ . }}
@@ -54,8 +69,18 @@ spec:
             # NVML for all GPUs, without taking one of the device plugin's replicas
             - {name: NVIDIA_VISIBLE_DEVICES, value: all}
             - {name: NVIDIA_DRIVER_CAPABILITIES, value: utility}
+          {{- if .Values.broker.privileged }}
+          securityContext: {privileged: true, runAsUser: 0, runAsGroup: 0, readOnlyRootFilesystem: true}
+          {{- else }}
           # KILL ends the processes of a pod that does not release its GPU.
           {{- include "reitos.securityContext" (dict "uid" 0 "capabilities" (list "KILL")) | nindent 10 }}
+          {{- end }}
+          # Both fail without a GPU. Only a new container gets devices that appeared after its start.
+          startupProbe:
+            exec: {command: [reitos, devices]}
+            timeoutSeconds: 8
+            periodSeconds: 10
+            failureThreshold: 12
           readinessProbe:
             exec: {command: [reitos, devices]}
             timeoutSeconds: 8
@@ -65,6 +90,9 @@ spec:
             - {name: data, mountPath: /var/lib/reitos-broker}
             - {name: metrics, mountPath: /metrics}
             - {name: key, mountPath: /etc/reitos/tokens, readOnly: true}
+            {{- if .Values.broker.driverFolder }}
+            - {name: driver, mountPath: /usr/local/nvidia, readOnly: true}
+            {{- end }}
             {{- if .Values.etcd.enabled }}
             - {name: site, mountPath: /etc/reitos/site, readOnly: true}
             {{- end }}
@@ -86,6 +114,10 @@ spec:
           hostPath: {path: {{ .Values.broker.socketFolder | quote }}, type: DirectoryOrCreate}
         - name: data
           hostPath: {path: {{ .Values.broker.dataFolder | quote }}, type: DirectoryOrCreate}
+        {{- with .Values.broker.driverFolder }}
+        - name: driver
+          hostPath: {path: {{ quote . }}, type: Directory}
+        {{- end }}
         - name: metrics
           emptyDir: {medium: Memory, sizeLimit: 32Mi}
         - name: key
