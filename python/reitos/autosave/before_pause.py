@@ -10,14 +10,15 @@ from collections.abc import Iterator
 
 from reitos import gate
 from reitos.autosave.schedule import Schedule
+from reitos.state.objects import device_memory
 
-POLL_S = 0.05
+POLL_S = 0.025
 UNSAVED_MIN_S = 10.0  # less work is not worth another cell's wait
 COST_MAX_S = 0.25  # expected, of the save, for which another cell waits
 BYTES_PER_S = 1 << 30  # assumed for a cell's first save
 # Both count from the decision to pause.
-REACH_S = 0.5  # until the next iteration
-FINISH_S = 3.0  # until the end of a save that has started
+REACH_S = 0.25  # until the next iteration
+FINISH_S = 0.5  # until the state is captured; the daemon writes it during the pause
 
 
 class PauseDelay:
@@ -55,13 +56,15 @@ class PauseDelay:
 
     @contextlib.contextmanager
     def boundary(self) -> Iterator[None]:
-        """Extends the delay, because a save that is paused blocks until the GPU is back."""
+        """Extends the delay. A save that outlasts it is abandoned, or it would block until the GPU is back."""
         if self.is_requested:
             gate.set_pause_delay(FINISH_S)
         if self.was_missed():
             self.withdraw()
+        is_early = self._schedule.early and not self._schedule.urgent
         try:
-            yield
+            with device_memory.abandoning(lambda: is_early and self.was_missed()):
+                yield
         finally:
             if self.is_requested:
                 gate.set_pause_delay(REACH_S)

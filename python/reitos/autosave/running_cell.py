@@ -36,6 +36,7 @@ from reitos.state.saving.saver import Saver
 
 VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects with the others
 LIBRARY_PATIENCE_S = 0.25  # see Boundaries.watch()
+EARLY_PATIENCE_S = 0.1  # the same, while another cell waits for the GPU
 SEARCH_SHARE = 0.0005  # of the interval: the time that each poll may spend on boundaries with pending graphs
 # These hold resources such as a logger's thread for as long as they run, so waiting for their end is no use.
 TRAINERS = "transformers.trainer", "lightning.pytorch.trainer", "pytorch_lightning.trainer"
@@ -130,7 +131,8 @@ class RunningCell:
         due = self.schedule.resumable_is_due()
         if due and not self._is_polled:
             self._is_polled = True
-            ready_at = time.monotonic() + min(LIBRARY_PATIENCE_S, self.schedule.interval / 10)
+            patience = EARLY_PATIENCE_S if self.schedule.early else LIBRARY_PATIENCE_S
+            ready_at = time.monotonic() + min(patience, self.schedule.interval / 10)
             if not _state.call_in_main_thread(functools.partial(self._on_poll, ready_at)):
                 self._is_polled = False
         return due

@@ -18,7 +18,7 @@ while not os.path.exists('done'):
         open('ready', 'w').close()
         {step}
     time.sleep(0.01)
-print('finished')"""
+print('finished', service._active.execution.describe())"""
 
 
 def pause_a_loop(gpu_lab, reach_s, step):
@@ -53,3 +53,32 @@ def test_a_cell_that_reaches_no_iteration_is_paused_anyway(gpu_lab):
     long, pid, _ = pause_a_loop(gpu_lab, reach_s=0.1, step=endless)
     assert not savepoints(long)
     long.kill(pid)
+
+
+# The delay ends when the save reaches its first tensor.
+SLOW_SAVE = """import torch
+from reitos import gate
+from reitos.state.objects import device_memory
+def outlast(check=device_memory.require_time):
+    if gate.pause_is_pending():
+        gate.set_pause_delay(0)
+        while gate.pause_is_pending(): time.sleep(0.01)
+    check()
+device_memory.require_time = outlast
+state = torch.ones(4).cuda(), torch.ones(1 << 19).cuda()"""
+
+
+def test_a_save_that_outlasts_the_delay_is_abandoned(gpu_lab):
+    lab = gpu_lab(shared=True, torch=True, lend_preempt=1, env={"REITOS_STATE_AUTOSAVE": str(10 ** 6)})
+    long, other = lab.notebook(SETUP, "before_pause.REACH_S = 30", SLOW_SAVE), lab.notebook()
+    pid = long.pid()
+    long.calm()
+    cell = long.c.execute_async(LOOP.format(step="state[0].copy_(torch.full([4], 2.0))"))
+    wait_until(Path(lab.daemon.root, "ready").exists, "the cell to request a delay")
+    other.run("cu.put(b'mine', 80)")
+    Path(lab.daemon.root, "done").touch()
+    assert "has no savepoint" in long.collect(cell).text
+    long.run("state[0].cpu()")
+    long.calm()
+    long.kill(pid)
+    assert long.text("print(state[0][0].item(), state[1][0].item())") == "2.0 1.0"

@@ -23,7 +23,7 @@ import math
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -42,6 +42,10 @@ DESTROYED = "a CUDA error destroyed its data on the GPU"
 
 class GpuReleased(SaveTooLarge):
     """The save was abandoned, because it would have to queue for the GPU."""
+
+
+class Abandoned(GpuReleased, KeyboardInterrupt):
+    """Unless it is an interrupt, the encoder takes an exception for the failure of one variable."""
 
 
 @dataclass
@@ -80,10 +84,12 @@ class DeviceBuffer:
 
     def digests(self) -> bytes | None:
         """As _state.piece_digests() of its contents. None: it has to be read."""
+        require_time()
         return self.batch.take(self.storage())
 
     def read(self, offset: int, length: int) -> Any:
         """An array that is valid until the next read of any storage."""
+        require_time()
         if gate.released() and not may_queue:
             raise GpuReleased
         torch, storage = sys.modules["torch"], self.storage()
@@ -98,6 +104,7 @@ class DeviceBuffer:
 mirrors: dict[int, Mirror] = {}
 buffers: dict[int, DeviceBuffer] = {}
 lifted_limit: float | None = None  # bytes; None: the usual limits apply
+is_too_late: Callable[[], bool] = bool
 may_queue = True
 omits_all = False
 destroyed = False  # by a fatal CUDA error, for the life of the process
@@ -112,6 +119,22 @@ def queueing(allowed: bool) -> Iterator[None]:
         yield
     finally:
         may_queue = before
+
+
+@contextlib.contextmanager
+def abandoning(condition: Callable[[], bool]) -> Iterator[None]:
+    """Once `condition` holds, a save raises Abandoned instead of accessing a device."""
+    global is_too_late
+    before, is_too_late = is_too_late, condition
+    try:
+        yield
+    finally:
+        is_too_late = before
+
+
+def require_time() -> None:
+    if is_too_late():
+        raise Abandoned
 
 
 @contextlib.contextmanager
@@ -252,6 +275,7 @@ class Copier:
 
     def mirror(self, storage: Any, device: str) -> Any:
         """The storage's contents on the host, at a stable address. Raises Unsaveable."""
+        require_time()
         size = storage.nbytes()
         self.charge(size, device)
         mirror, stamp = mirrors.get(storage._cdata), stamp_of(storage)
