@@ -16,6 +16,7 @@
 #include "lease/hotplug.h"
 #include "lease/residency.h"
 
+#define NVML_CHECK_ENV "PYTORCH_NVML_BASED_CUDA_CHECK"
 #define LOAD_FOREIGN (1U << 24)
 
 static unsigned device_load(struct gpu_host *host, uint64_t device)
@@ -280,6 +281,9 @@ void gpu_host_set_environment(const struct gpu_host *host, json_t *env, const ch
         json_object_set_new(env, GATE_ENV_TENANT, json_string(tenant ? tenant : ""));
         json_object_set_new(env, GATE_ENV_HOST_GPUS,
                             json_sprintf("%u", residency_gpu_count(host->lend)));
+        /* Once CUDA is initialized, a process cannot see a GPU that is attached later. */
+        if (hotplug_pool_broker(host->lend) && !json_object_get(env, NVML_CHECK_ENV))
+            json_object_set_new(env, NVML_CHECK_ENV, json_string("1"));
         visible_placeholder(gpus ? gpus : 1, visible);
         for (size_t i = 0; i < COUNTOF(gate_defaults); i++)
             if (!json_object_get(env, gate_defaults[i].name))

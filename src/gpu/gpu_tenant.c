@@ -85,7 +85,8 @@ static void estimate_costs(const struct checkpointer *c, struct loan_tenant *ten
     struct checkpoint_estimate all = checkpointer_estimate(c, tenant->bytes >> 28 << 28);
     struct checkpoint_estimate fixed = checkpointer_estimate(c, 0);
     int64_t handover_us = all.out_us + all.in_us, fixed_us = fixed.out_us + fixed.in_us;
-    if (fixed_us < NEGLIGIBLE_US)
+    const char *order = sys.env("REITOS_GPU_EVICTION");
+    if (fixed_us < NEGLIGIBLE_US || (order && !strcmp(order, "idle")))
         handover_us -= fixed_us;
     else
         tenant->restore_us = MIN(all.in_us + 1, LEASE_HANDOVER_MAX_US);

@@ -393,6 +393,13 @@ def test_fixed_costs_favour_large_victims_and_early_eviction(gpu_lab):
     assert large.text("print(cu.get(p))") == "kept"
 
 
+def test_eviction_by_idle_time_on_request(gpu_lab):
+    lab = gpu_lab(shared=True, knobs={"checkpoint_ms": 350}, env={"REITOS_GPU_EVICTION": "idle"})
+    notebooks = [lab.notebook(f"p = cu.put(b'kept', {mib})") for mib in (1, 14, 23)]
+    lab.notebook("cu.put(b'huge', 62)")
+    assert [state(lab, notebook) for notebook in notebooks] == ["swapped", "resident", "resident"]
+
+
 NVML_MEMORY = """cu.put(b'data', 10)
 nvml, old, new = cu.c.CDLL('libnvidia-ml.so.1'), (cu.c.c_uint64 * 3)(), (cu.c.c_uint64 * 5)(0x2000028)
 nvml.nvmlDeviceGetHandleByIndex_v2(0, cu.c.byref(gpu := cu.c.c_void_p()))

@@ -292,7 +292,7 @@ def test_pytorch_on_a_host_without_gpus_of_its_own(lab, tmp_path):
     def run(code):
         return notebook.run(code, timeout=150).text
 
-    run("import reitos, torch")
+    run("import reitos, torch; assert not torch.cuda.is_available()")
     for _ in range(2):  # restoring `t` must not start CUDA, or the next block would see no GPU
         assert run(f"with reitos.compose(gpu=1): {use}") == "cuda:0\n"
         wait_until(lambda: not fabric.attached(), "the kernel to release the GPU", 150)
