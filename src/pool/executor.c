@@ -22,7 +22,7 @@
 #define BACKOFF_FACTOR 5 /* a failing call takes at most a sixth of the executor's time */
 #define CONFLICTS_MAX 3
 
-enum operation { CALL_DISCOVER, CALL_ATTACH, CALL_DRAIN, CALL_DETACH };
+enum operation { CALL_DISCOVER, CALL_ATTACH, CALL_DRAIN, CALL_REMOVE, CALL_DETACH };
 
 /* A call to the fabric or the hook. The worker thread changes only this and the racks' fabrics. */
 struct call {
@@ -32,6 +32,8 @@ struct call {
     enum operation operation;
     bool has_changed_host; /* the fabric has attached the device, or the hook has removed it */
     char bus_address[FABRIC_TEXT_SIZE];
+    const char *batch[FABRIC_BLOCKS_MAX]; /* URIs to detach together, including the device's */
+    size_t batch_size;
     struct rack_call {
         bool wanted;
         int result;
@@ -75,7 +77,12 @@ static int run_operation(struct call *call, struct fabric *f, struct rack_call *
         return rc < 0 ? rc : run_hook(call, HOOK_ATTACHED, &c->error);
     case CALL_DRAIN:
         return run_hook(call, HOOK_DRAIN, &c->error);
+    case CALL_REMOVE:
+        return run_hook(call, HOOK_REMOVE, &c->error);
     case CALL_DETACH:
+        /* Each device's own call then confirms the change, or makes it and reports its failure. */
+        if (call->batch_size > 1)
+            IGNORE_RESULT(f->ops->detach_batch(f, call->batch, call->batch_size, NULL));
         if (d->drain == DRAIN_STARTED)
             rc = run_hook(call, HOOK_REMOVE, &c->error);
         call->has_changed_host = rc == 0;
@@ -264,6 +271,45 @@ static void finish_detach(struct call *call)
     call->pool->has_erased = true;
 }
 
+static void finish_removal(struct call *call)
+{
+    struct pool_device *d = call->device;
+    d->drain = DRAIN_FINISHED;
+    if (call->racks[d->rack].result < 0) {
+        d->drain = DRAIN_NOT_STARTED;
+        postpone_detach(d, &call->racks[d->rack]);
+    }
+}
+
+/* Takes the rack's released devices from the host, one call at a time, and then detaches them
+ * together. A device that has failed is retried alone, so that it holds up no other. */
+static void advance_batch(struct pool *p, struct pool_device *first)
+{
+    const char *batch[FABRIC_BLOCKS_MAX];
+    size_t size = 0;
+    for (struct pool_device *d = first;
+         d < p->table.devices + p->table.count && size < COUNTOF(batch); d++) {
+        if (d->rack != first->rack || d->claim.phase != CLAIM_RELEASING || d->retry_us ||
+            (d != first && p->host->is_in_use(p->arg, d)))
+            continue;
+        d->unplugged = d->in_doubt = true;
+        p->host->changed(p->arg);
+        if (needs_drain(p, d)) {
+            start_call(prepare_call(p, d, CALL_DRAIN, finish_drain));
+            return;
+        }
+        if (d->drain == DRAIN_STARTED) {
+            start_call(prepare_call(p, d, CALL_REMOVE, finish_removal));
+            return;
+        }
+        batch[size++] = d->block.uri;
+    }
+    struct call *call = prepare_call(p, first, CALL_DETACH, finish_detach);
+    memcpy(call->batch, batch, size * sizeof *batch);
+    call->batch_size = size;
+    start_call(call);
+}
+
 /* Returns whether it has started a call. */
 static bool start_detach(struct pool *p, bool retries)
 {
@@ -274,7 +320,9 @@ static bool start_detach(struct pool *p, bool retries)
             continue;
         d->unplugged = d->in_doubt = true;
         p->host->changed(p->arg);
-        if (needs_drain(p, d))
+        if (p->racks[d->rack].fabric->ops->detach_batch && !d->retry_us)
+            advance_batch(p, d);
+        else if (needs_drain(p, d))
             start_call(prepare_call(p, d, CALL_DRAIN, finish_drain));
         else
             start_call(prepare_call(p, d, CALL_DETACH, finish_detach));

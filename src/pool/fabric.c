@@ -12,6 +12,8 @@ int fabric_open(const struct fabric_conf *conf, struct fabric **ret, struct err 
     const char *path = authority ? strchr(authority + 2, '/') : NULL;
     if (path && !strncmp(path, "/liqid", strlen("/liqid")))
         return liqid_open(conf, ret, e);
+    if (conf->peer_to_peer)
+        return err_set(e, ERR_CONFIG, "--pool-p2p works only with Liqid racks; omit it");
     return redfish_open(conf, ret, e);
 }
 

@@ -51,6 +51,8 @@ struct fabric_ops {
     int (*set_attached)(struct fabric *f, const char *uri, bool attached, struct err *e);
     void (*interrupt)(struct fabric *f); /* fails the current and all later calls; any thread */
     void (*close)(struct fabric *f);
+    /* Like set_attached(false) for each block, as one change. NULL if that would be no faster. */
+    int (*detach_batch)(struct fabric *f, const char *const *uris, size_t count, struct err *e);
 };
 
 struct fabric_conf {
@@ -59,6 +61,7 @@ struct fabric_conf {
     const char *ca;              /* PEM file; NULL: the system's certificate authorities */
     const char *system;          /* this host's ComputerSystem (Id, HostName or UUID) or machine */
     int64_t timeout_us;          /* of each call */
+    bool peer_to_peer;           /* Liqid only: enable it once the host has two GPUs */
 };
 
 /* These copy `conf`, and send no request. The first chooses by the URL's path. ERR_CONFIG. */

@@ -5,6 +5,7 @@
  * therefore starts by cancelling this machine's edit. A crash in mid-edit leaves a claim in the
  * journal whose rollback is such a change.
  */
+#include <assert.h>
 #include <string.h>
 
 #include "base/alloc.h"
@@ -22,6 +23,7 @@ struct liqid {
     const char *origin;
     char *machine_name;
     char *authorization; /* NULL: no login */
+    bool peer_to_peer;
 };
 
 /* ---- requests ---- */
@@ -175,15 +177,15 @@ static int discover_blocks(struct fabric *f, struct block *blocks, json_t *ignor
 
 struct change {
     json_t *machine;
-    const char *name; /* of the device */
-    char *route;      /* that relates it */
+    const char *const *uris; /* of the devices */
+    size_t count;
     bool attach;
+    bool is_shown[FABRIC_BLOCKS_MAX]; /* for each device, as last observed */
 };
 
-static void free_change(struct change *c)
+static const char *device_name(const char *uri)
 {
-    json_decref(c->machine);
-    free(c->route);
+    return strrchr(uri, '/') + 1;
 }
 
 /* The Director refuses this if the machine is not being edited, which is the usual case. */
@@ -199,33 +201,45 @@ static int cancel_edit(struct liqid *l, const struct change *c, struct err *e)
 }
 
 /* Returns 1 if the fabric shows the change, and 0 if it is still to be made. */
-static int observe_change(struct liqid *l, const struct change *c, struct err *e)
+static int observe_change(struct liqid *l, struct change *c, struct err *e)
 {
     autojson json_t *predevices = NULL;
     int rc = get_predevices(l, &predevices, e);
     if (rc < 0)
         return rc;
-    const json_t *predevice = liqid_find_device(predevices, c->name);
-    enum block_state state = liqid_device_state(predevice, c->machine);
-    if (c->attach && (!predevice || state == BLOCK_ELSEWHERE))
-        return err_set(e, ERR_CONFLICT, "it is no longer free");
-    return c->attach == (state == BLOCK_ATTACHED);
+    bool is_complete = true;
+    for (size_t i = 0; i < c->count; i++) {
+        const json_t *predevice = liqid_find_device(predevices, device_name(c->uris[i]));
+        enum block_state state = liqid_device_state(predevice, c->machine);
+        if (c->attach && (!predevice || state == BLOCK_ELSEWHERE))
+            return err_set(e, ERR_CONFLICT, "it is no longer free");
+        c->is_shown[i] = c->attach == (state == BLOCK_ATTACHED);
+        is_complete &= c->is_shown[i];
+    }
+    return is_complete;
 }
 
-static int build_relation(struct liqid *l, const struct change *c, json_t **ret, struct err *e)
+/* Adds the request's body, by URI, for each device that is still to be changed. */
+static int build_relations(struct liqid *l, const struct change *c, json_t *relations,
+                           struct err *e)
 {
     autojson json_t *devices = NULL;
     autojson json_t *groups = NULL;
     int rc = get_rows(l, "status", &devices, e);
     if (rc < 0 || (rc = get_rows(l, "group", &groups, e)) < 0)
         return rc;
-    json_t *device = liqid_find_device(devices, c->name);
     json_t *group = liqid_find_group(groups, c->machine);
-    if (!device || !group)
-        return err_set(e, ERR_NOT_FOUND, "%s does not list %s", l->origin,
-                       device ? "this host's group" : "the device");
-    *ret = json_pack("{s:{s:O,s:O},s:O}", "groupDeviceRelator", "deviceStatus", device, "group",
-                     group, "machine", c->machine);
+    for (size_t i = 0; i < c->count; i++) {
+        if (c->is_shown[i])
+            continue;
+        json_t *device = liqid_find_device(devices, device_name(c->uris[i]));
+        if (!device || !group)
+            return err_set(e, ERR_NOT_FOUND, "%s does not list %s", l->origin,
+                           device ? "this host's group" : "the device");
+        json_object_set_new(relations, c->uris[i],
+                            json_pack("{s:{s:O,s:O},s:O}", "groupDeviceRelator", "deviceStatus",
+                                      device, "group", group, "machine", c->machine));
+    }
     return 0;
 }
 
@@ -242,15 +256,22 @@ static int begin_edit(struct liqid *l, const struct change *c, struct err *e)
 
 static int apply_change(struct liqid *l, const struct change *c, struct err *e)
 {
-    autojson json_t *relation = NULL;
-    int rc = build_relation(l, c, &relation, e);
-    if (rc < 0 || (rc = begin_edit(l, c, e)) < 0 ||
-        (rc = call(l, c->attach ? "POST" : "DELETE", c->route, relation, NULL, e)) < 0)
+    autojson json_t *relations = json_object();
+    int rc = build_relations(l, c, relations, e);
+    if (rc < 0 || (rc = begin_edit(l, c, e)) < 0)
         return rc;
+    const char *uri;
+    json_t *relation;
+    json_object_foreach(relations, uri, relation)
+    {
+        autofree char *route = xasprintf("relate%.*s", (int)(device_name(uri) - 1 - uri), uri);
+        if ((rc = call(l, c->attach ? "POST" : "DELETE", route, relation, NULL, e)) < 0)
+            return rc;
+    }
     return call(l, "POST", "fabric/reprogram", c->machine, NULL, e);
 }
 
-static int await_change(struct liqid *l, const struct change *c, struct err *e)
+static int await_change(struct liqid *l, struct change *c, struct err *e)
 {
     int rc;
     while ((rc = observe_change(l, c, e)) == 0)
@@ -261,7 +282,7 @@ static int await_change(struct liqid *l, const struct change *c, struct err *e)
 
 /* A reply may be lost or wrong, so only the state that is read outside an edit counts. The last
  * round only cleans up and observes. */
-static int make_change(struct liqid *l, const struct change *c, struct err *e)
+static int make_change(struct liqid *l, struct change *c, struct err *e)
 {
     struct err failure = {0};
     for (int round = 0;; round++) {
@@ -280,20 +301,56 @@ static int make_change(struct liqid *l, const struct change *c, struct err *e)
     }
 }
 
-static int set_attached(struct fabric *f, const char *uri, bool attach, struct err *e)
+static int change_devices(struct liqid *l, const char *const *uris, size_t count, bool attach,
+                          struct err *e)
 {
-    struct liqid *l = (struct liqid *)f;
-    const char *slash = strrchr(uri, '/');
-    __attribute__((cleanup(free_change))) struct change c = {
-        .name = slash + 1,
-        .route = xasprintf("relate%.*s", (int)(slash - uri), uri),
-        .attach = attach};
+    assert(count > 0 && count <= FABRIC_BLOCKS_MAX);
+    struct change c = {.uris = uris, .count = count, .attach = attach};
     struct err why = {0};
     fabric_http_begin(l->http);
     int rc = get_machine(l, &c.machine, &why);
     if (rc == 0)
         rc = make_change(l, &c, &why);
+    json_decref(c.machine);
     return rc < 0 ? err_set(e, rc, "%s", why.msg) : 0;
+}
+
+/* The mode takes effect only with two GPUs, and setting it again is an error. */
+static int enable_peer_to_peer(struct liqid *l, struct err *e)
+{
+    for (int attempt = 0;; attempt++) {
+        autojson json_t *machine = NULL;
+        autojson json_t *predevices = NULL;
+        int rc = get_machine(l, &machine, e);
+        if (rc < 0 || (rc = get_predevices(l, &predevices, e)) < 0)
+            return rc;
+        if (liqid_count_gpus(predevices, machine) < 2 ||
+            !strcmp(json_get_str(machine, "p2p", ""), "on"))
+            return 0;
+        if (attempt == FABRIC_ATTEMPTS)
+            return err_set(e, REFUSED, "%s leaves it off; see the Director's log", l->origin);
+        json_object_set_new(machine, "p2p", json_string("on"));
+        rc = call(l, "POST", "machine/p2p", machine, NULL, e);
+        if (rc < 0 && rc != REFUSED && !fabric_http_is_transient(rc))
+            return rc;
+        if ((rc = fabric_http_pause(l->http, e)) < 0)
+            return rc;
+    }
+}
+
+static int set_attached(struct fabric *f, const char *uri, bool attach, struct err *e)
+{
+    struct liqid *l = (struct liqid *)f;
+    struct err why = {0};
+    int rc = change_devices(l, &uri, 1, attach, e);
+    if (rc == 0 && attach && l->peer_to_peer && (rc = enable_peer_to_peer(l, &why)) < 0)
+        return err_set(e, rc, "cannot enable peer-to-peer mode: %s", why.msg);
+    return rc;
+}
+
+static int detach_batch(struct fabric *f, const char *const *uris, size_t count, struct err *e)
+{
+    return change_devices((struct liqid *)f, uris, count, false, e);
 }
 
 /* ---- life cycle ---- */
@@ -326,7 +383,7 @@ static int format_authorization(const struct fabric_conf *conf, char **ret, stru
 int liqid_open(const struct fabric_conf *conf, struct fabric **ret, struct err *e)
 {
     static const struct fabric_ops ops = {discover_blocks, set_attached, interrupt_calls,
-                                          close_rack};
+                                          close_rack, detach_batch};
     autofree char *authorization = NULL;
     struct fabric_http *http;
     int rc = conf->user ? format_authorization(conf, &authorization, e) : 0;
@@ -335,6 +392,7 @@ int liqid_open(const struct fabric_conf *conf, struct fabric **ret, struct err *
     struct liqid *l = xcalloc(1, sizeof *l);
     *l = (struct liqid){.fabric.ops = &ops,
                         .http = http,
+                        .peer_to_peer = conf->peer_to_peer,
                         .origin = fabric_http_origin(http),
                         .machine_name = xstrdup(conf->system),
                         .authorization = STEAL(authorization)};

@@ -78,6 +78,16 @@ enum block_state liqid_device_state(const json_t *predevice, const json_t *machi
     return read_id(predevice, "mach_id") == NO_ID ? BLOCK_FREE : BLOCK_ELSEWHERE;
 }
 
+size_t liqid_count_gpus(const json_t *predevices, const json_t *machine)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(predevices); i++) {
+        const json_t *row = json_array_get(predevices, i);
+        count += field_is(row, "dev_type", "gpu") && has_same_id(row, machine, "mach_id");
+    }
+    return count;
+}
+
 bool liqid_read_block(const json_t *status, const json_t *info, const json_t *predevice,
                       const json_t *machine, struct block *ret)
 {

@@ -21,6 +21,7 @@ enum block_state liqid_device_state(const json_t *predevice, const json_t *machi
  * may be NULL. Returns false unless `status` describes a GPU or an SSD. */
 bool liqid_read_block(const json_t *status, const json_t *info, const json_t *predevice,
                       const json_t *machine, struct block *ret);
+size_t liqid_count_gpus(const json_t *predevices, const json_t *machine); /* attached to it */
 int64_t liqid_group_id(const json_t *group); /* negative if it has none */
 
 #endif

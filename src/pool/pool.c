@@ -81,6 +81,7 @@ static int open_racks(struct pool *p, const struct pool_conf *conf, struct err *
                                    .user = user,
                                    .password = login ? login + strlen(user) + 1 : NULL,
                                    .ca = conf->ca,
+                                   .peer_to_peer = conf->peer_to_peer,
                                    .system = conf->system && *conf->system ? conf->system : host,
                                    .timeout_us = conf->timeout_us};
         rc = fabric_open(&rack, &p->racks[i].fabric, e);

@@ -26,6 +26,7 @@ struct pool_conf {
     const char *quota, *owners; /* see policy.h */
     const char *hook;           /* the site's program, or POOL_NO_HOOK; NULL: nvidia-smi drains */
     int64_t timeout_us;         /* of each step */
+    bool peer_to_peer;          /* see struct fabric_conf */
     bool has_real_gpus;         /* the host's are not simulated */
 };
 

@@ -307,7 +307,7 @@ static void close_rack(struct fabric *f)
 int redfish_open(const struct fabric_conf *conf, struct fabric **ret, struct err *e)
 {
     static const struct fabric_ops ops = {discover_blocks, set_attached, interrupt_calls,
-                                          close_rack};
+                                          close_rack, NULL};
     struct redfish_session *session;
     int rc = redfish_session_open(conf, &session, e);
     if (rc < 0)

@@ -45,7 +45,7 @@ static void close_fabric(struct fabric *f)
 struct fabric *simulated_fabric_open(void)
 {
     static const struct fabric_ops ops = {discover_blocks, set_attached, interrupt_nothing,
-                                          close_fabric};
+                                          close_fabric, NULL};
     struct simulated_fabric *s = xcalloc(1, sizeof *s);
     s->fabric.ops = &ops;
     for (int i = 0; i < GPUS + DRIVES; i++) {

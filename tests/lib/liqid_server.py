@@ -29,6 +29,7 @@ class LiqidServer(FabricServer):
     def __init__(self, gpus=8, drives=2, refusal_status=200, shows_pending=False, old_routes=False):
         self.refusal_status, self.shows_pending, self.old_routes = refusal_status, shows_pending, old_routes
         self.editing, self.pending = None, {}
+        self.p2p = dict.fromkeys(MACHINE_IDS, "off")
         self.operation_states = []  # what polls of an accepted request report
         super().__init__(gpus, drives)
         self.url += ROOT
@@ -66,6 +67,11 @@ class LiqidServer(FabricServer):
 
     def _step(self, route, machine):
         name = machine["mach_name"]
+        if route == "machine/p2p":
+            if machine["p2p"] == self.p2p[name]:
+                return self._refuse("the mode is already set")
+            self.p2p[name] = machine["p2p"]
+            return envelope(machine)
         self._check(machine == self._machine(name), f"{route} with {machine}")
         if route == "fabric/edit":
             if self.editing:
@@ -103,11 +109,10 @@ class LiqidServer(FabricServer):
     def _group(zone):
         return {"fabr_id": 9, "grp_id": int(zone), "group_name": f"group{zone}", "pod_id": -1}
 
-    @staticmethod
-    def _machine(name):
+    def _machine(self, name):
         return {"index": 0, "mach_id": MACHINE_IDS[name], "grp_id": 1, "fabr_id": 9, "fabr_gid": "0x000000",
-                "comp_name": "CPU" if name == "host" else "CPU2", "mach_name": name, "p2p": "off", "mtime": 0,
-                "connection_history": []}
+                "comp_name": "CPU" if name == "host" else "CPU2", "mach_name": name, "p2p": self.p2p[name],
+                "mtime": 0, "connection_history": []}
 
     def _status(self, name):
         block = self.blocks[name]

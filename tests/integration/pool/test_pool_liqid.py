@@ -36,6 +36,41 @@ def test_compose_and_free(lab):
     assert fabric.layout() == before and not fabric.editing
 
 
+def test_a_release_reprograms_once_after_all_hooks(lab, tmp_path):
+    hook, log = tmp_path / "hook", tmp_path / "log"
+    hook.write_text(f'#!/bin/sh\necho "$1" >> {log}\n')
+    hook.chmod(0o700)
+    fabric = lab.fabric(LiqidServer)
+    client = lab.client(lab.broker(fabric, pool_hook=hook))
+    client.call("compose", "a", gpu=3, nvme=1)
+    assert fabric.p2p["host"] == "off"
+    removed = []
+
+    def count_removed(_method, path, stage):
+        if path.endswith("reprogram") and stage == "after":
+            removed.append(log.read_text().count("remove"))
+
+    fabric.observer = count_removed
+    client.call("free", "a")
+    assert removed == [4] and not fabric.attached()
+    client.call("compose", "a", gpu=2, nvme=1)
+    fabric.inject("refused", "relate/storage", times=1000)
+    client.call("free", "a")
+    assert fabric.attached() == {"NVMe0"}
+
+
+def test_peer_to_peer_mode(lab):
+    fabric = lab.fabric(LiqidServer)
+    client = lab.client(lab.broker(fabric, pool_p2p=True))
+    client.call("compose", "a", gpu=1, nvme=1)
+    assert fabric.p2p["host"] == "off"
+    fabric.inject("refused", "machine/p2p", times=4)
+    assert "peer-to-peer" in client.ask("compose", "b", gpu=1)["text"] and len(fabric.attached()) == 2
+    fabric.inject("lost", "machine/p2p")
+    client.call("compose", "b", gpu=2)
+    assert fabric.p2p == {"host": "on", "other": "off"}
+
+
 def test_wrong_login_or_machine_and_older_routes(lab):
     fabric, old = lab.fabric(LiqidServer), lab.fabric(LiqidServer, old_routes=True)
     assert "--pool-credentials" in lab.client(lab.broker(fabric, password="wrong")).call("list")["faults"][0]

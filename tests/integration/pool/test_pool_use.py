@@ -299,6 +299,6 @@ def test_pytorch_on_a_host_without_gpus_of_its_own(lab, tmp_path):
         assert run("print(t.device, t.tolist())") == "cpu [1.0, 1.0]\n"
 
     assert run("print(torch.cuda.is_available())") == "False\n"
-    assert run("print(torch._C._cuda_getDeviceCount())") == "0\n"  # unlike is_available(), it starts CUDA
+    assert run("print(torch._C._cuda_getDeviceCount())") == "0\n"  # it starts CUDA
     assert "CUDA has already started" in run("with reitos.compose(gpu=1): pass")
     assert run(f"%%reitos gpu=1\n{use}") == "cuda:0\n"
