@@ -4,6 +4,7 @@
 
 #include <ctype.h>
 #include <string.h>
+#include <time.h>
 
 #include "base/alloc.h"
 #include "base/formats/text.h"
@@ -15,32 +16,17 @@
 #define IDENTIFIER_TEXT_MAX 512
 #define HEX "0123456789abcdef"
 
-/* Of scikit-learn's searches and cross_validate(), and of the Trainer of Transformers. */
-#define KNOWN_TIMINGS                                                                           \
-    "fit_time|score_time|mean_fit_time|std_fit_time|mean_score_time|std_score_time|"            \
-    "train_runtime|eval_runtime|test_runtime|train_samples_per_second|eval_samples_per_second|" \
-    "test_samples_per_second|train_steps_per_second|eval_steps_per_second|"                     \
+/* scikit-learn and Transformers return these among their results, even in plain dicts, where only
+ * the name tells them from a score. */
+#define KNOWN_TIMINGS                                                                            \
+    "refit_time_|fit_time|score_time|mean_fit_time|std_fit_time|mean_score_time|std_score_time|" \
+    "train_runtime|eval_runtime|test_runtime|train_samples_per_second|eval_samples_per_second|"  \
+    "test_samples_per_second|train_steps_per_second|eval_steps_per_second|"                      \
     "test_steps_per_second|eval_model_preparation_time|test_model_preparation_time"
-#define LIBRARY_TIMINGS                                                                          \
-    "refit_time|elapsed|elapsed_time|time_elapsed|elapsed_seconds|runtime|run_time|wall_time|"   \
-    "walltime|cpu_time|exec_time|execution_time|train_time|training_time|solve_time|setup_time|" \
-    "compile_time|compilation_time|time_taken|datetime_start|datetime_complete|created_at|"      \
-    "creation_time|creation_date|updated_at"
 
 bool incidental_is_known_timing(struct slice name)
 {
     return name.len && text_is_one_of(name.data, name.len, KNOWN_TIMINGS);
-}
-
-static bool has_name(const struct value *key, const char *names)
-{
-    const char *text = (const char *)key->rec.data;
-    size_t len = key->rec.len;
-    for (; len && *text == '_'; len--)
-        text++;
-    while (len && text[len - 1] == '_')
-        len--;
-    return len && text_is_one_of(text, len, names);
 }
 
 /* Whole numbers and text under such a name are more likely settings than measurements. */
@@ -49,7 +35,7 @@ static bool may_be_measured(const struct value *v)
     return v->rec.op != SOP_INT && v->rec.op != SOP_STR && v->rec.op > SOP_NOTIMPL;
 }
 
-const char *incidental_by_key(const struct value *key, const struct value v[2], bool in_library)
+const char *incidental_by_key(const struct value *key, const struct value v[2])
 {
     if (key->rec.op != SOP_STR || !key->rec.len)
         return NULL;
@@ -57,7 +43,7 @@ const char *incidental_by_key(const struct value *key, const struct value v[2], 
         return NULL;
     if (incidental_is_known_timing((struct slice){key->rec.data, key->rec.len}))
         return TIMING;
-    return in_library && has_name(key, LIBRARY_TIMINGS) ? TIMING : NULL;
+    return NULL;
 }
 
 /* Long text may be a serialized model. */
@@ -83,15 +69,41 @@ bool incidental_is_bookkeeping(const struct value *key, const struct value v[2],
     return in_helper || key->rec.data[0] == '_' || (is_path(&v[0]) && is_path(&v[1]));
 }
 
+static bool is_during(double seconds, const struct period *run)
+{
+    return run->to > 0 && seconds >= run->from - CLOCK_SLACK_S &&
+           seconds <= run->to + CLOCK_SLACK_S;
+}
+
+/* A datetime is rebuilt from its packed fields, which libraries fill with local time or UTC. */
+static bool is_date_during(const struct value *v, const struct period *run)
+{
+    struct value packed = object_argument(v, 0);
+    if (packed.rec.op != SOP_BYTES || packed.rec.len != 10 || !packed.rec.data)
+        return false;
+    const uint8_t *f = packed.rec.data;
+    struct tm local = {.tm_year = (f[0] << 8 | f[1]) - 1900,
+                       .tm_mon = (f[2] & 0x7f) - 1,
+                       .tm_mday = f[3],
+                       .tm_hour = f[4],
+                       .tm_min = f[5],
+                       .tm_sec = f[6],
+                       .tm_isdst = -1};
+    struct tm utc = local;
+    return is_during((double)mktime(&local), run) || is_during((double)timegm(&utc), run);
+}
+
 static bool is_clock_reading(const struct value *v, const struct period *run)
 {
+    if (object_is(v, "datetime") && object_is_from(v, "datetime"))
+        return is_date_during(v, run);
     double reading = (double)v->rec.num;
     if (v->rec.op == SOP_FLOAT)
         memcpy(&reading, v->rec.data, sizeof reading);
     else if (v->rec.op != SOP_INT)
         return false;
-    for (int unit = 0; unit < 4 && run->to > 0; unit++) { /* seconds to nanoseconds */
-        if (reading >= run->from - CLOCK_SLACK_S && reading <= run->to + CLOCK_SLACK_S)
+    for (int unit = 0; unit < 4; unit++) { /* seconds to nanoseconds */
+        if (is_during(reading, run))
             return true;
         reading /= 1000;
     }

@@ -12,7 +12,7 @@ struct period {
 /* Whether libraries give timings this name even in plain dicts and in frames. */
 bool incidental_is_known_timing(struct slice name);
 /* The reason for an attribute or a dict's item, judged by its key, or NULL. */
-const char *incidental_by_key(const struct value *key, const struct value v[2], bool in_library);
+const char *incidental_by_key(const struct value *key, const struct value v[2]);
 /* Whether an attribute of a library's object is bookkeeping. An object presents its results in
  * arrays, collections and its own public attributes. Any other single value is bookkeeping: one
  * that is private, belongs to a helper object, or is a path. */

@@ -271,7 +271,7 @@ static void compare_entries(struct walk *w, const struct entry *a, const struct 
         struct value values[] = {a->value, b->value};
         const char *incidental = w->context.incidental;
         if (!incidental)
-            w->context.incidental = incidental_by_key(&a->key, values, w->context.in_library);
+            w->context.incidental = incidental_by_key(&a->key, values);
         if (!w->context.incidental && style == AS_ATTRIBUTES && w->context.has_library_attributes &&
             incidental_is_bookkeeping(&a->key, values, w->context.in_helper))
             w->context.incidental = BOOKKEEPING;

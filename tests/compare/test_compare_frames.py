@@ -70,16 +70,18 @@ POLARS_VALUES = """table = pl.DataFrame({
     "when": [datetime.datetime(2026, 3, 14, pick(1, 2)), None], "last": [1, pick(2, 3)]})
 longer = pl.Series(range(pick(10000, 10002)))
 arrow = pd.Series([1.5, pick(None, 2.5)], dtype="double[pyarrow]")"""
-LIBRARIES = """import time, types, uuid
+LIBRARIES = """import datetime, time, types, uuid
 from sklearn.datasets import load_iris
 from sklearn.model_selection import GridSearchCV, cross_validate
 from sklearn.tree import DecisionTreeClassifier
 X, y = load_iris(return_X_y=True)
 search = GridSearchCV(DecisionTreeClassifier(), {"max_depth": [1, 2]}).fit(X, y)
 results, scores = pd.DataFrame(search.cv_results_), cross_validate(DecisionTreeClassifier(), X, y)
-search.run, search.key, search.made = f"run-{uuid.uuid4()}", uuid.uuid4(), time.time()"""
+search.run, search.key, search.made = f"run-{uuid.uuid4()}", uuid.uuid4(), time.time()
+search.stamp = datetime.datetime.now()"""
 OWN_VALUES = """own = types.SimpleNamespace(elapsed=pick(1., 2.), run=str(uuid.uuid4()))
-search.event_time, search.runtime, search.label = pick(1., 2.), pick(1, 2), pick("a" * 32, "b" * 32)"""
+search.event_time, search.runtime, search.label = pick(1., 2.), pick(1, 2), pick("a" * 32, "b" * 32)
+search.run_time, search.created_at = pick(1., 2.), datetime.datetime(2001, 1, pick(1, 2))"""
 
 
 def record_both(cli, name, cells):
@@ -112,13 +114,14 @@ def test_layouts_timings_and_identifiers_do_not_count(report):
     assert reasons.items() >= {
         "reordered.columns": "column order", "search.refit_time_": "timing", "search.made": "timing",
         "search.cv_results_['mean_fit_time']": "timing", "results['std_score_time']": "timing",
-        "scores['fit_time']": "timing", "search.run": "random identifier"}.items()
+        "scores['fit_time']": "timing", "search.stamp": "timing", "search.run": "random identifier"}.items()
     assert not report["not_compared"]
 
 
 def test_similar_values_of_the_user_count(report):
     assert set(differences(report["cells"][5])) == {
-        "own.elapsed", "own.run", "search.event_time", "search.runtime", "search.label"}
+        "own.elapsed", "own.run", "search.event_time", "search.runtime", "search.label", "search.run_time",
+        "search.created_at"}
 
 
 def test_pandas_by_column_and_row(cli, report):
