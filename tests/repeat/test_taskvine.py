@@ -36,3 +36,30 @@ def test_tasks_are_reused_until_their_code_or_files_change():
             assert f"reused {reused} of 4 tasks" in report and "not cached" not in report, report
             assert text_of(cli.read("out.ipynb")["cells"][-1]) == f"{factor} {b * factor} 11 {b}{b} exit 3 3\n"
             assert (cli.work / "a.out").read_text() == "11"
+
+
+LIBRARY = """import os
+from ndcctools.taskvine.utils import load_variable_from_library
+def set_up(path): return {"weight": int(open(path).read())}
+def load(path): return int(open(path).read()) * load_variable_from_library("weight") * FACTOR
+library = manager.create_library_from_functions(
+    "lib", load, add_env=False, library_context_info=[set_up, [os.path.abspath("weight")], {}])
+manager.install_library(library)
+tasks = [vine.FunctionCall("lib", "load", os.path.abspath(name)) for name in "ab"]
+for task in tasks:
+    manager.submit(task)"""
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_function_calls_depend_on_their_library():
+    require_conda_client()
+    with closing(Cli()) as cli:
+        for b, weight, factor, reused in (2, 1, 1, 0), (3, 1, 1, 1), (3, 7, 1, 0), (3, 7, 5, 0):
+            for name, value in ("a", 1), ("b", b), ("weight", weight):
+                (cli.work / name).write_text(str(value))
+            cells = MANAGER, LIBRARY.replace("FACTOR", str(factor)), WAIT, "[task.output for task in tasks]"
+            cli.notebook("n.ipynb", *map(code, cells))
+            report = run_with_worker(cli, "repeat", "n.ipynb", "-o", "out.ipynb")
+            assert f"reused {reused} of 2 tasks" in report and "not cached" not in report, report
+            assert text_of(cli.read("out.ipynb")["cells"][-1]) == str([weight * factor, b * weight * factor])

@@ -12,6 +12,7 @@ tasks_files = files(
   'store.py',
   'vine_command.py',
   'vine_hooks.py',
+  'vine_library.py',
   'worker_reads.py',
 )
 foreach f : tasks_files

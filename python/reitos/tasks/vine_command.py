@@ -37,6 +37,7 @@ class Request:
     libraries: tuple[str, ...]
     call: str = ""  # the fingerprint of a PythonTask's function and arguments
     call_id: str = ID_PLACEHOLDER  # the random part of its file names
+    pickles: tuple[str, ...] = ()  # the files that `call` stands for; the first has the function
 
 
 class SandboxTask:
@@ -46,12 +47,10 @@ class SandboxTask:
         self._request, cache = request, request.cache
         self._host = accesses.host_for(cache.root, str(cache.folder))
         self._before = self._scan()
-        pickles = f"f_{request.call_id}", f"a_{request.call_id}"
+        pickles = request.pickles
         files = {self._general(name): token for name, token in self._before.items() if name not in pickles}
         command, packages = self._general(request.command), self._host.packages.identity()
-        key = digest(FORMAT, "vine", command, request.call, files, packages, self._environment())
-        occurrence = store.append(cache.run_folder / f"{cache.scope}-{key}", b".")
-        self._path = cache.folder / "tasks" / cache.scope / f"{key}-{occurrence}"
+        self.key = digest(FORMAT, "vine", command, request.call, files, packages, self._environment())
 
     def _general(self, text: str) -> str:
         return text.replace(self._request.call_id, ID_PLACEHOLDER)
@@ -59,7 +58,7 @@ class SandboxTask:
     def _environment(self) -> object:
         code = self._request.command
         if self._request.call:
-            code += Path(f"f_{self._request.call_id}").read_text("latin-1")
+            code += Path(self._request.pickles[0]).read_text("latin-1")
         general = {name: value for name, value in os.environ.items() if not ALLOCATION.fullmatch(name)}
         pattern = "*" if any(marker in code for marker in JOB_MARKERS) else ALL_BUT_JOB
         named = {"PATH", "PYTHONHASHSEED", *re.findall(r"[A-Z][A-Z_]+", code)} & os.environ.keys()
@@ -76,6 +75,10 @@ class SandboxTask:
         return found
 
     def find(self) -> tuple[bytes, Files] | None:
+        """Call once, before save()."""
+        cache = self._request.cache
+        occurrence = store.append(cache.run_folder / f"{cache.scope}-{self.key}", b".")
+        self._path = cache.folder / "tasks" / cache.scope / f"{self.key}-{occurrence}"
         unclaimed = self._path.parent.with_name(UNCLAIMED) / self._path.name
         if not self._path.exists() and unclaimed.exists():
             self._path.parent.mkdir(0o700, exist_ok=True)
@@ -88,7 +91,7 @@ class SandboxTask:
         os.utime(self._path)
         return pickle.loads(entry[1])
 
-    def restore(self, printed: bytes, files: Files) -> None:
+    def restore(self, files: Files) -> None:
         for name, (mode, content) in sorted(files.items()):
             path = Path(name.replace(ID_PLACEHOLDER, self._request.call_id))
             if content is None:
@@ -96,7 +99,6 @@ class SandboxTask:
             else:
                 path.write_bytes(content)
                 path.chmod(mode)
-        sys.stdout.buffer.write(printed)
 
     def _outside_events(self, found: list[Event]) -> list[Event]:
         sandbox, outside = os.getcwd() + "/", []
@@ -111,12 +113,15 @@ class SandboxTask:
             outside.append(event)
         return outside
 
-    def save(self, printed: bytes, found: list[Event]) -> None:
+    def collect_inputs(self, found: list[Event]) -> dict[str, str | None]:
         if reason := events.find_volatile(found, set()):
             raise Uncacheable(reason)
         if any(event.kind in (events.ACCEPT, events.DATAGRAM) for event in found):
             raise Uncacheable("receives data from the network")
-        after = self._scan()
+        return accesses.collect_inputs(self._host, self._outside_events(found))
+
+    def save(self, printed: bytes, found: list[Event]) -> None:
+        inputs, after = self.collect_inputs(found), self._scan()
         if not self._before.items() <= after.items():
             raise Uncacheable("modifies its input files")
         created = after.keys() - self._before.keys()
@@ -134,7 +139,7 @@ class SandboxTask:
         secrets = filter(None, map(os.environ.get, self._request.cache.secret_variables))
         if any(os.fsencode(secret) in data for secret in secrets):
             raise Uncacheable("returns or prints a secret")
-        store.write_entry(self._path, accesses.collect_inputs(self._host, self._outside_events(found)), data)
+        store.write_entry(self._path, inputs, data)
 
 
 def _execute(command: str) -> tuple[int, bytes]:
@@ -163,7 +168,8 @@ def main() -> NoReturn:
         request.cache.note_failure(error)
         sys.exit(_execute(request.command)[0])
     if stored:
-        task.restore(*stored)
+        task.restore(stored[1])
+        sys.stdout.buffer.write(stored[0])
         request.cache.note(REUSED)
         sys.exit(0)
     start = events.mark()
