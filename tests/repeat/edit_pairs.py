@@ -31,6 +31,7 @@ SPY = {  # the attributes are computed, so only observation can find these reads
 }
 
 LOG = "import logging\nlogging.basicConfig(filename='log', filemode='w', force=True)"
+HELD, NOTE = "log = open('log', 'w')", "print({}, file=log)".format
 # renameat2() without libc's wrapper, as safetensors saves a model.
 SAVE = """with open('temporary', 'x') as f: f.write('weights')
 number = {'x86_64': 316, 'aarch64': 276}[MACHINE]
@@ -453,6 +454,23 @@ PAIRS = {
         "import colorsys", "colorsys.ONE_THIRD", edits={"colorsys.py": "ONE_THIRD = 3"}, runs=[0, 1]
     ),
     "open log": pair(LOG, "logging.error('a')", ("0", "logging.error('b')"), "open('log').read()", runs=[2, 3]),
+    "held log": pair(HELD, NOTE(1), (NOTE(2), NOTE(33)), NOTE(4), (NOTE(5), NOTE(6)), "log.close()", runs=[2, 4]),
+    "held log in append mode": pair("log = open('log', 'a')", NOTE(1), ("0", NOTE(2)), "del log", runs=[2]),
+    "held log is read": pair(HELD, (NOTE(1), NOTE(2)), "log.close()", "open('log').read()", runs=[1, 3]),
+    "held log with a CSV writer": pair(
+        "import csv\nlog = open('log', 'w', newline='', encoding='utf-16')\nrows = csv.writer(log)",
+        "rows.writerow([1, 2])", ("0", "rows.writerow([3])"), "log.close()", runs=[2],
+    ),
+    "held log's position": pair(HELD, (NOTE(1), NOTE(22)), "print(log.tell()); log.close()", runs=[1, 2]),
+    "held log is overwritten": pair(
+        HELD, NOTE(1234), "log.seek(0)", (NOTE(5), NOTE(6)), "log.close()", runs=[2, 3, 4]
+    ),
+    "held log is renamed": pair(
+        HELD, "import os; os.rename('log', 'old')", (NOTE(5), NOTE(6)), "log.close()", runs=[1, 2, 3]
+    ),
+    "held log is opened above another writer": pair(
+        (None, HELD), "open('log', 'w').write('long')", (None, NOTE(1) + ";log.close()"), runs=[0, 1, 2]
+    ),
     "open log around a reused cell": pair(
         (LOG, LOG + ";x = 1"), "logging.error('a')", ("0", "logging.error('b')"), runs=[0, 2]
     ),

@@ -8,7 +8,8 @@ PRELUDE = [
     "import os, random, lib, spy\nimport numpy as np, pandas as pd\nfrom pathlib import Path\n"
     "from pandas.tseries.holiday import USFederalHolidayCalendar as Calendar",
     "n0, n1, n2 = 0, 1, 2\nl0, l1, l2 = [0], [1], [2]\na0, a1, a2 = (np.arange(8) + i for i in range(3))\n"
-    "class Box:\n    k = 0\nbox = Box()\nbox.items = []\ng = iter([])\ndef f(): return 0",
+    "class Box:\n    k = 0\nbox = Box()\nbox.items = []\ng = iter([])\ndef f(): return 0\n"
+    "held = open('held', 'w', 1)",
 ]
 STATEMENTS = [
     "n{i} = {k}",
@@ -53,6 +54,9 @@ STATEMENTS = [
     "print(Path('out{i}').exists() and Path('out{i}').read_text())",
     "Path('out{i}').unlink(missing_ok=True)",
     "with open('out{i}', 'a') as log: log.write('{k}')",
+    "print(n{i}, file=held)",
+    "held = open('out{i}', 'wwa'[{k}], 1)",
+    "print(open(held.name).read())",
     "print(sorted(os.listdir()))",
     "n{i} = lib.scale(n{j})",
     "lib.seen.append({k})",

@@ -473,3 +473,42 @@ def test_object_that_holds_a_widget_is_restored_unless_that_is_updated(cli):
         assert repeat(cli).ran == ran
         assert "IntProgressModel" in json.dumps(cli.read("out.ipynb")["metadata"]["widgets"])
     assert '"value": 77' in json.dumps(cli.read("out.ipynb")["metadata"]["widgets"])
+    write(cli, first, "import gc\nheld.clear()\ngc.collect();")
+    done = repeat(cli)
+    assert (done.ran, done.cells[1]["outputs"]) == ([1], [])
+
+
+def test_patching_the_environment_does_not_read_job_identifiers(cli):
+    write(cli, "import os\nfrom unittest import mock", "with mock.patch.dict(os.environ, A='1'): pass", "1")
+    for job, ran in ("1001", [0, 1, 2]), ("1002", []):
+        cli.env["SLURM_JOB_ID"] = job
+        assert repeat(cli).ran == ran
+
+
+def test_object_that_holds_a_display_is_restored_unless_that_is_updated(cli):
+    first = "held = {'bar': display(1, display_id=True)}\nheld['bar'].update(2)"
+    for last, ran, shown in ("0", [0, 1], "2"), ("len(held)", [1], "2"), ("held['bar'].update(3)", [0, 1], "3"):
+        write(cli, first, last)
+        done = repeat(cli)
+        assert (done.ran, done.texts[0]) == (ran, shown)
+    write(cli, first, "0")
+    assert repeat(cli).texts[0] == "2"
+
+
+def test_volatile_cell_keeps_its_unseeded_numbers(cli):
+    load = "import os, numpy\nos.getpid()\nweight = numpy.random.rand() + 0 * trial"
+    write(cli, code("trial = 1", ["parameters"]), load, "weight, numpy.random.rand()")
+    first, second = repeat(cli), repeat(cli)
+    assert second.ran == [1] and "same unseeded random numbers" in second.err
+    cli("pack", "in.ipynb", "-o", "study.ipynb")
+    cli("unpack", "study.ipynb", "--trust")
+    assert "Reused 2 of 3" in cli("repeat", "study/in.ipynb", "-o", "out.ipynb").err
+    assert len({done.texts[-1] for done in (first, repeat(cli, "-p", "trial=2"), repeat(cli, "--force"))}) == 3
+
+
+def test_reading_an_open_log_reports_the_flush(cli):
+    write(cli, "log = open('log', 'w')", "log.write('a')", "open('log').read()")
+    for ran in [0, 1, 2], []:
+        done = repeat(cli)
+        assert done.ran == ran and "Cell 3 uses log while it is open" in done.err
+        assert (cli.work / "log").read_text() == "a"

@@ -69,6 +69,8 @@ class EnvironmentAudit:
         caller = find_caller()
         if self._is_user_frame(caller):
             events.record(events.NOTEBOOK_GETENV, name)
+        elif caller.f_globals.get("__name__") == "unittest.mock" and caller.f_code.co_name != "_patch_dict":
+            return  # patch.dict() puts back the copy that _note_scan() has recorded
         elif caller.f_code is not self._scanner and sys._getframe(2).f_code not in SCANS:
             events.record(events.GETENV, name)
 

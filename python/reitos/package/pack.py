@@ -207,14 +207,19 @@ class Packer:
             self.add_tasks(writer, record["code"])
             if record["volatile"]:
                 self.omitted[f"cell {number}"] = f"volatile: {record['volatile']}"
+                if states := record.get("unseeded"):  # later checkpoints depend on its random numbers
+                    self.add_record(writer, record, [name for pieces in states.values() for name in pieces])
             elif outside := [name for name in record["files"] if not self.can_move(name)]:
                 self.omitted[f"cell {number}"] = f"writes {outside[0]}, outside the project or by its full path"
             else:
-                name = f"records/{record['name']}.json"
-                writer.add(f"cache/{name}", file_blocks(self.cache.folder / name))
-                for name in record["objects"]:
-                    if f"cache/objects/{name}" not in writer.members:
-                        writer.add(f"cache/objects/{name}", [self.cache.get(name)])
+                self.add_record(writer, record, record["objects"])
+
+    def add_record(self, writer: archive.Writer, record: Json, objects: list[str]) -> None:
+        name = f"records/{record['name']}.json"
+        writer.add(f"cache/{name}", file_blocks(self.cache.folder / name))
+        for name in objects:
+            if f"cache/objects/{name}" not in writer.members:
+                writer.add(f"cache/objects/{name}", [self.cache.get(name)])
 
     def add_tasks(self, writer: archive.Writer, code: str) -> None:
         for path in sorted(self.cache.folder.glob(f"tasks/{code}/*-*")):
@@ -283,7 +288,7 @@ class Packer:
                     "packages": self.packages(),
                     "hash_seed": self.hash_seed,
                     "cells": len(self.run["cells"]),
-                    "checkpoints": sum(name.startswith("cache/records/") for name in writer.members),
+                    "checkpoints": sum(f"cell {number}" not in self.omitted for number in self.records),
                     "folders": list(map(self.layout.member, self.folders)),
                 }
             )

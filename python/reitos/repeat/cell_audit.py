@@ -21,7 +21,7 @@ from reitos.audit.environment import EnvironmentAudit
 from reitos.audit.events import Event
 from reitos.audit.host import ALL_BUT_JOB, SESSION_VARIABLE, Packages, find_library_folders
 from reitos.audit.renames import add_unseen_renames
-from reitos.repeat import background, job_identifiers
+from reitos.repeat import background, job_identifiers, open_logs
 from reitos.repeat.file_audit import FileAudit, find_open_files
 from reitos.repeat.images import RestoreError, Snapshot
 from reitos.repeat.imports import ImportAudit, LocalModule
@@ -31,7 +31,8 @@ from reitos.repeat.native_state import NativeState
 from reitos.repeat.notebook_state import CLUSTER
 from reitos.repeat.planner import NEEDS_HISTORY, READS_NAMESPACE, Planner
 from reitos.repeat.process_state import ProcessAudit
-from reitos.repeat.variables import DISPLAY, WIDGET_MARKER, Variables
+from reitos.repeat.unseeded import UnseededStreams
+from reitos.repeat.variables import DISPLAY, DISPLAY_MARKERS, Variables
 from reitos.repeat.widget_updates import WidgetUpdates
 from reitos.state.common.errors import SECRET_NAME, SECRET_VALUE
 from reitos.state.process import patches
@@ -80,7 +81,9 @@ class CellAudit:
         self._shell, self._planner = shell, planner
         self._libraries = find_library_folders(planner.host.folder)
         self._kernel_files = set(find_open_files(self._libraries))
-        self._widgets = WidgetUpdates()
+        open_logs.install(planner.host.folder)
+        self._widgets = WidgetUpdates(type(shell.display_pub))
+        self._unseeded = UnseededStreams(planner)
         self._kernel_modules = set(sys.modules)
         tempfile.gettempdir()  # its first call writes a file
         events.create_log(self._libraries)
@@ -116,7 +119,9 @@ class CellAudit:
         self._native.begin()
         self._environment.take_changes()
         self._module_count, self._streams = len(sys.modules), (sys.stdout, sys.stderr)
+        self._unseeded.begin_cell()
         self._process = ProcessAudit()
+        open_logs.seek_to_end()
         self._files = FileAudit(planner.cache, planner.host, self._libraries, self._kernel_files)
         self._expects_namespace_read = self.variables.reach.facts.reads_all
         self._widgets.begin_cell()
@@ -168,11 +173,13 @@ class CellAudit:
             planner.add_hint(len(planner.done), NEEDS_HISTORY)
         libraries = self._find_used_libraries()
         self.variables.add_late_reads(libraries)
+        self._check_logs(found)
         variables, groups, snapshots = self.variables.finish(bool(loaded))
         reach.facts.add(self._analyze_local_code())
         for module in loaded:
             reach.facts.add(analyze_code(module.top_level))
-        process = self._process.finish(reach.facts, reach.libraries, planner)
+        unseeded = self._unseeded.end_cell(reach.facts.words)
+        process = self._process.finish(reach.facts, reach.libraries, planner, set(unseeded))
         self._files.finish(found, spawned or bool(reach.facts.words & TESTS_EXISTENCE))
         outputs = json.dumps(result, ensure_ascii=False)
         inherited = self._find_inherited(found, imported)
@@ -193,6 +200,7 @@ class CellAudit:
             "tokens": process.tokens,
             "process": process.pieces,
             "setup": process.setup,
+            "unseeded": unseeded,
             "outputs": planner.cache.put(outputs.encode()),
             "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(external, groups, was_in_background),
@@ -224,8 +232,21 @@ class CellAudit:
             e.via_parent.startswith(host.folder + "/") or host.is_relative(e.text) for e in fixed
         )
 
+    def _check_logs(self, found: list[Event]) -> None:
+        """A log that the cell has not merely appended to can no longer be saved."""
+        host, reach = self._planner.host, self.variables.reach
+        written = {event.text for event in found if event.kind in events.WRITES - {events.MKDIR}}
+        for name, variable in self._planner.state.find_logs().items():
+            path, words = host.absolute(name), reach.facts.words | self._analyze_local_code().words
+            is_rewritten = any(f"{path}/".startswith(f"{other}/") for other in written)
+            if is_rewritten or (variable in reach.names and words & open_logs.USES_POSITION):
+                self.variables.expand(Facts(reads={variable}))
+                open_logs.excluded.add(path)
+                self._files.volatile = f"rewrites or seeks in the open file {name}"
+                self._planner.note_flushed(name)
+
     def _updates_held_widget(self) -> bool:
-        return WIDGET_MARKER in self.variables.reach.markers and self._widgets.has_changed_other_cell()
+        return bool(DISPLAY_MARKERS & self.variables.reach.markers) and self._widgets.has_changed_other_cell()
 
     def note_aborted(self) -> None:
         """Call if finish() has raised RestoreError, so that the cell's writes can still be undone."""
@@ -262,6 +283,7 @@ class CellAudit:
         lists = [
             record["outputs"],
             *record["process"].values(),
+            *record["unseeded"].values(),
             *(entry["pieces"] or () for entry in (*record["groups"], *record["files"].values())),
         ]
         record["objects"] = sorted({name for pieces in lists for name in pieces})

@@ -24,6 +24,7 @@ from reitos.audit.host import (
     stat_or_none,
     stat_token,
 )
+from reitos.repeat import open_logs
 
 OUTPUT_BYTES_MAX = 4 << 30  # a larger file is not copied; the cell runs again if the file is lost
 DISCARDS_CONTENT = events.REPLACE, events.REMOVE, events.CREATED
@@ -40,12 +41,13 @@ def find_open_files(libraries: tuple[str, ...]) -> dict[str, str]:
         fields, slash, rest = line.partition(" /")
         if slash and not f"/{rest}".startswith(libraries):
             found["/" + rest] = events.UPDATE if " rw-s " in fields else found.get("/" + rest, events.READ)
+    logs = open_logs.find_paths()
     for fd in os.listdir("/proc/self/fd"):
         with contextlib.suppress(OSError):  # closed in the meantime
             flags, path = fcntl.fcntl(int(fd), fcntl.F_GETFL), os.readlink(f"/proc/self/fd/{fd}")
             kind = events.UPDATE if flags & os.O_ACCMODE else events.READ
             if flags & os.O_WRONLY:
-                kind = events.APPEND if flags & os.O_APPEND else WRITE_ONLY
+                kind = events.APPEND if flags & os.O_APPEND or path in logs else WRITE_ONLY
             found[path] = kind if found.get(path, kind) == kind else events.UPDATE
     return {
         path: kind

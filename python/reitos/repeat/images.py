@@ -14,7 +14,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.audit.cache import Cache, digest
-from reitos.repeat import frames, secret_references
+from reitos.repeat import frames, open_logs, secret_references
 from reitos.state.objects import autograd
 
 HEADER_BYTES = 64
@@ -103,9 +103,11 @@ class Snapshot:
         self._namespace, self._buffers = namespace, _state.buffers(False)
         self._info: Values = {}
         autograd.saved_live.clear()
+        open_logs.saved.clear()
         with memory_file() as fd:
             report = _state.encode(values, fd, encoder_options(namespace, self._buffers, self._info))
             image = memoryview(mmap.mmap(fd, 0, prot=mmap.PROT_READ))
+        self.logs = sorted(open_logs.saved)
         self.has_graph = bool(autograd.saved_live)
         self.unsaveable: str = next((reason for _, reason in report.values() if reason), "")
         self.codes: list[CodeType] = [code for entry in self._info.values() for code in entry[5] or ()]

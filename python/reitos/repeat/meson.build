@@ -13,6 +13,7 @@ repeat_files = files(
   'namespace_watch.py',
   'native_state.py',
   'notebook_state.py',
+  'open_logs.py',
   'output_files.py',
   'planner.py',
   'process_state.py',
@@ -21,6 +22,7 @@ repeat_files = files(
   'secret_references.py',
   'session.py',
   'task_session.py',
+  'unseeded.py',
   'variables.py',
   'widget_updates.py',
 )

@@ -26,6 +26,7 @@ class Group:
     opaque: str = ""  # why it cannot be restored
     has_graph: bool = False  # a tensor in it has an autograd graph, which is not restored
     has_namespace: bool = False  # it refers to globals(), and so to every variable
+    logs: list[str] = field(default_factory=list)  # the files that it appends to (open_logs.py)
 
     def needs_history(self) -> bool:
         """Whether any cell since the producer may have changed it unnoticed."""
@@ -47,6 +48,10 @@ class NotebookState:
 
     def members(self, group: Group) -> list[str]:
         return sorted(name for name, other in self.variables.items() if other is group)
+
+    def find_logs(self) -> dict[str, str]:
+        """The name of each open log, with a variable that holds it."""
+        return {log: name for name, group in self.variables.items() for log in group.logs}
 
     def is_module_variable(self, name: str) -> bool:
         return "." in name and name.partition(".")[0] in self.local_modules

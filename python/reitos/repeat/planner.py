@@ -124,6 +124,10 @@ class Planner:
             raise MustRun(f"volatile: {record['volatile']}")
         if self.host.hash_seed and record.get("hash_seed") not in (None, self.host.hash_seed):
             raise MustRun("PYTHONHASHSEED changed, and with it the order of sets")
+        for name, variable in state.find_logs().items():
+            is_written = self.host.portable(self.host.absolute(name)) in record["files"]
+            if is_written and f"var:{variable}" not in record["inputs"]:
+                raise MustRun(f"it writes to {name}, which is open")
         if not all(map(self.cache.has, record["objects"])):
             raise MustRun("its cached data is incomplete")
         try:
@@ -218,7 +222,12 @@ class Planner:
 
     def complete(self, record: Json, name: str | None, reused: bool) -> None:
         index = len(self.done)
+        logs = self.state.find_logs()
         self.state.apply(index, record)
+        for log in sorted(logs.keys() & self.state.find_logs().keys()):
+            file = self.host.portable(self.host.absolute(log))
+            if record["inputs"].keys() & {f"file:{file}", f"stat:{file}"}:
+                self.note_flushed(log)
         self.done.append(
             {
                 "id": self.cells[index]["id"],
@@ -227,6 +236,12 @@ class Planner:
                 "seconds": record["seconds"],
                 "reused": reused,
             }
+        )
+
+    def note_flushed(self, log: str) -> None:
+        self.notes.append(
+            f"Cell {len(self.done) + 1} uses {log} while it is open for writing. Unlike plain Python, "
+            "reitos repeat has flushed it after each cell."
         )
 
     def add_hint(self, index: int, hint: str) -> None:

@@ -159,7 +159,8 @@ class ProcessAudit:
             reads |= streams - {"random:python"}  # Python seeds its own anew in a child
         return reads if self.plots(words, libraries) else reads - PLOT_SETTINGS
 
-    def finish(self, facts: Facts, libraries: set[str], planner: Planner) -> ProcessChanges:
+    def finish(self, facts: Facts, libraries: set[str], planner: Planner, drawn: set[str]) -> ProcessChanges:
+        """`drawn` has the unseeded streams that the cell is known to have drawn from."""
         if self._rc_class:
             self._rc_class.__getitem__ = self._get_rc
         after, words = capture(), " ".join(facts.words)
@@ -174,7 +175,7 @@ class ProcessAudit:
             changes.reads.add(key)
             # All states of an unseeded stream are equivalent. Imports create streams and draw from Python's,
             # as do the threads of a Dask cluster.
-            if before is None and is_unseeded(key, words):
+            if before is None and key not in drawn and is_unseeded(key, words):
                 continue
             is_incidental = facts.imports or "distributed" in sys.modules
             if before and key == "random:python" and is_incidental and not planner.state.token(key):

@@ -26,13 +26,12 @@ from reitos.repeat.namespace_watch import NamespaceWatch, refers_to
 from reitos.repeat.notebook_state import CLUSTER, Group
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import PLOT_OBJECTS
-from reitos.repeat.widget_updates import is_widget
+from reitos.repeat.widget_updates import is_widget, register_restored_widgets
 from reitos.state.common.names import user_names
 from reitos.state.objects import round_trip
 from reitos.state.process import library_state, modules
 
-HANDLE_MARKER, WIDGET_MARKER = "DisplayHandle", "comm_id"
-DISPLAY_MARKERS = HANDLE_MARKER, WIDGET_MARKER  # of objects that can change an earlier cell's output
+DISPLAY_MARKERS = {"DisplayHandle", "comm_id"}  # of objects that can change an earlier cell's output
 # A copy of a future would never complete. These are the classes as an image names them.
 FUTURE_MARKERS = "concurrent.futures._base\x06Future", "distributed.client\x06Future"
 DISPLAY = "a widget or display"
@@ -144,6 +143,8 @@ class Variables:
             self._loaded[group] = Snapshot(
                 {name: values[name] for name in names if name in values}, self._namespace, self._markers, None
             )
+            if self._loaded[group].found & DISPLAY_MARKERS:
+                register_restored_widgets()
         return self._loaded[group]
 
     def _is_available(self, group: Group) -> bool:
@@ -164,6 +165,8 @@ class Variables:
             group: self._loaded[group] for group in state.variables.values() if group in self._loaded
         }
         for name, group in state.variables.items():
+            if group.logs:
+                self._load(group)  # the audit must find the file open
             if state.is_module_variable(name) and not group.opaque:
                 self._load(group)  # a module that the cell imports may use them
             elif state.is_global_hook(name) or (state.library_of(name) and self._calls_notebook(group)):
@@ -358,9 +361,7 @@ class Variables:
         opaque = snapshot.unsaveable
         if all(map(is_cluster, members.values())):
             opaque = CLUSTER
-        elif HANDLE_MARKER in snapshot.found:
-            opaque = DISPLAY
-        elif WIDGET_MARKER in snapshot.found and (opaque or any(map(is_widget, members.values()))):
+        elif snapshot.found & DISPLAY_MARKERS and (opaque or any(map(is_widget, members.values()))):
             opaque = DISPLAY
         elif snapshot.found.intersection(FUTURE_MARKERS) and not all(map(library_state.is_entry, members)):
             opaque = "a future"  # in a library's state it is the class, as the key of a table
@@ -372,6 +373,7 @@ class Variables:
             "token": digest(snapshot.token, self._uses_local_module(snapshot)),
             "pieces": snapshot.pieces,
             "opaque": "",
+            "logs": snapshot.logs,
             "has_graph": snapshot.has_graph,
             "has_namespace": self.reach.facts.reads_all and refers_to(members, self._namespace),
         }

@@ -37,12 +37,13 @@ class Writer:
 # Set by reitos.autosave, on the main thread.
 saved: dict[str, bool] | None = None  # during a savepoint: the writable files, and whether written in place
 reopened: list[Writer] | None = None  # while a savepoint is loaded to continue from it
+between_cells: dict[type, Callable[[Any], Reduced | None]] = {}  # reducers that reitos.repeat adds
 
 
 def reducer_for(tp: type) -> Callable[[Any], Reduced | None] | None:
     """The reducer returns None for an object that is saved as it is between cells."""
     if saved is None:
-        return None
+        return between_cells.get(tp)
     if _is_own_stream(tp):
         return lambda stream: (reopen_own_stream, (tp,), dict(vars(stream)))
     return REDUCERS.get(class_name(tp))

@@ -1,0 +1,77 @@
+"""Gives an unchanged cell that runs again the unseeded random numbers of its last execution.
+
+A cell that loads a model from a hub is volatile. If it initialized the model's new layers differently each
+time, no training could be reused. Python's own stream is left alone, because identifiers are drawn from it.
+"""
+
+from __future__ import annotations
+
+import functools
+import pickle
+import re
+import sys
+from types import ModuleType
+
+from reitos import import_hooks
+from reitos.audit import events
+from reitos.audit.cache import Json
+from reitos.random_generators import NUMPY, TORCH
+from reitos.repeat.planner import Planner
+from reitos.repeat.process_state import SEEDS, serialize
+from reitos.repeat.report import is_library_state
+
+STREAMS = {"random:numpy": NUMPY, "random:torch": TORCH}
+LOCATION_OR_DOWNLOAD = re.compile(r"folder$|home$|\w+:~/\.cache/")
+
+
+class UnseededStreams:
+    """One per kernel."""
+
+    def __init__(self, planner: Planner) -> None:
+        self._planner = planner
+        self._recorded: dict[str, bytes] | None = None  # while a cell runs: the states to start from
+        self._started: dict[str, bytes] = {}
+        for key, generator in STREAMS.items():
+            import_hooks.when_imported(generator.module, functools.partial(self._start, key))
+
+    def begin_cell(self) -> None:
+        """Raises DamagedObject."""
+        planner, index = self._planner, len(self._planner.done)
+        self._recorded, self._started = {}, {}
+        if not planner.force and not planner.cells[index]["volatile"]:
+            record = next(filter(self._is_same_draw, planner.cache.records(planner.codes[index])), {})
+            for key, pieces in record.get("unseeded", {}).items():
+                if all(map(planner.cache.has, pieces)):
+                    self._recorded[key] = planner.cache.join(pieces)
+        for key, generator in STREAMS.items():
+            if module := sys.modules.get(generator.module):
+                self._start(key, module)
+
+    def _is_same_draw(self, record: Json) -> bool:
+        """With other parameters or data, the cell is a new trial and gets new numbers."""
+        changes = self._planner.find_changes(record, self._planner.state, {})
+        return bool(record.get("unseeded")) and all(
+            is_library_state(key) or LOCATION_OR_DOWNLOAD.match(key) for key, _ in changes
+        )
+
+    def _start(self, key: str, module: ModuleType) -> None:
+        if self._recorded is None or self._planner.seeding or self._planner.state.token(key):
+            return
+        with events.paused():
+            if key in self._recorded:
+                STREAMS[key].set_state(module, pickle.loads(self._recorded[key]))
+            self._started[key] = serialize(STREAMS[key].get_state(module))
+
+    def end_cell(self, words: set[str]) -> dict[str, list[str]]:
+        """Stores the starting state of each unseeded stream that the cell has drawn from."""
+        if self._started.keys() & (self._recorded or {}).keys() and not any(map(SEEDS.search, words)):
+            self._planner.notes.append(
+                f"Cell {len(self._planner.done) + 1} drew the same unseeded random numbers as last time. "
+                "Pass --force for new ones."
+            )
+        self._recorded = None
+        return {
+            key: self._planner.cache.put(state)
+            for key, state in self._started.items()
+            if state != serialize(STREAMS[key].capture())
+        }
