@@ -61,6 +61,11 @@ static bool is_path(const struct value *v)
     return v->rec.len && memchr(v->rec.data, '/', v->rec.len);
 }
 
+bool incidental_is_location(const struct value *key)
+{
+    return key->rec.op == SOP_STR && key->rec.len > 1 && key->rec.data[0] == '/';
+}
+
 bool incidental_is_bookkeeping(const struct value *key, const struct value v[2], bool in_helper)
 {
     if (key->rec.op != SOP_STR || !key->rec.len || !is_single_value(&v[0]) ||

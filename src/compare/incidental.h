@@ -17,6 +17,8 @@ const char *incidental_by_key(const struct value *key, const struct value v[2]);
  * arrays, collections and its own public attributes. Any other single value is bookkeeping: one
  * that is private, belongs to a helper object, or is a path. */
 bool incidental_is_bookkeeping(const struct value *key, const struct value v[2], bool in_helper);
+/* Whether a key is an absolute path, by which a library indexes the files of its run. */
+bool incidental_is_location(const struct value *key);
 /* The reason for two values inside a library's object, or NULL. `runs` says when each ran. */
 const char *incidental_by_value(const struct value v[2], const struct period runs[2]);
 

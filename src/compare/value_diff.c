@@ -257,6 +257,13 @@ static enum style push_key(struct walk *w, const struct entry *entry, enum style
     return AS_ITEMS;
 }
 
+/* Such entries are matched by position, because each run writes to a folder of its own. */
+static bool are_own_files(const struct walk *w, const struct entry *a, const struct entry *b)
+{
+    return w->context.in_library && incidental_is_location(&a->key) &&
+           incidental_is_location(&b->key);
+}
+
 /* One of the entries may be NULL. */
 static void compare_entries(struct walk *w, const struct entry *a, const struct entry *b,
                             enum style style)
@@ -265,11 +272,14 @@ static void compare_entries(struct walk *w, const struct entry *a, const struct 
     const struct entry *any = a ? a : b;
     enum style inner = push_key(w, any, style);
     if (a && b) {
+        const char *incidental = w->context.incidental;
+        if (are_own_files(w, a, b))
+            w->context.incidental = BOOKKEEPING;
         if (a->key.node != a->value.node || a->key.segment != a->value.segment ||
             b->key.node != b->value.node || b->key.segment != b->value.segment)
             compare_values(w, (struct value[]){a->key, b->key}, AS_ITEMS);
+        w->context.incidental = incidental;
         struct value values[] = {a->value, b->value};
-        const char *incidental = w->context.incidental;
         if (!incidental)
             w->context.incidental = incidental_by_key(&a->key, values);
         if (!w->context.incidental && style == AS_ATTRIBUTES && w->context.has_library_attributes &&
@@ -320,7 +330,7 @@ static void compare_mapping(struct walk *w, struct members m, uint64_t width, en
         struct value_cursor next[] = {m.cursors[0], m.cursors[1]};
         a = next_entry(&next[0], width);
         b = next_entry(&next[1], width);
-        if (strcmp(a.label.text, b.label.text) != 0)
+        if (strcmp(a.label.text, b.label.text) != 0 && !(width == 2 && are_own_files(w, &a, &b)))
             break;
         compare_entries(w, &a, &b, style);
         memcpy(m.cursors, next, sizeof next);

@@ -78,7 +78,8 @@ X, y = load_iris(return_X_y=True)
 search = GridSearchCV(DecisionTreeClassifier(), {"max_depth": [1, 2]}).fit(X, y)
 results, scores = pd.DataFrame(search.cv_results_), cross_validate(DecisionTreeClassifier(), X, y)
 search.run, search.key, search.made = f"run-{uuid.uuid4()}", uuid.uuid4(), time.time()
-search.stamp = datetime.datetime.now()"""
+search.stamp = datetime.datetime.now()
+search.estimator.saved = {pick("/run_0/model", "/run_1/model"): 1}"""
 OWN_VALUES = """own = types.SimpleNamespace(elapsed=pick(1., 2.), run=str(uuid.uuid4()))
 search.event_time, search.runtime, search.label = pick(1., 2.), pick(1, 2), pick("a" * 32, "b" * 32)
 search.run_time, search.created_at = pick(1., 2.), datetime.datetime(2001, 1, pick(1, 2))"""
