@@ -454,8 +454,14 @@ PAIRS = {
         "import colorsys", "colorsys.ONE_THIRD", edits={"colorsys.py": "ONE_THIRD = 3"}, runs=[0, 1]
     ),
     "open log": pair(LOG, "logging.error('a')", ("0", "logging.error('b')"), "open('log').read()", runs=[2, 3]),
-    "held log": pair(HELD, NOTE(1), (NOTE(2), NOTE(33)), NOTE(4), (NOTE(5), NOTE(6)), "log.close()", runs=[2, 4]),
+    "held log": pair(
+        HELD, NOTE(1), (NOTE(2), NOTE(33)), NOTE(4), (NOTE(5), NOTE(6)), "log.close()", runs=[2, 4]
+    ),
     "held log in append mode": pair("log = open('log', 'a')", NOTE(1), ("0", NOTE(2)), "del log", runs=[2]),
+    "held log is restored whole": pair(
+        HELD, ("0", "1"), "print(1, file=log, flush=True); open('log').read()", (NOTE(2), NOTE(3)),
+        "log.close()", runs=[1, 3],
+    ),
     "held log is read": pair(HELD, (NOTE(1), NOTE(2)), "log.close()", "open('log').read()", runs=[1, 3]),
     "held log with a CSV writer": pair(
         "import csv\nlog = open('log', 'w', newline='', encoding='utf-16')\nrows = csv.writer(log)",

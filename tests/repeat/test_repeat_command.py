@@ -497,6 +497,7 @@ def test_object_that_holds_a_display_is_restored_unless_that_is_updated(cli):
 
 def test_volatile_cell_keeps_its_unseeded_numbers(cli):
     load = "import os, numpy\nos.getpid()\nweight = numpy.random.rand() + 0 * trial"
+    load += "\nopen(os.path.expanduser('~/downloaded'), 'w').close()"
     write(cli, code("trial = 1", ["parameters"]), load, "weight, numpy.random.rand()")
     first, second = repeat(cli), repeat(cli)
     assert second.ran == [1] and "same unseeded random numbers" in second.err

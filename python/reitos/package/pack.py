@@ -207,17 +207,24 @@ class Packer:
             self.add_tasks(writer, record["code"])
             if record["volatile"]:
                 self.omitted[f"cell {number}"] = f"volatile: {record['volatile']}"
-                if states := record.get("unseeded"):  # later checkpoints depend on its random numbers
-                    self.add_record(writer, record, [name for pieces in states.values() for name in pieces])
+                if record.get("unseeded"):
+                    self.add_unseeded(writer, record)
             elif outside := [name for name in record["files"] if not self.can_move(name)]:
                 self.omitted[f"cell {number}"] = f"writes {outside[0]}, outside the project or by its full path"
             else:
-                self.add_record(writer, record, record["objects"])
+                path = self.cache.folder / f"records/{record['name']}.json"
+                self.add_record(writer, record, path.read_bytes())
 
-    def add_record(self, writer: archive.Writer, record: Json, objects: list[str]) -> None:
-        name = f"records/{record['name']}.json"
-        writer.add(f"cache/{name}", file_blocks(self.cache.folder / name))
-        for name in objects:
+    def add_unseeded(self, writer: archive.Writer, record: Json) -> None:
+        """Later checkpoints depend on a volatile cell's random numbers. Its results are left out."""
+        objects = [name for pieces in record["unseeded"].values() for name in pieces]
+        stub = {**record, "files": {}, "objects": objects}
+        del stub["name"]
+        self.add_record(writer, stub, encode_json(stub))
+
+    def add_record(self, writer: archive.Writer, record: Json, data: bytes) -> None:
+        writer.add(f"cache/records/{record['code']}/{digest_of([data])}.json", [data])
+        for name in record["objects"]:
             if f"cache/objects/{name}" not in writer.members:
                 writer.add(f"cache/objects/{name}", [self.cache.get(name)])
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import itertools
 import os
 import time
@@ -13,6 +14,15 @@ from reitos.audit.cache import Cache, Json
 from reitos.audit.host import DIRECTORY, UNKNOWN, Host, list_folder
 
 LEDGER = "written.json"
+
+
+def is_open_log(path: str) -> bool:
+    for fd in list_folder("/proc/self/fd"):
+        with contextlib.suppress(OSError):  # closed in the meantime
+            is_write_only = fcntl.fcntl(int(fd), fcntl.F_GETFL) & os.O_WRONLY
+            if is_write_only and os.readlink(f"/proc/self/fd/{fd}") == path:
+                return True
+    return False
 
 
 class MustRun(Exception):
@@ -111,8 +121,9 @@ class OutputFiles:
 
     def _restore_file(self, path: str, entry: Json) -> None:
         os.makedirs(os.path.dirname(path), exist_ok=True)
-        if "appended_to" in entry:
-            with open(path, "ab") as file:
+        # A new file in place of an open log would not receive the text of later cells.
+        if "appended_to" in entry or is_open_log(path):
+            with open(path, "ab" if "appended_to" in entry else "wb") as file:
                 file.writelines(map(self._cache.get, entry["pieces"]))
             return
         temporary = f"{os.path.dirname(path)}/.reitos-{os.urandom(8).hex()}.tmp"
