@@ -9,8 +9,11 @@ export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in anothe
 light_stages="light-setup style unit light-integration"
 heavy_stages="setup lint integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-thirdparty extended-e2e extended-pythons extended-aarch64"
+    extended-thirdparty extended-e2e extended-pythons extended-oldest extended-aarch64"
 other_pythons="3.10 3.12 3.14"
+# The tests that read REITOS_STATE_PYTHON, and so are worth repeating with another interpreter.
+state_tests="tests/state tests/integration/state/test_state.py tests/integration/state/test_autosave.py
+    tests/differential/test_generated.py"
 results=build/check
 # Most tests spend about half of their time waiting.
 workers=${CHECK_WORKERS:-$(($(nproc) < 4 ? 2 * $(nproc) : 8))}
@@ -210,18 +213,23 @@ stage_extended_e2e() {
 }
 
 stage_extended_pythons() {
-    # Only tests that read REITOS_STATE_PYTHON are worth repeating.
-    tests="tests/state tests/integration/state/test_state.py tests/integration/state/test_autosave.py
-        tests/differential/test_generated.py --ignore=tests/state/test_torch.py"
     status=0
     for version in $other_pythons; do
         echo "Python $version"
         export REITOS_STATE_PYTHON="$PWD/build/venv-$version/bin/python"
         "$REITOS_STATE_PYTHON" build/python/reitos/extension.py build/python/reitos >/dev/null
         run_pytest "python$version" -n "$workers" --dist loadscope -m "not serial and not extended" \
-            $tests || status=1
+            $state_tests --ignore=tests/state/test_torch.py || status=1
     done
     return "$status"
+}
+
+stage_extended_oldest() {
+    scripts/testenv.sh oldest tests/oldest-requirements.txt
+    python=$PWD/build/venv-oldest/bin/python
+    export REITOS_STATE_PYTHON="$python" REITOS_TORCH_PYTHON="$python" REITOS_DASK_PYTHON="$python"
+    run_pytest "$stage" -n "$workers" --dist loadscope -m "not serial and not extended" $state_tests \
+        tests/integration/state/test_autosave_training.py tests/repeat/test_dask_notebooks.py
 }
 
 stage_extended_aarch64() {

@@ -1,5 +1,6 @@
 """`reitos repeat` on notebooks with a real Dask cluster."""
 
+import os
 import re
 from contextlib import closing
 
@@ -7,11 +8,13 @@ import pytest
 from cli import REPO, Cli, code, text_of
 from session_pairs import CLIENT, FINAL_STATE, session_pair
 
+PYTHON = os.environ.get("REITOS_DASK_PYTHON", str(REPO / "build/venv-dask/bin/python"))
+
 
 @pytest.fixture
 def cli():
     with closing(Cli()) as made:
-        made.env["REITOS_PYTHON"] = str(REPO / "build/venv-dask/bin/python")
+        made.env["REITOS_PYTHON"] = PYTHON
         yield made
 
 

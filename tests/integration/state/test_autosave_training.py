@@ -1,5 +1,6 @@
 """A training cell that is killed and continued ends with the weights of an undisturbed run, bit for bit."""
 
+import os
 import re
 
 import pytest
@@ -158,7 +159,8 @@ trainer = make(model, [Cues()]); trainer.data_collator = DataCollatorForLanguage
 @pytest.fixture(scope="module")
 def daemon():
     environment = {**ENVIRONMENT, "HF_HUB_OFFLINE": None}  # only "distilgpt2" uses the hub
-    started = start_daemon(environment, python=REPO / "build/venv-ml/bin/python", preload=PRELOAD)
+    python = os.environ.get("REITOS_TORCH_PYTHON", REPO / "build/venv-ml/bin/python")
+    started = start_daemon(environment, python=python, preload=PRELOAD)
     yield started
     started.close()
 
