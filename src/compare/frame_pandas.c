@@ -148,8 +148,7 @@ static bool read_intervals(struct reader *r, const struct value *v, bool is_inde
 
 /* --- indexes ------------------------------------------------------------------------------- */
 
-/* The dict from which an index is rebuilt, or None. */
-static struct value index_fields(const struct value *v)
+struct value frame_index_fields(const struct value *v)
 {
     if (!value_is(v, SOP_MAKE, "pandas_index"))
         return object_argument(v, 1);
@@ -192,7 +191,7 @@ static bool read_levels(struct reader *r, const struct value *fields, struct col
 
 static bool read_index(struct reader *r, const struct value *v, struct column *c)
 {
-    struct value fields = index_fields(v);
+    struct value fields = frame_index_fields(v);
     if (object_field(&fields, "levels").rec.op != SOP_NONE)
         return read_levels(r, &fields, c);
     if (object_field(&fields, "left").rec.op != SOP_NONE)
@@ -202,7 +201,7 @@ static bool read_index(struct reader *r, const struct value *v, struct column *c
 
 static struct value index_names(const struct value *index)
 {
-    struct value fields = index_fields(index), names = object_field(&fields, "names");
+    struct value fields = frame_index_fields(index), names = object_field(&fields, "names");
     return names.rec.op == SOP_NONE ? object_field(&fields, "name") : names;
 }
 

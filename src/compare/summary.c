@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "compare/array.h"
+#include "compare/frame.h"
 #include "compare/object.h"
 
 #define TEXT_MAX 48    /* bytes of a value that is shown in full */
@@ -59,6 +60,9 @@ static bool is_manager(const struct value *v)
 
 static bool is_index(const struct value *v)
 {
+    struct value maker = object_argument(v, 0);
+    if (value_is(v, SOP_MAKE, "pandas_index"))
+        return is_named(&maker, "_new_Index") || is_named(&maker, "_new_DatetimeIndex");
     return is_built_by(v, "_new_Index") || is_built_by(v, "_new_DatetimeIndex");
 }
 
@@ -118,8 +122,7 @@ static int64_t chunks_length(const struct value *column)
 
 static int64_t index_length(const struct value *index)
 {
-    struct value arguments = value_child(index, 1), fields = value_child(&arguments, 1);
-    struct value data, vector;
+    struct value fields = frame_index_fields(index), data, vector;
     if (!is_index(index))
         return -1;
     if (!find_item(&fields, "data", &data) && !find_item(&fields, "codes", &data))

@@ -434,11 +434,12 @@ def test_checkout_without_a_daemon(daemon_factory):
 
 
 def test_widgets_hear_their_page_again(nb):
-    nb.run("import ipywidgets, comm\nseen = []\nbox = ipywidgets.IntSlider()\n"
+    nb.run("import ipywidgets\nseen = []\nbox = ipywidgets.IntSlider()\n"
            "box.observe(lambda c: seen.append(c['new']), 'value')\nbox")
     moved = ("data = {'method': 'update', 'state': {'value': %d}}\n"
              "msg = {'content': {'comm_id': box.comm.comm_id, 'data': data}}\n"
-             "comm.get_comm_manager().comm_msg(None, None, {**msg, 'buffers': []})\nprint(box.value, seen)")
+             "get_ipython().kernel.comm_manager.comm_msg(None, None, {**msg, 'buffers': []})\n"
+             "print(box.value, seen)")
     assert nb.text(moved % 3) == "3 [3]"
     pid = nb.pid()
     nb.calm()
@@ -521,6 +522,21 @@ def test_module_that_was_changed_is_told(nb):
     nb.kill(pid)
     r = nb.run("print(changing.f())")
     assert r.text == "22\n" and "that changed after the save: changing\n" in nb.shown(r) + "\n"
+
+
+@pytest.mark.parametrize("beside_notebook", [False, True])
+def test_changed_module_on_pythonpath_is_told(daemon_factory, tmp_path, beside_notebook):
+    d = daemon_factory(python=PYTHON, spares=0, preload="", env={"PYTHONPATH": f"{tmp_path}:."})
+    file = Path(d.root if beside_notebook else tmp_path, "project.py")
+    file.write_text("def f(): return 1")
+    nb = Notebook(d)
+    nb.run("import project")
+    pid = nb.pid()
+    nb.calm()
+    file.write_text("def f(): return 22")
+    nb.kill(pid)
+    r = nb.run("print(project.f())")
+    assert r.text == "22\n" and "that changed after the save: project" in nb.shown(r)
 
 
 def test_settings_that_are_not_kept_are_told(nb):

@@ -65,6 +65,12 @@ class Start:
 
     def __init__(self):
         self.path = {os.path.abspath(p) for p in sys.path if isinstance(p, str) and p}
+        # PYTHONPATH, or the launcher of an older ipykernel, may have put the notebook's folder there.
+        with contextlib.suppress(FileNotFoundError):  # the folder was deleted
+            self.path.discard(os.getcwd())
+        listed = os.environ.get("PYTHONPATH", "").split(os.pathsep)
+        self.pythonpath = {os.path.abspath(p) for p in listed if p}
+        self.listed = {}      # name of a module from there, or of a large editable package -> (spec, sum)
         self.handlers = [h for _, logger in loggers() for h in (*logger.handlers, *logger.filters)]
         self.signals = dict(signals())
         self.libraries = top_level(sys.modules)
@@ -141,17 +147,25 @@ def worked_on():
     return found
 
 
-def beside(name, editable=True):
-    """Is it found where this process did not look for modules when it began, but does now? Or where somebody
-    works on it, unless it is a large package: to look at all of it after each cell would take long."""
+def source_folder(name):
+    """The folder that holds the module's top-level package; None for an installed library."""
     top = sys.modules.get(name.partition(".")[0])
     file = getattr(top, "__file__", None)
     if not isinstance(file, str) or name.partition(".")[0] in ("reitos", "__main__", "__mp_main__"):
-        return False
+        return None
     folder = os.path.dirname(os.path.abspath(file))
     if hasattr(top, "__path__"):
         folder = os.path.dirname(folder)
     if is_installed(folder) or re.search("/(site|dist)-packages/", folder):  # the latter: what a library brings
+        return None
+    return folder
+
+
+def beside(name, editable=True):
+    """Is it found where this process did not look for modules when it began, but does now? Or where somebody
+    works on it, unless it is a large package: to look at all of it after each cell would take long."""
+    top, folder = sys.modules.get(name.partition(".")[0]), source_folder(name)
+    if folder is None:
         return False
     if folder in worked_on():
         return editable and sum(n.startswith(top.__name__ + ".") for n in list(sys.modules)) < LARGE
@@ -220,8 +234,8 @@ def has_same_source(name):
 
 
 def sums():
-    """Of the files that own modules were loaded from."""
-    return {name: known[2] for name, known in start.loaded.items()}
+    """Of the files that own modules were loaded from, and other modules that no package version describes."""
+    return {name: known[-1] for name, known in (*start.listed.items(), *start.loaded.items())}
 
 
 def others(then):
@@ -264,6 +278,13 @@ def remembered(f):
     return found
 
 
+def sum_listed_modules():
+    for name, (known_spec, _) in start.listed.items():
+        module = sys.modules.get(name)
+        if type(module) is types.ModuleType and vars(module).get("__spec__") is not known_spec:
+            start.listed[name] = vars(module).get("__spec__"), sum_of(module)
+
+
 def variables():
     if len(sys.modules) != len(start.modules):
         names = set(sys.modules)
@@ -271,7 +292,10 @@ def variables():
             if beside(name):
                 start.own[name] = sys.modules[name]
                 own_modules.add(name)
+            elif source_folder(name) in start.pythonpath | worked_on():
+                start.listed[name] = None, None
         start.modules = names
+    sum_listed_modules()
     for name, module in start.own.items():
         if sys.modules.get(name) is module:
             spec = vars(module).get("__spec__")
@@ -385,7 +409,11 @@ def place_figure(number, figure):
 def comm_tables():
     """The dicts in which messages of a page find whom they are for: comms, and widgets, by id."""
     comm, widget = sys.modules.get("comm"), patches.loaded("ipywidgets.widgets.widget")
-    return comm.get_comm_manager().comms if comm else {}, getattr(widget, "_instances", {})
+    # ipykernel 6.17 does not share its manager with the comm package.
+    manager = getattr(getattr(traits.shell_now(), "kernel", None), "comm_manager", None)
+    if manager is None and comm:
+        manager = comm.get_comm_manager()
+    return manager.comms if manager else {}, getattr(widget, "_instances", {})
 
 
 def comms():
