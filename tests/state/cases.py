@@ -418,6 +418,13 @@ class G:
     def __setstate__(self, s): ran.append('set'); self.__dict__.update(s)
 k = K(1); g = G()
 """, "result = [k.v, ran, g.a, g.b]")
+case("custom_reduce_with_a_handle", """
+import os
+class Device:
+    def __init__(self): self.fd = os.open('/dev/null', os.O_RDONLY)
+    def __reduce__(self): return Device, ()
+device = Device(); other = 1
+""", "result = other", device="address or descriptor")
 case("own_hash", """
 class H:
     def __init__(self, n): self.n = n; self.peers = set()

@@ -187,6 +187,7 @@ def test_slow_reducers_wait_until_the_kernel_is_idle(nb):
     nb.run("ok = 2")
     nb.settle(2)
     assert "s to save: that is left for when the kernel is idle" in nb.text("%reitos show 2")
+    nb.settle(4)  # asks the daemon, because a request to the kernel would interrupt the slow save
     nb.calm()
     pid = nb.pid()
     nb.kill(pid)

@@ -350,6 +350,10 @@ class Handlers:
         if tp.__flags__ & HEAP and solid is object:
             made = module != "__main__" and module not in own_modules  # by a function of a library
             reduces = lookup(tp, "__reduce__") is not object.__dict__["__reduce__"]
+            pickling = pickling_code.methods(tp, by_attributes.METHODS)
+            if not made and any(f.__module__ == module for f in pickling):
+                layout, handles = by_attributes.Layout(tp, False), pickling_code.read(tp).handles
+                return BY_HANDLER, functools.partial(self.attributes_without_handles, layout, handles)
             if not made or not reduces:
                 return self.plain(tp, None)
             definer = next(t for t in MRO(tp) if "__reduce__" in DICT(t))
@@ -370,6 +374,15 @@ class Handlers:
             layout = by_attributes.Layout(tp, is_importable)
             self.fallbacks.candidates.add(id(tp))
         return BY_HANDLER, functools.partial(self.attributes_or_reducer, known, layout, handles)
+
+    @staticmethod
+    def attributes_without_handles(layout, handles, v):
+        """For a notebook's class with pickling methods. They may replace a handle, but no restore runs them."""
+        held = layout.snapshot(v)
+        if held and not layout.is_whole_state(held, handles):
+            raise Unsaveable("it holds an address or descriptor of this process; move its class to a module, "
+                             "where its pickling methods are used")
+        return AS_FIELDS, *layout.fields(v)
 
     def attributes_or_reducer(self, known, layout, handles, v):
         if id(v) in known:
