@@ -90,7 +90,7 @@ def main():
     parser.add_argument("--speedup", type=float, default=10, help="of bursts of 10 minutes in every 50")
     parser.add_argument("--bursts", type=int, default=2)
     parser.add_argument("--mib", type=int, default=1024)
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=1)
     args, host = parser.parse_args(), machine()
     if args.only != "start":
         measure_share(args.speedup, args.bursts)
