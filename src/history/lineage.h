@@ -190,6 +190,8 @@ void lineage_written(struct lineages *ls, const char *path, bool created);
 /* Where the notebooks are: {lineage: {path, status}}, borrowed. `status` is "present", "missing",
  * "deleted" or "earlier". Empty if notebooks are known by path. */
 void lineages_locate(struct lineages *ls, lineage_cb cb, void *arg);
+/* Where the kernel's notebook was last known to be, without I/O. Heap; NULL if that is unknown. */
+char *head_notebook_path(const struct head *h);
 /* {path, others}, borrowed: where the kernel's notebook is now. It is null without one, and
  * relative if notebooks are known by path. `others` lists the other histories that were recorded
  * for that path, as {lineage, moved_to, unmatched}. `moved_to` is null unless another file has the

@@ -480,6 +480,13 @@ void lineages_locate(struct lineages *ls, lineage_cb cb, void *arg)
     cb(arg, NULL, none);
 }
 
+char *head_notebook_path(const struct head *h)
+{
+    if (!h->ls->notebooks || !h->path)
+        return NULL;
+    return absolute_path(h->ls->notebooks, h->path);
+}
+
 void head_describe_notebook(const struct head *h, lineage_cb cb, void *arg)
 {
     if (h->ls->notebooks && h->path) {

@@ -160,6 +160,7 @@ static void tell_saved(struct conn *c, const struct statejob *j, const struct er
             NULL, 0);
     } else {
         c->sc->saved_bytes += j->bytes;
+        statechan_mark_run(c);
         reply(c,
               json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq, "version",
                         (json_int_t)n, "alone", c->alone),
@@ -853,6 +854,7 @@ int statechan_new(const struct statechan_conf *conf, struct statechan **ret, str
     struct statechan *sc = xcalloc(1, sizeof *sc);
     sc->conf = *conf;
     sc->fd = fd;
+    sc->marks.loop = conf->loop;
     sc->packet = xmalloc(STATECHAN_PACKET_MAX);
     list_init(&sc->conns);
     sc->poll = poll_start(conf->loop, fd, on_connection, sc);

@@ -4,6 +4,7 @@
 #define REITOS_HISTORY_STATECHAN_CONN_H
 
 #include "base/list.h"
+#include "history/run_marks.h"
 #include "history/statechan.h"
 
 struct statechan {
@@ -18,6 +19,7 @@ struct statechan {
     uint64_t saved_bytes;
     struct budget_watch *budget;
     struct loop_timer *mirror_poll; /* NULL without a mirror */
+    struct run_marks marks;
 };
 
 struct conn {
@@ -44,9 +46,12 @@ struct conn {
     bool is_local;         /* its last save needs nothing from the mirror */
     bool is_fetched;       /* a copy of what it needs from there has been started */
     json_t *mirror;        /* the status that it was last sent; NULL: none */
+    int64_t marked_us;     /* the time in its run mark */
 };
 
 void statechan_send(struct conn *c, json_t *message); /* takes `message` */
+/* Updates the notebook's run mark, if the mirror may not record its last save. */
+void statechan_mark_run(struct conn *c);
 
 /* Callbacks of a timer and of history/budget_watch.h; `arg` is the channel. */
 void statechan_report_mirror(void *arg);

@@ -2,9 +2,22 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "history/last_run.h"
 #include "history/statechan_conn.h"
 #include "history/statechan_own.h"
 #include "mirror/mirror.h"
+
+void statechan_mark_run(struct conn *c)
+{
+    if (!mirror_is_doubtful(c->sc->conf.store))
+        return;
+    int64_t time_us = json_get_int(last_run_own(c->head), "time", 0);
+    autofree char *notebook = head_notebook_path(c->head);
+    if (time_us <= c->marked_us || !notebook || *notebook != '/')
+        return;
+    c->marked_us = time_us;
+    run_marks_set(&c->sc->marks, notebook, time_us);
+}
 
 void statechan_report_mirror(void *arg)
 {
@@ -20,6 +33,7 @@ void statechan_report_mirror(void *arg)
             statechan_send(c, json_pack("{s:s,s:s?}", "op", "mirror", "problem", problem));
         json_decref(c->mirror);
         c->mirror = status;
+        statechan_mark_run(c);
     }
 }
 

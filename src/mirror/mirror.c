@@ -525,6 +525,19 @@ json_t *mirror_notebook_status(struct store *s, const char *lineage)
     return status;
 }
 
+bool mirror_is_doubtful(struct store *s)
+{
+    struct mirror *m = remote_of(s);
+    if (!m)
+        return false;
+    pthread_mutex_lock(&m->lock);
+    /* After these two errors, the mirror's own marks say what is missing. */
+    bool fails = m->error.code && m->error.code != ERR_LIMIT && m->error.code != ERR_CONFLICT;
+    bool doubtful = fails || m->sync.was_created || is_stalled(m, OPEN_STALL_US);
+    pthread_mutex_unlock(&m->lock);
+    return doubtful;
+}
+
 bool mirror_is_unreachable(struct store *s)
 {
     struct mirror *m = remote_of(s);

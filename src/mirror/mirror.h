@@ -52,6 +52,9 @@ int64_t mirror_until_us(struct store *s);
  * reach the mirror, or null. `behind` is the time of its mark (mirror/backlog.h), or 0. New
  * reference; NULL without a mirror. */
 json_t *mirror_notebook_status(struct store *s, const char *lineage);
+/* Whether other machines may never learn of a save: the mirror fails, or this process found it
+ * missing and created it, perhaps below the mount point of an absent share. */
+bool mirror_is_doubtful(struct store *s);
 /* Whether reads cannot be expected to succeed soon. */
 bool mirror_is_unreachable(struct store *s);
 /* Sets the budget (base/files/space.h), and returns the space as of the last round. *ret_wanted is

@@ -75,8 +75,10 @@ int sync_refresh(struct sync *y, bool creates, struct err *e)
     y->legacy_opened = rc == 0;
     if (rc == 0)
         rc = view_refresh(&y->view, on_lost, y, e);
-    if (rc == ERR_NOT_FOUND && creates && (rc = create_folder(y->source, e)) == 0)
+    if (rc == ERR_NOT_FOUND && creates && (rc = create_folder(y->source, e)) == 0) {
+        y->was_created = true;
         rc = view_refresh(&y->view, on_lost, y, e);
+    }
     /* An old data folder is still readable if the mirror cannot be created in it. */
     if (rc == 0 || (y->source->legacy && access(y->source->folder, F_OK) < 0 && errno == ENOENT))
         catalog_set_loaded(y->source->catalog);

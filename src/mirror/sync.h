@@ -16,6 +16,7 @@ struct sync {
     struct copier *copier;
     json_t *legacy; /* its manifest, until that is merged */
     bool legacy_opened, legacy_read, mappings_restored;
+    _Atomic bool was_created;   /* the folder, by this process; any thread may read this */
     bool unpublished;           /* the latest manifest is out of date, or has not been checked */
     enum compaction compaction; /* wanted; the caller raises it */
     struct selection copied;    /* by the last pass */

@@ -51,6 +51,7 @@ class FirstRequest:
                     self._decide(code, request)
                 elif self._recovery.follows_crash() and self._starts_at_top(code, request):
                     self._notices.tell(NOT_CLEAN, True)
+                self._report_unmirrored_run()
             except Exception:  # noqa: BLE001 - the request must be answered
                 self._notices.log_error("cannot resume")
                 self._notices.tell("Resuming failed; the kernel's log has the cause. The saved versions are "
@@ -68,6 +69,13 @@ class FirstRequest:
             self.is_preparing = False
         if self._recovery.slept is None:  # the next process repeats the notice of a sleep or migration
             self._notices.show_pending_in(request)
+
+    def _report_unmirrored_run(self) -> None:
+        recovery = self._recovery
+        if recovery.has_resumed() and recovery.mirror.is_used and recovery.last_run:
+            notebook = self._notebook.path(may_be_old=True)
+            if line := recovery.mirror.describe_unmirrored_run(recovery.last_run, notebook):
+                recovery.add_warning(line)
 
     def _report_changes(self, code: str) -> None:
         if not self._recovery.has_resumed() or self.describe_changes is None:

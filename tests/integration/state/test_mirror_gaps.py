@@ -47,6 +47,34 @@ def test_full_mirror_warns_in_a_cell_and_in_the_next_kernel(home):
     assert result.text == "morning\n" and "These are older values" in nb.shown(result)
 
 
+@pytest.mark.parametrize("fault", ["absent", *(pytest.param(fault, marks=pytest.mark.extended)
+                                               for fault in ("empty mount point", "read-only", "hung"))])
+def test_run_without_the_mirror_is_reported_by_the_next_kernel(home, fault):
+    first, away = home.machine(faulty=True), home.shared.with_name("away")
+    save(Notebook(first), "x = 'Monday'")
+    assert first.stop() == 0
+    home.shared.rename(away)
+    if fault != "absent":
+        home.shared.mkdir()
+    if fault in ("read-only", "hung"):
+        shutil.copytree(away, home.shared, dirs_exist_ok=True)
+        home.fault.write_text(fault)
+    save(Opened(first.start()), "x = 'Tuesday'")
+    assert first.stop() == 0
+    home.fault.unlink(missing_ok=True)
+    shutil.rmtree(home.shared, ignore_errors=True)
+    away.rename(home.shared)
+
+    second = home.machine()
+    nb = Opened(second)
+    result = nb.run("print(x); x = 'Wednesday'")
+    assert result.text == "Monday\n" and "These are older values" in nb.shown(result)
+    assert second.stop() == 0
+    nb = Opened(second.start())
+    result = nb.run("print(x)")
+    assert result.text == "Wednesday\n" and "older values" not in nb.shown(result)
+
+
 @pytest.mark.extended
 def test_fetched_array_survives_the_mirror(home):
     mirror_an_array(home)
@@ -130,6 +158,13 @@ def test_seeded_sessions(home, seed):
     machines = [home.machine(faulty=True, start=False) for _ in range(3)]
     latest = 0
     for session in range(5):
+        if session and random.Random(f"{seed}/{session}").random() < 0.3:  # a whole session without the mirror
+            home.shared.rename(away)
+            daemon, latest = rng.choice(machines).start(), latest + 1
+            save(Opened(daemon), LARGE.format(seed=latest) + f"\nx = {latest}")
+            daemon.stop()
+            shutil.rmtree(home.shared, ignore_errors=True)
+            away.rename(home.shared)
         daemon = rng.choice(machines).start()
         nb = Opened(daemon) if session else Notebook(daemon)
         result = nb.run("print(globals().get('x', 0), 'big' in globals())")

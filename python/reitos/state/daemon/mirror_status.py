@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Any
 
 from reitos.state.common.notices import Notice, Notices
@@ -34,6 +36,18 @@ class MirrorStatus:
                 self._notices.pending.remove(unseen)
             else:
                 self._notices.tell("This notebook is mirrored again.")
+
+    def describe_unmirrored_run(self, run: dict[str, Any], notebook: Path) -> str:
+        """A later run that left only a mark beside the notebook (src/history/run_marks.c); empty if none did."""
+        mark = notebook.parent / ".ipynb_checkpoints" / f"{notebook.name}.reitos-{os.geteuid()}"
+        try:
+            marked_us = int(mark.read_bytes())
+        except (OSError, ValueError):  # most notebooks have none
+            return ""
+        if marked_us <= max(run.get("time", 0), self._behind_us):
+            return ""
+        return (f"These are older values: the state from {describe_time(marked_us / 1e6)} never reached "
+                "the mirror. To get it, run REITOS on the machine that saved it.")
 
     def describe_gap(self, run: dict[str, Any], is_partial: bool) -> str:
         """Why the state of `run` may not be the notebook's latest; empty if it is."""
