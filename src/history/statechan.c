@@ -673,14 +673,15 @@ static void on_upload_ended(void *arg, const struct err *failed)
 }
 
 /* It starts at once, beside earlier jobs, because the kernel is blocked until it ends. */
-static int on_stream(struct conn *c, int *fds, size_t nfds)
+static int on_stream(struct conn *c, const json_t *m, int *fds, size_t nfds)
 {
     if (!c->kernel || nfds == 0)
         return -1;
     budget_watch_measure(c->sc->budget);
     upload_free(c->upload);
-    c->upload = upload_start(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]),
-                             STEAL_FD(fds[1]), on_upload_ended, c);
+    c->upload =
+        upload_start(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]), STEAL_FD(fds[1]),
+                     (uint64_t)json_get_int(m, "bytes", 0), on_upload_ended, c);
     return 0;
 }
 
@@ -737,7 +738,7 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
     if (!strcmp(op, "save"))
         return on_save(c, m, fds, nfds);
     if (!strcmp(op, "stream"))
-        return on_stream(c, fds, nfds);
+        return on_stream(c, m, fds, nfds);
     if (!strcmp(op, "ask"))
         return on_request(c, m, STATEJOB_ASK, "id");
     if (!strcmp(op, "at"))

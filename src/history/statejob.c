@@ -13,6 +13,7 @@
 #include "state/image.h"
 #include "state/tree.h"
 #include "state/version.h"
+#include "store/ceiling.h"
 #include "store/remote.h"
 
 #define SEALS (F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK)
@@ -137,6 +138,25 @@ static int put_state(struct statejob *j, const struct chunk_id *base,
     return rc;
 }
 
+/* Fails, having written nothing, if the image exceeds the space budget. Its size does not tell:
+ * parts may be stored already, compress well, or be in model files. */
+static int check_space(struct statejob *j, const struct chunk_id *base, json_t *offer,
+                       struct err *e)
+{
+    struct stat image;
+    struct chunk_id tree;
+    if (fstat(j->image_fd, &image) < 0)
+        return err_errno(e, errno, "state of a kernel");
+    if ((uint64_t)image.st_size <= store_room(j->store))
+        return 0;
+    struct matcher *matcher = matcher_new(offer);
+    store_dry_run_begin(j->batch, 0);
+    int rc = put_state(j, base, NULL, matcher, &tree, e);
+    store_dry_run_end(j->batch);
+    matcher_free(matcher);
+    return rc;
+}
+
 /* A version is not durable if the mirror has lost chunks that it shares with its base. After the
  * failure, the kernel saves everything from memory. */
 static int check_shared_chunks(struct statejob *j, struct err *e)
@@ -163,12 +183,19 @@ static int save(struct statejob *j, struct err *e)
     j->coalesced = json_get_bool(record, "coalesced", 0);
     if (!j->batch)
         j->batch = store_begin(j->store);
-    struct matcher *own = matcher_new(json_object_get(record, "model_files"));
+    const struct chunk_id *base_tree = j->base >= 0 ? &base.tree : NULL;
+    json_t *offer = json_object_get(record, "model_files");
+    if (!stream && (rc = check_space(j, base_tree, offer, e)) < 0)
+        return rc;
+    struct matcher *own = matcher_new(offer);
     struct matcher *matcher = stream ? state_stream_matcher(stream) : own;
     json_object_del(record, "model_files");
-    rc = put_state(j, j->base >= 0 ? &base.tree : NULL, stream, matcher, &tree, e);
+    rc = put_state(j, base_tree, stream, matcher, &tree, e);
     j->model_files = matcher_dependencies(matcher);
     matcher_free(own);
+    /* Kernels recognize the message, and send the stream again (state/daemon/streaming.py). */
+    if (store_dry_run_end(j->batch) && rc == 0)
+        rc = err_set(e, ERR_BUSY, "space is short, so it was only measured; the next save has it");
     if (rc == 0)
         rc = version_put(j->batch, record, &tree, &j->body, e);
     if (rc == 0 && j->needs_mirror && !j->coalesced)

@@ -11,9 +11,13 @@
 #include "base/files/fs.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
+#include "store/ceiling.h"
 
 #define OFFER_MAX ((size_t)8 << 20)
 #define TURN_MS 100
+/* A stream is not sent twice for new data of up to this part of the room, such as the adapter of a
+ * model that is stored already. */
+#define UNMEASURED_SHARE 4
 /* Generous, because a kernel may have to queue for its GPU in mid-stream. */
 #define SILENCE_US ((int64_t)600 * 1000000)
 
@@ -98,7 +102,7 @@ static void on_turn_done(void *arg)
 }
 
 struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
-                            upload_ended_fn ended, void *arg)
+                            uint64_t bytes, upload_ended_fn ended, void *arg)
 {
     struct upload *u = xmalloc(sizeof *u);
     *u = (struct upload){.loop = loop,
@@ -109,6 +113,9 @@ struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int of
                          .offer_fd = offer_fd,
                          .batch = store_begin(store),
                          .received_us = sys.mono_us()};
+    uint64_t room = store_room(store);
+    if (bytes > room)
+        store_dry_run_begin(u->batch, room / UNMEASURED_SHARE);
     u->stream = state_stream_new(u->batch);
     loop_work(loop, take_turn, on_turn_done, u);
     return u;

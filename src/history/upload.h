@@ -16,10 +16,11 @@ struct upload;
 
 /* Takes ownership of `fd`, and of the file with an offer (state/matcher.h) unless `offer_fd` is -1.
  * `ended` is called once, from the loop, unless the upload is freed
- * first; `failed` is NULL on success. */
+ * first; `failed` is NULL on success. If `bytes`, the size of the save or 0, may not fit the space
+ * budget, the batch is in a dry run (store/ceiling.h). */
 typedef void (*upload_ended_fn)(void *arg, const struct err *failed);
 struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
-                            upload_ended_fn ended, void *arg);
+                            uint64_t bytes, upload_ended_fn ended, void *arg);
 /* NULL-safe. Cancels a running upload; loop_drain() waits for that. */
 void upload_free(struct upload *u);
 

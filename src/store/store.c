@@ -1,5 +1,6 @@
 #include "store/store.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -149,6 +150,7 @@ void store_end(struct store_batch *b)
     if (b->next)
         b->next->link = b->link;
     pthread_mutex_unlock(&b->store->lock);
+    index_free(&b->dry.skipped);
     free(b);
 }
 
@@ -209,41 +211,6 @@ int store_refers(struct store *s, const struct chunk_id *id)
 
 /* ---- putting ---- */
 
-void store_set_ceiling(struct store *s, const struct allowance *a)
-{
-    pthread_mutex_lock(&s->lock);
-    s->allowance = *a;
-    pthread_mutex_unlock(&s->lock);
-}
-
-uint64_t store_file_bytes(struct store *s)
-{
-    pthread_mutex_lock(&s->lock);
-    uint64_t bytes = s->bytes;
-    pthread_mutex_unlock(&s->lock);
-    return bytes;
-}
-
-/* Asks the file system once per MiB. `bytes` are already counted in b->admitted. */
-static bool leaves_margin(const struct store_batch *b, uint64_t bytes)
-{
-    uint64_t margin = b->store->allowance.margin, reserve;
-    if (!margin || b->admitted >> 20 == (b->admitted - bytes) >> 20)
-        return true;
-    return packs_disk_room(b->store, &reserve) >= margin + bytes;
-}
-
-/* With the lock held. Kernels recognize the message (state/saving/oversized.py). */
-static int admit(struct store_batch *b, uint64_t bytes, struct err *e)
-{
-    const struct allowance *a = &b->store->allowance;
-    b->admitted += bytes;
-    if (!a->ceiling || b->exempt || b->admitted <= a->small ||
-        (b->store->bytes + bytes <= a->ceiling && leaves_margin(b, bytes)))
-        return 0;
-    return err_set(e, ERR_FULL, "the space budget is used up (see --space-budget)");
-}
-
 int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, const void *data,
               size_t len, struct chunk_id *ret, struct err *e)
 {
@@ -271,7 +238,7 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
     pthread_mutex_lock(&s->lock);
     s->exempt = b->exempt;
     /* Another thread may have put it meanwhile. */
-    if (!touch(s, &n.id) && (r = admit(b, n.stored, e)) == 0)
+    if (!touch(s, &n.id) && (r = ceiling_admit(b, &n, 1, e)) > 0)
         r = packs_append_chunk(s, &n, packed.len ? &small : body, packed.len ? 1 : 3, e);
     s->exempt = 0;
     pthread_mutex_unlock(&s->lock);
@@ -329,7 +296,7 @@ static int put_run(struct store_batch *b, const struct entry *entries, const str
     }
     s->exempt = b->exempt;
     uint32_t pack = s->number;
-    if (count && (r = admit(b, count * STORE_PIECE, e)) == 0)
+    if (count && (r = ceiling_admit(b, fresh, count, e)) > 0)
         r = packs_append_run(s, fresh, data, count, e);
     s->exempt = 0;
     int sealed = s->number != pack;
@@ -391,6 +358,7 @@ int store_sync(struct store_batch *b, struct err *e)
 {
     struct store *s = b->store;
     int r = 0;
+    assert(!b->dry.active);
     pthread_mutex_lock(&s->lock);
     uint64_t want = s->written;
     while (s->durable < want && r == 0) {

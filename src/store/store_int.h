@@ -31,6 +31,12 @@ struct store_batch {
     uint64_t tail, bytes;
     uint64_t piece_bytes; /* that it has appended */
     uint64_t admitted;    /* bytes of all its new chunks */
+    struct dry_run {
+        bool active;
+        uint64_t after; /* admitted bytes */
+        struct index skipped;
+        uint64_t skipped_bytes;
+    } dry;
     struct stream stream;
     struct store_batch *next, **link;
 };
@@ -109,6 +115,11 @@ bool remote_find(const struct store *s, const struct chunk_id *id, struct entry 
 int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,
                 struct err *e) WARN_UNUSED;
 int remote_locate(struct store *s, const struct entry *n, struct store_place *ret, int *ret_fd,
+                  struct err *e) WARN_UNUSED;
+
+/* ceiling.c, with the lock held. Returns 1 if these new chunks are to be written, 0 if a dry run
+ * skips them, or ERR_FULL. */
+int ceiling_admit(struct store_batch *b, const struct entry *entries, size_t n,
                   struct err *e) WARN_UNUSED;
 
 #endif

@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "store/blake3_plain.h"
+#include "store/ceiling.h"
 
 static uint64_t file_bytes(const struct fixture *f)
 {
@@ -574,6 +575,24 @@ static void test_threads(void **state)
     assert_int_equal(store_verify(f->s, &(struct store_check){0}, NULL), 0);
 }
 
+/* The allowance dates from when the volume had far more free space: other files have grown. */
+static void test_batch_stops_at_the_margin(void **state)
+{
+    struct fixture *f = *state;
+    static uint32_t piece[STORE_PIECE / sizeof(uint32_t)];
+    struct space before = {.capacity = SPACE_UNLIMITED, .free = SPACE_UNLIMITED};
+    struct allowance a = space_allowance(&before, SPACE_AUTO);
+    struct chunk_id id;
+    int rc = 0;
+    a.small = 0;
+    store_set_ceiling(f->s, &a);
+    struct store_batch *b = store_begin(f->s);
+    for (piece[0] = 0; piece[0] < store_pieces(2 << 20) && rc == 0; piece[0]++)
+        rc = store_put_pieces(b, piece, sizeof piece, &id, NULL);
+    store_end(b);
+    assert_int_equal(rc, ERR_FULL);
+}
+
 int main(void)
 {
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -589,6 +608,7 @@ int main(void)
         T(test_cold_pieces_are_compressed),
         T(test_cold_noise_stays_mappable),
         T(test_quota),
+        T(test_batch_stops_at_the_margin),
         T(test_dropped_batch),
         T(test_sync_after_a_drop),
         T(test_full_disk),

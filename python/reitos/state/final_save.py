@@ -122,7 +122,7 @@ class FinalSave:
     async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None]) -> None:
         """Returns only if there is none. The process exits at the savepoint, so that no work is done twice
         and no `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
-        self._autosave.savepoints.files.stopping = True
+        self._autosave.savepoints.files.stopping = self._saver.streaming.is_final = True
         cell = self._autosave.request_final_save(exit_process)
         patience = _spare_seconds(deadline)
         if cell is not None:

@@ -209,3 +209,32 @@ def test_mirror_is_pruned_to_the_budget(tmp_path, daemon_factory):
         nb.server.stop_kernel(nb.kid)
     assert d.stop() == 0
     assert size(home.files) < 12 * MIB
+
+
+IMAGE_OR_STREAM = pytest.mark.parametrize("env", [{}, {"REITOS_SNAPSHOT_MIB": "1"}], ids=["image", "stream"])
+
+
+def bytes_written(daemon):
+    return int(Path(f"/proc/{daemon.process.pid}/io").read_text().split("wchar:")[1].split()[0])
+
+
+@IMAGE_OR_STREAM
+def test_refused_save_does_not_fill_the_disk_first(daemon_factory, env):
+    d = daemon_factory(space_budget=24, spares=0, env=env)
+    nb = Notebook(d)
+    nb.run(blob(40))
+    nb.settle(1)
+    assert bytes_written(d) < 24 * MIB
+    assert "x is not saved" in nb.calm()
+
+
+@IMAGE_OR_STREAM
+def test_save_that_only_seems_too_large_is_stored(daemon_factory, env):
+    nb = Notebook(daemon_factory(space_budget=8, spares=0, env=env))
+    pid = nb.pid()
+    save(nb, blob(4))
+    nb.run(blob(3, "new") + "; copies = [x[:] for _ in range(3)]; expected = hash(bytes(x))")
+    assert "is not saved" not in nb.calm()
+    assert ("only measured" in nb.d.log) == bool(env)
+    nb.kill(pid)
+    assert nb.text("print([hash(bytes(each)) for each in [x, *copies]] == [expected] * 4)") == "True"

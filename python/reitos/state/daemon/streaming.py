@@ -28,6 +28,8 @@ REDUCERS_SHARE = 8  # of the limit, an eighth may be output of reducers
 DISK_FACTOR = 3  # free space needed to spill a buffer, so that the store can still take it
 SEND_BUFFER_BYTES = 4 << 20  # Linux may grant less
 STALLED = "the daemon does not keep up"
+REFUSED = "the space budget is used up"  # as in src/store/ceiling.c
+MEASURED = "so it was only measured"  # as in src/history/statejob.c
 
 
 class StreamError(Exception):
@@ -48,6 +50,25 @@ class Streaming:
         self.size = 0  # bytes of buffers that it wrote, or compared on a device
         self.make_offer: Callable[[int], dict[str, object] | None] = lambda size: None
         self.offer: dict[str, object] | None = None  # model files that may hold those buffers
+        self.can_repeat = False  # another save follows if this one fails
+        self.is_final = False  # the process exits after its next savepoint
+        self._fitting_size: int | None = 0  # of a stream that was measured and fits; None: the next one does
+        queue.failed.subscribe(self._on_failure)
+
+    def _on_failure(self, count: int, why: str) -> None:
+        if REFUSED in why:
+            self._fitting_size = 0
+        elif MEASURED in why:
+            self._fitting_size = None
+            self._queue.can_retry.emit()
+
+    def _size_to_check(self) -> int:
+        """If this exceeds the free space, the daemon first measures how much of the stream is new."""
+        if self._fitting_size is None:
+            self._fitting_size = self.size
+        if self.can_repeat and not self.is_final and self.size > self._fitting_size:
+            return self.size
+        return 0
 
     def _snapshot_limit(self) -> int:
         setting = os.environ.get("REITOS_SNAPSHOT_MIB", "")
@@ -85,7 +106,7 @@ class Streaming:
         with ours, theirs:
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
             offer = [sealed_json(self.offer)] if self.offer else []
-            self._queue.send({"op": "stream"}, [theirs.fileno(), *offer])
+            self._queue.send({"op": "stream", "bytes": self._size_to_check()}, [theirs.fileno(), *offer])
             close_all(offer)
             if not self._link.welcomed:
                 raise StreamError(UNREACHABLE)

@@ -125,6 +125,7 @@ class BackgroundCheck:
         self._changes.load_all()
         saver.model_files.before_save()
         saver.stranded.detect_failure(after_capture=False)
+        saver.streaming.can_repeat = cell is None and may_yield and not saver.stopping
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         stop = wakeup_fd(self._loop) if cell is None and may_yield else None
         sent = False

@@ -14,10 +14,9 @@ from reitos import _state
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.save_queue import SaveQueue
-from reitos.state.daemon.streaming import Streaming
+from reitos.state.daemon.streaming import MEASURED, REFUSED, Streaming
 from reitos.state.saving.changes import Changes
 
-REFUSED = "the space budget is used up"  # as in src/store/store.c
 WARNING = "of closed notebooks are removed"  # as in src/history/budget_watch.c
 SIZE_MIN = 64 << 10  # as in enc_sizes()
 REFUSALS_MAX = 4  # of a save that seems to fit: it may have run while the daemon was pruning
@@ -87,8 +86,8 @@ class Oversized:
     def _on_durable(self, seq: int, count: int) -> None:
         if self._queue.waiting:
             return
-        if self._refusals:
-            self._notices.pending[:] = [shown for shown in self._notices.pending if REFUSED not in shown.text]
+        self._notices.pending[:] = [shown for shown in self._notices.pending
+                                    if REFUSED not in shown.text and MEASURED not in shown.text]
         is_newly_warned = self._asked_unwarned and self._is_warned()
         if self._omitted and (is_newly_warned or (self._refusals and count != self._asked_after)):
             self._asked_after = count  # an earlier value has just become history, which can be pruned

@@ -229,6 +229,7 @@ class Saver:
             return True
         self.model_files.before_save()
         self.stranded.detect_failure(after_capture=False)
+        self.streaming.can_repeat = bool(cell.done or cell.autosave) and not self.stopping
         omits_gpu = cell.done and self.stranded.must_omit()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         self._needs_gpu = False
