@@ -238,3 +238,11 @@ def test_save_that_only_seems_too_large_is_stored(daemon_factory, env):
     assert ("only measured" in nb.d.log) == bool(env)
     nb.kill(pid)
     assert nb.text("print([hash(bytes(each)) for each in [x, *copies]] == [expected] * 4)") == "True"
+
+
+@IMAGE_OR_STREAM
+def test_notice_of_a_refusal_names_the_large_variables(daemon_factory, env):
+    nb = Notebook(daemon_factory(space_budget=4, spares=0, env=env | {"REITOS_STATE_LOOK": "3600"}))
+    nb.run(blob(8, "huge"))
+    nb.wait_log("budget is used up")
+    assert "huge (8.0 MiB)" in nb.shown(nb.run("small = 1"))

@@ -13,6 +13,7 @@ from typing import Any, NoReturn
 from reitos import _state
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.notices import Notices
+from reitos.state.common.restored import abridged
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.daemon.streaming import MEASURED, REFUSED, Streaming
 from reitos.state.saving.changes import Changes
@@ -68,6 +69,18 @@ class Oversized:
     def note_captured(self, size: int) -> None:
         if not self._refusals:  # a repeated save also holds what is stored already
             self._largest_save = max(self._largest_save, size - self._referenced.total())
+
+    def explain(self, why: str) -> str:
+        """Sentences to follow the reason for a failed save, if that is the budget."""
+        if REFUSED not in why:
+            return ""
+        sizes = Counter(self._changes.sizes) - self._referenced
+        largest = [f"{name} ({size / (1 << 20):.1f} MiB)" for name, size in sizes.most_common()
+                   if name in self._changes.namespace]
+        advice = " To free space, see `reitos store du`."
+        if not largest:
+            return advice
+        return f" Largest variables: {abridged(largest)}. Later saves leave out those that do not fit.{advice}"
 
     def on_notice(self, text: str) -> None:
         if WARNING in text:

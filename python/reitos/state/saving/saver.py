@@ -105,7 +105,7 @@ class Saver:
         if self.due is None:
             self._set_deferred(False)
         if self._queue.complaint != why:
-            self._notices.tell(f"State not saved after [{count}]: {why}.", True)
+            self._notices.tell(f"State not saved after [{count}]: {why}.{self.oversized.explain(why)}", True)
 
     def _on_durable(self, seq: int, count: int) -> None:
         self._cells.on_durable(count)
