@@ -13,6 +13,7 @@
 #define MIRROR_POLL_MS 1000
 #define CHECKS_PER_BUDGET 16
 #define NAMES_MAX 5
+#define WARNED_CELLS 2 /* the cell that shows the warning, and one that the user runs after it */
 
 struct budget_watch {
     struct budget_watch_conf conf;
@@ -23,6 +24,8 @@ struct budget_watch {
     uint64_t mirror_wanted;  /* that a run has been started for */
     char *at_risk;           /* NULL: no notebook is */
     json_t *removed;         /* paths that no kernel has shown yet */
+    bool warning_sent;
+    unsigned warned_cells;
     bool pruning, stopping;
 };
 
@@ -69,6 +72,17 @@ static char *list_paths(const json_t *paths)
     return text;
 }
 
+static char *describe_risk(const struct budget_watch *w)
+{
+    /* Kernels recognize the message (state/saving/oversized.py). */
+    return xasprintf(
+        "Saved state uses %llu MiB of its space budget of %llu MiB. When more is needed, the saved "
+        "variables of closed notebooks are removed, starting with %s. To keep a state, tag it; see "
+        "`reitos store du`.",
+        (unsigned long long)(w->plan.used >> 20),
+        (unsigned long long)(w->plan.allowance.budget >> 20), w->at_risk);
+}
+
 static void send_notices(struct budget_watch *w)
 {
     bool has_removed = json_array_size(w->removed) > 0;
@@ -82,16 +96,17 @@ static void send_notices(struct budget_watch *w)
             return;
         json_array_clear(w->removed);
     }
-    if (!w->at_risk || (w->plan.warned && !has_removed))
-        return;
-    /* Kernels recognize the message (state/saving/oversized.py). */
-    autofree char *text = xasprintf(
-        "Saved state uses %llu MiB of its space budget of %llu MiB. When more is needed, the saved "
-        "variables of closed notebooks are removed, starting with %s. To keep a state, tag it; see "
-        "`reitos store du`.",
-        (unsigned long long)(w->plan.used >> 20),
-        (unsigned long long)(w->plan.allowance.budget >> 20), w->at_risk);
-    w->plan.warned = w->conf.notify(w->conf.arg, text);
+    if (w->at_risk && (!w->warning_sent || has_removed)) {
+        autofree char *text = describe_risk(w);
+        w->warning_sent = w->conf.notify(w->conf.arg, text);
+    }
+}
+
+char *budget_watch_unread_warning(const struct budget_watch *w)
+{
+    if (!w || !w->at_risk || w->plan.warned)
+        return NULL;
+    return describe_risk(w);
 }
 
 /* ---- pruning ---- */
@@ -153,14 +168,27 @@ void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned)
     schedule(w, 0);
 }
 
+void budget_watch_count_warned_cell(struct budget_watch *w)
+{
+    if (!w || !w->at_risk || w->plan.warned || ++w->warned_cells < WARNED_CELLS)
+        return;
+    w->plan.warned = true;
+    w->mirror_wanted = w->lowest_used = 0; /* makes the pruning due that has waited */
+    schedule(w, 0);
+}
+
 struct budget_plan budget_watch_begin(struct budget_watch *w)
 {
     if (!w)
         return (struct budget_plan){0};
     budget_watch_measure(w);
     struct budget_plan plan = w->plan;
+    if (w->mirror_wanted && !plan.warned) { /* the copy waits for the user to see the warning */
+        plan.wanted = w->mirror_wanted;
+        plan.spares_closed = true;
+    }
     w->plan.wanted = 0;
-    w->plan.warned &= !plan.spares_closed;
+    w->warning_sent &= !w->plan.spares_closed;
     w->plan.spares_closed = false;
     w->lowest_used = plan.used;
     w->last_budget = plan.allowance.budget;
@@ -175,7 +203,10 @@ void budget_watch_end(struct budget_watch *w, const char *at_risk, const json_t 
     w->pruning = false;
     free(w->at_risk);
     w->at_risk = xstrdup(at_risk);
-    w->plan.warned &= at_risk != NULL;
+    if (!at_risk) {
+        w->plan.warned = w->warning_sent = false;
+        w->warned_cells = 0;
+    }
     json_array_extend(w->removed, (json_t *)removed);
     schedule(w, 0);
 }

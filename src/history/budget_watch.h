@@ -28,6 +28,10 @@ void budget_watch_measure(struct budget_watch *w);
 /* Prunes soon if that is due. `wanted`: the bytes of a save that was refused, or 0. Unless its
  * user `is_warned`, closed notebooks stay, and the warning is sent if they are in the way. */
 void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned);
+/* A cell has shown the warning about closed notebooks, or follows one that has. */
+void budget_watch_count_warned_cell(struct budget_watch *w);
+/* That warning for a new kernel, if pruning waits for it. Heap, or NULL. */
+char *budget_watch_unread_warning(const struct budget_watch *w);
 
 /* For retention.c, around each run. `at_risk` is a path or NULL; `removed` is an array of paths. */
 struct budget_plan budget_watch_begin(struct budget_watch *w);

@@ -14,8 +14,7 @@
 
 #define HOUR_US ((int64_t)3600 * 1000000)
 #define DAY_US (24 * HOUR_US)
-#define CLEAN_START_TAG "before-clean-start" /* set by the kernel, not by the user */
-#define CHANGES_MAX 512                      /* of one transaction */
+#define CHANGES_MAX 512 /* of one transaction */
 
 /* ---- the plan ---- */
 
@@ -377,15 +376,12 @@ static enum history_rank rank_of_latest(const struct run *r, const struct family
     return RANK_CLOSED;
 }
 
-static bool has_users_name(const json_t *record, uint64_t number)
+static bool has_lasting_name(const json_t *record, uint64_t number)
 {
     const char *name;
     json_t *v;
-    json_object_foreach(json_object_get(record, "tags"), name, v)
-    {
-        if ((uint64_t)json_integer_value(v) == number && strcmp(name, CLEAN_START_TAG) != 0)
-            return true;
-    }
+    if (is_named(json_object_get(record, "tags"), number))
+        return true;
     json_object_foreach(json_object_get(record, "branches"), name, v)
     {
         if ((uint64_t)json_integer_value(v) == number && !is_run_branch(name))
@@ -405,7 +401,7 @@ static enum history_rank *find_ranks(const struct run *r, const struct family *f
         const struct version_ref *v = &f->v[i];
         bool was_promised = v->time_us < json_get_int(record, "budget_since", INT64_MAX) &&
                             (kept[i] || !limit->bytes || v->time_us < limit->since_us);
-        if (was_promised || v->keep || has_users_name(record, v->number))
+        if (was_promised || v->keep || has_lasting_name(record, v->number))
             ranks[i] = RANK_KEPT;
         else if (kept[i])
             ranks[i] = latest;
@@ -448,9 +444,6 @@ static bool stays(const struct family *f, const json_t *number)
 
 static void record_eviction(json_t *record, const struct family *f)
 {
-    json_t *tags = json_object_get(record, "tags");
-    if (!stays(f, json_object_get(tags, CLEAN_START_TAG)))
-        json_object_del(tags, CLEAN_START_TAG);
     json_t *autosaves = json_object_get(record, "autosaves"), *v;
     const char *name;
     void *next;

@@ -321,6 +321,9 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
                                          "ended", json_object_get(c->run, "ended")));
     if (head_evicted_us(c->head))
         json_object_set_new(m, "evicted", json_integer(head_evicted_us(c->head)));
+    autofree char *warning = budget_watch_unread_warning(c->sc->budget);
+    if (warning)
+        json_object_set_new(m, "notice", json_string(warning));
     json_object_set_new(m, "resumed", json_boolean(c->resume));
     json_object_set_new(m, "deferred", json_boolean(c->defer && at));
     reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
@@ -733,6 +736,10 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
         c->wants_space = true;
         budget_watch_check(c->sc->budget, (uint64_t)json_get_int(m, "bytes", 0),
                            json_get_bool(m, "warned", 0));
+        return 0;
+    }
+    if (!strcmp(op, "warned")) {
+        budget_watch_count_warned_cell(c->sc->budget);
         return 0;
     }
     if (!strcmp(op, "save"))

@@ -29,7 +29,7 @@ def closed(daemon, name, *cells):
 
 def test_history_goes_first_then_removed_then_longest_closed(daemon_factory):
     d = daemon_factory(space_budget=19, spares=0)
-    tagged = closed(d, "tagged", blob(2), "%reitos tag best")
+    tagged = closed(d, "tagged", blob(2), "%reitos tag before-clean-start")
     old, new = closed(d, "old", blob(4)), closed(d, "new", blob(4), blob(4))
     closed(d, "removed", blob(4))
     os.unlink(Path(d.root, "removed.ipynb"))
@@ -48,7 +48,8 @@ def test_history_goes_first_then_removed_then_longest_closed(daemon_factory):
     wait_for_notice(watcher, "/old.ipynb. To keep")
     assert counts_after(blob(4, "c")) == [0, 1, 0]
     wait_for_notice(watcher, "old.ipynb were removed")
-    assert log_of(tagged)["tags"] == {"best": 1} and log_of(tagged)["count"] == log_of(new)["count"] == 1
+    assert log_of(tagged)["tags"] == {"before-clean-start": 1}
+    assert log_of(tagged)["count"] == log_of(new)["count"] == 1
     reopened = Opened(d, old.name)
     assert "were removed to free disk space" in reopened.shown(reopened.run("y = 1"))
     reopened.calm()
@@ -205,7 +206,7 @@ def test_mirror_is_pruned_to_the_budget(tmp_path, daemon_factory):
     for week in range(5):
         nb = Notebook(d, f"week{week}.ipynb")
         save(nb, blob(5))
-        wait_until(lambda: attempt(d)["reason"] is None, "space in the mirror")
+        wait_until(lambda nb=nb: nb.calm() and attempt(d)["reason"] is None, "space in the mirror")
         nb.server.stop_kernel(nb.kid)
     assert d.stop() == 0
     assert size(home.files) < 12 * MIB
@@ -246,3 +247,18 @@ def test_notice_of_a_refusal_names_the_large_variables(daemon_factory, env):
     nb.run(blob(8, "huge"))
     nb.wait_log("budget is used up")
     assert "huge (8.0 MiB)" in nb.shown(nb.run("small = 1"))
+
+
+def test_copy_to_the_mirror_waits_for_the_warning(tmp_path, daemon_factory):
+    d = Home(tmp_path, daemon_factory).machine(space_budget=8)
+    other = closed(d, "other", blob(5))
+    flush(d)
+    nb = Notebook(d)
+    nb.run(blob(8))
+    nb.wait_log("/other.ipynb. To keep")
+    nb = Notebook(d, "new.ipynb")
+    assert "/other.ipynb. To keep" in nb.shown(nb.run("y = 1"))
+    collect_garbage(nb)
+    assert log_of(other)["count"] == 1
+    wait_for_notice(nb, "other.ipynb were removed")
+    wait_until(lambda: attempt(d)["reason"] is None, "the copy")

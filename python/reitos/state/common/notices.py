@@ -12,6 +12,8 @@ import os
 import traceback
 from typing import Any, NamedTuple
 
+from reitos.state.common.event import Event
+
 VISIBLE_LINES = 2
 DETAILS_HINT = " Details: `%reitos details`"
 # Inline and translucent, so that it needs no extension and suits any theme. The classes keep MathJax from
@@ -59,6 +61,7 @@ class Notices:
         self._kernel, self._log_fd = kernel, log_fd
         self.pending: list[Notice] = []
         self.rounds = 0  # how often pending notices have been shown
+        self.round_shown: Event[[]] = Event()
         self.last: Notice | None = None
 
     def tell(self, text: str, loud: bool = False, details: str = "") -> None:
@@ -71,6 +74,7 @@ class Notices:
         pending, self.pending = self.pending, []
         for notice in pending:
             self.show(*notice)
+        self.round_shown.emit()
 
     def show_pending_in(self, request: dict[str, Any]) -> None:
         """For a request that this process will not run."""

@@ -19,6 +19,7 @@ from reitos.state.daemon.streaming import MEASURED, REFUSED, Streaming
 from reitos.state.saving.changes import Changes
 
 WARNING = "of closed notebooks are removed"  # as in src/history/budget_watch.c
+WARNED_CELLS = 2  # likewise
 SIZE_MIN = 64 << 10  # as in enc_sizes()
 REFUSALS_MAX = 4  # of a save that seems to fit: it may have run while the daemon was pruning
 
@@ -55,6 +56,8 @@ class Oversized:
         self._asked_after = -1  # the cell after which space for an omitted variable was last requested
         self._warning_round: int | None = None  # of notices, that first shows WARNING
         self._asked_unwarned = False
+        self._cells_to_report = 0
+        notices.round_shown.subscribe(self._report_warned_cell)
         queue.failed.subscribe(self._on_failure)
         queue.became_durable.subscribe(self._on_durable)
 
@@ -86,7 +89,14 @@ class Oversized:
         if WARNING in text:
             self._notices.pending[:] = [shown for shown in self._notices.pending if WARNING not in shown.text]
             self._warning_round = self._warning_round or self._notices.rounds + 1
+            self._cells_to_report = WARNED_CELLS
         self._notices.tell(text, True)
+
+    def _report_warned_cell(self) -> None:
+        """The daemon removes no closed notebook until the user has had a chance to read the warning."""
+        if self._cells_to_report:
+            self._cells_to_report -= 1
+            self._queue.send({"op": "warned"})
 
     def _is_warned(self) -> bool:
         """Whether the user has run another cell after the one that showed the warning."""
@@ -119,10 +129,13 @@ class Oversized:
         self._is_asking = True
         self._request_space(self._largest_save)
 
-    def on_welcome(self) -> None:
+    def on_welcome(self, notice: str | None) -> None:
         """The new daemon may have another budget."""
         self._is_asking = False
         self._omitted.clear()
+        self._cells_to_report = 0
+        if notice:
+            self.on_notice(notice)
 
     def on_space(self, free: int) -> None:
         was_asking, self._is_asking = self._is_asking, False

@@ -90,7 +90,7 @@ class Saver:
 
     def on_welcome(self, message: dict[str, Any]) -> None:
         self.coalescer.enabled = self._may_coalesce and message.get("coalesce", False)
-        self.oversized.on_welcome()
+        self.oversized.on_welcome(message.get("notice"))
         self.streaming.supported = message.get("stream", False)
         self.model_files.on_welcome(message.get("model_files"))
         if self.deferred and self.coalescer.enabled:
