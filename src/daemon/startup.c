@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/config/data_folder.h"
 #include "base/files/disk_reserve.h"
 #include "base/io/loop.h"
 #include "base/log.h"
@@ -76,6 +77,11 @@ static int lock_data(struct daemon *d, struct err *e)
     if (flock(d->lock_fd, LOCK_EX | LOCK_NB) == 0)
         return 0;
     autofree char *address = address_in(run);
+    if (data_folder_job()) /* a portal's user cannot pass options, or stop the other job's server */
+        return err_set(e, ERR_CONFIG,
+                       "data: another reitosd uses %s%s; use that server, or add `export "
+                       "REITOS_DATA=%s-2` to this job, which then has its own saved state",
+                       data, address, d->gw.data);
     return err_set(e, ERR_CONFIG,
                    "data: another reitosd uses %s%s; connect to it (reitos status --url), stop it, "
                    "or choose another --data DIR",

@@ -49,6 +49,25 @@ bool attached_add(struct store_batch *b, const struct chunk_id *id, int fd)
     return (add_hard_link(folder, name, fd) || add_reflink(folder, name, fd)) && fsync(folder) == 0;
 }
 
+struct attached_usage attached_usage(const struct store *s)
+{
+    struct attached_usage usage = {0};
+    autofree char *path = xasprintf(FOLDER, s->path);
+    DIR *folder = opendir(path);
+    if (!folder)
+        return usage;
+    for (const struct dirent *file; (file = readdir(folder));) {
+        struct stat st;
+        if (fstatat(dirfd(folder), file->d_name, &st, 0) < 0 || !S_ISREG(st.st_mode))
+            continue;
+        usage.bytes += (uint64_t)st.st_size;
+        if (st.st_nlink == 1)
+            usage.sole_bytes += (uint64_t)st.st_size;
+    }
+    closedir(folder);
+    return usage;
+}
+
 void attached_sweep(struct store *s, bool (*is_live)(void *arg, const struct chunk_id *id),
                     void *arg)
 {

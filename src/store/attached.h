@@ -15,6 +15,13 @@ char *attached_path(const struct store *s, const struct chunk_id *id); /* heap; 
  * does not allow it. */
 bool attached_add(struct store_batch *b, const struct chunk_id *id, int fd);
 
+struct attached_usage {
+    uint64_t bytes;
+    uint64_t sole_bytes; /* of files without another hard link: deleted ones, and reflinks */
+};
+
+struct attached_usage attached_usage(const struct store *s);
+
 /* For garbage collection. `is_live` is called with the store's lock held. */
 void attached_sweep(struct store *s, bool (*is_live)(void *arg, const struct chunk_id *id),
                     void *arg);

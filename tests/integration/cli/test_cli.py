@@ -354,6 +354,8 @@ def test_up_and_status(cli, listen):
         url = status["daemon"]["url"]
         said = cli("up", "--listen", "127.0.0.1:0", rc=2).err
         assert "another reitosd" in said and f"serves {url};" in said
+        said = cli("up", "--listen", "127.0.0.1:0", rc=2, env=cli.env | {"SLURM_JOB_ID": "2"}).err
+        assert f"export REITOS_DATA={cli.data}-2" in said
         token = json.loads((cli.data / "run/reitosd.json").read_text())["token"]
         assert cli("status", "--url").out == f"{url}lab" + f"?token={token}" * bool(token) + "\n"
         if listen == "127.0.0.1:0":

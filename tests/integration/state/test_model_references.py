@@ -82,8 +82,11 @@ def test_a_link_protects_the_file_until_no_version_needs_it(start, cache):
     assert cli(nb, "store", "gc", "--exact").returncode == 0
     [link] = Path(nb.d.data).glob("store/attached/*")
     assert link.samefile(cache.blob)
+    mib = f"{link.stat().st_size / (1 << 20):.1f} MiB"
+    assert f"{mib} of model files, of which 0.0 MiB" in str(cli(nb, "store", "du").stdout)
     output, notice = crash(nb, cache.delete)
     assert output == checksums(cache.weights) and f"delete {link}" in notice
+    assert f"of which {mib}" in str(cli(nb, "store", "du").stdout)
     assert stored(nb) < TOTAL / 10
     nb.run("del w")
     nb.run("%reitos forget w")

@@ -11,6 +11,7 @@
 #include "cli/core/api.h"
 #include "cli/core/cli.h"
 #include "mirror/mirror.h"
+#include "store/attached.h"
 #include "store/store.h"
 
 static int du(const struct cli *c, struct store *s, struct err *e)
@@ -29,7 +30,10 @@ static int du(const struct cli *c, struct store *s, struct err *e)
     int rc = c->noperands == 1 ? store_histories_list(c, s, &histories, e) : 0;
     if (rc < 0)
         return rc;
+    struct attached_usage links = attached_usage(s);
     if (c->json) {
+        json_object_set_new(row, "linked", json_integer((json_int_t)links.bytes));
+        json_object_set_new(row, "linked_only", json_integer((json_int_t)links.sole_bytes));
         json_object_set(row, "histories", histories);
         cli_print_json(row);
         return 0;
@@ -42,6 +46,11 @@ static int du(const struct cli *c, struct store *s, struct err *e)
         printf("That is the local disk. The mirror %s holds %.1f MiB.\n",
                json_get_str(mirror, "folder", ""),
                (double)json_get_int(mirror, "bytes", 0) / (1 << 20));
+    if (links.bytes)
+        printf("The store also links to %.1f MiB of model files, of which %.1f MiB have no other "
+               "hard link.\nDeleting a model frees no space until the histories that use it are "
+               "deleted.\n",
+               (double)links.bytes / (1 << 20), (double)links.sole_bytes / (1 << 20));
     store_histories_print(c, histories);
     return 0;
 }
