@@ -3,8 +3,10 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/files/cache_space.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "base/sys.h"
 #include "mirror/mirror.h"
 #include "store/ceiling.h"
 #include "store/remote.h"
@@ -12,6 +14,7 @@
 #define BUSY_POLL_MS 100
 #define MIRROR_POLL_MS 1000
 #define CHECKS_PER_BUDGET 16
+#define CACHES_POLL_US 1000000
 #define NAMES_MAX 5
 #define WARNED_CELLS 2 /* the cell that shows the warning, and one that the user runs after it */
 
@@ -22,8 +25,10 @@ struct budget_watch {
     uint64_t lowest_used;    /* since the last run */
     uint64_t last_budget;    /* at the last run */
     uint64_t mirror_wanted;  /* that a run has been started for */
-    char *at_risk;           /* NULL: no notebook is */
-    json_t *removed;         /* paths that no kernel has shown yet */
+    uint64_t caches;
+    int64_t caches_due_us; /* monotonic: when to measure them again */
+    char *at_risk;         /* NULL: no notebook is */
+    json_t *removed;       /* paths that no kernel has shown yet */
     bool warning_sent;
     unsigned warned_cells;
     bool pruning, stopping;
@@ -39,6 +44,15 @@ static struct space measure_mirror(struct budget_watch *w)
     return space;
 }
 
+static uint64_t measure_caches(struct budget_watch *w)
+{
+    if (sys.mono_us() >= w->caches_due_us) {
+        w->caches = cache_space_used(w->conf.data);
+        w->caches_due_us = sys.mono_us() + CACHES_POLL_US;
+    }
+    return w->caches;
+}
+
 void budget_watch_measure(struct budget_watch *w)
 {
     struct space space;
@@ -48,6 +62,7 @@ void budget_watch_measure(struct budget_watch *w)
         space = measure_mirror(w);
     } else {
         space = space_measure(w->conf.data, store_file_bytes(w->conf.store));
+        space.caches = measure_caches(w);
     }
     w->plan.used = space.used;
     w->plan.allowance = space_allowance(&space, w->conf.setting);

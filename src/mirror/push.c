@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/files/cache_space.h"
 #include "base/sys.h"
 #include "mirror/backlog.h"
 #include "mirror/sweep.h"
@@ -47,6 +48,7 @@ static uint64_t measure_room(struct sync *y)
     if (used < y->space.used || sys.mono_us() - y->refused_us > REFUSAL_US)
         y->refused_bytes = 0;
     y->space = space_measure(y->source->folder, used);
+    y->space.caches = cache_space_used(y->source->home);
     uint64_t usable = copier_usable_bytes(&y->space);
     if (y->refused_bytes) {
         y->space.free = space_min(y->space.free, y->refused_bytes);

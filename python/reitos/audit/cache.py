@@ -12,12 +12,14 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from reitos.audit.disk_share import cache_limit
+from reitos.audit.disk_share import Limits, size_of
 
 FORMAT = 1
 PIECE_BYTES = 4 << 20
 SPARE_BYTES = 2 << 30  # of objects that the last run did not use
 SPARE_RECORDS = 500
+SMALL_BYTES = 64 << 10  # of data that is stored whatever the budget, such as most outputs
+OBJECTS, TASKS = "objects/*", "tasks/*/*"
 HASH_SEED = "hashseed"  # src/cli/runner/repeat.c starts kernels with the seed in this file
 
 Json = dict[str, Any]
@@ -41,8 +43,9 @@ def read_hash_seed(folder: Path) -> str | None:
 
 
 class Cache:
-    def __init__(self, folder: str) -> None:
-        self.folder = Path(folder)
+    def __init__(self, folder: str, limits: Limits | None = None) -> None:
+        self.folder, self.limits = Path(folder), limits or Limits()
+        self._bytes: int | None = None  # measured at the first large write
         self.write_error: OSError | None = None  # a full disk must not stop the notebook
         self._records: dict[str, list[Json]] = {}
         self._verified: set[str] = set()
@@ -85,13 +88,35 @@ class Cache:
 
     def put(self, data: bytes | memoryview) -> list[str]:
         """Stores `data` and returns the names of its pieces."""
-        names = []
+        names, new = [], {}
         for start in range(0, len(data), PIECE_BYTES):
             piece = data[start : start + PIECE_BYTES]
             names.append(hashlib.sha256(piece).hexdigest())
             if not self.has(names[-1]) or (self.folder / "objects" / names[-1]).stat().st_size != len(piece):
-                self._write(f"objects/{names[-1]}", piece)
+                new[names[-1]] = start, len(piece)
+        if self._reserve(sum(length for _, length in new.values())):
+            for name, (start, length) in new.items():
+                self._write(f"objects/{name}", data[start : start + length])
         return names
+
+    def _reserve(self, size: int) -> bool:
+        if size <= SMALL_BYTES:
+            return True
+        if self._bytes is None:
+            self._bytes = size_of(self.folder, OBJECTS, TASKS)
+        if self._bytes + size > self.limits.ceiling:
+            self.write_error = OSError("their results do not fit --space-budget; raise it, or delete caches in "
+                                       f"{self.folder.parent}")
+            return False
+        self._bytes += size
+        return True
+
+    def task_budget(self) -> int:
+        return max(0, self.limits.budget - size_of(self.folder, OBJECTS))
+
+    def record_size(self) -> None:
+        """For the other users of the space budget (src/base/files/cache_space.h)."""
+        self._write("local/bytes", str(size_of(self.folder, OBJECTS, TASKS)).encode())
 
     def get(self, name: str) -> bytes:
         """Raises DamagedObject, after removing a damaged file so that a re-run replaces it."""
@@ -153,8 +178,10 @@ class Cache:
         except (BlockingIOError, PermissionError):
             return
         unused = {path.name: path.stat().st_size for path in self.folder.glob("objects/*")}
-        budget, kept = cache_limit(self.folder, sum(unused.values()), SPARE_BYTES), set()
         records = sorted(self._find_records("*"), key=lambda record: record["name"] not in used)
+        needed = {name for record in records if record["name"] in used for name in record["objects"]}
+        taken = sum(unused.get(name, 0) for name in needed) + size_of(self.folder, TASKS)
+        budget, kept = min(max(0, self.limits.spare - taken), SPARE_BYTES), set()
         for record in records[: len(used) + SPARE_RECORDS]:
             cost = 0 if record["name"] in used else sum(unused.get(name, 0) for name in record["objects"])
             if cost <= budget:

@@ -13,6 +13,7 @@ from reitos.audit.cache import FORMAT, Cache, DamagedObject, Json, digest
 from reitos.analysis.cell import analyze_cell
 from reitos.analysis.code import Facts
 from reitos.analysis.source import canonical_source, parse
+from reitos.audit.disk_share import Limits
 from reitos.audit.host import Host, stat_or_none
 from reitos.repeat.notebook_state import NotebookState
 from reitos.repeat.output_files import FileChanges, MustRun, OutputFiles
@@ -65,7 +66,7 @@ class Planner:
 
     def __init__(self, job: Json) -> None:
         self.cells: list[Json] = job["cells"]
-        self.cache = Cache(job["cache"])
+        self.cache = Cache(job["cache"], Limits(**job.get("space", {})))
         self.host = Host(job, self.cache)
         self.output_files = OutputFiles(self.cache, self.host, job.get("keep_changed_files", False))
         self.rollback = Rollback(self.host)
@@ -265,6 +266,8 @@ class Planner:
         )
         if len(self.done) == len(self.cells) and not all(cell["reused"] for cell in self.done):
             self.cache.prune({cell["record"] for cell in self.done})
+        if len(self.done) < len(self.cells) or not all(cell["reused"] for cell in self.done):
+            self.cache.record_size()
         if self.cache.write_error:
             self.notes.append(f"Warning: some cells were not cached: {self.cache.write_error}")
 

@@ -98,4 +98,5 @@ class TaskSession:
                 f"{count} TaskVine tasks were not cached: they did not start, or their workers lack access "
                 "to the data folder, REITOS or the kernel's Python."
             )
+        self._cache.budget = self._planner.cache.task_budget()
         self._cache.close()

@@ -57,6 +57,8 @@ class TaskCache:
         self._owner = os.getpid()
         for path in self.folder, self.folder / "tasks", self.run_folder:
             path.mkdir(0o700, parents=True, exist_ok=True)
+        self.budget: int | None = None  # bytes of the space budget; None outside the data folder
+        self.margin = shutil.disk_usage(self.folder).free // 4  # bytes that this run leaves free
 
     def __enter__(self) -> TaskCache:
         return self
@@ -70,7 +72,7 @@ class TaskCache:
             with contextlib.suppress(FileNotFoundError):  # another run removed it
                 if path == self.run_folder or path.stat().st_mtime < time.time() - ABANDONED_RUN_S:
                     shutil.rmtree(path, ignore_errors=True)  # workers may still be writing
-        store.prune(self.folder / "tasks", self.max_bytes)
+        store.prune(self.folder / "tasks", self.max_bytes, self.budget)
 
     def wrap(self, function: Callable[..., Any], inputs: Paths | Callable[..., Paths]) -> Callable[..., Any]:
         """Returns a cached `function` to submit to any executor.
@@ -265,4 +267,4 @@ class _Task:
         secrets = filter(None, map(os.environ.get, self.cache.secret_variables))
         if any(os.fsencode(secret) in data for secret in secrets):
             raise Uncacheable("returns or prints a secret")
-        store.write_entry(self.path, inputs, data)
+        store.write_entry(self.path, inputs, data, self.cache.margin)

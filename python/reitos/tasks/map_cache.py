@@ -133,7 +133,7 @@ class MapCache:
             self.report_failure(self._failure)
             return
         try:
-            store.write_entry(path, {}, pickled)
+            store.write_entry(path, {}, pickled, self.cache.margin)
         except (Uncacheable, OSError) as error:
             self.report_failure(error)
         else:

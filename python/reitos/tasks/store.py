@@ -86,9 +86,10 @@ def read_entry(path: Path) -> tuple[dict[str, str], bytes] | None:
     return (json.loads(inputs), result) if checksum == _checksum(inputs, result) else None
 
 
-def write_entry(path: Path, inputs: dict[str, str | None], result: bytes) -> None:
+def write_entry(path: Path, inputs: dict[str, str | None], result: bytes, margin: int) -> None:
+    """`margin`: the bytes that must stay free."""
     path.parent.mkdir(0o700, exist_ok=True)
-    if shutil.disk_usage(path.parent).free < len(result) + FREE_BYTES_MIN:
+    if shutil.disk_usage(path.parent).free < len(result) + max(margin, FREE_BYTES_MIN):
         raise Uncacheable("cannot be stored because the disk is nearly full")
     line, temporary = json.dumps(inputs).encode() + b"\n", path.with_name(f"{os.urandom(8).hex()}.tmp")
     try:
@@ -106,13 +107,15 @@ def append(path: Path, data: bytes) -> int:
         return file.tell()
 
 
-def prune(folder: Path, max_bytes: int) -> None:
-    """Removes the least recently used entries beyond `max_bytes`, or beyond their share of the volume."""
+def prune(folder: Path, max_bytes: int, budget: int | None) -> None:
+    """Removes the least recently used entries beyond `max_bytes`, and `budget` or else a share of the volume."""
     entries = []
     for path in folder.glob("*/*"):
         with contextlib.suppress(FileNotFoundError):  # another run moved it
             entries.append((path.stat(), path))
-    if entries:
+    if budget is not None:
+        max_bytes = min(max_bytes, budget)
+    elif entries:
         max_bytes = cache_limit(folder, sum(status.st_size for status, _ in entries), max_bytes)
     for status, path in sorted(entries, key=lambda entry: -entry[0].st_mtime_ns):
         max_bytes -= max(status.st_size, status.st_blksize)

@@ -139,7 +139,7 @@ class SandboxTask:
         secrets = filter(None, map(os.environ.get, self._request.cache.secret_variables))
         if any(os.fsencode(secret) in data for secret in secrets):
             raise Uncacheable("returns or prints a secret")
-        store.write_entry(self._path, inputs, data)
+        store.write_entry(self._path, inputs, data, self._request.cache.margin)
 
 
 def _execute(command: str) -> tuple[int, bytes]:

@@ -20,6 +20,7 @@
 #define FLOOR_SHARE 10
 #define SMALL_BYTES ((uint64_t)16 << 20)
 #define SMALL_SHARE 16
+#define CACHE_SHARE 2 /* what can be recomputed must not displace all saved state */
 
 /* statvfs() reflects the quota of a project or folder, but not that of a user. */
 static void apply_quota(const char *folder, struct space *s)
@@ -44,7 +45,7 @@ struct space space_measure(const char *folder, uint64_t used)
     if (statvfs(folder, &disk) < 0 || disk.f_blocks == 0)
         return (struct space){.free = SPACE_UNLIMITED, .used = used};
     struct space s = {(uint64_t)disk.f_blocks * disk.f_frsize,
-                      (uint64_t)disk.f_bavail * disk.f_frsize, used};
+                      (uint64_t)disk.f_bavail * disk.f_frsize, used, 0};
     apply_quota(folder, &s);
     return s;
 }
@@ -58,15 +59,24 @@ int64_t space_setting(const char *option)
 
 struct allowance space_allowance(const struct space *s, int64_t setting)
 {
+    uint64_t available = s->used + s->caches + s->free;
+    struct allowance a = {.budget = (uint64_t)setting};
     if (!setting || (setting == SPACE_AUTO && !s->capacity))
-        return (struct allowance){SPACE_UNLIMITED, SPACE_UNLIMITED, SMALL_BYTES, 0};
-    uint64_t budget = (uint64_t)setting, margin = 0;
-    if (setting == SPACE_AUTO) {
-        /* Without the floor, a program that fills the volume for a moment would erase all state. */
-        uint64_t least = space_min(s->capacity / FLOOR_SHARE, FLOOR_BYTES);
-        budget = space_max((s->used + s->free) / 2, least);
-        margin = space_left(s->used + s->free, budget + budget / 2);
-    }
-    return (struct allowance){budget, budget + budget / 2,
-                              space_min(budget / SMALL_SHARE, SMALL_BYTES), margin};
+        return (struct allowance){.budget = SPACE_UNLIMITED,
+                                  .ceiling = SPACE_UNLIMITED,
+                                  .small = SMALL_BYTES,
+                                  .cache_budget = SPACE_UNLIMITED,
+                                  .cache_ceiling = SPACE_UNLIMITED};
+    /* Without the floor, a program that fills the volume for a moment would erase all state. */
+    if (setting == SPACE_AUTO)
+        a.budget = space_max(available / 2, space_min(s->capacity / FLOOR_SHARE, FLOOR_BYTES));
+    a.ceiling = a.budget + a.budget / 2;
+    a.small = space_min(a.budget / SMALL_SHARE, SMALL_BYTES);
+    if (setting == SPACE_AUTO)
+        a.margin = space_left(available, a.ceiling);
+    a.cache_budget = a.budget / CACHE_SHARE;
+    a.cache_ceiling = space_min(a.ceiling / CACHE_SHARE, space_left(a.ceiling, s->used));
+    a.budget -= space_min(s->caches, a.cache_budget);
+    a.ceiling -= space_min(s->caches, a.ceiling / CACHE_SHARE);
+    return a;
 }

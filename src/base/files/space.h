@@ -12,7 +12,8 @@
 struct space {
     uint64_t capacity; /* of the volume, or the user's quota on it; 0: unknown */
     uint64_t free;
-    uint64_t used; /* by saved state */
+    uint64_t used;   /* by saved state */
+    uint64_t caches; /* base/files/cache_space.h */
 };
 
 struct allowance {
@@ -20,6 +21,8 @@ struct allowance {
     uint64_t ceiling; /* writes stop here; a new state must fit beside the one that it replaces */
     uint64_t small;   /* a write of up to this size may exceed the ceiling */
     uint64_t margin;  /* writes also stop at this much free space, since other files grow too */
+    /* For all caches together. What they use of it is not in `budget` and `ceiling`. */
+    uint64_t cache_budget, cache_ceiling;
 };
 
 struct space space_measure(const char *folder, uint64_t used);

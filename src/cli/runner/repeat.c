@@ -8,6 +8,7 @@
 #include "base/alloc.h"
 #include "base/config/installed.h"
 #include "base/crypto.h"
+#include "base/files/cache_space.h"
 #include "base/files/fs.h"
 #include "base/formats/number.h"
 #include "base/sys.h"
@@ -107,6 +108,12 @@ int repeat_open(const struct cli *c, json_t *notebook, const char *in, const cha
         repeat_free(r);
         return rc;
     }
+    struct cache_limits limits =
+        cache_space_limits(c->conf.data, cache, space_setting(c->conf.space_budget));
+    json_object_set_new(r->job, "space",
+                        json_pack("{s:I,s:I,s:I}", "spare", (json_int_t)limits.spare, "budget",
+                                  (json_int_t)limits.budget, "ceiling",
+                                  (json_int_t)limits.ceiling));
     progress_init(&r->progress, json_array_size(r->cells));
     r->progress.hidden = cli_given(c, "no-progress-bar");
     r->log_output = cli_given(c, "log-output");

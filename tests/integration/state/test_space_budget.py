@@ -7,6 +7,7 @@ import sqlite3
 from pathlib import Path
 
 import pytest
+from cli import Cli, code
 from live_notebook import Notebook
 from test_full_home import small_home  # noqa: F401 - a fixture
 from test_history_limit import collect_garbage, log_of
@@ -262,3 +263,17 @@ def test_copy_to_the_mirror_waits_for_the_warning(tmp_path, daemon_factory):
     assert log_of(other)["count"] == 1
     wait_for_notice(nb, "other.ipynb were removed")
     wait_until(lambda: attempt(d)["reason"] is None, "the copy")
+
+
+def test_caches_and_saved_state_share_the_budget(daemon_factory):
+    d = daemon_factory(space_budget=8, spares=0, start=False)
+    with contextlib.closing(Cli()) as cli:
+        cli.env.update(REITOS_DATA=d.data, REITOS_SPACE_BUDGET="8")
+        for seed, fits in enumerate([True, False]):
+            source = f"import random; x = random.Random({seed}).randbytes(4 << 20)"
+            done = cli("repeat", cli.notebook(f"{seed}.ipynb", code(source)), "out.ipynb")
+            assert ("do not fit --space-budget" not in done.out + done.err) == fits
+    assert 4 * MIB < size(Path(d.data, "repeat")) < 6 * MIB
+    nb = Notebook(d.start())
+    nb.run(blob(10))
+    assert "x is not saved" in nb.calm()
