@@ -1,6 +1,8 @@
 """A mirror that is full, absent or emptied gives no wrong value, and no older one without a notice."""
 
+import contextlib
 import json
+import os
 import random
 import shutil
 from pathlib import Path
@@ -24,6 +26,14 @@ def attempt(daemon):
 
 def wait_for_notice(nb, text):
     wait_until(lambda: text in nb.shown(nb.run("%reitos status")), f"the notice: {text}")
+
+
+def holds_open(daemon, folder):
+    for descriptor in Path(f"/proc/{daemon.process.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if os.readlink(descriptor).startswith(str(folder)):
+                return True
+    return False
 
 
 def mirror_an_array(home):
@@ -95,6 +105,7 @@ def test_absent_mirror_is_named_when_nothing_is_local(home):
     flush(second)
     home.shared.rename(home.shared.with_name("away"))
     attempt(second)
+    wait_until(lambda: not holds_open(second, home.shared.with_name("away")), "the last pack to be closed")
     nb = Opened(second)
     notice = nb.shown(nb.run("y = 1"))
     assert f"mirror {home.files}" in notice and "daemon does not answer" not in notice
