@@ -14,6 +14,7 @@
 #define HEARTBEAT_US (LEASE_US / 6)
 #define QUICK_BYTES ((uint64_t)64 << 20) /* other notebooks do not wait for a larger copy */
 #define REFUSAL_US 300000000             /* until a copy that a quota refused is tried again */
+#define FIRST_REFUSAL_US 10000000        /* the quota may have been full for only a moment */
 #define REFUSAL_DIVISOR 4
 #define ORPHAN_US ((int64_t)30 * 86400 * 1000000) /* for the mark of an unknown notebook */
 
@@ -45,7 +46,10 @@ static uint64_t measure_room(struct sync *y)
     autofree struct pack_info *packs = catalog_packs(y->source->catalog, &n);
     for (size_t i = 0; i < n; i++)
         used += packs[i].bytes;
-    if (used < y->space.used || sys.mono_us() - y->refused_us > REFUSAL_US)
+    int64_t pause_us = y->has_retried ? REFUSAL_US : FIRST_REFUSAL_US;
+    bool retries = y->refused_bytes && sys.mono_us() - y->refused_us > pause_us;
+    y->has_retried = y->copied.omitted && (y->has_retried || retries);
+    if (used < y->space.used || retries)
         y->refused_bytes = 0;
     y->space = space_measure(y->source->folder, used);
     y->space.caches = cache_space_used(y->source->home);

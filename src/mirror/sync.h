@@ -26,6 +26,7 @@ struct sync {
     /* A quota that the file system does not report has refused this many bytes; 0: none has. */
     uint64_t refused_bytes;
     int64_t refused_us;       /* monotonic */
+    bool has_retried;         /* since everything last fitted */
     uint64_t faults;          /* catalog_faults() at the last copier_reset() */
     int64_t metadata_cpu_us;  /* spent on encoding and comparing records; the caller clears it */
     char notice[ERR_MSG_MAX]; /* about damage; "" if none was found */
