@@ -108,7 +108,7 @@ def append(path: Path, data: bytes) -> int:
 
 
 def prune(folder: Path, max_bytes: int, budget: int | None) -> None:
-    """Removes the least recently used entries beyond `max_bytes`, and `budget` or else a share of the volume."""
+    """Removes the least recently used entries beyond `max_bytes`, and `budget` or a share of the volume."""
     entries = []
     for path in folder.glob("*/*"):
         with contextlib.suppress(FileNotFoundError):  # another run moved it

@@ -38,7 +38,7 @@ class MirrorStatus:
                 self._notices.tell("This notebook is mirrored again.")
 
     def describe_unmirrored_run(self, run: dict[str, Any], notebook: Path) -> str:
-        """A later run that left only a mark beside the notebook (src/history/run_marks.c); empty if none did."""
+        """A later run that left only a mark beside the notebook (src/history/run_marks.c); else empty."""
         mark = notebook.parent / ".ipynb_checkpoints" / f"{notebook.name}.reitos-{os.geteuid()}"
         try:
             marked_us = int(mark.read_bytes())
