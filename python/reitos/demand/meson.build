@@ -10,6 +10,7 @@ demand_files = files(
   'service.py',
   'side_effects.py',
   'suspension.py',
+  'tcp_activity.py',
 )
 foreach f : demand_files
   fs.copyfile(f)

@@ -10,6 +10,7 @@ import time
 
 from reitos import _state
 from reitos.autosave import file_events
+from reitos.demand.tcp_activity import sent_segments
 from reitos.state.saving.effects import Watch, effects_of
 
 WAKEUP_BYTES = 8  # ZeroMQ writes so many to an eventfd when the cell prints
@@ -34,6 +35,13 @@ def _semaphores() -> set[bytes]:
         return set(re.findall(rb"/dev/shm/sem\.\S+", file.read()))
 
 
+def _writable_mappings() -> set[str]:
+    """Files that can be written without a system call, as through numpy.memmap."""
+    with open("/proc/self/maps", "rb") as file:
+        paths = map(os.fsdecode, re.findall(rb" rw.s [^/\n]*(/.*)", file.read()))
+    return {path for path in paths if os.path.isfile(path) and file_events.is_output(path)}
+
+
 class SideEffects:
     """Collects audit events in place of `watch`, which gets them at flush(). For the main thread."""
 
@@ -42,6 +50,8 @@ class SideEffects:
         self._notes: dict[tuple[str, object], None] = {}
         self._since, self._written = 0.0, 0
         self._semaphores: set[bytes] = set()
+        self._sent: set[tuple[int, int]] = set()
+        self._own_mappings = _writable_mappings()
         self.has_read_input = False
 
     def flush(self) -> None:
@@ -52,7 +62,7 @@ class SideEffects:
         self.flush()
         _state.effects(self._notes)
         self._since, self._written, self.has_read_input = time.time(), _written_bytes(), False
-        self._semaphores = _semaphores()
+        self._semaphores, self._sent = _semaphores(), sent_segments()
 
     def describe(self) -> str | None:
         """One of them, to follow "it has"."""
@@ -66,6 +76,10 @@ class SideEffects:
             return f"started {found['programs'][0]}"
         if "network" in found:
             return f"connected to {found['network'][0]}"
+        if sent_segments() != self._sent:
+            return "used a network connection"
+        if mapped := _writable_mappings() - self._own_mappings:
+            return f"possibly written the memory-mapped file {min(mapped)}"
         if self.has_read_input:
             return "asked for input"
         written = _written_bytes() - self._written
