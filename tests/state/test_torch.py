@@ -205,7 +205,7 @@ def test_save_makes_no_cuda_call_while_the_gpu_is_released(run):
         torch.cuda.set_device(1); torch.manual_seed(11)
         w = torch.ones(3).cuda().requires_grad_()
         assert not save(w=w, out=w * w, pinned=torch.ones(3).pin_memory(), own=torch.Generator('cuda'))
-        gate.released = lambda: True
+        gate.is_loaded = gate.released = lambda: True
         before = len(cuda_calls())
         result = save(new=torch.ones(2)), cuda_calls()[before:]""") == [{}, []]
     assert run("load(); result = ns['pinned'].is_pinned(), torch.cuda.current_device(),"
