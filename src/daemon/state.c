@@ -435,6 +435,15 @@ static enum statechan_life life(void *arg, const char *kernel)
     return k && json_get_int(k->model, "pid", 0) ? STATECHAN_RUNNING : STATECHAN_GONE;
 }
 
+static char *describe_mirror(void *arg, const char *lineage)
+{
+    const struct gw *gw = arg;
+    if (!gw->store)
+        return NULL;
+    autojson json_t *status = mirror_notebook_status(gw->store, lineage);
+    return status ? json_text(status) : NULL;
+}
+
 static int open_store(struct gw *gw, struct err *e)
 {
     struct store_options o = {.quota = (uint64_t)gw->conf->state_quota << 20};
@@ -443,6 +452,7 @@ static int open_store(struct gw *gw, struct err *e)
     uv_update_time(gw->loop);         /* that may have taken seconds, which timers must not count */
     if (rc == 0 && *gw->conf->mirror) /* a new machine has just received the user's limit */
         load_limit(gw);
+    meta_serve_computed(gw->meta, LAST_RUN_MIRROR_PREFIX, describe_mirror, gw);
     struct statechan_conf c = {.loop = gw->loop,
                                .data = gw->data,
                                .store = gw->store,

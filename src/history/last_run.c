@@ -365,6 +365,26 @@ static void on_kernel_read(void *arg, int rc, const struct meta_kv *kv, size_t n
     meta_get(r->h->ls->m, key, 0, on_file_read, r);
 }
 
+static void read_kernel(struct reading *r)
+{
+    autofree char *key = record_key("kernel", json_get_str(r->run, "kernel", ""));
+    meta_get(r->h->ls->m, key, 0, on_kernel_read, r);
+}
+
+static void on_mirror_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct reading *r = arg;
+    struct err e = {0};
+    struct record status = {0};
+    if (record_read(&status, rc, kv, n, &e) < 0) {
+        finish_reading(r, &e);
+        return;
+    }
+    json_object_set(r->run, "mirror", status.value);
+    record_free(&status);
+    read_kernel(r);
+}
+
 static void on_lineage_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
 {
     struct reading *r = arg;
@@ -384,8 +404,12 @@ static void on_lineage_read(void *arg, int rc, const struct meta_kv *kv, size_t 
         return;
     }
     r->run = json_deep_copy(run);
-    autofree char *key = record_key("kernel", json_get_str(run, "kernel", ""));
-    meta_get(r->h->ls->m, key, 0, on_kernel_read, r);
+    if (meta_server(r->h->ls->m)) { /* only the server knows whether newer state is missing */
+        autofree char *key = xasprintf(LAST_RUN_MIRROR_PREFIX "%s", r->h->id);
+        meta_get(r->h->ls->m, key, 0, on_mirror_read, r);
+    } else {
+        read_kernel(r);
+    }
 }
 
 void last_run_read(struct head *h, last_run_cb cb, void *arg)

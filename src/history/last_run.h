@@ -18,6 +18,9 @@
 
 #include "history/lineage.h"
 
+/* With a lineage appended, the key from which a worker reads its server's mirror status. */
+#define LAST_RUN_MIRROR_PREFIX "mirror-status/"
+
 /* A person works with this kernel. Holds its head until head_close(). */
 void last_run_track(struct lineages *ls, const char *kernel);
 /* The kernel is being stopped. `cell`: the one that it runs, or 0. `last_cell`: the last one that
@@ -38,7 +41,7 @@ void last_run_plan(struct head *h, json_t *record, uint64_t version, bool covere
 
 /* Reads the record anew. `run` is borrowed, and NULL if there is none. No publication of `h` may be
  * under way. The callback never runs inside the call. `run` has the field `doubtful` if the file
- * may be another notebook. */
+ * may be another notebook, and on a worker `mirror`, the server's mirror_notebook_status(). */
 typedef void (*last_run_cb)(void *arg, const struct err *e, const json_t *run);
 void last_run_read(struct head *h, last_run_cb cb, void *arg);
 /* Moves the head to the run's version. */

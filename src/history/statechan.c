@@ -314,8 +314,9 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
     if (c->run)
         json_object_set_new(m, "last_run", last_run_describe(c->run));
     c->mirror = mirror_notebook_status(c->sc->conf.store, head_lineage(c->head));
-    json_object_set(m, "mirror", c->mirror);
-    if (c->mirror && c->run)
+    json_t *mirror = c->mirror ? c->mirror : json_object_get(c->run, "mirror");
+    json_object_set(m, "mirror", mirror);
+    if (mirror && c->run)
         json_object_update_new(json_object_get(m, "last_run"),
                                json_pack("{s:O*,s:O*}", "time", json_object_get(c->run, "time"),
                                          "ended", json_object_get(c->run, "ended")));
@@ -490,6 +491,8 @@ static void on_last_run(void *arg, const struct err *e, const json_t *run)
     }
     json_decref(c->run);
     c->run = c->restore ? json_deep_copy(last_run_own(c->head)) : NULL;
+    if (c->run)
+        json_object_set(c->run, "mirror", json_object_get(run, "mirror"));
     if (c->run && !resumes) { /* it was restarted, and has saved nothing since */
         json_decref(STEAL(c->run));
         head_move(c->head, 0);

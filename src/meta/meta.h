@@ -39,6 +39,10 @@ int meta_open(uv_loop_t *loop, const char *url, struct meta **ret, struct err *e
 void meta_close(struct meta *m); /* waits for pending operations */
 /* The node that holds the store, if the URL names one; otherwise NULL. Borrowed. */
 const char *meta_server(const struct meta *m);
+/* Answers other nodes' reads of a key below `prefix` (static) with `compute`, which gets the rest
+ * of the key and returns heap text, or NULL for no value. There is one such prefix at most. */
+typedef char *(*meta_compute_cb)(void *arg, const char *name);
+void meta_serve_computed(struct meta *m, const char *prefix, meta_compute_cb compute, void *arg);
 /* Why records cannot be read or written now, NULL when they can as far as is known. Borrowed. */
 const char *meta_trouble(const struct meta *m);
 enum meta_health { META_HEALTHY, META_FULL, META_UNAVAILABLE };

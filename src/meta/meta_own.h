@@ -20,6 +20,11 @@ struct meta { /* first member of a driver's own */
     char *server;  /* see meta_server() */
     char *trouble; /* why requests fail; NULL if the last one was answered */
     int full;      /* the last write that needed space was refused for lack of it */
+    struct meta_computed {
+        const char *prefix; /* NULL: none; see meta_serve_computed() */
+        meta_compute_cb compute;
+        void *arg;
+    } computed;
 };
 
 struct meta_watch { /* first member of a driver's own */

@@ -1,6 +1,7 @@
 #include "meta/service.h"
 
 #include <assert.h>
+#include <string.h>
 
 #include "base/alloc.h"
 #include "base/io/loop.h"
@@ -14,6 +15,7 @@ struct call {
     struct session *session;
     int64_t id;
     struct meta_watch *watch;
+    char *computed_key;
 };
 
 struct session {
@@ -82,6 +84,36 @@ static void start_transaction(struct session *s, const struct meta_message *m)
     meta_txn(s->meta, changes, m->count, on_result, new_call(s, m->id));
 }
 
+void meta_serve_computed(struct meta *m, const char *prefix, meta_compute_cb compute, void *arg)
+{
+    m->computed = (struct meta_computed){prefix, compute, arg};
+}
+
+static void on_computed_read(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    (void)kv, (void)n;
+    struct call *call = arg;
+    const struct meta_computed *c = &call->session->meta->computed;
+    autofree char *key = call->computed_key, *text = NULL;
+    if (rc == 0 && call->session->link)
+        text = c->compute(c->arg, key + strlen(c->prefix));
+    struct meta_kv value = {.key = key, .value = text, .len = text ? strlen(text) : 0};
+    on_result(call, rc, &value, text != NULL);
+}
+
+/* A computed key passes through the store's queue too, because results must be in order. */
+static void start_read(struct session *s, const struct meta_message *m)
+{
+    const char *key = m->records[0].key, *prefix = s->meta->computed.prefix;
+    struct call *call = new_call(s, m->id);
+    if (m->op == META_OP_GET && prefix && strncmp(key, prefix, strlen(prefix)) == 0) {
+        call->computed_key = xstrdup(key);
+        meta_get(s->meta, key, 0, on_computed_read, call);
+    } else {
+        meta_get(s->meta, key, m->op == META_OP_LIST, on_result, call);
+    }
+}
+
 static int on_request(void *arg, const struct meta_message *m, struct err *e)
 {
     struct session *s = arg;
@@ -94,7 +126,7 @@ static int on_request(void *arg, const struct meta_message *m, struct err *e)
         *call = (struct call){.session = s, .id = m->id};
         call->watch = meta_watch(s->meta, m->records[0].key, on_changes, call);
     } else if (m->count == 1 && (m->op == META_OP_GET || m->op == META_OP_LIST)) {
-        meta_get(s->meta, m->records[0].key, m->op == META_OP_LIST, on_result, new_call(s, m->id));
+        start_read(s, m);
     } else {
         return err_set(e, ERR_PROTOCOL, "malformed metadata request");
     }

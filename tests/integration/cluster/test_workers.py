@@ -129,6 +129,29 @@ def test_busy_jobs_of_a_killed_server_end_and_repeat_nothing(facility, standing)
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("killed", [True, False], ids=["killed", "stopped"])
+def test_a_standing_job_warns_of_older_values_as_the_server_does(facility, killed):
+    server = facility.serve()
+    nb = server.open()
+    nb.run("n = 1")
+    nb.calm()
+    server.flush()
+    if killed:
+        facility.kill("login")
+    else:
+        server.stop()
+    server = facility.serve(host="other")
+    facility.run("reitos", "cluster", "up", "--slurm", "1")
+    wait_until(lambda: sum(node["up"] for node in server.api("GET", "reitos/api/nodes").json()) == 2,
+               "the node")
+    facility.run("reitos", "drain", REITOS_DATA=server.data)
+    nb = server.open()
+    result = nb.run(f"print(n, {JOB})", timeout=120)
+    assert result.text == "1 1\n"
+    assert ("older values" in nb.shown(result)) == killed, nb.shown(result)
+
+
+@pytest.mark.extended
 def test_a_first_cell_that_requests_a_gpu_starts_clean(facility):
     cell = {"id": "c", "cell_type": "code", "metadata": {}, "outputs": [], "execution_count": None,
             "source": GPU + "print('n' in globals()); n = 1"}
