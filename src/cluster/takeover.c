@@ -40,6 +40,7 @@ struct begin {
     struct head *head;
     kernel_cb cb;
     void *arg;
+    int from_job; /* noted at the start, because the node is soon forgotten */
 };
 
 static void begin_end(struct begin *b, const struct err *e)
@@ -99,6 +100,7 @@ static void start(struct begin *b, struct kernel *k)
                              .sessions = kernel_sessions(k),
                              .after = k->host->name,
                              .left = b->left,
+                             .from_job = b->from_job,
                              .need = json_get_str(k->model, "standing_need", NULL),
                              .epoch = b->left ? json_get_int(k->model, "epoch", 0) : sys.wall_us(),
                              .restore = !json_is_false(json_object_get(k->model, "keeps_state"))};
@@ -161,7 +163,13 @@ static void on_head(void *arg, const struct err *e, struct head *h)
 void takeover_begin(struct takeover *t, struct kernel *k, int left, kernel_cb cb, void *arg)
 {
     struct begin *b = xcalloc(1, sizeof *b);
-    *b = (struct begin){t->gw, xstrdup(k->id), xstrdup(k->host->name), left, NULL, cb, arg};
+    *b = (struct begin){.gw = t->gw,
+                        .kid = xstrdup(k->id),
+                        .from = xstrdup(k->host->name),
+                        .left = left,
+                        .cb = cb,
+                        .arg = arg,
+                        .from_job = node_is_on_demand(t->n, k->host->name)};
     const char *notebook = kernel_notebook(k);
     k->taken = k->begins = 1;
     k->tried_us = sys.mono_us();

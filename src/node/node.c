@@ -55,6 +55,12 @@ int node_is_member(const struct node *n, const char *name)
     return node_peer(n, name) || !strcmp(name, node_name(n));
 }
 
+int node_is_on_demand(const struct node *n, const char *name)
+{
+    const struct peer *p = node_peer(n, name);
+    return p && json_get_bool(p->load, "on_demand", 0);
+}
+
 int node_lines(struct buf *in, int (*line)(void *arg, char *text, struct err *e), void *arg,
                struct err *e)
 {

@@ -69,6 +69,8 @@ const char *node_name(const struct node *n);
 char *node_folder(const struct node *n, const char *name); /* heap */
 int node_is_up(const struct node *n, const char *name);    /* 1 for this one */
 int node_is_member(const struct node *n, const char *name);
+/* Whether a peer, which may be down, last reported that it is an on-demand job. */
+int node_is_on_demand(const struct node *n, const char *name);
 /* The timeouts on which this node fences its own kernels. */
 struct timeouts node_fencing_timeouts(const struct node *n);
 /* The longest timeouts of any node. Failover may have to wait for that node's vote. */

@@ -289,7 +289,8 @@ bool kernel_restart_pending(const struct kernel *k); /* requests are for the nex
 /* 1: a request on control that wakes no process was answered. */
 int kernel_sleep_control(struct kernel *k, struct jmsg *m, const struct jhead *h);
 
-/* kernel_take.c. `after`: {node, restore, left} of the start request; left: nothing was lost. */
+/* kernel_take.c. `after`: {node, restore, left, job} of the start request; left: nothing was lost;
+ * job: the node was an on-demand job. */
 void kernel_take(struct kernel *k, const json_t *after);
 void kernel_take_up(struct kernel *k); /* the journal of an earlier shim, which has been killed */
 

@@ -132,9 +132,17 @@ static void queue_suspended(struct kernel *k, struct last *l)
         fail(k, l, e.msg);
 }
 
+static char *describe_loss(const char *node, bool was_job)
+{
+    if (was_job)
+        return xasprintf("GPU job %s was cancelled, reached its time limit or failed", node);
+    return xasprintf("its node %s is gone", node);
+}
+
 void kernel_take(struct kernel *k, const json_t *after)
 {
-    autofree char *cause = xasprintf("its node %s is gone", json_get_str(after, "node", ""));
+    bool was_job = json_get_bool(after, "job", 0);
+    autofree char *cause = describe_loss(json_get_str(after, "node", ""), was_job);
     int left = json_get_bool(after, "left", 0); /* then nothing ran, and all is saved */
     struct last l = read_last(k);
     journal_skip(k->journal, KERNEL_TAKE_GAP);
@@ -145,7 +153,9 @@ void kernel_take(struct kernel *k, const json_t *after)
     kernel_shown(k);
     k->next.restore = json_get_bool(after, "restore", 0);
     k->next.slept = k->next.renewed = left;
-    if (json_object_get(after, "node"))
+    if (was_job && !left)
+        k->next.cause = STOP_JOB;
+    else if (json_object_get(after, "node"))
         k->next.cause = left ? STOP_MIGRATED : STOP_HOST_LOST;
     k->execution_count = l.count;
     if (!k->next.restore)
@@ -153,7 +163,11 @@ void kernel_take(struct kernel *k, const json_t *after)
     else if (!left) /* as its process there has noted it, to be compared with what was saved */
         kfiles_mark_cells(&k->files, l.count, l.numbers.len ? l.numbers.data : "0", l.changing,
                           l.source ? l.source : "");
-    autofree char *in_doubt = xasprintf("%s, and the cell may have run in part or in full", cause);
+    const char *remedy = "";
+    if (was_job && k->next.restore)
+        remedy = ". Run any cell to see what was restored and how to continue";
+    autofree char *in_doubt =
+        xasprintf("%s, and the cell may have run in part or in full%s", cause, remedy);
     if (left && suspended_job(l.request))
         queue_suspended(k, &l);
     else if (l.request && left)

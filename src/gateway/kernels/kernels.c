@@ -673,8 +673,9 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     json_object_set_new(req, "annotation", session_root_annotation(gw, sessions));
     if (s->after) {
         json_object_set_new(req, "after",
-                            json_pack("{s:s,s:b,s:b,s:s*}", "node", s->after, "restore", s->restore,
-                                      "left", s->left, "need", s->need));
+                            json_pack("{s:s,s:b,s:b,s:b,s:s*}", "node", s->after, "restore",
+                                      s->restore, "left", s->left, "job", s->from_job, "need",
+                                      s->need));
         json_object_set_new(req, "epoch", json_integer(s->epoch));
     }
     struct start_call *c = xcalloc(1, sizeof *c);

@@ -117,6 +117,7 @@ struct kernel_start {
     const char *after; /* the node that has run it until now, and is gone; NULL: none */
     int restore;       /* with its state from there */
     int left;          /* it has left that node, and nothing was lost */
+    int from_job;      /* that node was an on-demand job */
     const char *need;  /* with `after`: the request of `%reitos need`; NULL: as in the kernelspec */
     int64_t epoch;     /* with `after`; see shim/delivery.h */
     int resume;        /* with the state of its notebook's last kernel, if that was not shut down */

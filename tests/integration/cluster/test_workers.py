@@ -80,6 +80,18 @@ def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
     wait_until(lambda: not facility.jobs(), "the job to be cancelled")
 
 
+@pytest.mark.extended
+def test_losing_a_running_job_names_the_job_and_the_remedy(facility):
+    nb = facility.serve().open()
+    nb.run("n = 1")
+    request, _ = nb.start_blocked(GPU + "pass")
+    facility.kill("gpu")
+    message = failure(nb, request)
+    assert "GPU job slurm-1 was cancelled" in message and "how to continue" in message
+    result = nb.run("print(n)")
+    assert result.text == "1\n" and "The job ended" in nb.shown(result)
+
+
 @pytest.mark.parametrize("trusts_server", [False, True])
 def test_another_users_worker_is_refused(facility, trusts_server):
     server, other = facility.serve(), facility.folder("keys")
