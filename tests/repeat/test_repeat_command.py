@@ -507,6 +507,32 @@ def test_volatile_cell_keeps_its_unseeded_numbers(cli):
     assert len({done.texts[-1] for done in (first, repeat(cli, "-p", "trial=2"), repeat(cli, "--force"))}) == 3
 
 
+@pytest.mark.parametrize("effect", ["", "os.getpid()"], ids=["reused", "volatile"])
+def test_tagged_cell_draws_new_numbers_after_an_earlier_draw(cli, effect):
+    load, draw = f"import os, numpy\n{effect}\nweight = numpy.random.rand()", "numpy.random.rand()"
+    write(cli, load, draw)
+    untagged = repeat(cli)
+    write(cli, load, code(draw, ["volatile"]))
+    runs = untagged, repeat(cli), repeat(cli)
+    assert len({done.texts[1] for done in runs}) == 3
+    assert (0 in runs[2].ran) == bool(effect)
+
+
+def test_replayed_numbers_are_reported_and_optional(cli):
+    write(cli, "import os, random, numpy\nos.getpid()\nrandom.seed(0)\nnumpy.random.rand()")
+    first, second = repeat(cli), repeat(cli)
+    assert second.texts == first.texts and "same unseeded random numbers" in second.err
+    cli.env["REITOS_REPEAT_UNSEEDED"] = "fresh"
+    third = repeat(cli)
+    assert third.texts != first.texts and "unseeded" not in third.err
+
+
+def test_seeded_numbers_are_not_reported_as_replayed(cli):
+    write(cli, "import os, numpy\nos.getpid()\nnumpy.random.seed(0)\nnumpy.random.rand()")
+    first, second = repeat(cli), repeat(cli)
+    assert second.texts == first.texts and "unseeded" not in second.err
+
+
 def test_reading_an_open_log_reports_the_flush(cli):
     write(cli, "log = open('log', 'w')", "log.write('a')", "open('log').read()")
     for ran in [0, 1, 2], []:

@@ -201,6 +201,7 @@ class CellAudit:
             "process": process.pieces,
             "setup": process.setup,
             "unseeded": unseeded,
+            "pins_stream": process.pins_stream,
             "outputs": planner.cache.put(outputs.encode()),
             "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(external, groups, was_in_background),

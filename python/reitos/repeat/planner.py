@@ -79,6 +79,7 @@ class Planner:
         self.language_info = job.get("language_info") or self.last_run.get("language_info")
         self.last_attempt = job.get("restarts", 0) >= MAX_RESTARTS
         self.force = job["force"] or self.last_attempt
+        self._always_fresh = self.host.environment.get("REITOS_REPEAT_UNSEEDED") == "fresh"
         self.state = NotebookState()
         if self.seeding:
             self.state.tokens["random:python"] = digest(self.seeding)
@@ -93,6 +94,10 @@ class Planner:
     def token(self, key: str, state: NotebookState, pending: dict[str, str]) -> str:
         token = self.host.token(key, pending)
         return state.token(key) if token is None else token
+
+    def needs_fresh_numbers(self, index: int) -> bool:
+        """A cell that is tagged volatile continues the random streams of the cells above it."""
+        return self._always_fresh or any(cell["volatile"] for cell in self.cells[index:])
 
     def _is_latest(self, record: Json) -> bool:
         return any(cell["record"] == record["name"] for cell in self.last_run.get("cells", ()))
@@ -125,6 +130,8 @@ class Planner:
             raise MustRun(f"volatile: {record['volatile']}")
         if self.host.hash_seed and record.get("hash_seed") not in (None, self.host.hash_seed):
             raise MustRun("PYTHONHASHSEED changed, and with it the order of sets")
+        if record.get("pins_stream") and self.needs_fresh_numbers(index):
+            raise MustRun("later cells need new unseeded random numbers")
         for name, variable in state.find_logs().items():
             is_written = self.host.portable(self.host.absolute(name)) in record["files"]
             if is_written and f"var:{variable}" not in record["inputs"]:

@@ -126,6 +126,7 @@ class ProcessChanges:
     tokens: dict[str, str] = field(default_factory=dict)
     pieces: dict[str, list[str]] = field(default_factory=dict)
     setup: str = ""  # why the changes cannot be restored
+    pins_stream: bool = False  # they include an unseeded stream that the cell has created
 
 
 class ProcessAudit:
@@ -175,8 +176,10 @@ class ProcessAudit:
             changes.reads.add(key)
             # All states of an unseeded stream are equivalent. Imports create streams and draw from Python's,
             # as do the threads of a Dask cluster.
-            if before is None and key not in drawn and is_unseeded(key, words):
-                continue
+            if before is None and is_unseeded(key, words):
+                if key not in drawn:
+                    continue
+                changes.pins_stream = True
             is_incidental = facts.imports or "distributed" in sys.modules
             if before and key == "random:python" and is_incidental and not planner.state.token(key):
                 if only_advanced(before):

@@ -17,7 +17,7 @@ from reitos.audit import events
 from reitos.audit.cache import Json
 from reitos.random_generators import NUMPY, TORCH
 from reitos.repeat.planner import Planner
-from reitos.repeat.process_state import SEEDS, serialize
+from reitos.repeat.process_state import SEEDS, is_unseeded, serialize
 from reitos.repeat.report import is_library_state
 
 STREAMS = {"random:numpy": NUMPY, "random:torch": TORCH}
@@ -37,8 +37,11 @@ class UnseededStreams:
     def begin_cell(self) -> None:
         """Raises DamagedObject."""
         planner, index = self._planner, len(self._planner.done)
-        self._recorded, self._started = {}, {}
-        if not planner.force and not planner.cells[index]["volatile"]:
+        self._recorded, self._started = None, {}
+        if planner.needs_fresh_numbers(index):
+            return
+        self._recorded = {}
+        if not planner.force:
             record = next(filter(self._is_same_draw, planner.cache.records(planner.codes[index])), {})
             for key, pieces in record.get("unseeded", {}).items():
                 if all(map(planner.cache.has, pieces)):
@@ -64,14 +67,16 @@ class UnseededStreams:
 
     def end_cell(self, words: set[str]) -> dict[str, list[str]]:
         """Stores the starting state of each unseeded stream that the cell has drawn from."""
-        if self._started.keys() & (self._recorded or {}).keys() and not any(map(SEEDS.search, words)):
+        if self._started.keys() & (self._recorded or {}).keys():
             self._planner.notes.append(
                 f"Cell {len(self._planner.done) + 1} drew the same unseeded random numbers as last time. "
-                "Pass --force for new ones."
+                "Later cells continue that sequence. Tag the cell volatile for new numbers."
             )
         self._recorded = None
+        text = " ".join(words)
+        seeded = {key for key in self._started if SEEDS.search(text) and not is_unseeded(key, text)}
         return {
             key: self._planner.cache.put(state)
             for key, state in self._started.items()
-            if state != serialize(STREAMS[key].capture())
+            if key not in seeded and state != serialize(STREAMS[key].capture())
         }
