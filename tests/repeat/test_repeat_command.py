@@ -533,6 +533,22 @@ def test_seeded_numbers_are_not_reported_as_replayed(cli):
     assert second.texts == first.texts and "unseeded" not in second.err
 
 
+def test_a_librarys_new_lock_file_is_not_an_input(cli):
+    lock = "os.makedirs('{0}', exist_ok=True)\nheld = logging.FileHandler('{0}/lock', 'a+')\n"
+    lock += "fcntl.flock(held.stream, fcntl.LOCK_EX)\nheld.close()\ndel held"
+    tested = "print(os.path.exists('b/lock'))\n" + lock.format("b")
+    opened = "try:\n    open('c/lock', 'r+').close()\nexcept OSError:\n    print('new')\n" + lock.format("c")
+    exclusive = "os.makedirs('d', exist_ok=True)\ntry:\n    logging.FileHandler('d/lock', 'x').close()\n"
+    exclusive += "except OSError:\n    print('taken')"
+    write(cli, "import fcntl, logging, os", lock.format("a"), tested, opened, exclusive)
+    assert repeat(cli).texts[2:] == ["False", "new", ""]
+    assert plan(cli)[1] == ("reuse", "")
+    second = repeat(cli)
+    assert 1 not in second.ran and second.texts[2:] == ["True", "", "taken"]
+    (cli.work / "a/lock").write_text("data")
+    assert plan(cli)[1][0] == "run"
+
+
 def test_reading_an_open_log_reports_the_flush(cli):
     write(cli, "log = open('log', 'w')", "log.write('a')", "open('log').read()")
     for ran in [0, 1, 2], []:

@@ -27,6 +27,7 @@ from reitos.repeat.images import RestoreError, Snapshot
 from reitos.repeat.imports import ImportAudit, LocalModule
 from reitos.repeat.leftovers import find_own_paths, repeat_own_lookups
 from reitos.repeat.library_use import LibraryUse, package_of
+from reitos.repeat.lock_files import LockFiles
 from reitos.repeat.native_state import NativeState
 from reitos.repeat.notebook_state import CLUSTER
 from reitos.repeat.planner import NEEDS_HISTORY, READS_NAMESPACE, Planner
@@ -83,6 +84,7 @@ class CellAudit:
         self._kernel_files = set(find_open_files(self._libraries))
         open_logs.install(planner.host.folder)
         self._widgets = WidgetUpdates(type(shell.display_pub))
+        self._locks = LockFiles(planner.host)
         self._unseeded = UnseededStreams(planner)
         self._kernel_modules = set(sys.modules)
         tempfile.gettempdir()  # its first call writes a file
@@ -125,6 +127,7 @@ class CellAudit:
         self._files = FileAudit(planner.cache, planner.host, self._libraries, self._kernel_files)
         self._expects_namespace_read = self.variables.reach.facts.reads_all
         self._widgets.begin_cell()
+        self._locks.begin_cell()
         self.variables.start()
         self.library_use.take_imported()
         self._started = time.monotonic()
@@ -186,7 +189,7 @@ class CellAudit:
         keys = inherited | process.reads | self._find_inputs(found, spawned, outputs)
         keys.update(f"library:{package}" for package in libraries)
         external = self._external.find_volatile(found)
-        record = {
+        record: Json = {
             "code": planner.codes[len(planner.done)],
             "seconds": self._seconds,
             "finished": time.time(),
@@ -213,6 +216,8 @@ class CellAudit:
         words = planner.facts[len(planner.done)].words | self.variables.find_function_words()
         record["own_paths"] = find_own_paths(planner.host, record, found, words, tests_existence)
         record["own_lookups"] = repeat_own_lookups(planner.host, record)
+        if not tests_existence:
+            record["own_lookups"] |= self._locks.find_created(record, found, reach.facts.words)
         self._complete(record, loaded, imported, failed)
         planner.rollback.add(self._files.inputs, self._files.outputs, self._files.sizes)
         if not failed and external and background.HAS_EFFECTS.search(external):

@@ -10,6 +10,7 @@ repeat_files = files(
   'launch.py',
   'leftovers.py',
   'library_use.py',
+  'lock_files.py',
   'namespace_watch.py',
   'native_state.py',
   'notebook_state.py',
