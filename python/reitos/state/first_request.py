@@ -70,6 +70,15 @@ class FirstRequest:
         if self._recovery.slept is None:  # the next process repeats the notice of a sleep or migration
             self._notices.show_pending_in(request)
 
+    def must_warn_of_older_values(self) -> bool:
+        """Whether resuming will give a warning that a migration before then would lose."""
+        recovery, mirror = self._recovery, self._recovery.mirror
+        if not (recovery.deferred and mirror.is_used):
+            return False
+        if mirror.describe_gap(recovery.last_run, is_partial=False):
+            return True
+        return bool(mirror.describe_unmirrored_run(recovery.last_run, self._notebook.path(may_be_old=True)))
+
     def _report_unmirrored_run(self) -> None:
         recovery = self._recovery
         if recovery.has_resumed() and recovery.mirror.is_used and recovery.last_run:

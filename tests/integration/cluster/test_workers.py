@@ -144,23 +144,29 @@ def test_busy_jobs_of_a_killed_server_end_and_repeat_nothing(facility, standing)
 @pytest.mark.parametrize("killed", [True, False], ids=["killed", "stopped"])
 def test_a_standing_job_warns_of_older_values_as_the_server_does(facility, killed):
     server = facility.serve()
-    nb = server.open()
-    nb.run("n = 1")
-    nb.calm()
+    for name in "early.ipynb", "late.ipynb":
+        nb = server.open(name)
+        nb.run("n = 1")
+        nb.calm()
     server.flush()
     if killed:
         facility.kill("login")
     else:
         server.stop()
     server = facility.serve(host="other")
+    early = server.open("early.ipynb")
+    early.wait_queued()
     facility.run("reitos", "cluster", "up", "--slurm", "1")
     wait_until(lambda: sum(node["up"] for node in server.api("GET", "reitos/api/nodes").json()) == 2,
                "the node")
-    facility.run("reitos", "drain", REITOS_DATA=server.data)
-    nb = server.open()
-    result = nb.run(f"print(n, {JOB})", timeout=120)
-    assert result.text == "1 1\n"
-    assert ("older values" in nb.shown(result)) == killed, nb.shown(result)
+    drain = facility.start("reitos", "drain", REITOS_DATA=server.data)
+    expected = "may be out of date" if killed else "is drained"
+    wait_until(lambda: expected in drain.log.read_text(), "the report of the drain")
+    for nb in server.open("late.ipynb"), early:
+        result = nb.run(f"print(n, {JOB})", timeout=120)
+        assert result.text == "1 1\n"
+        assert ("older values" in nb.shown(result)) == killed, nb.shown(result)
+    assert drain.wait(120) == 0
 
 
 @pytest.mark.extended

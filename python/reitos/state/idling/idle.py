@@ -114,6 +114,8 @@ class Idle:
             if self.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
                 return {"reason": "", "saving": True}
             reasons = self.reasons(content.get("wanted", False))
+            if self.leaves_host and self.first_request.must_warn_of_older_values():
+                reasons.append("its saved state may be out of date; run any cell to see the warning")
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()
             if not reasons and self.context is not None:
