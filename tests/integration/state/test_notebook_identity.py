@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+import time
 import uuid
 from pathlib import Path
 
@@ -29,11 +30,11 @@ def create(path, *sources):
 
 def next_tick(path):
     """File times advance with the kernel's tick, and no person acts twice within one."""
-    probe = path.with_name(".tick")
+    probe, now_ns = path.with_name(".tick"), time.time_ns()
 
     def later():
         probe.write_text("x")
-        return probe.stat().st_mtime_ns > path.stat().st_ctime_ns
+        return probe.stat().st_mtime_ns > now_ns
 
     wait_until(later, "the next tick")
     probe.unlink()
