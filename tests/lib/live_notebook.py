@@ -82,10 +82,11 @@ class Notebook:
 
     def calm(self, compared=True):
         """Until all is durable and, with `compared`, all names have been looked at."""
-        deadline = time.monotonic() + 60
+        started = time.monotonic()
         while "(durable)" not in (said := self.text("%reitos status")) or compared and "to be compared" in said:
-            assert time.monotonic() < deadline, said
-            time.sleep(0.03)
+            waited = time.monotonic() - started
+            assert waited < 60, said
+            time.sleep(max(0.03, waited / 10))  # each request interrupts the comparison, which starts over
         return said
 
     def refused(self):
