@@ -6,18 +6,20 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/crypto.h"
 #include "base/sys.h"
 
 #define TAG_RANDOM 16
-#define TAG_LEN (sizeof "number-" - 1 + 2 * TAG_RANDOM + 1)
+#define TAG_PREFIX "number-"
+#define TAG_LEN (sizeof TAG_PREFIX - 1 + 2 * TAG_RANDOM + 1)
 #define NUMBER_CHARS "0123456789+-.eE"
 #define ESCAPE_LEN 6 /* \uXXXX */
 
-static char tag[TAG_LEN + 1] = "number-";
+static char tag[TAG_LEN + 1] = TAG_PREFIX;
 
 static void draw_tag(void)
 {
-    size_t at = strlen("number-");
+    size_t at = strlen(TAG_PREFIX);
     sys_random_hex(tag + at, TAG_RANDOM);
     memcpy(tag + TAG_LEN - 1, ":", 2);
 }
@@ -38,7 +40,11 @@ size_t json_nonfinite_length(const char *text, size_t len)
 
 const char *json_untag(const char *text, size_t len)
 {
-    if (len <= TAG_LEN || memcmp(text, tag, TAG_LEN) != 0)
+    if (len <= TAG_LEN || memcmp(text, TAG_PREFIX, strlen(TAG_PREFIX)) != 0)
+        return NULL;
+    /* The tag is a secret: input that contained it would be written back without its quotes. */
+    json_tag_setup();
+    if (!crypto_equal(text, tag, TAG_LEN))
         return NULL;
     const char *digits = text + TAG_LEN;
     if (json_nonfinite_length(digits, len - TAG_LEN) == len - TAG_LEN)
