@@ -10,6 +10,7 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parent / "lib"))
 sys.dont_write_bytecode = False  # each worker of each stage would otherwise compile every test file again
 os.environ["REITOS_BROKER"] = "none"  # tests must not join the host's own broker
+os.environ["SHELL"] = "/bin/bash"  # terminals must not depend on the login shell of whoever runs the tests
 
 from cluster import Cluster  # noqa: E402
 from daemon import Daemon  # noqa: E402
