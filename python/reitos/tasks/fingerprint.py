@@ -244,6 +244,10 @@ class Fingerprint:
         self._add_package(function.__module__)
         exported = getattr(sys.modules.get(function.__module__), function.__qualname__, None) is function
         if not is_users and is_library_definition(function) and (exported or not function.__closure__):
+            # Dask imports these late. Such a task sends its partition to other workers and returns a receipt.
+            for name in function.__code__.co_names:
+                if name.startswith("distributed.shuffle."):
+                    self._add_package(name)
             return "library", function.__module__, function.__qualname__
         self.definitions.append(function)
         parts = (
