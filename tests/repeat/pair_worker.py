@@ -81,20 +81,20 @@ def execute(shell, source):
 def run_audited(shell, request):
     # A last cell that always runs and sees every variable makes the final state observable.
     cells = [
-        {"source": source, "id": "", "need": "", "volatile": False, "not_volatile": False}
-        for source in (*request["cells"], "pass")
+        {"source": source, "id": "", "need": "", "volatile": "# volatile" in source, "not_volatile": False}
+        for source in (*request["cells"], "pass  # volatile")
     ]
-    cells[-1]["volatile"] = True
     session = Session(shell, {**request, "cells": cells, "output": "", "devices": None, "force": False})
     session.planner.hints[session.planner.codes[-1]] = READS_ALL
-    reply, outputs, ran = session.start(), [], []
+    reply, outputs, ran, notes = session.start(), [], [], []
     while not reply.get("restart"):
         outputs += [cell["outputs"] for cell in reply["reused"]]
+        notes += reply["notes"]
         if len(outputs) == len(request["cells"]):
             session.planner.output_files.save(running=False)
             session.audit.stop()
             session.audit.variables.reveal_loaded()
-            return {"outputs": outputs, "ran": ran, "state": describe_state(shell)}
+            return {"outputs": outputs, "ran": ran, "notes": notes, "state": describe_state(shell)}
         ran.append(len(outputs))
         outputs.append(execute(shell, request["cells"][len(outputs)]))
         reply = session.advance(
@@ -106,8 +106,8 @@ def run_audited(shell, request):
 def run(shell, request):
     os.chdir(request["folder"])
     sys.path.insert(0, "")
-    random.seed(0)
-    np.random.seed(0)
+    random.seed(request["seed"])
+    np.random.seed(request["seed"])
     if request["cache"]:
         return run_audited(shell, request)
     return {"outputs": [execute(shell, source) for source in request["cells"]], "state": describe_state(shell)}

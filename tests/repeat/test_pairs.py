@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from cli import BUILD, PYTHON
+from draws import CREATE, DRAWS, NUMPY, OBJECT, notebook, random_draws
 from edit_pairs import PAIRS
 from random_pairs import random_pair
 from variations import quick_and_extended
@@ -33,7 +34,7 @@ def run(tmp_path_factory):
         stdout=subprocess.PIPE,
     ) as worker:
 
-        def request(cells, folder, cache=None):
+        def request(cells, folder, cache=None, seed=0):
             """`folder + ".start"` receives the files as they were before the run."""
             shutil.rmtree(f"{folder}.start", ignore_errors=True)
             shutil.copytree(folder, f"{folder}.start")
@@ -43,6 +44,7 @@ def run(tmp_path_factory):
                     "cells": cells,
                     "folder": str(folder),
                     "cache": cache and str(cache),
+                    "seed": seed,
                     "restarts": restarts,
                     "irreversible": reply.get("irreversible", {}),
                 }
@@ -95,3 +97,55 @@ def test_written_pair(run, name, tmp_path):
 def test_random_pair(run, seed, tmp_path):
     pair = random_pair(seed)
     assert len(repeat_and_compare(run, pair, tmp_path)["ran"]) < len(pair.after) or "lib.py" in pair.edits
+
+
+@pytest.fixture
+def run_unseeded(run, tmp_path):
+    """Its result also has the `lines` that the last cell printed."""
+    (tmp_path / "work").mkdir()
+
+    def request(cells, cache=tmp_path / "cache"):
+        reply = run(cells, tmp_path / "work", cache, seed=None)
+        assert all(len(outputs) == 1 for outputs in reply["outputs"]), reply["outputs"]
+        return reply | {"lines": reply["outputs"][-1][0]["text"].splitlines()}
+
+    return request
+
+
+def compare_draws(run_unseeded, cells):
+    """A line that differs between clean runs must be new in every repeat, and any other must be equal."""
+    clean = [run_unseeded(cells, None) for _ in range(2)]
+    repeats = [run_unseeded(cells) for _ in range(3)]
+    for versions in zip(*(reply["lines"] for reply in clean + repeats), strict=True):
+        assert len(set(versions)) in (1, len(versions)), cells
+    return repeats[-1]
+
+
+@pytest.mark.parametrize("name", quick_and_extended(list(DRAWS), list(DRAWS)[:3]))
+def test_written_draws(run_unseeded, name):
+    cells, runs = DRAWS[name]
+    assert compare_draws(run_unseeded, cells)["ran"] == runs
+
+
+@pytest.mark.parametrize("seed", quick_and_extended(range(RANDOM_PAIRS // 2), range(1)))
+def test_random_draws(run_unseeded, seed):
+    compare_draws(run_unseeded, random_draws(seed))
+
+
+def test_a_new_tag_takes_effect_at_once(run_unseeded):
+    cells = notebook(CREATE, NUMPY, f"{OBJECT}, {NUMPY}")
+    untagged, tagged = run_unseeded([cell.removesuffix("# volatile") for cell in cells]), run_unseeded(cells)
+    assert set(untagged["lines"]).isdisjoint(tagged["lines"]) and "may repeat" not in str(tagged["notes"])
+
+
+def test_a_reused_random_seed_is_reported(run_unseeded):
+    cells = notebook("seed = random.getrandbits(64)", "rng = random.Random(seed)", OBJECT)
+    first, second = run_unseeded(cells), run_unseeded(cells)
+    assert "may repeat" not in str(first["notes"])
+    assert "Cell 4 may repeat its random numbers: variable rng continues from cell 3" in str(second["notes"])
+
+
+def test_a_tagged_cell_that_does_not_draw_leaves_the_stream(run_unseeded):
+    cells = ["import os, numpy as np", NUMPY, "pass  # volatile", f"os.getpid()\na = {NUMPY}", "print(a)"]
+    run_unseeded(cells)
+    assert run_unseeded(cells)["ran"] == [2, 3]

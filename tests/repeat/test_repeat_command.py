@@ -518,6 +518,18 @@ def test_tagged_cell_draws_new_numbers_after_an_earlier_draw(cli, effect):
     assert (0 in runs[2].ran) == bool(effect)
 
 
+@pytest.mark.extended
+def test_tagged_cells_draw_new_numbers_from_pytorch(cli):
+    cli.env["REITOS_PYTHON"] = ML_PYTHON
+    draws = [f"torch.rand(4, generator={name}).tolist()" for name in (None, "unseeded", "seeded")]
+    setup = "import torch", "unseeded = torch.Generator()\nunseeded.seed()", "seeded = torch.Generator()"
+    tagged = [code(draw, ["volatile"]) for draw in draws]
+    write(cli, *setup, *draws, *tagged, "torch.manual_seed(1);", code(draws[0], ["volatile"]))
+    first, second = repeat(cli), repeat(cli)
+    assert [index for index, text in enumerate(first.texts) if text != second.texts[index]] == [1, 4, 6, 7]
+    assert "variable seeded continues from cell 3" in second.err
+
+
 def test_replayed_numbers_are_reported_and_optional(cli):
     write(cli, "import os, random, numpy\nos.getpid()\nrandom.seed(0)\nnumpy.random.rand()")
     first, second = repeat(cli), repeat(cli)

@@ -23,6 +23,7 @@ from reitos.audit.host import ALL_BUT_JOB, SESSION_VARIABLE, Packages, find_libr
 from reitos.audit.renames import add_unseen_renames
 from reitos.repeat import background, job_identifiers, open_logs
 from reitos.repeat.file_audit import FileAudit, find_open_files
+from reitos.repeat.fresh_numbers import FreshNumbers
 from reitos.repeat.images import RestoreError, Snapshot
 from reitos.repeat.imports import ImportAudit, LocalModule
 from reitos.repeat.leftovers import find_own_paths, repeat_own_lookups
@@ -32,6 +33,7 @@ from reitos.repeat.native_state import NativeState
 from reitos.repeat.notebook_state import CLUSTER
 from reitos.repeat.planner import NEEDS_HISTORY, READS_NAMESPACE, Planner
 from reitos.repeat.process_state import ProcessAudit
+from reitos.repeat.seed_watch import SeedWatch
 from reitos.repeat.unseeded import UnseededStreams
 from reitos.repeat.variables import DISPLAY, DISPLAY_MARKERS, Variables
 from reitos.repeat.widget_updates import WidgetUpdates
@@ -85,7 +87,9 @@ class CellAudit:
         open_logs.install(planner.host.folder)
         self._widgets = WidgetUpdates(type(shell.display_pub))
         self._locks = LockFiles(planner.host)
-        self._unseeded = UnseededStreams(planner)
+        seeds = SeedWatch(self._libraries)
+        self._fresh = FreshNumbers(planner, seeds)
+        self._unseeded = UnseededStreams(planner, seeds)
         self._kernel_modules = set(sys.modules)
         tempfile.gettempdir()  # its first call writes a file
         events.create_log(self._libraries)
@@ -122,6 +126,7 @@ class CellAudit:
         self._environment.take_changes()
         self._module_count, self._streams = len(sys.modules), (sys.stdout, sys.stderr)
         self._unseeded.begin_cell()
+        self._fresh.begin_cell()
         self._process = ProcessAudit()
         open_logs.seek_to_end()
         self._files = FileAudit(planner.cache, planner.host, self._libraries, self._kernel_files)
@@ -151,6 +156,7 @@ class CellAudit:
         self._seconds = time.monotonic() - self._started
         self.variables.release_replaced()
         self._native.end()
+        self._fresh.stop()
         self._imported = self.library_use.take_imported()
         events.record_loaded_libraries()
 
@@ -182,7 +188,8 @@ class CellAudit:
         for module in loaded:
             reach.facts.add(analyze_code(module.top_level))
         unseeded = self._unseeded.end_cell(reach.facts.words)
-        process = self._process.finish(reach.facts, reach.libraries, planner, set(unseeded))
+        exposed = self._fresh.find_exposed(reach.facts.words)
+        process = self._process.finish(reach.facts, reach.libraries, planner, {*unseeded, *exposed})
         self._files.finish(found, spawned or bool(reach.facts.words & TESTS_EXISTENCE))
         outputs = json.dumps(result, ensure_ascii=False)
         inherited = self._find_inherited(found, imported)
@@ -204,7 +211,6 @@ class CellAudit:
             "process": process.pieces,
             "setup": process.setup,
             "unseeded": unseeded,
-            "pins_stream": process.pins_stream,
             "outputs": planner.cache.put(outputs.encode()),
             "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(external, groups, was_in_background),
@@ -218,6 +224,8 @@ class CellAudit:
         record["own_lookups"] = repeat_own_lookups(planner.host, record)
         if not tests_existence:
             record["own_lookups"] |= self._locks.find_created(record, found, reach.facts.words)
+        holders = {name for snapshot in snapshots if snapshot.has_generator for name in snapshot.names}
+        self._fresh.end_cell(record, self._python, exposed, holders, self._unseeded.replayed)
         self._complete(record, loaded, imported, failed)
         planner.rollback.add(self._files.inputs, self._files.outputs, self._files.sizes)
         if not failed and external and background.HAS_EFFECTS.search(external):

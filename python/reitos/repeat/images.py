@@ -16,8 +16,11 @@ from reitos import _state
 from reitos.audit.cache import Cache, digest
 from reitos.repeat import frames, open_logs, secret_references
 from reitos.state.objects import autograd
+from reitos.state.process import library_state
 
 HEADER_BYTES = 64
+# How an image names the random generators of Python, NumPy and PyTorch.
+GENERATOR_MARKERS = b"\x06random\x06Random", b"numpy.random._pickle", b"\x0cSeedSequence", b"\x1d\x09generator"
 Values = dict[str, Any]
 
 
@@ -114,6 +117,9 @@ class Snapshot:
         offsets, self.libraries = read_contents(image)
         records = self._without_positions(bytes(image[HEADER_BYTES : offsets[0]]))
         self.found = {marker for marker in markers if os.fsencode(marker) in records}
+        self.has_generator = any(marker in records for marker in GENERATOR_MARKERS) or any(
+            library_state.is_entry(name) and entry[2] == "random" for name, entry in values.items()
+        )
         if cache is not None and not self.unsaveable:
             # Each buffer starts a piece, so that an array is stored once however its group changes.
             buffers = [name for start, end in zip(offsets, offsets[1:]) for name in cache.put(image[start:end])]

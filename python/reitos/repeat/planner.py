@@ -17,6 +17,7 @@ from reitos.audit.disk_share import Limits
 from reitos.audit.host import Host, stat_or_none
 from reitos.repeat.notebook_state import NotebookState
 from reitos.repeat.output_files import FileChanges, MustRun, OutputFiles
+from reitos.repeat.random_sources import ENTROPY
 from reitos.repeat.rollback import Rollback
 
 MAX_RESTARTS = 3  # the last restart reuses nothing, so it needs no further one
@@ -84,6 +85,7 @@ class Planner:
         if self.seeding:
             self.state.tokens["random:python"] = digest(self.seeding)
         self.done: list[Json] = []  # the entries of last-run.json so far
+        self.records: list[Json] = []  # of those cells
         self.needed: dict[int, str] = {}  # by index: why a cell with unchanged inputs runs
         self.notes: list[str] = []  # for the user
 
@@ -96,8 +98,24 @@ class Planner:
         return state.token(key) if token is None else token
 
     def needs_fresh_numbers(self, index: int) -> bool:
-        """A cell that is tagged volatile continues the random streams of the cells above it."""
-        return self._always_fresh or any(cell["volatile"] for cell in self.cells[index:])
+        if self._always_fresh or self.cells[index]["volatile"]:
+            return True
+        return any(self._find_tagged_user(index, record) for record in self.cache.records(self.codes[index]))
+
+    def _find_tagged_user(self, index: int, record: Json) -> int | None:
+        """A later cell that is tagged volatile, and draws from a generator whose entropy is in `record`."""
+        keys = [key for key, action in record.get("generators", {}).items() if action == ENTROPY]
+        if not keys:
+            return None
+        for later in range(index + 1, len(self.cells)):
+            if not self.cells[later]["volatile"]:
+                continue
+            if executions := self.cache.records(self.codes[later]):
+                if record["code"] in executions[0].get("entropy_cells", ()):
+                    return later
+            elif any(self.find_reader(key.removeprefix("var:"), index, later) == later for key in keys):
+                return later
+        return None
 
     def _is_latest(self, record: Json) -> bool:
         return any(cell["record"] == record["name"] for cell in self.last_run.get("cells", ()))
@@ -130,8 +148,8 @@ class Planner:
             raise MustRun(f"volatile: {record['volatile']}")
         if self.host.hash_seed and record.get("hash_seed") not in (None, self.host.hash_seed):
             raise MustRun("PYTHONHASHSEED changed, and with it the order of sets")
-        if record.get("pins_stream") and self.needs_fresh_numbers(index):
-            raise MustRun("later cells need new unseeded random numbers")
+        if later := self._find_tagged_user(index, record):
+            raise MustRun(f"cell {later + 1} is tagged volatile and needs new numbers from its generator")
         for name, variable in state.find_logs().items():
             is_written = self.host.portable(self.host.absolute(name)) in record["files"]
             if is_written and f"var:{variable}" not in record["inputs"]:
@@ -236,6 +254,7 @@ class Planner:
             file = self.host.portable(self.host.absolute(log))
             if record["inputs"].keys() & {f"file:{file}", f"stat:{file}"}:
                 self.note_flushed(log)
+        self.records.append(record)
         self.done.append(
             {
                 "id": self.cells[index]["id"],

@@ -126,7 +126,6 @@ class ProcessChanges:
     tokens: dict[str, str] = field(default_factory=dict)
     pieces: dict[str, list[str]] = field(default_factory=dict)
     setup: str = ""  # why the changes cannot be restored
-    pins_stream: bool = False  # they include an unseeded stream that the cell has created
 
 
 class ProcessAudit:
@@ -160,8 +159,8 @@ class ProcessAudit:
             reads |= streams - {"random:python"}  # Python seeds its own anew in a child
         return reads if self.plots(words, libraries) else reads - PLOT_SETTINGS
 
-    def finish(self, facts: Facts, libraries: set[str], planner: Planner, drawn: set[str]) -> ProcessChanges:
-        """`drawn` has the unseeded streams that the cell is known to have drawn from."""
+    def finish(self, facts: Facts, libraries: set[str], planner: Planner, used: set[str]) -> ProcessChanges:
+        """`used` has the unseeded streams that the cell is known to have drawn from, or may have copied."""
         if self._rc_class:
             self._rc_class.__getitem__ = self._get_rc
         after, words = capture(), " ".join(facts.words)
@@ -171,18 +170,18 @@ class ProcessAudit:
             if data == UNSAVEABLE:
                 changes.setup, changes.tokens[key] = "uses a setting that cannot be saved", os.urandom(16).hex()
                 continue
-            if data == before or (key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(words)):
+            if data == before and key not in used:
+                continue
+            if key in CHANGED_BY_IMPORTS and not CHANGED_BY_IMPORTS[key].search(words):
                 continue
             changes.reads.add(key)
             # All states of an unseeded stream are equivalent. Imports create streams and draw from Python's,
             # as do the threads of a Dask cluster.
-            if before is None and is_unseeded(key, words):
-                if key not in drawn:
-                    continue
-                changes.pins_stream = True
+            if before is None and is_unseeded(key, words) and key not in used:
+                continue
             is_incidental = facts.imports or "distributed" in sys.modules
             if before and key == "random:python" and is_incidental and not planner.state.token(key):
-                if only_advanced(before):
+                if key not in used and only_advanced(before):
                     continue
             if data is None or key in NOT_RESTORED:
                 changes.setup = NOT_RESTORED.get(key, "resets a library setting")

@@ -19,6 +19,7 @@ from reitos.random_generators import NUMPY, TORCH
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import SEEDS, is_unseeded, serialize
 from reitos.repeat.report import is_library_state
+from reitos.repeat.seed_watch import SeedWatch
 
 STREAMS = {"random:numpy": NUMPY, "random:torch": TORCH}
 LOCATION_OR_DOWNLOAD = re.compile(r"folder$|home$|\w+:~/\.cache/")
@@ -27,17 +28,18 @@ LOCATION_OR_DOWNLOAD = re.compile(r"folder$|home$|\w+:~/\.cache/")
 class UnseededStreams:
     """One per kernel."""
 
-    def __init__(self, planner: Planner) -> None:
-        self._planner = planner
+    def __init__(self, planner: Planner, watch: SeedWatch) -> None:
+        self._planner, self._watch = planner, watch
         self._recorded: dict[str, bytes] | None = None  # while a cell runs: the states to start from
         self._started: dict[str, bytes] = {}
+        self.replayed: set[str] = set()  # the streams whose state was replaced for the last cell
         for key, generator in STREAMS.items():
             import_hooks.when_imported(generator.module, functools.partial(self._start, key))
 
     def begin_cell(self) -> None:
         """Raises DamagedObject."""
         planner, index = self._planner, len(self._planner.done)
-        self._recorded, self._started = None, {}
+        self._recorded, self._started, self.replayed = None, {}, set()
         if planner.needs_fresh_numbers(index):
             return
         self._recorded = {}
@@ -61,13 +63,16 @@ class UnseededStreams:
         if self._recorded is None or self._planner.seeding or self._planner.state.token(key):
             return
         with events.paused():
-            if key in self._recorded:
+            own = serialize(STREAMS[key].get_state(module))
+            self._started[key] = self._recorded.get(key, own)
+            if self._started[key] != own:
+                self.replayed.add(key)
                 STREAMS[key].set_state(module, pickle.loads(self._recorded[key]))
-            self._started[key] = serialize(STREAMS[key].get_state(module))
+                self._watch.forget(key)  # during an import, this would look like seeding by the cell
 
     def end_cell(self, words: set[str]) -> dict[str, list[str]]:
         """Stores the starting state of each unseeded stream that the cell has drawn from."""
-        if self._started.keys() & (self._recorded or {}).keys():
+        if self.replayed:
             self._planner.notes.append(
                 f"Cell {len(self._planner.done) + 1} drew the same unseeded random numbers as last time. "
                 "Later cells continue that sequence. Tag the cell volatile for new numbers."
