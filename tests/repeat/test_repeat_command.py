@@ -545,6 +545,29 @@ def test_seeded_numbers_are_not_reported_as_replayed(cli):
     assert second.texts == first.texts and "unseeded" not in second.err
 
 
+def test_an_expensive_cell_names_the_volatile_cell_behind_it(cli):
+    load, rest = "a = os.urandom(8)", ("b = os.getpid() * 0", "c = a.hex()", "time.sleep(1)\nb, c")
+    write(cli, "import os, time", load, *rest)
+    repeat(cli)
+    remedy = "variable c changed. Volatile cell 2 gave other values; tag it not-volatile to reuse its result.\n"
+    assert remedy in repeat(cli).err
+    write(cli, "import os, time", code(load, ["not-volatile"]), *rest)
+    repeat(cli)
+    assert repeat(cli).ran == [2]
+
+
+def test_a_late_import_does_not_add_a_restored_handler_again(cli, tmp_path):
+    library = tmp_path / "site-packages/lazy"
+    library.mkdir(parents=True)
+    (library / "__init__.py").write_text("def load():\n    import lazy.part")
+    (library / "part.py").write_text("import logging as l\nl.getLogger('Part').addHandler(l.StreamHandler())")
+    cli.env["PYTHONPATH"] = str(library.parent)
+    count = "lazy.load()\nlen(logging.getLogger('Part').handlers)"
+    write(cli, "import lazy, logging\nlazy.load()", code(count, ["volatile"]), "'trained'")
+    first, second = repeat(cli), repeat(cli)
+    assert (second.ran, second.texts) == ([1], first.texts)
+
+
 def test_a_librarys_new_lock_file_is_not_an_input(cli):
     lock = "os.makedirs('{0}', exist_ok=True)\nheld = logging.FileHandler('{0}/lock', 'a+')\n"
     lock += "fcntl.flock(held.stream, fcntl.LOCK_EX)\nheld.close()\ndel held"

@@ -25,6 +25,7 @@ from reitos.repeat import background, job_identifiers, open_logs
 from reitos.repeat.file_audit import FileAudit, find_open_files
 from reitos.repeat.fresh_numbers import FreshNumbers
 from reitos.repeat.images import RestoreError, Snapshot
+from reitos.repeat.import_handlers import ImportHandlers
 from reitos.repeat.imports import ImportAudit, LocalModule
 from reitos.repeat.leftovers import find_own_paths, repeat_own_lookups
 from reitos.repeat.library_use import LibraryUse, package_of
@@ -87,6 +88,7 @@ class CellAudit:
         open_logs.install(planner.host.folder)
         self._widgets = WidgetUpdates(type(shell.display_pub))
         self._locks = LockFiles(planner.host)
+        self._handlers = ImportHandlers(planner.records)
         seeds = SeedWatch(self._libraries)
         self._fresh = FreshNumbers(planner, seeds)
         self._unseeded = UnseededStreams(planner, seeds)
@@ -133,6 +135,7 @@ class CellAudit:
         self._expects_namespace_read = self.variables.reach.facts.reads_all
         self._widgets.begin_cell()
         self._locks.begin_cell()
+        self._handlers.begin_cell()
         self.variables.start()
         self.library_use.take_imported()
         self._started = time.monotonic()
@@ -211,10 +214,13 @@ class CellAudit:
             "process": process.pieces,
             "setup": process.setup,
             "unseeded": unseeded,
+            "import_handlers": self._handlers.find_saved(variables),
             "outputs": planner.cache.put(outputs.encode()),
             "sources": self._find_sources(snapshots),
             "volatile": self._find_volatile(external, groups, was_in_background),
         }
+        if record["volatile"] and record["volatile"] == (external or reach.facts.volatile()):
+            planner.overridable.add(len(planner.done))
         if any(event.kind == events.LISTEN and ":" in event.text for event in found):
             record["setup"] = "starts a server"  # such as a Dask cluster, which later cells use implicitly
         tests_existence = bool(reach.facts.words & TESTS_EXISTENCE)

@@ -6,6 +6,7 @@ repeat_files = files(
   'frames.py',
   'fresh_numbers.py',
   'images.py',
+  'import_handlers.py',
   'imports.py',
   'job_identifiers.py',
   'launch.py',

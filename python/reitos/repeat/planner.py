@@ -87,6 +87,8 @@ class Planner:
         self.done: list[Json] = []  # the entries of last-run.json so far
         self.records: list[Json] = []  # of those cells
         self.needed: dict[int, str] = {}  # by index: why a cell with unchanged inputs runs
+        self.overridable: set[int] = set()  # the executed cells that the tag not-volatile would make reusable
+        self.causes: dict[int, set[int]] = {}  # by index: those of them that changed the cell's variables
         self.notes: list[str] = []  # for the user
 
     @functools.cached_property

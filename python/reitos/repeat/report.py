@@ -151,9 +151,34 @@ def describe_run(
     return make_row(planner, index, action, reason, (record or previous).get("seconds")), record
 
 
+def find_volatile_causes(planner: Planner, index: int) -> set[int]:
+    """The unedited volatile cells whose new values reach the cell that is about to run."""
+    causes: set[int] = set()
+    for record in planner.cache.records(planner.codes[index])[:1]:
+        for name, group in planner.state.variables.items():
+            key, cell = f"var:{name}", group.producer
+            is_cause = cell in planner.overridable and bool(planner.cache.records(planner.codes[cell]))
+            if key not in record["inputs"] or not (is_cause or planner.causes.get(cell)):
+                continue
+            if record["inputs"][key] != planner.state.token(key):
+                causes |= planner.causes.get(cell, set())
+                if is_cause and not has_same_result(planner, cell, name):
+                    causes.add(cell)
+    return causes
+
+
+def has_same_result(planner: Planner, index: int, name: str) -> bool:
+    """Whether a cell that has run again left a variable as it did the last time."""
+    old, new = planner.cache.records(planner.codes[index])[0], planner.records[index]
+    if old["variables"].get(name) is None:
+        return False
+    return len({record["groups"][record["variables"][name]]["token"] for record in (old, new)}) == 1
+
+
 def explain_next_run(planner: Planner) -> list[str]:
     """A line for the cell that is about to run, if it was expensive before."""
     index = len(planner.done)
+    planner.causes[index] = find_volatile_causes(planner, index)
     earlier = find_previous(planner, index) or next(iter(planner.cache.records(planner.codes[index])), {})
     if planner.force or earlier.get("seconds", 0) < EXPENSIVE_S:
         return []
@@ -161,7 +186,10 @@ def explain_next_run(planner: Planner) -> list[str]:
     if isinstance(match, Reuse):
         match = planner.needed.get(index, "a thread or task runs in the background")
     row, _ = describe_run(planner, index, match, planner.state, {})
-    return [f"Cell {index + 1} runs again ({row['time']} last time): {row['reason']}."]
+    line = f"Cell {index + 1} runs again ({row['time']} last time): {row['reason']}."
+    for cell in sorted(planner.causes[index])[:REASONS_MAX]:
+        line += f" Volatile cell {cell + 1} gave other values; tag it not-volatile to reuse its result."
+    return [line]
 
 
 def make_plan(planner: Planner) -> Json:
