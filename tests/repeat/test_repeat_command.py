@@ -204,6 +204,21 @@ def test_libraries_with_their_own_lookups_and_generators(cli):
     assert not {2, 3, 5} & set(done.ran)
 
 
+@pytest.mark.extended
+def test_generator_of_compiled_code_continues_after_a_reused_cell(cli):
+    cli.env["REITOS_PYTHON"] = str(REPO / "build/venv-repeat/bin/python")
+    imports = code("import numba, numpy as np", ["volatile"])
+    start = imports, "numba.njit(lambda: np.random.seed(1))()"
+    draw = "numba.njit(lambda: np.random.rand())()"
+    write(cli, *start, draw)
+    repeat(cli)
+    write(cli, *start, draw, f"print({draw})")
+    done = repeat(cli)
+    cli("run", "in.ipynb", "-o", "clean.ipynb")
+    assert done.texts == [text_of(cell).strip() for cell in cli.read("clean.ipynb")["cells"]]
+    assert done.ran == [0, 3]
+
+
 class Greeter(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 

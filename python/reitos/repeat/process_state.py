@@ -14,9 +14,11 @@ import sys
 from dataclasses import dataclass, field
 from typing import Any
 
+from reitos import import_hooks
 from reitos.analysis.code import Facts
 from reitos.audit import events
 from reitos.audit.cache import Cache, Json, digest
+from reitos.random_generators import GENERATORS, NUMBA
 from reitos.repeat.images import RestoreError
 from reitos.repeat.planner import Planner
 from reitos.repro import seeding
@@ -46,7 +48,9 @@ PARTS = {
     "random:torch": ("torch_random",),
     "random:cuda": ("cuda_random", "cuda_seeds"),
     "random:tensorflow": ("tensorflow_random",),
+    "random:numba": ("numba_random",),
 }
+assert all((generator.image_key,) in PARTS.values() for generator in GENERATORS.values())
 # Captured as None while they have their default, rather than until a library is imported.
 ALWAYS_READ = {f"setting:{part}" for part in ("path", "backend", "process", "nested_loops", "jax")}
 NOT_RESTORED = {
@@ -66,6 +70,12 @@ CHANGED_BY_IMPORTS = {
 }
 # Code with these words can depend on a stream, or set it, and still leave it unchanged.
 SEEDS = re.compile("seed|[gs]et_?state|rng_state|fork_rng")
+
+_numba_at_import: list[object] = []  # its state; compiled code seeds it where no hook can see that
+import_hooks.when_imported(
+    NUMBA.module,
+    lambda module: _numba_at_import.append(capture_setting(NUMBA.image_key, NUMBA.get_state, module)),
+)
 
 
 def serialize(value: object) -> bytes:
@@ -117,7 +127,7 @@ def is_unseeded(key: str, words: str) -> bool:
         return not (
             cuda.is_initialized() or ambient.capture_cuda_seeds() or re.search("manual_seed|rng_state", words)
         )
-    return False
+    return key == "random:numba" and NUMBA.capture() in _numba_at_import
 
 
 @dataclass
