@@ -157,6 +157,8 @@ case("array_masked", "import numpy as np\na = np.arange(3.); m = np.ma.masked_ar
      "a[0] = 5; result = [m.tolist(), float(m.sum()), type(m).__name__, np.shares_memory(a, m)]")
 case("array_of_bytes", "import numpy as np\nb = bytearray(b'abcd'); a = np.frombuffer(b, 'u1')",
      "b[0] = 65; result = [a.tolist(), np.shares_memory(a, np.frombuffer(b, 'u1'))]")
+case("empty_memoryview", "import numpy as np\nms = [memoryview(b'ab')[1:1], memoryview(np.ones(0)), memoryview(np.ones((2, 0)))]",
+     "result = [[m.format, list(m.shape), m.readonly] for m in ms]")
 case("memoryview", "b = bytearray(b'abcdef'); m = memoryview(b)[2:4]", "b[2] = 65; result = [bytes(m).decode(), m.obj is b]")
 
 case("contexts_of_decimal", "import decimal\nc = decimal.getcontext(); own = decimal.Context(prec=4); c.prec = 9",

@@ -298,7 +298,11 @@ class Context:
         threading.local.__getattribute__(v, "__dict__").update(attributes)
 
     def make_memoryview(self, owner, offset, length, form, shape, readonly):
-        v = memoryview(owner).cast("B")[offset:offset + length].cast(form, shape)
+        v = memoryview(owner)
+        if shape == (0,):  # cast() refuses a shape with a zero
+            v = v.cast("B")[:0].cast(form)
+        elif length or (v.format, v.shape) != (form, shape):
+            v = v.cast("B")[offset:offset + length].cast(form, shape)
         return v.toreadonly() if readonly else v
 
     def make_weakref(self, *target):
