@@ -99,6 +99,9 @@ CHANGED_GRAPHS = {
     "r = da.random.default_rng().random(4).persist()\n"
     "print(r.max().compute() == r.compute().max() * V / 2)": "True",
     "print(time.time() <= delayed(time.time)().compute())": "True",
+    "print(pd.Timestamp.now() <= delayed(pd.Timestamp.now)().compute())": "True",
+    "def poll():\n    while not os.path.exists('goV'): time.sleep(0.01)\n    return 1\n"
+    "later = (delayed(poll)().persist() + 1).persist(); open('goV', 'w').close(); print(later.compute())": "2",
     "delayed(lambda: open('log', 'a').write('x'))().compute(); print(open('log').read())": "xx",
     # The second graph finds the module already imported. Keep this last: it affects all later graphs.
     "def f(n):\n    import helper\n    return helper.value() + n\n"
@@ -156,3 +159,9 @@ df = dd.from_dask_array(da.arange(4_000_000, chunks=2_000_000), columns='k').to_
     for factor in 1, 2:
         cell = f"print(df.map_partitions(lambda part: len(part) * {factor}).compute().sum())"
         assert execute(cli, "repeat", [CLIENT, start, cell]).texts[-1] == str(4_000_000 * factor)
+
+
+def test_caching_keeps_a_worker_within_its_memory_limit(cli):
+    start = CLIENT.replace("n_workers=1", "n_workers=1, memory_limit='800MB'")
+    cell = "x = da.arange(40_000_000, chunks=-1).persist(); print(x.max().compute())"
+    assert execute(cli, "repeat", [start, cell]).texts[-1] == "39999999"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import sys
 import types
 from collections.abc import Callable, Container, Hashable
@@ -126,6 +127,7 @@ class Graph:
 
     def _names_of(self, module: str | None) -> set[str]:
         """The functions in the graph that belong to a module, or to any."""
-        kinds = types.FunctionType, types.BuiltinFunctionType
-        functions = [value for _, value in self.call.objects.values() if isinstance(value, kinds)]
-        return {function.__name__ for function in functions if module in (None, function.__module__)}
+        functions = [value for _, value in self.call.objects.values() if inspect.isroutine(value)]
+        if module:
+            functions = [value for value in functions if getattr(value, "__module__", None) == module]
+        return {getattr(value, "__name__", "") for value in functions}

@@ -52,6 +52,7 @@ class _Recording:
     futures: list[Any]  # keeps the values that it reads until they have been compared
     unobserved: list[Event]  # reads that may leave no event
     position: int  # in the audit log
+    has_user_code: bool
 
 
 class GraphCache:
@@ -144,16 +145,30 @@ class GraphCache:
             raise Uncacheable("reads an environment variable that differs between workers")
         return first
 
+    def _reject_background_work(self, client: Any, awaited: list[Key]) -> None:
+        """A lookup waits for the workers, but the user's tasks may wait for the notebook or hold the GIL.
+
+        `awaited` has the futures that the caller would wait for anyway.
+        """
+        known = set(awaited).union(*(r.parts for r in self._recordings if not r.has_user_code))
+        for key, state in client.futures.copy().items():
+            if state.status == "pending" and key not in known and repr(key) not in self._loaded:
+                raise Uncacheable("overlaps with other work")
+
     def _wait_for(self, client: Any, keys: list[Key], is_blocking: bool) -> list[Any]:
         distributed = sys.modules["distributed"]
+        awaited, timeout = keys, None
+        if not is_blocking:
+            awaited, timeout = [], REQUEST_TIMEOUT_S
+        self._reject_background_work(client, awaited)
         futures = [distributed.Future(key, client) for key in keys]
-        for future in futures:
-            # Unlike the tasks of a cacheable graph, others may be waiting for the notebook to continue.
-            is_known = repr(future.key) in self._loaded or any(future.key in r.parts for r in self._recordings)
-            if future.cancelled() or not (future.done() or is_blocking or is_known):
-                raise Uncacheable("reads a future that has no value")
-        if not all(future.done() for future in futures):
-            distributed.wait(futures)
+        unfinished = [future for future in futures if future.status != "finished"]
+        try:
+            for future in distributed.as_completed(unfinished, loop=client.loop, timeout=timeout):
+                if future.status != "finished":  # Dask reports the first error at once
+                    raise Uncacheable("reads a future that has no value")
+        except distributed.TimeoutError:
+            raise Uncacheable("reads a future that has no value yet") from None
         return futures
 
     def _look_up(
@@ -185,8 +200,11 @@ class GraphCache:
             files = {*_named_files(graph.description)}.union(*(state.open_files for state in states.values()))
             reads = accesses.declare_reads(files)
         parts = {key: path.with_name(f"{os.urandom(16).hex()}.part") for key in graph.outputs}
+        has_user_code = graph.call.has_user_code
         self._recordings.append(
-            _Recording(path, request, graph.tasks, parts, states, futures, reads, events.mark())
+            _Recording(
+                path, request, graph.tasks, parts, states, futures, reads, events.mark(), has_user_code
+            )
         )
         self._ask(client, dask_recorder.start, str(path), Recorder(request, graph.tasks, parts, classes))
         return None

@@ -182,9 +182,14 @@ async def describe(worker: Any, request: Request) -> WorkerState:
         _digests_valid_at = now
         _digests.clear()
     held = [key for key in request.held if key in worker.data]
-    size = sum(worker.state.tasks[key].nbytes or 0 for key in held if key not in _digests)
-    if size / HASHED_BYTES_PER_S > request.allowance_s:
+    if any(key in getattr(worker.data, "slow", ()) for key in held):
+        raise Uncacheable("reads values that were spilled to disk")
+    sizes = [worker.state.tasks[key].nbytes or 0 for key in held if key not in _digests]
+    if sum(sizes) / HASHED_BYTES_PER_S > request.allowance_s:
         raise Uncacheable(TOO_FAST)
+    with events.paused():
+        if sizes and max(sizes) > store.copyable_bytes(worker):
+            raise Uncacheable("reads more than its worker has the memory to copy")
     state = _describe_process(request)
     for key in held:
         if key in worker.data:  # the scheduler may have dropped a replica

@@ -23,11 +23,32 @@ from reitos.tasks.fingerprint import Fingerprint, Uncacheable
 
 RESULT_BYTES_MAX = 1 << 30
 FREE_BYTES_MIN = 256 << 20
+SMALL_RESULT_BYTES = 1 << 20
+WORKER_MEMORY_SHARE = 0.8  # by default, Dask pauses a worker here and kills it at 0.95
+COPIES_PER_RESULT = 3  # the pickle, its buffer's growth, and a trial load
+
+
+def copyable_bytes(worker: Any) -> int:
+    """The size of a value that all threads of a Dask worker can copy at once within its memory limit."""
+    if not (limit := worker.memory_manager.memory_limit):
+        return sys.maxsize
+    free = WORKER_MEMORY_SHARE * limit - worker.monitor.get_process_memory()
+    return max(SMALL_RESULT_BYTES, int(free / (COPIES_PER_RESULT * worker.state.nthreads)))
 
 
 class _BoundedBuffer(io.BytesIO):
+    def __init__(self) -> None:
+        super().__init__()
+        self._copyable = sys.maxsize
+        if get_worker := getattr(sys.modules.get("distributed"), "get_worker", None):
+            with contextlib.suppress(ValueError):  # this thread does not run a Dask task
+                self._copyable = copyable_bytes(get_worker())
+
     def write(self, data: Any) -> int:
-        if self.tell() + memoryview(data).nbytes > RESULT_BYTES_MAX:
+        size = self.tell() + memoryview(data).nbytes
+        if size > self._copyable:
+            raise Uncacheable("returns more than its worker has the memory to copy")
+        if size > RESULT_BYTES_MAX:
             raise Uncacheable(f"returns more than {RESULT_BYTES_MAX >> 20} MiB")
         return super().write(data.raw() if isinstance(data, pickle.PickleBuffer) else data)
 
