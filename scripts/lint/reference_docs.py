@@ -20,8 +20,7 @@ NAMESPACES = {
     "reitos.tasks": (["tasks/cache.py"], []),
 }
 # These have public names, but only REITOS calls them.
-CACHE_INTERNALS = "call", "run", "note", "note_failure", "count_call", "claim", "consume", "write_entry"
-INTERNAL = {"reitos.lent", *(f"reitos.tasks.TaskCache.{method}" for method in CACHE_INTERNALS)}
+INTERNAL = {"reitos.lent", *(f"reitos.tasks.TaskCache.{m}" for m in ("call", "run", "note", "note_failure"))}
 C_STRING = r'"([^"]*)"'
 
 Definition = ast.FunctionDef | ast.ClassDef

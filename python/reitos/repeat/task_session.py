@@ -41,8 +41,7 @@ class TaskSession:
         self._release_old_scopes()
         executor_hooks.install(lambda: self._current)
         vine_hooks.install(lambda: self._current)
-        self._dask = DaskHooks(lambda: self._current, self._cache.run_folder / "dask")
-        self._dask.install()
+        DaskHooks(lambda: self._current, self._cache.run_folder / "dask").install()
 
     def _release_old_scopes(self) -> None:
         unclaimed = self._cache.folder / "tasks" / UNCLAIMED
@@ -82,7 +81,6 @@ class TaskSession:
 
     def end_cell(self, index: int) -> None:
         """Reports the tasks that have finished since the last cell."""
-        self._dask.store_finished_graphs()
         outcomes = self._cache.outcomes() - self._reported
         self._reported += outcomes
         if total := outcomes.total():

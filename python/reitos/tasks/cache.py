@@ -53,7 +53,6 @@ class TaskCache:
         self.library_state: dict[str, set[str]] = {}  # likewise: tokens, with the packages that each affects
         self.secret_variables: list[str] = []  # of the environment; a result that contains one is not stored
         self.refresh = False  # run every task, and replace the stored results
-        self.last_entry = ""  # the name of the entry that run() last stored or reused
         self.run_folder = self.folder / "local/task-runs" / os.urandom(8).hex()
         self._owner = os.getpid()
         for path in self.folder, self.folder / "tasks", self.run_folder:
@@ -108,7 +107,6 @@ class TaskCache:
             with events.paused():
                 task = _Task(self, identity, inputs)
             if task.reuse():
-                self.last_entry = task.path.name
                 self.note(REUSED)
                 _charge(kind, task.is_library_code, time.thread_time() - started, task.seconds)
                 return task.result
@@ -133,57 +131,19 @@ class TaskCache:
             with events.paused():
                 # Dask's own tasks give the same results in other processes, where they share nothing.
                 task.save(shares_memory=os.getpid() == self._owner and not task.is_library_code)
-            self.last_entry = task.path.name
             self.note(STORED)
         except Exception as error:
             if not (task.is_library_code and isinstance(error, Uncacheable)):  # the user cannot change those
                 self.note_failure(error)
 
-    def count_call(self, key: str, calls: int = 1) -> int:
-        """Returns how many calls with this key the scope has made in this run, including these."""
-        return store.append(self.run_folder / f"{self.scope}-{key}", b"." * calls)
-
-    def claim(self, name: str) -> bool:
-        """Marks an entry as used, taking it over from an edited cell if need be. False if it is missing."""
-        path = self.folder / "tasks" / self.scope / name
-        try:
-            if not path.exists():
-                path.parent.mkdir(0o700, exist_ok=True)
-                (path.parent.with_name(UNCLAIMED) / name).rename(path)
-            os.utime(path)
-        except FileNotFoundError:
-            return False
-        return True
-
-    def consume(self, names: list[str]) -> bool:
-        """Counts the calls that a reused graph skips, so that no other call gets the same random sample.
-
-        Returns False if another call may already have got one of these entries.
-        """
-        numbers = collections.defaultdict(list)
-        for name in names:
-            key, _, number = name.partition("-")
-            numbers[key].append(int(number))
-        made = {key: self.count_call(key, 0) for key in numbers}
-        if any(made[key] >= min(numbers[key]) for key in numbers) or not all(map(self.claim, names)):
-            return False
-        for key in numbers:
-            self.count_call(key, max(numbers[key]) - made[key])
-        return True
-
-    def write_entry(self, path: Path, inputs: dict[str, str | None], data: bytes) -> None:
-        secrets = filter(None, map(os.environ.get, self.secret_variables))
-        if any(os.fsencode(secret) in data for secret in secrets):
-            raise Uncacheable("returns or prints a secret")
-        store.write_entry(path, inputs, data, self.margin)
-
     def note_failure(self, error: Exception) -> None:
         self.note(str(error) if isinstance(error, Uncacheable) else f"cannot be stored ({error!r})")
 
-    def note(self, outcome: str, tasks: int = 1) -> None:
-        line = " ".join(outcome.split())[:200].encode(errors="replace") + b"\n"
+    def note(self, outcome: str) -> None:
         with events.paused(), contextlib.suppress(OSError):  # the run has ended, or the disk is full
-            store.append(self.run_folder / "outcomes", line * tasks)
+            store.append(
+                self.run_folder / "outcomes", " ".join(outcome.split())[:200].encode(errors="replace") + b"\n"
+            )
 
     def outcomes(self) -> collections.Counter[str]:
         """Counts this run's tasks by "reused", "stored", or the reason why they were not cached."""
@@ -242,7 +202,7 @@ class _Task:
             *sorted(token for token, users in cache.library_state.items() if users & self.call.packages),
         )
         key = self._key(None)
-        self.occurrence = cache.count_call(key)
+        self.occurrence = store.append(cache.run_folder / f"{cache.scope}-{key}", b".")
         self.path = cache.folder / "tasks" / cache.scope / f"{key}-{self.occurrence}"
         self.result: Any = None
         self.seconds = 0.0
@@ -304,4 +264,7 @@ class _Task:
         inputs = accesses.collect_inputs(self.host, self.declared + self.observed + self.named)
         stored = self.result, self.seconds, self.printed, streams
         data = store.dump_result(stored, self.call, shares_memory)
-        self.cache.write_entry(self.path, inputs, data)
+        secrets = filter(None, map(os.environ.get, self.cache.secret_variables))
+        if any(os.fsencode(secret) in data for secret in secrets):
+            raise Uncacheable("returns or prints a secret")
+        store.write_entry(self.path, inputs, data, self.cache.margin)

@@ -6,7 +6,6 @@ because the hooks would become part of a kernel's saved state.
 
 from __future__ import annotations
 
-import collections
 import functools
 import multiprocessing
 import sys
@@ -18,7 +17,6 @@ from reitos.tasks.fingerprint import Uncacheable
 
 _task = threading.local()
 _hooked: set[str] = set()
-_seedings = collections.Counter[str]()  # by generator
 
 
 def _get_state(name: str) -> Any:
@@ -36,7 +34,6 @@ def _get_state(name: str) -> Any:
 
 
 def restore(states: dict[str, Any]) -> None:
-    _seedings.update(states.keys())
     for name, state in states.items():
         if name == TORCH.module:
             torch = TORCH.load()
@@ -56,7 +53,6 @@ def _hook_seeding(name: str) -> None:
 
     @functools.wraps(original)
     def seed(*args: Any, **kwargs: Any) -> Any:
-        _seedings[name] += 1
         watch = getattr(_task, "watch", None)
         if watch and watch.before.get(name) == _get_state(name):
             watch.seeded.add(name)
@@ -64,16 +60,6 @@ def _hook_seeding(name: str) -> None:
 
     _hooked.add(name)
     setattr(owner, attribute, seed)
-
-
-def was_seeded(name: str) -> bool:
-    """Whether a task in this worker process has seeded that generator."""
-    return name in _seedings
-
-
-def describe() -> object:
-    """Changes whenever a worker process draws from a generator or seeds it, even to its present state."""
-    return RandomWatch().before, _seedings.total()
 
 
 class RandomWatch:

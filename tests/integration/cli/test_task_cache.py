@@ -187,8 +187,7 @@ print(dask.compute(*map(dask.delayed(scale), parts)))""",
     texts, reused = repeat(cli, *cells(1))
     assert (texts[2], reused[3]) == ("(0, 1, 7, 3)", 6)
     texts, reused = repeat(cli, *cells(2))
-    assert (texts[2:], reused[3]) == (["(0, 2, 14, 6)", "[0, -1, -2, -3] 2"], 4)
-    assert reused[4] >= 2  # the whole graph, to which Dask adds tasks of its own
+    assert (texts[2:], reused) == (["(0, 2, 14, 6)", "[0, -1, -2, -3] 2"], {3: 4, 4: 2})
 
 
 def test_script_with_declared_inputs_failures_and_damage(tmp_path):
