@@ -25,7 +25,7 @@ RESULT_BYTES_MAX = 1 << 30
 FREE_BYTES_MIN = 256 << 20
 SMALL_RESULT_BYTES = 1 << 20
 WORKER_MEMORY_SHARE = 0.8  # by default, Dask pauses a worker here and kills it at 0.95
-COPIES_PER_RESULT = 3  # the pickle, its buffer's growth, and the entry that is written
+COPIES_PER_RESULT = 3  # the pickle, its buffer's growth, and the bytes taken from it
 
 
 def copyable_bytes(worker: Any) -> int:
