@@ -134,7 +134,9 @@ test('stock server: a hold is released, and the dashboard stops the kernel', asy
   await lab.indicator('GPU held until').waitFor();
   await lab.command('Release Held Resources');
   await lab.indicator('GPU released').waitFor();
-  assert.deepEqual([...browser.errors, ...browser.consoleErrors], []);
+  // Jupyter Server fails to list its kernels while a new one has no `last_activity` yet.
+  const consoleErrors = browser.consoleErrors.filter((text) => !/status of 500 .*\/base\/api\/kernels\?\d+$/.test(text));
+  assert.deepEqual([...browser.errors, ...consoleErrors], []);
   const [dashboard] = await Promise.all([lab.page.waitForEvent('popup'), lab.command('Open Dashboard')]);
   await dashboard.locator('.legend li', { hasText: 'stock.ipynb' }).waitFor();
   await press(findRow(dashboard, 'Kernels', 'stock.ipynb'), 'Stop');
