@@ -64,6 +64,7 @@ class Host:
         policy = accounts.folder / "reitos.ini"
         policy.write_text(
             re.search(r"(?s)```ini\n(.*?)```", (REPO / "docs/administration/multi-user.md").read_text())[1]
+            + "gpu-exclusive = on\n"  # the users' data would otherwise fit on the GPU together
         )
         env = {name: value for name, value in self.cuda.env.items() if value}
         self.broker = own(Broker(env=env, under=accounts.as_root, config=policy)).start()
