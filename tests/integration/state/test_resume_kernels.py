@@ -216,6 +216,15 @@ def test_a_state_that_kills_the_kernel_does_not_block_the_notebook(daemon_factor
 
 
 @pytest.mark.extended
+def test_a_cell_that_terminates_its_own_kernel_does_not_run_on(daemon_factory):
+    d = daemon_factory()
+    nb = Notebook(d)
+    for call in "import os; os.kill(os.getpid(), 15)", "import signal; signal.raise_signal(15)":
+        result = nb.run(f"{call}; open('ran-on', 'w').close()", status="error")
+        assert "SIGTERM" in result.reply["evalue"]
+    assert not Path(d.root, "ran-on").exists()
+
+
 def test_sigterm_ends_a_kernel_that_cannot_run_python(daemon_factory):
     nb = Notebook(daemon_factory())
     nb.run("x = 1")
