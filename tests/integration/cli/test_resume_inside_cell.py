@@ -61,7 +61,7 @@ def test_sigterm_takes_a_savepoint(cli, pids, exit_code):
     if os.path.exists('again'):
         break
     if i == 3:
-        [os.kill(pid, signal.SIGTERM) for pid in [{', '.join(pids)}]]
+        os.system('kill ' + ' '.join(map(str, [{', '.join(pids)}])))
     time.sleep(0.01)
 print(i > 3, seen == list(range(i + 1)))"""
     cli.notebook("a.ipynb", code("import itertools, os, signal, time; seen = []"), code(loop))
