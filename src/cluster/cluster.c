@@ -507,7 +507,10 @@ static void on_answer(void *arg, const struct err *e, struct httpc_response *r)
     struct passing *p = arg;
     autojson json_t *body = NULL;
     if (e) {
-        http_reply_err(p->r, e);
+        struct err failure = *e;
+        if (failure.code == ERR_IO) /* the other node failed, not this one */
+            failure.code = ERR_UNAVAILABLE;
+        http_reply_err(p->r, &failure);
         free(p);
         return;
     }

@@ -437,6 +437,8 @@ static void on_answer(void *arg, const struct err *e, struct httpc_response *r)
         take_records(op, answer);
     else if (json_get_bool(answer, "succeeded", 0) || was_written(op, answer))
         take_written(op, answer);
+    else if (r->times_sent > 1 && !op->doubt) /* it may conflict with its own first copy */
+        try_again(op, "the connection closed before the response", 1);
     else
         op_end(op, op->doubt ? META_UNKNOWN : ERR_CONFLICT); /* or others went on from there */
 }

@@ -132,6 +132,16 @@ static void set_tls(CURL *c, const struct httpc_request *q)
     }
 }
 
+#if LIBCURL_VERSION_NUM >= 0x075000
+static int on_send(void *arg, char *peer, char *local, int peer_port, int local_port)
+{
+    struct httpc_response *r = arg;
+    (void)peer, (void)local, (void)peer_port, (void)local_port;
+    r->times_sent++;
+    return CURL_PREREQFUNC_OK;
+}
+#endif
+
 static void set_options(struct httpc_easy *h, const struct httpc_request *q, int copy)
 {
     CURL *c = h->curl;
@@ -143,6 +153,10 @@ static void set_options(struct httpc_easy *h, const struct httpc_request *q, int
     curl.easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
 #else
     curl.easy_setopt(c, CURLOPT_PROTOCOLS, (long)(CURLPROTO_HTTP | CURLPROTO_HTTPS));
+#endif
+#if LIBCURL_VERSION_NUM >= 0x075000
+    curl.easy_setopt(c, CURLOPT_PREREQFUNCTION, on_send);
+    curl.easy_setopt(c, CURLOPT_PREREQDATA, &h->r);
 #endif
     curl.easy_setopt(c, CURLOPT_NOSIGNAL, 1L); /* timeouts without signals: threads */
     curl.easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)timeout);
@@ -165,7 +179,7 @@ int httpc_prepare(struct httpc_easy *h, const struct httpc_request *q, int copy,
     if (rc < 0)
         return rc;
     *h = (struct httpc_easy){
-        .r = {0, BUF_INIT(q->max_body ? q->max_body : HTTPC_BODY_MAX), BUF_INIT(HEADERS_MAX)}};
+        .r = {0, BUF_INIT(q->max_body ? q->max_body : HTTPC_BODY_MAX), BUF_INIT(HEADERS_MAX), 0}};
     h->url = xstrndup(q->url, strcspn(q->url, "?"));
     h->curl = curl.easy_init();
     if (!h->curl || add_headers(&h->headers, q->headers) < 0) {
@@ -178,8 +192,15 @@ int httpc_prepare(struct httpc_easy *h, const struct httpc_request *q, int copy,
 
 int httpc_outcome(struct httpc_easy *h, CURLcode rc, struct err *e)
 {
-    if (rc != CURLE_OK)
-        return err_set(e, code_of(rc), "%s: %s", h->url, *h->why ? h->why : curl.easy_strerror(rc));
+    if (rc != CURLE_OK) {
+        int code = code_of(rc);
+        long bytes_sent = 0;
+        curl.easy_getinfo(h->curl, CURLINFO_REQUEST_SIZE, &bytes_sent);
+        /* Only libcurl's retry failed to connect, so the server may have acted on the request. */
+        if (code == ERR_UNAVAILABLE && (bytes_sent > 0 || h->r.times_sent > 0))
+            code = ERR_IO;
+        return err_set(e, code, "%s: %s", h->url, *h->why ? h->why : curl.easy_strerror(rc));
+    }
     long status = 0;
     curl.easy_getinfo(h->curl, CURLINFO_RESPONSE_CODE, &status);
     h->r.status = (int)status;

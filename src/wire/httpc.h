@@ -43,9 +43,11 @@ struct httpc_response {
     int status;
     struct buf body;
     struct buf headers; /* as they came, only on a loop */
+    /* libcurl repeats a request if a reused connection closes. 0: unknown, before libcurl 7.80. */
+    int times_sent;
 };
 
-/* An answer of any status is success; the caller frees ret->body. ERR_UNAVAILABLE (nobody answers),
+/* An answer of any status is success; the caller frees ret->body. ERR_UNAVAILABLE (not sent),
  * ERR_TIMEOUT, ERR_TOO_LARGE, ERR_INVALID (URL), ERR_UNSUPPORTED (no libcurl), ERR_IO. The message
  * never holds the URL's query.
  */

@@ -5,8 +5,10 @@
 /* cmocka needs the four above first */
 #include <arpa/inet.h>
 #include <cmocka.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -49,10 +51,8 @@ static void *serve(void *arg)
     return NULL;
 }
 
-static void start(struct server *s, const char *answer, int local)
+static void listen_on(struct server *s, int local)
 {
-    memset(s, 0, sizeof *s);
-    s->answer = answer;
     if (local) {
         struct sockaddr_un a = {.sun_family = AF_UNIX};
         snprintf(s->path, sizeof s->path, "/tmp/test-httpc-%d.sock", (int)getpid());
@@ -70,6 +70,13 @@ static void start(struct server *s, const char *answer, int local)
         snprintf(s->url, sizeof s->url, "http://127.0.0.1:%d/x?token=secret", ntohs(a.sin_port));
     }
     assert_int_equal(listen(s->fd, 1), 0);
+}
+
+static void start(struct server *s, const char *answer, int local)
+{
+    memset(s, 0, sizeof *s);
+    s->answer = answer;
+    listen_on(s, local);
     assert_int_equal(pthread_create(&s->thread, NULL, serve, s), 0);
 }
 
@@ -157,6 +164,83 @@ static void test_failures(void **state)
     assert_int_equal(httpc_call(&q, &r, &e), ERR_UNAVAILABLE);
 }
 
+struct outcome {
+    int calls, code, times_sent;
+};
+
+static void on_outcome(void *arg, const struct err *e, struct httpc_response *r)
+{
+    struct outcome *o = arg;
+    o->calls++;
+    if (e)
+        o->code = e->code;
+    else
+        o->times_sent = r->times_sent;
+}
+
+static void run_until_readable(uv_loop_t *loop, int fd)
+{
+    for (int waited_ms = 0; poll(&(struct pollfd){fd, POLLIN, 0}, 1, 1) < 1; waited_ms++) {
+        assert_true(waited_ms < HTTPC_TIMEOUT_MS);
+        uv_run(loop, UV_RUN_NOWAIT);
+    }
+}
+
+static void receive_request(uv_loop_t *loop, int fd)
+{
+    for (char last = 0; last != '!';) {
+        run_until_readable(loop, fd);
+        assert_int_equal(read(fd, &last, 1), 1);
+    }
+}
+
+/* Returns the connection, which stays open. */
+static int accept_and_answer(uv_loop_t *loop, int listener)
+{
+    static const char answer[] = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+    run_until_readable(loop, listener);
+    int fd = accept(listener, NULL, NULL);
+    receive_request(loop, fd);
+    assert_int_equal(write(fd, answer, strlen(answer)), strlen(answer));
+    return fd;
+}
+
+/* The server reads a connection's second request and closes it. Then it exits, or serves on. */
+static struct outcome drop_second_request(bool server_exits)
+{
+    struct server s = {0};
+    struct outcome first = {0}, second = {0};
+    uv_loop_t loop;
+    listen_on(&s, 0);
+    assert_int_equal(uv_loop_init(&loop), 0);
+    struct httpc *client = httpc_open(&loop);
+    struct httpc_request q = {.url = s.url, .body = "!", .body_len = 1, .direct = 1};
+    httpc_start(client, &q, on_outcome, NULL, &first);
+    int fd = accept_and_answer(&loop, s.fd);
+    while (!first.calls)
+        uv_run(&loop, UV_RUN_ONCE);
+    assert_int_equal(first.times_sent, 1);
+    httpc_start(client, &q, on_outcome, NULL, &second);
+    receive_request(&loop, fd);
+    close(fd);
+    if (!server_exits)
+        close(accept_and_answer(&loop, s.fd));
+    close(s.fd);
+    while (!second.calls)
+        uv_run(&loop, UV_RUN_ONCE);
+    httpc_close(client);
+    uv_run(&loop, UV_RUN_DEFAULT);
+    assert_int_equal(uv_loop_close(&loop), 0);
+    return second;
+}
+
+static void test_retries_by_libcurl_are_reported(void **state)
+{
+    (void)state;
+    assert_int_equal(drop_second_request(true).code, ERR_IO);
+    assert_int_equal(drop_second_request(false).times_sent, 2);
+}
+
 int main(void)
 {
     signal(SIGPIPE, SIG_IGN); /* as the daemon does */
@@ -165,6 +249,7 @@ int main(void)
         cmocka_unit_test(test_post_unix),
         cmocka_unit_test(test_no_redirect),
         cmocka_unit_test(test_failures),
+        cmocka_unit_test(test_retries_by_libcurl_are_reported),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
