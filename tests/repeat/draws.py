@@ -34,6 +34,10 @@ DRAWS = {
     "child": (notebook("s = np.random.SeedSequence()", "rng = np.random.default_rng(s)", OBJECT), [1, 2, 3]),
     "in a function": (notebook(CREATE, f"def f(): return {OBJECT}", "f()"), [1, 2, 3]),
     "in a closure": (notebook("f = (lambda g: lambda: g.random())(random.Random())", "f()"), [1, 2]),
+    "clock as an argument": (notebook("import time as t", "a = next(iter(t.time, 0))", "a"), [2, 3]),
+    "imported clock": (notebook("from time import time", "a = next(iter(time, 0))", "a"), [2, 3]),
+    "clock under another name": (notebook("from time import time as c", "a = c()", "a"), [2, 3]),
+    "method of dates": (notebook("import datetime\nnow = datetime.datetime.now", "a = now()", "a"), [1, 2, 3]),
     "not drawn from": (notebook(CREATE, f"a = {OBJECT}", "type(rng), type(a)"), [3]),
 }
 STATEMENTS = [

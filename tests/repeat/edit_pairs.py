@@ -481,4 +481,6 @@ PAIRS = {
         (LOG, LOG + ";x = 1"), "logging.error('a')", ("0", "logging.error('b')"), runs=[0, 2]
     ),
     "direct rename": pair("import ctypes", SAVE, edits={"model": "others"}, runs=[]),
+    "duration with an imported clock": pair("from time import time", "time() - time() < 1e9", runs=[]),
+    "data called time": pair("time = [1]", "len(time)", runs=[]),
 }

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import itertools
+import time
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from datetime import date
+from types import BuiltinFunctionType, MethodType, ModuleType
 
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS
 
@@ -24,12 +28,35 @@ class ClockUse:
     subtracts: bool = False
     stored: set[str] = field(default_factory=set)  # variables and attributes that receive a reading
     operands: set[str] = field(default_factory=set)  # those that are subtracted from a reading, or it from them
+    passed: set[str] = field(default_factory=set)  # dotted names that end like a clock, and are not called
 
     def __or__(self, other: ClockUse) -> ClockUse:
         return ClockUse(**{name: value | getattr(other, name) for name, value in vars(self).items()})
 
     def uses_time(self) -> bool:
         return self.shows_time or (self.reads and not (self.subtracts and self.operands <= self.stored))
+
+
+def is_clock(value: object) -> bool:
+    """Whether calling `value` returns the date or time."""
+    if value is time.time or value is time.time_ns:
+        return True
+    if type(value) not in (BuiltinFunctionType, MethodType):
+        return False
+    owner, name = getattr(value, "__self__", None), getattr(value, "__name__", "")
+    return name in (*DATE_METHODS, "today") and isinstance(owner, type) and issubclass(owner, date)
+
+
+def reads_clock_indirectly(use: ClockUse, names: set[str], namespace: Mapping[str, object]) -> bool:
+    """Whether code with these `names` passes a clock on, or has one under another name."""
+    for dotted in use.passed | (names - EPOCH_FUNCTIONS):
+        first, _, attribute = dotted.partition(".")
+        value = namespace.get(first)
+        if attribute and type(value) is ModuleType:
+            value = vars(value).get(attribute)
+        if is_clock(value):
+            return True
+    return False
 
 
 def _group_operands(steps: Steps) -> Steps:
@@ -111,5 +138,8 @@ def find_clock_use(steps: Steps, parameters: set[str]) -> ClockUse:
         use.reads |= is_reading
         has_arguments = len(parts) > 1 and parts[-1] in DATE_METHODS and parts[-1] not in kinds  # now(zone)
         use.shows_time |= has_arguments or (is_reading and at not in in_difference)
+        if parts and parts[-1] in EPOCH_FUNCTIONS:
+            use.passed.add(str(argument))
+    use.shows_time |= not use.passed.isdisjoint(("time.time", "time.time_ns"))  # also after a local import
     use.stored = set(kinds)
     return use

@@ -13,6 +13,7 @@ from types import FrameType
 from typing import Any
 
 from reitos.analysis.cell import analyze_cell
+from reitos.analysis.clock import reads_clock_indirectly
 from reitos.analysis.code import Facts, analyze_code
 from reitos.analysis.source import parse
 from reitos.audit import events
@@ -190,6 +191,8 @@ class CellAudit:
         reach.facts.add(self._analyze_local_code())
         for module in loaded:
             reach.facts.add(analyze_code(module.top_level))
+        if reads_clock_indirectly(reach.facts.clock, reach.facts.words, self._shell.user_ns):
+            reach.facts.clock.shows_time = True
         unseeded = self._unseeded.end_cell(reach.facts.words)
         exposed = self._fresh.find_exposed(reach.facts.words)
         process = self._process.finish(reach.facts, reach.libraries, planner, {*unseeded, *exposed})

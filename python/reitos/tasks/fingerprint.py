@@ -19,11 +19,13 @@ import types
 from pathlib import Path
 from typing import Any
 
-from reitos.analysis.code import Facts, analyze_code
+from reitos.analysis.clock import is_clock, reads_clock_indirectly
+from reitos.analysis.code import VOLATILE_WORDS, Facts, analyze_code
 from reitos.analysis.names import NAMESPACE_ATTRIBUTES, NAMESPACE_FUNCTIONS, codes
 from reitos.audit.host import find_library_folders
 
 SCALARS = {type(None), type(...), bool, int, float, complex, str, bytes}
+ROUTINES = {types.FunctionType, types.MethodType, types.BuiltinFunctionType}
 MARSHAL_VERSION = 2  # later versions depend on reference counts
 # Their objects are handles to state in other threads or processes.
 SHARED_STATE = {
@@ -104,7 +106,7 @@ class Fingerprint:
     """Raises Uncacheable if some part of `value` cannot be compared."""
 
     def __init__(self, value: object, may_assign_globals: bool = False, may_be_volatile: bool = False) -> None:
-        self._allowed = may_assign_globals, may_be_volatile
+        self._may_assign_globals, self._may_be_volatile = may_assign_globals, may_be_volatile
         self.definitions: list[Any] = []  # functions and classes that were hashed by content
         self.has_user_code = False
         self.packages: set[str] = set()  # top-level names of the libraries that it refers to
@@ -176,6 +178,8 @@ class Fingerprint:
                 value.co_flags,
                 getattr(value, "co_exceptiontable", None),
             )
+        if kind in ROUTINES and not self._may_be_volatile:
+            self._reject_volatile_routine(value)
         if kind is types.FunctionType:
             return self._describe_function(value)
         if kind is types.MethodType:
@@ -198,6 +202,14 @@ class Fingerprint:
             members = [item for item in sorted(vars(value).items()) if item[0] not in CLASS_BOOKKEEPING]
             return "class", value.__name__, kind, value.__bases__, *members
         return self._describe_instance(value)
+
+    def _reject_volatile_routine(self, routine: object) -> None:
+        """In `submit(time.time)`, no code of the user's makes the call."""
+        name = getattr(routine, "__name__", "")
+        if is_clock(routine) and name not in self._words:
+            raise Uncacheable("reads the clock")
+        if name in VOLATILE_WORDS:
+            raise Uncacheable(f"uses {name}")
 
     def _describe_instance(self, value: Any) -> tuple[object, ...]:
         kind = type(value)
@@ -262,7 +274,9 @@ class Fingerprint:
         if not is_users:
             return *parts, scope["__name__"]
         self.has_user_code = True
-        facts = scan_code(function.__code__, *self._allowed)
+        facts = scan_code(function.__code__, self._may_assign_globals, self._may_be_volatile)
+        if not self._may_be_volatile and reads_clock_indirectly(facts.clock, facts.words, scope):
+            raise Uncacheable("reads the clock")
         self._words.update(*(code.co_names for code in codes(function.__code__)))
         self.packages.update(name.partition(".")[0] for name in facts.modules)
         return (

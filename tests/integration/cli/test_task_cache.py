@@ -107,6 +107,10 @@ CASES = {
     "random": ("random.seed(V)\ndef f(n): return random.randrange(100)", 0, "[7, 11]"),
     "lost output": ("def f(n): return pathlib.Path(f'out{n}').write_text('x')", 1, "[1, 1]"),
     "append": ("def f(n): return open('log', 'a').write('x')", 0, "[1, 1]"),
+    "renamed clock": ("from time import time as c\ndef f(n): return c() > n", 0, "[True, True]"),
+    "clock as an argument": ("f = functools.partial(lambda g, n: g() > n, c)", 0, "[True, True]"),
+    "entropy as an argument": ("f = functools.partial(lambda g, n: len(g(n)), os.urandom)", 0, "[0, 1]"),
+    "duration": ("from time import time\ndef f(n): return time() - time() < 9", 2, "[True, True]"),
     "patched library": ("random.extra = lambda: V\ndef f(n): return random.extra()", 0, "[2, 2]"),
 }
 
