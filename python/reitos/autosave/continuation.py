@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -16,12 +15,8 @@ from reitos.state.common import continue_options
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import missing_of
 from reitos.state.objects import displaced, generators
-from reitos.state.process import torch_options
 from reitos.state.restoring import placement
 from reitos.state.restoring.checkout import Checkout
-
-SCOPED_TORCH_OPTIONS = {"gradients": True, "autocast cpu enabled": False, "autocast cuda enabled": False,
-                        "autocast nesting": 0}  # with their defaults
 
 
 def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) -> tuple[Any, list[str]]:
@@ -30,7 +25,7 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) 
     checkout.changes.load_all()
     present = dict(namespace)
     with continue_options.preserved():
-        missing, _, notes = checkout.replace(autosave.version, head)
+        missing, _, notes = checkout.replace(autosave.version, head, continues=not autosave.obstacle)
     running = namespace.pop(VARIABLE, None)
     if running is None and not autosave.obstacle:
         raise NotResumable(f"the state of its loops could not be restored ({missing.get(VARIABLE)})")
@@ -57,14 +52,9 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) 
 
 
 def restore_snapshot(checkout: Checkout, autosave: Autosave) -> list[str]:
-    """For a cell that cannot continue. Nothing will exit its `with` blocks, so their modes must not apply."""
-    before = torch_options.capture(sys.modules["torch"]) if "torch" in sys.modules else {}
+    """For a cell that cannot continue."""
     _, notes = restore_variables(checkout, autosave, None)
     notes += placement.after_checkout(checkout.shell)
-    if "torch" in sys.modules:
-        modes = {name: before.get(name, default) for name, default in SCOPED_TORCH_OPTIONS.items()}
-        if failure := torch_options.restore(sys.modules["torch"], modes):
-            notes.append(failure)
     return notes
 
 

@@ -195,6 +195,18 @@ def test_training_below_native_code_is_saved_at_an_optimizer_step(nb):
     assert nb.value("len(hooks)") == "0"
 
 
+def test_checkout_of_a_savepoint_leaves_the_cell_and_its_modes(nb):
+    nb.run(PLAIN)
+    nb.run_until_killed("with torch.no_grad(), torch.autocast('cpu'):\n"
+                        "    for i in range(9):\n        save_if(i == 1, 'a'); kill_if(i == 5)")
+    nb.run(f"%reitos checkout {nb.autosaves()[0]['version']}")
+    observed = "i, torch.is_grad_enabled(), model(torch.ones(4)).dtype, '__reitos_running_cell__' in dir()"
+    assert nb.value(observed) == "(1, True, torch.float32, False)"
+    nb.calm()
+    nb.kill(nb.pid())
+    assert nb.value(observed) == "(1, True, torch.float32, False)"
+
+
 def test_workers_that_produce_other_batches_stop_the_cell(nb):
     nb.run(PLAIN + WORKERS.format(", worker_init_fn=lambda _: torch.seed()"))
     nb.run_until_killed(EPOCHS)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import operator
 import os
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -18,6 +19,9 @@ FP32_SCOPES = [("generic", "all"),
                *((backend, op) for backend in ("cuda", "mkldnn") for op in ("all", "matmul", "conv", "rnn"))]
 # PyTorch refuses to read these once fp32_precision contradicts them. The "fp32" options then hold the state.
 LEGACY_TF32 = "precision", "cudnn allow_tf32"
+# The options that `with` blocks set, and their defaults.
+SCOPED = {"gradients": True, "autocast cpu enabled": False, "autocast cuda enabled": False,
+          "autocast nesting": 0}
 
 last_device = 0
 
@@ -137,6 +141,11 @@ def read_option(torch: Any, name: str) -> Any:
 def capture(torch: Any) -> dict[str, Any]:
     return {name: value for name in OPTIONS
             if (value := capture_setting(f"torch {name}", read_option, torch, name)) is not None}
+
+
+def capture_scoped() -> dict[str, Any]:
+    present = capture(sys.modules["torch"]) if "torch" in sys.modules else {}
+    return {name: present.get(name, default) for name, default in SCOPED.items()}
 
 
 def restore(torch: Any, values: dict[str, Any]) -> str | None:

@@ -3,11 +3,13 @@ stay where they are, and so do those that cannot be saved and were there already
 
 import contextlib
 import re
+import sys
 
-from reitos.state.common.restored import Report, missing_of, shown
+from reitos.state.common.restored import RUNNING_CELL, Report, missing_of, shown
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
 from reitos.state.objects import generators
+from reitos.state.process import torch_options
 from reitos.state.restoring import image_loader, placement
 
 DURABLE_S = 30  # for what has changed since the last version
@@ -61,15 +63,17 @@ class Checkout:
         missing, gone, notes = self.replace(version, lineage=lineage)
         return missing, gone, notes + placement.after_checkout(self.shell)
 
-    def replace(self, version, head=None, lineage=None):
+    def replace(self, version, head=None, lineage=None, continues=False):
         """The count of cells and In[] go on. Returns (names that are missing, names that are gone, sentences).
         `head`: the parent of the next version, if that is not to be `version`; 0 for none.
-        `lineage`: another history that has `version`. The state is then saved in the kernel's own."""
+        `lineage`: another history that has `version`. The state is then saved in the kernel's own.
+        `continues`: `version` is a savepoint, and the caller resumes its cell."""
         notes, made, ns = [], {}, self.shell.user_ns
         self.changes.load_all()
         here, names = self.settled(), self.saver.variables()
         if lineage:
             here, head = None, 0
+        modes = torch_options.capture_scoped()
         answer, report = self.load_version(version, here=here, names=names, notes=notes, into=made,
                                            changes=self.changes, lineage=lineage)
         held = self.saver.held.at(answer["started"]) & missing_of(report).keys()
@@ -78,6 +82,10 @@ class Checkout:
         for name in gone:
             del ns[name]
         ns.update(made)
+        if "autosave" in answer and not continues:  # nothing will exit the cell's `with` blocks
+            ns.pop(RUNNING_CELL, None)
+            if "torch" in sys.modules and (failure := torch_options.restore(sys.modules["torch"], modes)):
+                notes.append(failure)
         out = ns.get("_oh")
         if isinstance(out, dict):
             out.clear()
