@@ -51,7 +51,7 @@ import numpy as np
 class Plain: pass
 array, plain = np.zeros(3), Plain()
 identities = [Identity(value) for value in (array, plain, [], {}, (plain,), ValueError())]
-array.resize(100)
+assert sys.getrefcount(array) == 2 and not weakref.getweakrefs(array)  # or resize() would fail
 assert sys.getrefcount(plain) == 2 and not weakref.getweakrefs(plain)
 for wrap in lambda v: [v], lambda v: (v,), lambda v: {0: v}, ValueError:
     nested = Plain()

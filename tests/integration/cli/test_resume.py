@@ -223,7 +223,7 @@ def test_daemon_that_comes_meanwhile(cli, whole):
         cli.wait_for(lambda: "is kept from now on" in d.log)
         cli.wait_for(lambda: "Connected" in early.text("%reitos status"))
         early.run("b = a")
-        cli.wait_for(lambda: early.log()["count"] >= 2)
+        early.calm()  # the status requests have versions too, so their number says nothing
         early.kill(early.pid())
         assert early.text("print(a, b is a)") == "[1] True"
         late = Notebook(d, "late.ipynb")
