@@ -33,7 +33,7 @@ def check_kernelspec() -> Result:
             return Result("failed", f"{name} runs {program}, which does not exist; "
                           f"run `jupyter kernelspec remove {name}`")
     if not proxies:
-        return Result("warning", "other Jupyter clients have no REITOS kernel; run `reitos kernelspec install`")
+        return Result("warning", "other Jupyter clients have no REITOS kernel; run `reitos kernelspec protect`")
     return Result("ok", ", ".join(sorted(proxies)))
 
 

@@ -105,7 +105,7 @@
     X(lend_long, "lend-long", INT, "600", "SECONDS",                                           \
       "las: run time after which a cell may be paused for waiting cells")                      \
     X(lend_page_out, "lend-page-out", INT, "25", "PERCENT",                                    \
-      "las: swap out paused cells when available memory falls below this; 0: never")           \
+      "swap out paused cells when available memory falls below this; 0: never")                \
     X(lend_hold, "lend-hold", INT, "3600", "SECONDS",                                          \
       "maximum duration of %reitos hold; 0: disable holds")                                    \
     X(lend_gpus, "lend-gpus", BOOL, "false", "",                                               \
