@@ -286,5 +286,5 @@ fi
 echo "check: all stages passed in $(($(date +%s) - begin)) s"
 if [ -z "$stages" ]; then
     echo "check: left out ML libraries, GPU doubles, Dask, tuning, JupyterHub, clusters, the solver, browsers,"
-    echo "check: sanitizers, fuzzing, static analysis and slow tests. \`make check-heavy\` runs them (10 GB)."
+    echo "check: sanitizers, fuzzing, static analysis and slow tests. \`make check-heavy\` runs them (12 GB)."
 fi
