@@ -2,7 +2,7 @@
 
 import os
 import signal
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -77,8 +77,11 @@ def test_the_culler_of_jupyter_server(user):
 @pytest.mark.extended
 def test_everything_is_killed_and_a_batch_run_follows(user):
     StockServer(user).open("a.ipynb").run("x = 1; import reitos; reitos.savepoint()")
-    for pid in user.processes():
-        os.kill(pid, signal.SIGKILL)
+    processes = user.processes()
+    for number in signal.SIGSTOP, signal.SIGKILL:  # a survivor would record the end of another as a crash
+        for pid in processes:
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
     wait_until(lambda: not user.processes(), "the processes to exit")
     with NbclientNotebook(user, "a.ipynb") as batch:
         assert batch.run(IS_EMPTY) == "True"
