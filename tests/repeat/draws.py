@@ -38,6 +38,17 @@ DRAWS = {
     "imported clock": (notebook("from time import time", "a = next(iter(time, 0))", "a"), [2, 3]),
     "clock under another name": (notebook("from time import time as c", "a = c()", "a"), [2, 3]),
     "method of dates": (notebook("import datetime\nnow = datetime.datetime.now", "a = now()", "a"), [1, 2, 3]),
+    "clock as a default": (notebook("import time\ndef f(c=time.time): return c()", "a = f()", "a"), [1, 2, 3]),
+    "clock as a factory": (
+        notebook(
+            "import dataclasses as d, time\n@d.dataclass\nclass R: t: int = d.field(default_factory=time.time)",
+            "a = R().t",
+            "a",
+        ),
+        [1, 2, 3],
+    ),
+    "formatted clock": (notebook("from time import time", "t = time(); a = f'{t}', time() - t", "a"), [2, 3]),
+    "converted clock": (notebook("from time import time", "t = time(); a = str(t), time() - t", "a"), [2, 3]),
     "not drawn from": (notebook(CREATE, f"a = {OBJECT}", "type(rng), type(a)"), [3]),
 }
 STATEMENTS = [

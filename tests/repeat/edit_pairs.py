@@ -483,4 +483,19 @@ PAIRS = {
     "direct rename": pair("import ctypes", SAVE, edits={"model": "others"}, runs=[]),
     "duration with an imported clock": pair("from time import time", "time() - time() < 1e9", runs=[]),
     "data called time": pair("time = [1]", "len(time)", runs=[]),
+    "parameter called time": pair("from time import time", "def f(time): return 6 / time", "f(2)", runs=[]),
+    "duration with a renamed clock": pair(
+        "from time import time as c", "t = c()\nt = c() - t\nprint(int(t) < 1e9)\ndel t", runs=[]
+    ),
+    "duration of two readings": pair(
+        "import time\ndef elapsed(a, b): return b - a",
+        "a = time.time()\nb = time.time()\nprint(elapsed(a, b) < 1e9)\ndel a, b",
+        runs=[],
+    ),
+    "renamed clock in a module": pair(
+        "import lib",
+        "lib.stamp() > 0",
+        files={"lib.py": "from time import time as c\ndef stamp(): return c()"},
+        runs=[1],
+    ),
 }

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import date
-from types import BuiltinFunctionType, MethodType, ModuleType
+from types import CodeType
 
 from reitos.analysis.names import ATTRIBUTE_LOADS, GLOBAL_LOADS
 
 EPOCH_FUNCTIONS = {"time", "time_ns"}
 DATE_METHODS = {"now", "utcnow"}
 TEXT_FUNCTIONS = {"ctime", "asctime", "localtime", "gmtime"}
+CONVERSIONS = TEXT_FUNCTIONS | {"print", "format", "str", "int", "round", "fromtimestamp", "utcfromtimestamp"}
 VARIABLE_LOADS = GLOBAL_LOADS | {"LOAD_FAST", "LOAD_FAST_CHECK", "LOAD_DEREF"}
 VARIABLE_STORES = {"STORE_NAME", "STORE_GLOBAL", "STORE_FAST", "STORE_DEREF"}
 EPOCH, DATE, VARIABLE = "epoch", "date", "variable"
+SIMPLE_OPERANDS = {VARIABLE, EPOCH, DATE, "LOAD_CONST", "LOAD_SMALL_INT"}
 
 Steps = list[tuple[str, object]]
 
@@ -28,38 +29,20 @@ class ClockUse:
     subtracts: bool = False
     stored: set[str] = field(default_factory=set)  # variables and attributes that receive a reading
     operands: set[str] = field(default_factory=set)  # those that are subtracted from a reading, or it from them
-    passed: set[str] = field(default_factory=set)  # dotted names that end like a clock, and are not called
+    passed: set[str] = field(default_factory=set)  # dotted global names that may be clocks, and are not called
+    receivers: set[str] = field(default_factory=set)  # functions that are called with two readings
+    subtractors: set[str] = field(default_factory=set)  # functions that subtract their two parameters
+    codes: set[CodeType] = field(default_factory=set)  # for clock_aliases.py
 
     def __or__(self, other: ClockUse) -> ClockUse:
         return ClockUse(**{name: value | getattr(other, name) for name, value in vars(self).items()})
 
     def uses_time(self) -> bool:
-        return self.shows_time or (self.reads and not (self.subtracts and self.operands <= self.stored))
+        subtracts = self.subtracts or bool(self.receivers & self.subtractors)
+        return self.shows_time or (self.reads and not (subtracts and self.operands <= self.stored))
 
 
-def is_clock(value: object) -> bool:
-    """Whether calling `value` returns the date or time."""
-    if value is time.time or value is time.time_ns:
-        return True
-    if type(value) not in (BuiltinFunctionType, MethodType):
-        return False
-    owner, name = getattr(value, "__self__", None), getattr(value, "__name__", "")
-    return name in (*DATE_METHODS, "today") and isinstance(owner, type) and issubclass(owner, date)
-
-
-def reads_clock_indirectly(use: ClockUse, names: set[str], namespace: Mapping[str, object]) -> bool:
-    """Whether code with these `names` passes a clock on, or has one under another name."""
-    for dotted in use.passed | (names - EPOCH_FUNCTIONS):
-        first, _, attribute = dotted.partition(".")
-        value = namespace.get(first)
-        if attribute and type(value) is ModuleType:
-            value = vars(value).get(attribute)
-        if is_clock(value):
-            return True
-    return False
-
-
-def _group_operands(steps: Steps) -> Steps:
+def _group_operands(steps: Steps, aliases: Mapping[str, str]) -> Steps:
     """Replaces each dotted name by (VARIABLE, its last part), and each reading by (EPOCH or DATE, None)."""
     grouped: Steps = []
     for operation, argument in steps:
@@ -68,6 +51,8 @@ def _group_operands(steps: Steps) -> Steps:
             grouped[-1] = VARIABLE, f"{name}.{argument}"
         elif operation in VARIABLE_LOADS:
             grouped.append((VARIABLE, argument))
+        elif (operation, argument) == ("CALL", 0) and _last(name) in aliases:
+            grouped[-1] = aliases[_last(name)], None
         elif (operation, argument) == ("CALL", 0) and _last(name) in EPOCH_FUNCTIONS:
             grouped[-1] = EPOCH, None
         elif (operation, argument) == ("CALL", 0) and _last(name) in DATE_METHODS and "." in str(name):
@@ -106,14 +91,51 @@ def _assigned_together(steps: Steps) -> list[str]:
     return targets if len(targets) > 1 else []
 
 
-def find_clock_use(steps: Steps, parameters: set[str]) -> ClockUse:
-    """`steps` are the instructions of one code object.
+def _follow_readings(use: ClockUse, grouped: Steps) -> None:
+    """Notes where the code converts or passes on a variable that only ever holds a reading of time()."""
+    pairs = itertools.pairwise(grouped)
+    stores = [(source, name) for (source, _), (step, name) in pairs if step in VARIABLE_STORES]
+    readings = {name for _, name in stores} - {name for source, name in stores if source != EPOCH}
+    if not readings:
+        return
+    is_reading = [step == VARIABLE and name in readings for step, name in grouped]
+    for at, (operation, count) in enumerate(grouped):
+        if operation.startswith("FORMAT_"):
+            has_specification = grouped[at - 1][0] == "LOAD_CONST"
+            use.shows_time |= is_reading[at - 1 - has_specification]
+        if operation != "CALL" or not isinstance(count, int) or count >= at:
+            continue
+        call, arguments = grouped[at - count - 1 : at], is_reading[at - count : at]
+        if all(step in SIMPLE_OPERANDS for step, _ in call):
+            function = _last(call[0][1])
+            use.shows_time |= function in CONVERSIONS and any(arguments)
+            if arguments == [True, True]:
+                use.receivers.add(function)
+
+
+def _only_subtracts(grouped: Steps, parameters: set[str]) -> bool:
+    """Whether a function uses its two parameters in one difference, and nowhere else."""
+    uses = [at for at, (step, name) in enumerate(grouped) if step == VARIABLE and name in parameters]
+    if len(parameters) != 2 or len(uses) != 2:
+        return False
+    return uses[1] == uses[0] + 1 and grouped[uses[1] + 1][0] == "SUBTRACT"
+
+
+def find_clock_use(code: CodeType, steps: Steps, aliases: Mapping[str, str]) -> ClockUse:
+    """`steps` are the instructions of `code`. `aliases` maps other names of clocks to EPOCH or DATE.
 
     A parameter that is subtracted from time() is taken for a starting time. With now(), it is as likely to be
     a date from the data, as in `lambda born: datetime.now() - born`.
     """
-    use = ClockUse(shows_time=_formats_time(steps))
-    grouped = _group_operands(steps)
+    use = ClockUse(shows_time=_formats_time(steps), codes={code})
+    grouped = _group_operands(steps, aliases)
+    parameters: set[str] = set()
+    if code.co_flags & inspect.CO_OPTIMIZED:
+        parameters.update(code.co_varnames[: code.co_argcount + code.co_kwonlyargcount])
+    if _only_subtracts(grouped, parameters):
+        use.subtractors.add(code.co_name)
+    _follow_readings(use, grouped)
+    global_names = {name for operation, name in steps if operation in GLOBAL_LOADS}
     kinds: dict[str, str] = {}  # of the readings in variables
     in_difference: set[int] = set()
     for at, (operation, argument) in enumerate(grouped):
@@ -138,8 +160,8 @@ def find_clock_use(steps: Steps, parameters: set[str]) -> ClockUse:
         use.reads |= is_reading
         has_arguments = len(parts) > 1 and parts[-1] in DATE_METHODS and parts[-1] not in kinds  # now(zone)
         use.shows_time |= has_arguments or (is_reading and at not in in_difference)
-        if parts and parts[-1] in EPOCH_FUNCTIONS:
+        use.shows_time |= parts in (["time", "time"], ["time", "time_ns"])  # also after a local import
+        if parts and parts[0] in global_names and (parts[-1] in EPOCH_FUNCTIONS or parts[-1] in aliases):
             use.passed.add(str(argument))
-    use.shows_time |= not use.passed.isdisjoint(("time.time", "time.time_ns"))  # also after a local import
     use.stored = set(kinds)
     return use

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import re
 from dataclasses import dataclass, field
 from types import CodeType
@@ -91,9 +90,7 @@ def analyze_code(code: CodeType) -> Facts:
             facts.modules.add("." * level + str(argument))
         if operation in names.GLOBAL_STORES:
             facts.may_assign.add(str(argument))
-    is_function = code.co_flags & inspect.CO_OPTIMIZED
-    parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount] if is_function else ()
-    facts.clock = find_clock_use(steps, set(parameters))
+    facts.clock = find_clock_use(code, steps, {})
     constants = list(code.co_consts)
     for constant in constants:
         if isinstance(constant, tuple):

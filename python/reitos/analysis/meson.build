@@ -2,6 +2,7 @@ analysis_files = files(
   '__init__.py',
   'cell.py',
   'clock.py',
+  'clock_aliases.py',
   'code.py',
   'names.py',
   'source.py',

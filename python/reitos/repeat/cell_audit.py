@@ -13,7 +13,7 @@ from types import FrameType
 from typing import Any
 
 from reitos.analysis.cell import analyze_cell
-from reitos.analysis.clock import reads_clock_indirectly
+from reitos.analysis.clock_aliases import uses_time_by_alias
 from reitos.analysis.code import Facts, analyze_code
 from reitos.analysis.source import parse
 from reitos.audit import events
@@ -191,8 +191,7 @@ class CellAudit:
         reach.facts.add(self._analyze_local_code())
         for module in loaded:
             reach.facts.add(analyze_code(module.top_level))
-        if reads_clock_indirectly(reach.facts.clock, reach.facts.words, self._shell.user_ns):
-            reach.facts.clock.shows_time = True
+        self._check_clock_aliases(loaded)
         unseeded = self._unseeded.end_cell(reach.facts.words)
         exposed = self._fresh.find_exposed(reach.facts.words)
         process = self._process.finish(reach.facts, reach.libraries, planner, {*unseeded, *exposed})
@@ -244,6 +243,15 @@ class CellAudit:
         self.variables.adopt(snapshots)
         if spawned or self._files.volatile:
             planner.host.packages = Packages()
+
+    def _check_clock_aliases(self, loaded: list[LocalModule]) -> None:
+        reach, namespaces = self.variables.reach, [self._shell.user_ns]
+        if reach.local_modules:
+            local = self._planner.state.local_modules | {package_of(module.name) for module in loaded}
+            for name, module in sys.modules.copy().items():
+                if package_of(name) in local:
+                    namespaces.append(getattr(module, "__dict__", {}))
+        reach.facts.clock.shows_time |= uses_time_by_alias(reach.facts.clock, reach.facts.words, namespaces)
 
     def _name_outside_paths(self, found: list[Event]) -> bool:
         """Lets "../data.csv" move with the working folder. Returns whether the cell is tied to its location."""

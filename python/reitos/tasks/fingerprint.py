@@ -19,7 +19,7 @@ import types
 from pathlib import Path
 from typing import Any
 
-from reitos.analysis.clock import is_clock, reads_clock_indirectly
+from reitos.analysis.clock_aliases import clock_kind, uses_time_by_alias
 from reitos.analysis.code import VOLATILE_WORDS, Facts, analyze_code
 from reitos.analysis.names import NAMESPACE_ATTRIBUTES, NAMESPACE_FUNCTIONS, codes
 from reitos.audit.host import find_library_folders
@@ -113,6 +113,7 @@ class Fingerprint:
         self.objects: dict[int, tuple[int, object]] = {}  # by id; the reference keeps the id from being reused
         self._modules: dict[types.ModuleType, set[str]] = {}  # with the attributes already hashed
         self._words: set[str] = set()
+        self._analyzed_clocks: set[int] = set()  # ids of those that the user's code only measures with
         self._hash = hashlib.sha256()
         try:
             self._add(value)
@@ -206,9 +207,9 @@ class Fingerprint:
     def _reject_volatile_routine(self, routine: object) -> None:
         """In `submit(time.time)`, no code of the user's makes the call."""
         name = getattr(routine, "__name__", "")
-        if is_clock(routine) and name not in self._words:
+        if clock_kind(routine) and id(routine) not in self._analyzed_clocks:
             raise Uncacheable("reads the clock")
-        if name in VOLATILE_WORDS:
+        if name in VOLATILE_WORDS and not is_user_module(getattr(routine, "__module__", None)):
             raise Uncacheable(f"uses {name}")
 
     def _describe_instance(self, value: Any) -> tuple[object, ...]:
@@ -275,14 +276,16 @@ class Fingerprint:
             return *parts, scope["__name__"]
         self.has_user_code = True
         facts = scan_code(function.__code__, self._may_assign_globals, self._may_be_volatile)
-        if not self._may_be_volatile and reads_clock_indirectly(facts.clock, facts.words, scope):
+        if not self._may_be_volatile and uses_time_by_alias(facts.clock, facts.words, [scope]):
             raise Uncacheable("reads the clock")
         self._words.update(*(code.co_names for code in codes(function.__code__)))
         self.packages.update(name.partition(".")[0] for name in facts.modules)
+        reads = [(name, scope[name]) for name in sorted(facts.reads) if name in scope]
+        self._analyzed_clocks.update(id(value) for _, value in reads if clock_kind(value))
         return (
             *parts,
             self._source_of(scope.get("__name__", "__main__")),
-            *((name, scope[name]) for name in sorted(facts.reads) if name in scope),
+            *reads,
             *(self._find_local_import(name, scope.get("__package__")) for name in sorted(facts.modules)),
         )
 

@@ -111,6 +111,8 @@ CASES = {
     "clock as an argument": ("f = functools.partial(lambda g, n: g() > n, c)", 0, "[True, True]"),
     "entropy as an argument": ("f = functools.partial(lambda g, n: len(g(n)), os.urandom)", 0, "[0, 1]"),
     "duration": ("from time import time\ndef f(n): return time() - time() < 9", 2, "[True, True]"),
+    "renamed duration": ("def f(n): return c() - c() < 9", 2, "[True, True]"),
+    "volatile name": ("def getline(n): return n\nf = getline", 2, "[0, 1]"),
     "patched library": ("random.extra = lambda: V\ndef f(n): return random.extra()", 0, "[2, 2]"),
 }
 
