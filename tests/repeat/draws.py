@@ -49,6 +49,7 @@ DRAWS = {
     ),
     "formatted clock": (notebook("from time import time", "t = time(); a = f'{t}', time() - t", "a"), [2, 3]),
     "converted clock": (notebook("from time import time", "t = time(); a = str(t), time() - t", "a"), [2, 3]),
+    "kept start": (notebook("from time import time", "t = time(); a = [t, time() - t]", "a"), [2, 3]),
     "not drawn from": (notebook(CREATE, f"a = {OBJECT}", "type(rng), type(a)"), [3]),
 }
 STATEMENTS = [

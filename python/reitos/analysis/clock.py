@@ -91,26 +91,44 @@ def _assigned_together(steps: Steps) -> list[str]:
     return targets if len(targets) > 1 else []
 
 
+def _find_consumer(grouped: Steps, at: int) -> tuple[str, str]:
+    """The operation that takes the value loaded at `at`, or the first one that is not understood.
+
+    For a call, it also returns the function's name, which is empty if that is not known.
+    """
+    above = 0  # values on the stack
+    for operation, count in grouped[at + 1 :]:
+        if operation in SIMPLE_OPERANDS:
+            above += 1
+        elif operation.startswith(("BINARY_", "SUBTRACT")) and above >= 2:
+            above -= 1
+        elif operation in ("CALL", "CALL_KW", "CALL_FUNCTION_KW") and isinstance(count, int):
+            count += operation != "CALL"  # the tuple of keywords
+            if above > count:
+                above -= count
+                continue
+            before = grouped[max(at - count + above, 0) : at]
+            if before and all(step in SIMPLE_OPERANDS for step, _ in before):
+                return "CALL", _last(before[0][1])
+            return "CALL", ""
+        elif operation != "KW_NAMES":
+            return operation, ""
+    raise AssertionError("code ends with a return, a raise or a jump")
+
+
 def _follow_readings(use: ClockUse, grouped: Steps) -> None:
-    """Notes where the code converts or passes on a variable that only ever holds a reading of time()."""
+    """A variable that only ever holds a reading of time() may be subtracted, copied or given to a helper."""
     pairs = itertools.pairwise(grouped)
     stores = [(source, name) for (source, _), (step, name) in pairs if step in VARIABLE_STORES]
     readings = {name for _, name in stores} - {name for source, name in stores if source != EPOCH}
-    if not readings:
-        return
-    is_reading = [step == VARIABLE and name in readings for step, name in grouped]
-    for at, (operation, count) in enumerate(grouped):
-        if operation.startswith("FORMAT_"):
-            has_specification = grouped[at - 1][0] == "LOAD_CONST"
-            use.shows_time |= is_reading[at - 1 - has_specification]
-        if operation != "CALL" or not isinstance(count, int) or count >= at:
-            continue
-        call, arguments = grouped[at - count - 1 : at], is_reading[at - count : at]
-        if all(step in SIMPLE_OPERANDS for step, _ in call):
-            function = _last(call[0][1])
-            use.shows_time |= function in CONVERSIONS and any(arguments)
-            if arguments == [True, True]:
+    loads = [at for at, (step, name) in enumerate(grouped) if step == VARIABLE and name in readings]
+    for at in loads:
+        operation, function = _find_consumer(grouped, at)
+        if function and function not in CONVERSIONS:
+            if at + 1 in loads:
                 use.receivers.add(function)
+        elif operation not in ("SUBTRACT", "STORE_ATTR", *VARIABLE_STORES):
+            use.shows_time = True
 
 
 def _only_subtracts(grouped: Steps, parameters: set[str]) -> bool:
