@@ -145,7 +145,7 @@ stage_thirdparty() {
 
 stage_sanitize() {
     build_sanitizer_tree
-    run_unit_tests build-asan unit
+    run_unit_tests build-asan unit heavy
     REITOS_BUILD=build-asan run_pytest "$stage" -n 2 tests/integration/abuse/test_abuse_leaks.py
 }
 
@@ -186,9 +186,9 @@ stage_extended_setup() {
 stage_extended_unit() {
     export CHECK_EXTENDED=1
     ninja -C build --quiet
-    run_unit_tests build unit extended
+    run_unit_tests build unit heavy extended
     build_sanitizer_tree
-    run_unit_tests build-asan unit extended
+    run_unit_tests build-asan unit heavy extended
 }
 
 stage_extended_fuzz() {
@@ -234,7 +234,7 @@ stage_extended_oldest() {
 
 stage_extended_aarch64() {
     scripts/cross.sh
-    run_unit_tests build-aarch64 unit
+    run_unit_tests build-aarch64 unit heavy
 }
 
 mkdir -p "$results"

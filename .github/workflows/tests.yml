@@ -39,17 +39,17 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        if: env.TARGET == 'check-all'
-        with:
-          init-shell: none
       - uses: actions/cache@v4
         with:
           path: ~/.cache/ccache
           key: ccache-tests-${{ github.sha }}
           restore-keys: ccache-tests-
-      - run: make check CHECK=--keep-going
-        if: env.TARGET != 'check-all'
+      # Alone and first, so that nothing heavier has installed a package that it lacks.
+      - run: make check
+      - uses: mamba-org/setup-micromamba@v2
+        if: env.TARGET == 'check-all'
+        with:
+          init-shell: none
       - run: make "$TARGET" CHECK=--keep-going
       - uses: actions/upload-artifact@v4
         if: failure()

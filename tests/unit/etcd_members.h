@@ -4,6 +4,8 @@
 #define REITOS_TESTS_ETCD_MEMBERS_H
 
 #include <arpa/inet.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -75,7 +77,9 @@ static void etcd_member_start(struct etcd_members *c, int i)
         snprintf(all + at, sizeof all - at, "%sm%d=http://127.0.0.1:%d", k ? "," : "", k,
                  c->peer[k]);
     }
-    c->pid[i] = fork();
+    int failure[2]; /* carries errno from the child, and closes when exec succeeds */
+    if (pipe2(failure, O_CLOEXEC) < 0 || (c->pid[i] = fork()) < 0)
+        abort();
     if (c->pid[i] == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         if (!freopen(log, "a", stderr) || !freopen("/dev/null", "w", stdout))
@@ -85,9 +89,17 @@ static void etcd_member_start(struct etcd_members *c, int i)
                "--initial-advertise-peer-urls", peer, "--initial-cluster", all,
                "--heartbeat-interval", "50", "--election-timeout", "500", "--max-txn-ops", "10000",
                "--unsafe-no-fsync", NULL);
-        execlp("etcd", "etcd", "--version", NULL);
-        _exit(127);
+        int error = errno;
+        _exit(write(failure[1], &error, sizeof error) < 0 ? 126 : 127);
     }
+    close(failure[1]);
+    int error;
+    if (read(failure[0], &error, sizeof error) > 0) {
+        fprintf(stderr, "Cannot run etcd: %s. Install it with `scripts/setup.sh heavy`.\n",
+                strerror(error));
+        exit(1);
+    }
+    close(failure[0]);
 }
 
 static void etcd_member_kill(struct etcd_members *c, int i)

@@ -81,7 +81,7 @@ unit_tests = {
   'zmq_uv': wire,
 }
 # These take longest, so they start first and the others fill the remaining cores.
-long_tests = ['lend', 'meta', 'sched_random', 'state_tree']
+long_tests = ['lend', 'sched_random', 'state_tree']
 # What these need of Linux, qemu does not emulate. A cross build only compiles them.
 native_tests = {
   'child': 'the error of a failed posix_spawn()',
@@ -93,12 +93,18 @@ native_tests = {
 }
 emulated = meson.is_cross_build()
 foreach name, deps : unit_tests
-  test(name, executable('test_' + name, 'test_' + name + '.c', dependencies: [deps, cmocka],
-    c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"']),
+  program = executable('test_' + name, 'test_' + name + '.c', dependencies: [deps, cmocka],
+    c_args: ['-Wno-conversion', '-DNVML_DOUBLE="' + nvml_double.full_path() + '"'])
+  test(name, program,
     suite: emulated and name in native_tests ? 'native' : 'unit',
     # Meson takes cmocka's TAP line for a skipped case as a failure.
     depends: nvml_double, protocol: 'exitcode', env: ['CMOCKA_MESSAGE_OUTPUT=TAP'],
     priority: name in long_tests ? 1 : 0)
+  # The suite "heavy" needs programs that only `make check-heavy` installs.
+  if name == 'meta'
+    test('meta etcd', program, args: 'etcd', suite: 'heavy', protocol: 'exitcode',
+      env: ['CMOCKA_MESSAGE_OUTPUT=TAP'], priority: 1)
+  endif
 endforeach
 # 10,000 random schedules: 400 in `make check`, the rest in `make check-all`.
 schedules = executable('test_schedules', 'test_schedules.c', dependencies: [node, history, shim, cmocka], c_args: '-Wno-conversion')

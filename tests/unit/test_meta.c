@@ -677,7 +677,8 @@ static void test_removed_file(void **state)
     }
 #define BOTH(test) ON(test, setup), ON(test, setup_etcd)
 
-int main(void)
+/* With the argument "etcd", runs the tests that need that program; otherwise the others. */
+int main(int argc, char **argv)
 {
     const struct CMUnitTest tests[] = {
         BOTH(test_put_get),
@@ -699,6 +700,7 @@ int main(void)
         ON(test_members_die, setup_etcd),
         ON(test_majority_is_gone, setup_etcd),
     };
+    cmocka_set_test_filter(argc > 1 && !strcmp(argv[1], "etcd") ? "*(setup_etcd)" : "*(setup)");
     if (!getenv("CHECK_EXTENDED")) /* it waits for several request timeouts */
         cmocka_set_skip_filter("test_majority_is_gone*");
     return cmocka_run_group_tests(tests, NULL, stop_etcd);
