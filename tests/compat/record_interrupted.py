@@ -3,6 +3,7 @@
 import json
 import shutil
 from contextlib import closing
+from pathlib import Path
 
 from broker import Broker
 from live_notebook import Notebook
@@ -20,30 +21,45 @@ for epoch in range(3):
 for epoch, step in itertools.product(range(3), range(4)):
     done.append(4 * epoch + step)
     save_if(done[-1] == 5); kill_if(done[-1] == 9)""",
-    # d2ba73c7 could store the position of an earlier savepoint with the variables of the last.
     "several": """\
 for i in range(12):
     done.append(i)
     save_if(i < 8, i); kill_if(i == 9)""",
+    "function": """\
+def train(epochs):
+    rows = []
+    for epoch in range(epochs):
+        train_one(epoch, rows, iter(range(4)))
+    return rows
+def train_one(epoch, rows, batches):
+    for step in batches:
+        rows.append(4 * epoch + step)
+        print("step", rows[-1])
+        save_if(rows[-1] == 5); kill_if(rows[-1] == 9)
+done += train(3)""",
 }
-# That fault needs the allocator to reuse an address. This makes it certain.
-SAME_ADDRESS = """
-from reitos.autosave.running_cell import RunningCell
-
-def describe_in_place(cell, position, describe=RunningCell._describe, record={}):
-    record.update(describe(cell, position))
-    return record
-
-RunningCell._describe = describe_in_place
-"""
 RULES = ["limit nobody gpu=1 gpu-hours=10/7d", "limit default gpu=2", "priority nobody 10", "suspend daemon"]
+
+
+def run_until_killed(daemon, name, setup, cell):
+    cells = [{"id": f"{name}-{number}", "cell_type": "code", "metadata": {}, "source": source,
+              "outputs": [], "execution_count": None} for number, source in enumerate([setup, cell])]
+    folder = Path(daemon.root, name)
+    folder.mkdir(exist_ok=True)
+    (folder / "a.ipynb").write_text(
+        json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}))
+    notebook = Notebook(daemon, f"{name}/a.ipynb", create=False)
+    notebook.run(setup, cell_id=f"{name}-0")
+    notebook.calm()
+    assert notebook.run(cell, "error", cell_id=f"{name}-1").of("error")[0]["content"]["ename"] == "KernelDied"
+    notebook.calm(compared=False)
+    return notebook
 
 
 def record_savepoints(checkout, daemon_class, python, home):
     library = home / "site-packages"
     library.mkdir(parents=True)
-    cues = (checkout / "tests/lib/autosave_cues.py").read_text()
-    (library / "autosave_cues.py").write_text(cues + SAME_ADDRESS)
+    shutil.copy(checkout / "tests/lib/autosave_cues.py", library)
     daemon = daemon_class(root=str(home / "root"), python=python, spares=0, preload="json",
                           mirror=home / "shared",
                           env={"REITOS_STATE_AUTOSAVE": "1000000", "PYTHONPATH": str(library)})
@@ -51,16 +67,7 @@ def record_savepoints(checkout, daemon_class, python, home):
     with closing(daemon):
         daemon.start()
         for name, cell in KILLED_CELLS.items():
-            cells = [{"id": f"{name}-{number}", "cell_type": "code", "metadata": {}, "source": source,
-                      "outputs": [], "execution_count": None} for number, source in enumerate([SETUP, cell])]
-            (home / "root" / name).mkdir()
-            (home / "root" / name / "a.ipynb").write_text(
-                json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}))
-            notebook = Notebook(daemon, f"{name}/a.ipynb", create=False)
-            notebook.run(SETUP, cell_id=f"{name}-0")
-            notebook.calm()
-            notebook.run(cell, "error", cell_id=f"{name}-1")
-            notebook.calm(compared=False)
+            notebook = run_until_killed(daemon, name, SETUP, cell)
         notebook.server.api("POST", "reitos/api/mirror/flush", {}, expect=200)
     shutil.rmtree(library)
     shutil.rmtree(home / "data/run")  # sockets, locks and the token

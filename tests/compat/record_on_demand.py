@@ -1,24 +1,16 @@
-"""Has a released on-demand server, which needs etcd, write its data.tar.
-
-Usage: REITOS_BUILD=RELEASED_BUILD PYTHONPATH=tests/lib python tests/compat/record_on_demand.py OUTPUT.tar.xz
-"""
+"""Has a released on-demand server write the folder that it keeps between runs. See record_release.py."""
 
 import shutil
-import sys
-import tarfile
 from contextlib import closing
 
-from cli import BUILD
 from long_cells import CUES
 from on_demand import Facility
 
-# Keys and logins are not for a repository. etcd's log is 64 MB, and a stopped etcd has applied all of it.
-OMITTED = (".key", ".pem", ".crt", ".wal", ".tmp", ".log", "token", "secret")
+# Keys and logins are not for a repository, and each start writes the job's script again.
+OMITTED = "*.key", "*.pem", "*.crt", "*.log", "*token", "*secret", "on-demand.sh"
 
 
-def record(facility):
-    (facility.slurm / "etcd").unlink()
-    shutil.copy(BUILD.parent / "tests/lib/autosave_cues.py", facility.home)
+def use_server(facility):
     server = facility.serve()
     nb = server.open()
     nb.run("data = bytearray(b'a') * 300_000; n = 0")
@@ -37,13 +29,10 @@ def record(facility):
     server.stop()
 
 
-if __name__ == "__main__":
-    with closing(Facility()) as site:
-        record(site)
-        with tarfile.open(site.dir / "data.tar") as source, tarfile.open(sys.argv[1], "w:xz") as output:
-            for member in source:
-                if not member.name.endswith(OMITTED):
-                    contents = source.extractfile(member)
-                    if member.issparse():
-                        member.type = tarfile.REGTYPE
-                    output.addfile(member, contents)
+def record_on_demand(checkout, stage, folder):
+    with closing(Facility()) as facility:
+        shutil.copy(checkout / "tests/lib/autosave_cues.py", facility.home)
+        facility.env.update(PATH=f"{facility.slurm}:{stage}/build:/usr/bin:/bin",
+                            REITOS_PYTHON=str(stage / "venv-plain/bin/python"))
+        use_server(facility)
+        shutil.copytree(facility.dir, folder, ignore=shutil.ignore_patterns(*OMITTED))

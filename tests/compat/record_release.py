@@ -20,7 +20,9 @@ from daemon import REPO, VENV, Daemon  # noqa: E402
 from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
 from live_notebook import Notebook  # noqa: E402
 from record_files import BOOT_ID, RECORDED_BOOT_ID, record_files, record_images  # noqa: E402
+from record_in_place import PLACE, exclusive_place, record_in_place  # noqa: E402
 from record_interrupted import record_rules, record_savepoints  # noqa: E402
+from record_on_demand import record_on_demand  # noqa: E402
 from waiting import wait_until  # noqa: E402
 
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/interface.txt"))
@@ -148,6 +150,9 @@ def write_archive(path, folder, names):
     def anonymize(member):
         assert not (member.isfile() and is_private((folder / member.name).read_bytes())), member.name
         member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+        if folder == PLACE:  # an undo log compares nanoseconds, which tarfile would round
+            seconds, rest = divmod((folder / member.name).lstat().st_mtime_ns, 10 ** 9)
+            member.pax_headers["mtime"] = f"{seconds}.{rest:09}"
         return member
 
     with tarfile.open(path, "w:xz") as archive:
@@ -184,8 +189,12 @@ def main():
         record_files(checkout, STAGE, STAGE / "files")
         record_savepoints(checkout, ReleasedDaemon, STAGE / "venv-plain/bin/python", STAGE / "interrupted")
         record_rules(STAGE / "interrupted")
-        for name in "images", "files", "interrupted":
+        record_on_demand(checkout, STAGE, STAGE / "on-demand")
+        for name in "images", "files", "interrupted", "on-demand":
             write_archive(output / f"{name}.tar.xz", STAGE / name, sorted(os.listdir(STAGE / name)))
+        with exclusive_place():
+            record_in_place(checkout, ReleasedDaemon, STAGE)
+            write_archive(output / "in-place.tar.xz", PLACE, sorted(os.listdir(PLACE)))
     finally:
         shutil.rmtree(STAGE)
 

@@ -27,8 +27,10 @@ def daemon(request):
         # A real upgrade happens in place. Here the absolute paths must follow the copy.
         served = home / "data/served"
         served.write_text(served.read_text().replace(str(STAGE / "interrupted"), str(home)))
+        daemon.release = request.param.name
         daemon.options["mirror"] = home / "shared"
         daemon.env["PYTHONPATH"] = install_cues(home)
+        daemon.env["REITOS_CONTINUE"] = "changed-modules"  # the cues are not the release's
         yield daemon
 
 
@@ -37,14 +39,22 @@ def test_killed_cells_continue(daemon, machine):
     if machine == "new":  # it has only the mirror
         shutil.rmtree(daemon.data)
     daemon.start()
-    for name in "nested", "replayed":
+    names = ["nested", "replayed"]
+    if daemon.release != "d2ba73c7":
+        names += ["several", "function"]
+    for name in names:
         notebook = Notebook(daemon, f"{name}/a.ipynb", create=False)
         assert notebook.text("print(done, np.array_equal(array, np.arange(300_000.0) % 256))") == "[] True"
-        assert "Continuing cell" in notebook.shown(notebook.run("%reitos continue"))
+        continued = notebook.run("%reitos continue")
+        assert "Continuing cell" in notebook.shown(continued)
+        if name == "function":  # its rows are local, so only the output shows that it did not restart
+            assert continued.text == "".join(f"step {step}\n" for step in range(6, 12))
         assert notebook.text("print(done)") == str(list(range(12)))
 
 
+@pytest.mark.parametrize("daemon", [Path(__file__).with_name("d2ba73c7")], ids=["d2ba73c7"], indirect=True)
 def test_outdated_position_repeats_no_iteration(daemon):
+    """That release stored the position of an earlier savepoint with the variables of the last."""
     notebook = Notebook(daemon.start(), "several/a.ipynb", create=False)
     refused = notebook.run("%reitos continue", "error")
     assert "position" in str([message["content"] for message in refused.messages])

@@ -1,15 +1,22 @@
-"""The data.tar of a released on-demand server is imported without etcd. See record_on_demand.py."""
+"""A released on-demand server's notebooks resume. See record_on_demand.py.
+
+d2ba73c7 kept a data.tar, which is imported without etcd. Later releases keep a mirror.
+"""
 
 import lzma
 import os
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from on_demand import UP, Facility
+from record_release import RELEASES
 from waiting import wait_until
 
 ARCHIVE = Path(__file__).parent / "d2ba73c7/on-demand.tar.xz"
+MIRRORS = [archive for release in RELEASES for archive in release.glob("on-demand.tar.xz")
+           if not archive.samefile(ARCHIVE)]
 
 
 @pytest.fixture
@@ -18,6 +25,27 @@ def facility():
         f.dir.mkdir()
         (f.dir / "data.tar").write_bytes(lzma.decompress(ARCHIVE.read_bytes()))
         yield f
+
+
+def check_history(server, nb):
+    nb.run("%reitos checkout early")
+    assert nb.text("print(n, data.count(b'a'))") == "0 300000"
+    assert server.api("GET", "reitos/api/versions?notebook=loop.ipynb").json()["autosaves"]
+
+
+@pytest.mark.parametrize("archive", MIRRORS, ids=lambda archive: archive.parent.name)
+def test_the_mirror_opens_whole(archive):
+    with closing(Facility()) as facility:
+        facility.dir.mkdir(0o700)
+        subprocess.run(["tar", "-xf", archive, "--no-same-owner", "-C", facility.dir], check=True)
+        (facility.home / "undisturbed").touch()  # the cues have acted
+        server = facility.serve(REITOS_CONTINUE="changed-modules")  # the cues are not the release's
+        nb = server.open()
+        assert nb.text("print(day, n, len(data))") == "Monday 30 300000"
+        check_history(server, nb)
+        loop = server.open("loop.ipynb")
+        loop.run("%reitos continue")
+        assert loop.text("print(done)") == str(list(range(9)))
 
 
 @pytest.mark.parametrize("repeated", [False, pytest.param(True, marks=pytest.mark.extended)])
@@ -32,9 +60,7 @@ def test_the_archive_is_imported_whole(facility, repeated):
     server = facility.serve(host="other")
     nb = server.open()
     assert nb.text("print(day)") == "Tuesday"
-    nb.run("%reitos checkout early")
-    assert nb.text("print(n, data.count(b'a'))") == "0 300000"
-    assert server.api("GET", "reitos/api/versions?notebook=loop.ipynb").json()["autosaves"]
+    check_history(server, nb)
     assert server.api("GET", "reitos/api/versions?notebook=deleted.ipynb").status_code == 404
 
 
