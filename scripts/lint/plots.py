@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Checks the plots of docs/reference/benchmarks.md against its tables, or with --write draws them.
+"""Checks the plots in docs/reference/benchmarks against their tables, or with --write draws them.
 
-A plot is a line `![TITLE](../images/bench-NAME.svg)` below a table. It has one bar for each row, from the
-column that COLUMNS names, whose cells must each hold a number.
+A plot is a line `![TITLE](../../images/bench-NAME.svg)` below a table. It has one bar for each row, from
+the column that COLUMNS names, whose cells must each hold a number.
 """
 
 import re
@@ -10,7 +10,7 @@ import sys
 from html import escape
 from pathlib import Path
 
-PAGE = Path("docs/reference/benchmarks.md")
+PAGES = Path("docs/reference/benchmarks")
 COLUMNS = {
     "executors": "Calls per second",
     "recovery": "Median",
@@ -18,7 +18,7 @@ COLUMNS = {
     "policies": "GPU-hours allocated per GPU-hour used",
     "kernel-start": "Median",
 }
-PLOT = re.compile(r"((?:^\|.*\n)+)\n!\[(.*)\]\(\.\./images/bench-([\w-]+)\.svg\)", re.MULTILINE)
+PLOT = re.compile(r"((?:^\|.*\n)+)\n!\[(.*)\]\(\.\./\.\./images/bench-([\w-]+)\.svg\)", re.MULTILINE)
 CHARACTER, ROW, LONGEST_BAR, MARGIN, TOP = 7, 26, 340, 12, 40  # pixels
 
 
@@ -52,10 +52,10 @@ def draw(title: str, bars: list[tuple[str, str, float]]) -> str:
 
 
 def main() -> int:
-    page, problems = PAGE.read_text(), []
+    page, problems = "\n".join(path.read_text() for path in sorted(PAGES.glob("*.md"))), []
     plots = PLOT.findall(page)
-    if len(plots) != page.count("(../images/bench-"):
-        problems.append(f"{PAGE}: a plot does not follow a table")
+    if len(plots) != page.count("/images/bench-"):
+        problems.append(f"{PAGES}: a plot does not follow a table")
     for table, title, name in plots:
         path, wanted = Path(f"docs/images/bench-{name}.svg"), draw(title, read_bars(table, COLUMNS[name]))
         if "--write" in sys.argv:

@@ -259,7 +259,7 @@ def resource_rows(r):
 def table(r):
     verdict = {None: "", True: ": met", False: ": missed"}
     lines = []
-    for title, plot in (("Kernel start", ["![Median kernel start](../images/bench-kernel-start.svg)", ""]),
+    for title, plot in (("Kernel start", ["![Median kernel start](../../images/bench-kernel-start.svg)", ""]),
                         ("Round trip", [])):
         lines += [f"| {title} | Median | p90 | Samples | Target |", "|---|---|---|---|---|"]
         for label, s, digits, target, met in latency_rows(r):

@@ -1,10 +1,10 @@
-"""Writes results into docs/reference/benchmarks.md, which gives figures but no targets."""
+"""Writes results into docs/reference/benchmarks."""
 
 import subprocess
 from pathlib import Path
 
 REPO = Path(__file__).resolve().parents[3]
-PAGE = REPO / "docs/reference/benchmarks.md"
+PAGES = REPO / "docs/reference/benchmarks"
 
 
 def without_targets(text):
@@ -19,6 +19,7 @@ def without_targets(text):
 def write_block(name, text):
     """Replaces the text between the markers of `name`, and redraws the plots."""
     begin, end = f"<!-- {name} begin -->", f"<!-- {name} end -->"
-    head, rest = PAGE.read_text().split(begin)
-    PAGE.write_text(f"{head}{begin}\n{without_targets(text)}\n{end}{rest.split(end)[1]}")
+    (page,) = (path for path in PAGES.glob("*.md") if begin in path.read_text())
+    head, rest = page.read_text().split(begin)
+    page.write_text(f"{head}{begin}\n{without_targets(text)}\n{end}{rest.split(end)[1]}")
     subprocess.run([REPO / "scripts/lint/plots.py", "--write"], cwd=REPO, check=True)

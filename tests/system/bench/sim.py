@@ -136,7 +136,7 @@ def summary(result):
               f"| {r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s |"
               for r in result["month"] if r["hosts"] == 48]
     decisions = ", ".join(f"{r['decision_us']['p99']} µs under `{r['policy']}`" for r in result["decisions"])
-    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../images/bench-policies.svg)", "",
+    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)", "",
                       f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
 
 

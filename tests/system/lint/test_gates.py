@@ -27,7 +27,6 @@ def tree(tmp_path):
     write(tmp_path, "python/reitos/__init__.py", '__version__ = "1.0"\n')
     write(tmp_path, "docs/reference/openapi.yaml", "info:\n  version: 1.0\n")
     write(tmp_path, "web/labextension/package.json", '{\n  "version": "1.0"\n}\n')
-    write(tmp_path, "docs/reference/benchmarks.md", "")
     write(tmp_path, "CHANGELOG.md", "## 1.0\n")
     write(tmp_path, "tests/clean.py", "print(1)\n")
     subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
@@ -103,8 +102,8 @@ PLANTED = [
     ("docs.py", "docs/x.md", "[gone](gone.md)\n", "leads nowhere"),
     ("docs.py", "docs/z.md", "`test_a.py::test_b` shows it\n", "no test test_a.py::test_b"),
     ("docs.py", "docs/y.md", "see {tree}/x\n", "private folder"),
-    ("plots.py", "docs/reference/benchmarks.md",
-     "| Failure | Median |\n|---|---|\n| Crash | 2 s |\n\n![Time](../images/bench-recovery.svg)\n",
+    ("plots.py", "docs/reference/benchmarks/tools.md",
+     "| Failure | Median |\n|---|---|\n| Crash | 2 s |\n\n![Time](../../images/bench-recovery.svg)\n",
      "differs from its table"),
     ("version.py", "CHANGELOG.md", "## 0.9\n", "no section for 1.0"),
     ("version.py", "python/reitos/__init__.py", '__version__ = "1.1"\n', "json: the version is not 1.1"),
