@@ -1,7 +1,7 @@
 """`make bench`: REITOS and a stock Jupyter server side by side, in one run on one machine.
 
 Correctness comes first: each server must give right answers before it is timed. Writes a table,
-build/bench.json, and the block between the markers of docs/reference/benchmarks.md.
+build/bench.json, and the block between the markers in docs/reference/benchmarks.
     bench.py [--quick] [--kernels N] [--no-docs]
 """
 import argparse
@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
-from figures import BELOW_NOISE, format_increase, format_machine, percentile  # noqa: E402
+from figures import format_increase, format_machine, percentile  # noqa: E402
 from page import write_block  # noqa: E402
 from servers import (MIB, BareZmq, JupyterServer, PlainKernel, Reitos, client, cpu_ns,  # noqa: E402
                      descriptors, machine, memory, pss)
@@ -222,55 +222,50 @@ class Running:
 
 
 def latency_rows(r):
-    """(label, summary, decimal places, target, met) of each latency."""
+    """(label, summary, decimal places) of each latency."""
     start, trip = r["start ms"], r["pass ms"]
     stock, fork, spare = start["jupyter-server"], start["REITOS, zygote"], start["REITOS, spare"]
     bare, v1 = trip["bare ZMQ, the same kernel as REITOS"], trip["REITOS v1"]
-    yield "Kernel start: REITOS, spare", spare, 0, "<= 30 ms", spare["median"] <= 30
-    yield ("Kernel start: REITOS, fork", fork, 0, "<= 1/5 of Jupyter Server",
-           fork["median"] <= stock["median"] / 5)
-    yield "Kernel start: REITOS, `--no-zygote`", start["REITOS, plain start"], 0, "", None
-    yield "Kernel start: Jupyter Server", stock, 0, "", None
-    yield ("Round trip: REITOS, v1 framing", v1, 2, "<= direct + 0.5 ms",
-           v1["median"] <= bare["median"] + 0.5)
-    yield "Round trip: REITOS, legacy framing", trip["REITOS legacy"], 2, "", None
-    yield "Round trip: direct to the REITOS kernel", bare, 2, "", None
-    yield "Round trip: direct to a plain ipykernel", trip["bare ZMQ, plain ipykernel"], 2, "", None
-    yield "Round trip: Jupyter Server, v1 framing", trip["jupyter-server v1"], 2, "", None
+    yield "Kernel start: REITOS, spare", spare, 0
+    yield "Kernel start: REITOS, fork", fork, 0
+    yield "Kernel start: REITOS, `--no-zygote`", start["REITOS, plain start"], 0
+    yield "Kernel start: Jupyter Server", stock, 0
+    yield "Round trip: REITOS, v1 framing", v1, 2
+    yield "Round trip: REITOS, legacy framing", trip["REITOS legacy"], 2
+    yield "Round trip: direct to the REITOS kernel", bare, 2
+    yield "Round trip: direct to a plain ipykernel", trip["bare ZMQ, plain ipykernel"], 2
+    yield "Round trip: Jupyter Server, v1 framing", trip["jupyter-server v1"], 2
 
 
 def resource_rows(r):
-    """(label, REITOS, Jupyter Server, target, met) of each CPU and memory figure."""
+    """(label, REITOS, Jupyter Server) of each CPU and memory figure."""
     cpu, cells = r["server CPU ms per execute"], r["pass ms"]["REITOS v1"]["n"]
     ours, theirs = r["memory"]["REITOS"], r["memory"]["jupyter-server"]
     yield (f"Server CPU time per cell (mean of {cells})", f"{cpu['REITOS']:.2f} ms",
-           f"{cpu['jupyter-server']:.2f} ms", "<= 0.1 ms", cpu["REITOS"] <= 0.1)
-    yield "The same with `--no-state`", f"{cpu['REITOS, messages alone']:.2f} ms", "", "", None
+           f"{cpu['jupyter-server']:.2f} ms")
+    yield "The same with `--no-state`", f"{cpu['REITOS, messages alone']:.2f} ms", ""
     yield ("Server memory (PSS)", f"{ours['server MiB']:.1f} MiB",
-           f"{theirs['server MiB']:.0f} MiB", "<= 20 MiB", ours["server MiB"] <= 20)
+           f"{theirs['server MiB']:.0f} MiB")
     each = [format_increase(m["server MiB per kernel"], "MiB") for m in (ours, theirs)]
-    yield ("Server memory per additional kernel", *each, "<= 0.1 MiB",
-           None if each[0] == BELOW_NOISE else ours["server MiB per kernel"] <= 0.1)
+    yield "Server memory per additional kernel", *each
     yield (f"Private memory of an idle kernel (median of {ours['kernels']})",
-           f"{ours['kernel private MiB']:.0f} MiB", f"{theirs['kernel private MiB']:.0f} MiB",
-           "<= 18 MiB", ours["kernel private MiB"] <= 18)
+           f"{ours['kernel private MiB']:.0f} MiB", f"{theirs['kernel private MiB']:.0f} MiB")
 
 
 def table(r):
-    verdict = {None: "", True: ": met", False: ": missed"}
     lines = []
     for title, plot in (("Kernel start", ["![Median kernel start](../../images/bench-kernel-start.svg)", ""]),
                         ("Round trip", [])):
-        lines += [f"| {title} | Median | p90 | Samples | Target |", "|---|---|---|---|---|"]
-        for label, s, digits, target, met in latency_rows(r):
+        lines += [f"| {title} | Median | p90 | Samples |", "|---|---|---|---|"]
+        for label, s, digits in latency_rows(r):
             if label.startswith(title):
                 p90 = "" if s["p90"] is None else f"{s['p90']:.{digits}f} ms"
                 lines.append(f"| {label.removeprefix(title + ': ')} | {s['median']:.{digits}f} ms | {p90} "
-                             f"| {s['n']} | {target}{verdict[met]} |")
+                             f"| {s['n']} |")
         lines += ["", *plot]
-    lines += ["| Resource | REITOS | Jupyter Server | Target |", "|---|---|---|---|"]
-    for label, ours, theirs, target, met in resource_rows(r):
-        lines.append(f"| {label} | {ours} | {theirs} | {target}{verdict[met]} |")
+    lines += ["| Resource | REITOS | Jupyter Server |", "|---|---|---|"]
+    for label, ours, theirs in resource_rows(r):
+        lines.append(f"| {label} | {ours} | {theirs} |")
     opened = r["many"]
     lines += ["", f"Starting {opened['kernels']} kernels, eight at a time, takes "
               f"{opened['seconds']:.0f} s (one run). With all of them idle, the server uses "

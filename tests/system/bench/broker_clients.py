@@ -12,7 +12,6 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 from broker import Broker, BrokerClient
 
-TARGET_MIB = 64
 FIRST_UID = 50000
 KERNELS = 3
 CELL_SECONDS = 0.05
@@ -51,9 +50,8 @@ def main():
         status = Path(f"/proc/{broker.process.pid}/status").read_text()
     peak_mib = int(re.search(r"VmHWM:\s*(\d+)", status)[1]) / 1024
     print(f"{len(clients)} clients, {len(clients) * arguments.rounds} leases")
-    print("| Figure | Measured | Target |\n|---|---|---|")
-    verdict = "met" if peak_mib <= TARGET_MIB else "missed"
-    print(f"| Peak resident memory of the broker | {peak_mib:.1f} MiB | <= {TARGET_MIB} MiB: {verdict} |")
+    print("| Figure | Measured |\n|---|---|")
+    print(f"| Peak resident memory of the broker | {peak_mib:.1f} MiB |")
 
 
 if __name__ == "__main__":

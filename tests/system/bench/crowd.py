@@ -144,16 +144,15 @@ def measure(seconds):
 def table(result):
     r, m = result["run"], result["machine"]
     part = r["began_1s"] / r["cells"]
-    met = "met" if part >= .95 and not r["losses"] else "missed"
     figure = f"{100 * part:.1f}% of {r['cells']}; {len(r['losses'])}"
     return f"""\
-| Measurement | Result | Target |
-|---|---|---|
-| Cells that start within 1 s; state losses | {figure} | >= 95%; 0: {met} |
-| Cells queued for more than 0.3 s | {r["queued"]} | |
-| Longest start delay | {r["worst_s"]:.1f} s | |
-| Running cells lost with the killed node | {r["cut_short"]} | |
-| Mean devices in use, of {3 * DEVICES} | {r["device_s"] / r["wall_s"]:.0f} | |
+| Measurement | Result |
+|---|---|
+| Cells that start within 1 s; state losses | {figure} |
+| Cells queued for more than 0.3 s | {r["queued"]} |
+| Longest start delay | {r["worst_s"]:.1f} s |
+| Running cells lost with the killed node | {r["cut_short"]} |
+| Mean devices in use, of {3 * DEVICES} | {r["device_s"] / r["wall_s"]:.0f} |
 
 One run of {r["wall_s"]:.0f} s. {format_machine(m, m["command"])}"""
 

@@ -1,4 +1,4 @@
-"""Time until the dashboard is interactive with many kernels (target: 1 s with 1,000).
+"""Time until the dashboard is interactive with many kernels.
 
 The kernels are copies of one sleeping kernel, which a restarted shim loads from disk. The original
 then fills the timeline with leases of a simulated GPU.
@@ -22,7 +22,6 @@ from daemon import REPO
 from waiting import wait_until
 
 LEASES = 500
-TARGET_MS = 1000
 
 
 def list_kernels(server):
@@ -67,7 +66,6 @@ def main():
     print(f"Dashboard with {args.kernels} kernels and {LEASES} leases, from navigation with an empty cache:")
     print(f"  painted: {format_distribution([t['painted'] for t in times], 'ms', 0)}")
     print(f"  filter applied: {format_distribution([t['filtered'] for t in times], 'ms', 0)}")
-    print(f"  within {TARGET_MS} ms: {sum(t['filtered'] <= TARGET_MS for t in times)} of {len(times)}")
     print(format_machine(host, " ".join(["scripts/bench.sh dashboard", *sys.argv[1:]])))
 
 

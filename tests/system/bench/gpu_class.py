@@ -114,14 +114,6 @@ def print_report(results):
     for name, r in results.items():
         print(f"| {name} | {r['short']} | {r['prompt']:.1%} | {r['median']:.2f} s | {r['worst']:.1f} s | "
               f"{r['long']} | {r['errors']} | {r['checkpoints']} |")
-    shared, slow, exclusive, _ = results.values()
-    print()
-    for target, met in ((">= 95% of short cells start within 1 s", shared["prompt"] >= 0.95),
-                        (">= 85% do so with the higher fixed costs", slow["prompt"] >= 0.85),
-                        ("No foreign out-of-memory error", not shared["errors"] and not slow["errors"]),
-                        (">= 10x fewer checkpoints than exclusive turns",
-                         10 * shared["checkpoints"] <= exclusive["checkpoints"])):
-        print(f"{target}: {'met' if met else 'missed'}")
 
 
 def available_mib():

@@ -18,7 +18,6 @@ from waiting import wait_until  # isort: skip
 
 BURST_S, PERIOD_S, IDLE_S = 600, 3000, 300  # the last is the default of --idle
 CELL_S, WAIT_S = 2, 600
-SHARE_TARGET, START_TARGET = 0.35, 1.5
 FIRST_CELL = "import os, time, torch\ndevice = 'cuda' if torch.cuda.is_available() else 'cpu'\n"
 MODEL = "model = torch.nn.Sequential(*(torch.nn.Linear(1024, 1024, bias=False) for _ in range({mib} // 4)))\n"
 STEP = """model.to(device)
@@ -66,8 +65,7 @@ def measure_share(speedup, bursts):
             assert not facility.jobs()
     held /= bursts
     print(f"Bursts of {burst:.0f} s in every {burst + pause:.0f} s, --idle {idle}s: a job exists for "
-          f"{held:.1f} s (mean of {bursts}), or {held / (burst + pause):.1%} "
-          f"(target: at most {SHARE_TARGET:.0%}); "
+          f"{held:.1f} s (mean of {bursts}), or {held / (burst + pause):.1%}; "
           f"{held - burst - idle:.1f} s of that is for starting and leaving")
 
 
@@ -98,7 +96,7 @@ def main():
         runs = [time_first_step(args.mib) for _ in range(args.runs)]
         ours, plain = map(statistics.median, zip(*runs, strict=True))
         print(f"First step with {args.mib} MiB: {ours:.1f} s in a job, {plain:.1f} s with torch.load "
-              f"(medians of {args.runs}); ratio {ours / plain:.2f} (target: at most {START_TARGET})")
+              f"(medians of {args.runs}); ratio {ours / plain:.2f}")
     print(format_machine(host, host["command"]))
 
 

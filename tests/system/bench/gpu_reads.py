@@ -19,7 +19,6 @@ print(sum(p.nbytes for p in model.parameters()))"""
 CELLS = {"Inference": "y = model(torch.ones(1, 2048).cuda())",
          "No GPU work": "x = 1",
          "One row written through `.data`": "model[0].weight.data[7].copy_(torch.ones(2048));"}
-TARGET = 0.01
 IDLE_S = 5  # without requests, each of which would restart a running background check
 
 
@@ -46,12 +45,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--layers", type=int, default=32, help="of 16 MiB each")
     layers = parser.parse_args().layers
-    print("| Cell | Options | Without digests | With digests | Target |\n|---|---|---|---|---|")
+    print("| Cell | Options | Without digests | With digests |\n|---|---|---|---|")
     for options, sharing in ("Default", False), ("`--lend-gpus`", True):
         without, measured = (list(shares(layers, sharing, digests)) for digests in ("off", "on"))
         for name, base, share in zip(CELLS, without, measured, strict=True):
-            print(f"| {name} | {options} | {base:.0%} | {share:.2%} | "
-                  f"<= {TARGET:.0%}: {'met' if share <= TARGET else 'missed'} |")
+            print(f"| {name} | {options} | {base:.0%} | {share:.2%} |")
 
 
 if __name__ == "__main__":

@@ -66,12 +66,11 @@ def main():
         finally:
             lab.daemon.close()
     switched, resident = map(statistics.median, zip(*pairs, strict=True))
-    print("| Median | Baseline | Measured | Ratio | Added | Target |\n|---|---|---|---|---|---|")
-    for name, base, value, unit, target in (("Launch through the gate", plain, gated, "ns", 20),
-                                            ("Cell with a hand-over", resident, switched, "ms", 100)):
+    print("| Median | Baseline | Measured | Ratio | Added |\n|---|---|---|---|---|")
+    for name, base, value, unit in (("Launch through the gate", plain, gated, "ns"),
+                                    ("Cell with a hand-over", resident, switched, "ms")):
         added = f"{value - base:.1f} {unit}" if value > base else "below noise"
-        print(f"| {name} | {base:.1f} {unit} | {value:.1f} {unit} | {value / base:.2f} | {added} | "
-              f"<= {target} {unit}: {'met' if value - base <= target else 'missed'} |")
+        print(f"| {name} | {base:.1f} {unit} | {value:.1f} {unit} | {value / base:.2f} | {added} |")
 
 
 if __name__ == "__main__":

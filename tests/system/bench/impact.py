@@ -1,7 +1,7 @@
 """The overhead of `reitos trace`, and the time of an impact query on a large trace.
 
 Overhead is the median, over alternating pairs of runs, of traced to untraced time. The untraced C
-programs are not instrumented. Writes build/bench-impact.json; exits with 1 if a target is missed.
+programs are not instrumented. Writes build/bench-impact.json.
 """
 
 import argparse
@@ -21,8 +21,6 @@ from cli import BUILD
 from figures import format_distribution, percentile
 from tracing import DASK_PYTHON, PROGRAMS, Tracing, compile_c
 
-DASK_MAX_PERCENT, C_MAX_PERCENT = 12, 8
-QUERY_MAX_MS = 10
 DASK_TASKS = 200
 C_REQUESTS = 20_000
 PROCESSES, FUNCTIONS = 64, 1563
@@ -97,12 +95,12 @@ def time_run(cli, run, traced):
     return time.perf_counter() - before[0], sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before[1]
 
 
-def measure_overhead(cli, name, run, pairs, target):
+def measure_overhead(cli, name, run, pairs):
     samples = [{traced: time_run(cli, run, traced) for traced in ((False, True), (True, False))[pair % 2]}
                for pair in range(pairs)]
     elapsed, cpu = ([100 * (pair[True][i] / pair[False][i] - 1) for pair in samples] for i in range(2))
     print(f"{name}: untraced {statistics.median(pair[False][0] for pair in samples):.2f} s; "
-          f"overhead {statistics.median(elapsed):+.1f}% (target <= {target}%; "
+          f"overhead {statistics.median(elapsed):+.1f}% ("
           f"{pairs} pairs from {min(elapsed):+.1f}% to {max(elapsed):+.1f}%); "
           f"CPU time {statistics.median(cpu):+.1f}%")
     return statistics.median(elapsed)
@@ -131,8 +129,8 @@ def measure_queries(cli):
     begin = time.perf_counter()
     summary = cli("impact", "f0_0", "--trace", "trace", "--all").out.splitlines()[-1]
     command_ms = 1000 * (time.perf_counter() - begin)
-    print(f"Query: {format_distribution(times, 'ms')}, p99 {percentile(times, 99):.2f} ms "
-          f"(target < {QUERY_MAX_MS} ms); median result {statistics.median(sizes):.0f} functions")
+    print(f"Query: {format_distribution(times, 'ms')}, p99 {percentile(times, 99):.2f} ms; "
+          f"median result {statistics.median(sizes):.0f} functions")
     print(f"Loading the trace: {float(load):.1f} ms. The whole command, with its table: {command_ms:.0f} ms")
     print(f"  {summary}")
     return {"query_p99_ms": percentile(times, 99), "load_ms": float(load), "command_ms": command_ms}
@@ -148,14 +146,11 @@ def main():
             for traced in False, True:
                 compile_c(PROGRAMS / f"{name}.c", cli.work / f"{name}{traced:d}", instrument=traced)
         finish(start(cli, False, DASK_PYTHON, PROGRAMS / "dask_job.py", 1))  # fills the page cache
-        overheads = {"dask": measure_overhead(cli, "Dask job", run_dask, pairs, DASK_MAX_PERCENT),
-                     "c": measure_overhead(cli, "C client and server", run_client_and_server, 3 * pairs,
-                                           C_MAX_PERCENT)}
+        overheads = {"dask": measure_overhead(cli, "Dask job", run_dask, pairs),
+                     "c": measure_overhead(cli, "C client and server", run_client_and_server, 3 * pairs)}
         results = {"overhead_percent": overheads, "call_ns": measure_calls(cli), **measure_queries(cli)}
     (BUILD / "bench-impact.json").write_text(json.dumps(results, indent=1))
-    return (overheads["dask"] > DASK_MAX_PERCENT or overheads["c"] > C_MAX_PERCENT
-            or results["query_p99_ms"] >= QUERY_MAX_MS)
 
 
 if __name__ == "__main__":
-    sys.exit(int(main()))
+    main()

@@ -18,7 +18,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "differential"))
 from daemon import BUILD
 from drivers import PlainKernel, ReitosKernel, ReitosServer
 
-TARGET_MS = 100
 PAUSES_S = 0, 0.35, 0.6
 RECORDS = """
 import dataclasses, datetime
@@ -65,7 +64,6 @@ def main():
     print("| | ipykernel | REITOS | Ratio |\n|---|---|---|---|")
     for name, value in ours.items():
         print(f"| {name} | {peer[name]:.0f} | {value:.0f} | {value / peer[name]:.2f}x |")
-    print(f"\nTarget: a delay of at most {TARGET_MS} ms.")
     results = {"ipykernel": peer, "reitos": ours}
     (BUILD / "bench-large-collection.json").write_text(json.dumps(results, indent=1) + "\n")
 

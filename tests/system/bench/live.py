@@ -1,6 +1,6 @@
 """`scripts/bench.sh live`: ten minutes of work in the simulator, and in a daemon with simulated devices.
 
-Writes build/bench-live.json and the block between the markers of docs/reference/benchmarks.md."""
+Writes build/bench-live.json and the block between the markers in docs/reference/benchmarks."""
 
 import argparse
 import json
@@ -54,7 +54,7 @@ def main():
     (REPO / "build/bench-live.json").write_text(json.dumps(result, indent=1) + "\n")
     text = table(result)
     simulated, measured = (row["delay_s"]["mean"] for row in result["rows"])
-    print(f"{text}\nTarget: means within 10% ({'met' if abs(measured / simulated - 1) <= .1 else 'missed'}).")
+    print(text)
     if not args.no_docs:
         write_block("live", text)
 

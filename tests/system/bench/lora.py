@@ -62,7 +62,7 @@ def main():
     parser.add_argument("--cells", type=int, default=5)
     args, _ = parser.parse_known_args()
     host = machine()
-    runs = {"Default (target: at most 10%)": measure(args.cells, False),
+    runs = {"Default": measure(args.cells, False),
             "`--copy-model-weights`": measure(args.cells, True)}
     (REPO / "build/bench-lora.json").write_text(json.dumps({"machine": host, "runs": runs}) + "\n")
     print(f"| Stored for LoRA on GPT-2 | After loading | After {args.cells} training cells |")

@@ -74,15 +74,15 @@ def measure(lab, prefixes, seconds):
     users = lab.broker.json("usage")["rows"]
     assert lab.cuda.peak_processes() == 1 and len(users) == len({uid for uid, _ in prefixes})
     print(f"{len(notebooks)} daemons of {len(users)} uids; load average {os.getloadavg()[0]:.1f}")
-    print("| Figure | Measured | Target |\n|---|---|---|")
+    print("| Figure | Measured |\n|---|---|")
     for name, times in ("Call that needs no grant", second_calls), ("Relay of three `cat` processes", relays):
-        print(f"| {name} | median {statistics.median(times):.2f} ms, p99 {percentile(times, 99):.2f} ms | |")
-    print(f"| Added by an uncontended grant, median | {statistics.median(grants):.2f} ms | |")
-    figures = ((f"Added by an uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms", 2),
-               ("Peak resident memory of the broker", peak_kib / 1024, " MiB", 20),
-               (f"GPU time held / used, cells of {seconds:g} s", ratio, "", 1.05))
-    for name, value, unit, target in figures:
-        print(f"| {name} | {value:.2f}{unit} | <= {target}{unit}: {'met' if value <= target else 'missed'} |")
+        print(f"| {name} | median {statistics.median(times):.2f} ms, p99 {percentile(times, 99):.2f} ms |")
+    print(f"| Added by an uncontended grant, median | {statistics.median(grants):.2f} ms |")
+    figures = ((f"Added by an uncontended grant, p99 (n={len(grants)})", percentile(grants, 99), " ms"),
+               ("Peak resident memory of the broker", peak_kib / 1024, " MiB"),
+               (f"GPU time held / used, cells of {seconds:g} s", ratio, ""))
+    for name, value, unit in figures:
+        print(f"| {name} | {value:.2f}{unit} |")
     lab.stop_kernels()
 
 

@@ -62,7 +62,7 @@ def measure_latency(folder, rounds):
                 print(f"{label}, {name} a mirror: {format_distribution(samples, 'ms')}")
             for average in statistics.median, statistics.mean:
                 ratio = average(times["with"]) / average(times["without"])
-                print(f"{label}: ratio of the {average.__name__}s {ratio:.3f} (target: at most 1.05)")
+                print(f"{label}: ratio of the {average.__name__}s {ratio:.3f}")
     finally:
         for daemon in daemons.values():
             daemon.close()
@@ -127,7 +127,7 @@ def measure_start(folder, mib, rounds):
     print(f"new machine, a notebook without state, to the first answer: {format_distribution(empty, 's')}")
     print(f"new machine with {mib} MiB, daemon start: {format_distribution(starts, 's')}")
     print(f"new machine with {mib} MiB, from opening to the first answer: {format_distribution(answers, 's')}")
-    print(f"ratio {statistics.median(answers) / statistics.median(plain):.2f} (target: at most 1.5)")
+    print(f"ratio {statistics.median(answers) / statistics.median(plain):.2f}")
 
 
 def main():

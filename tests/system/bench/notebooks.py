@@ -23,7 +23,6 @@ from real_code.docstring_runs import Worker
 from real_code.libraries import LIBRARIES, ML_PYTHON
 from real_code.runs import compare_run, explain
 
-TARGET = 1.15
 CELLS = 35
 
 
@@ -72,7 +71,7 @@ def main():
                   "{memory:.2f}x |".format(**rows[-1]), flush=True)
     cpu, memory = (statistics.median(row[key] for row in rows) for key in ("cpu", "memory"))
     added = statistics.median((row["reitos_s"] - row["ipykernel_s"]) / row["cells"] for row in rows)
-    print(f"\nMedian of {len(rows)} notebooks: {cpu:.2f}x the CPU time (target: at most {TARGET}x), "
+    print(f"\nMedian of {len(rows)} notebooks: {cpu:.2f}x the CPU time, "
           f"{added * 1000:+.1f} ms per cell, {memory:.2f}x the peak memory.")
     (BUILD / "bench-notebooks.json").write_text(json.dumps(rows, indent=1) + "\n")
 

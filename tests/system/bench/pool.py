@@ -21,7 +21,6 @@ from pool_lab import PoolLab
 from redfish_server import BLOCKS, SESSIONS, SYSTEMS, link
 
 DEVICES = 8
-TARGET_MS = 50
 
 
 class MinimalClient:
@@ -69,7 +68,7 @@ def measure(rounds, expand):
             client.call("free", "bench")
     print(f"{'with' if expand else 'without'} $expand, {statistics.median(requests):.0f} requests")
     print(f"  fabric's own time  {format_distribution(own, 'ms', 1)}")
-    print(f"  added              {format_distribution(added, 'ms', 1)}; target < {TARGET_MS} ms")
+    print(f"  added              {format_distribution(added, 'ms', 1)}")
 
 
 def main():

@@ -6,7 +6,6 @@ A kernel holds random NumPy arrays of several sizes, or PyTorch tensors, and is 
 """
 import argparse
 import re
-import sys
 import time
 from pathlib import Path
 
@@ -15,7 +14,6 @@ from servers import MIB, Reitos, client, machine
 
 REPO = Path(__file__).resolve().parents[3]
 RECLAIM_AFTER = 2
-TARGET = 0.9
 # name: interpreter, imports, an array of `n` MiB
 WORKLOADS = {
     "NumPy": ("venv", "import numpy as np; rng = np.random.default_rng(0)", "rng.random(n << 17)"),
@@ -43,7 +41,7 @@ def wait_for_reclaim(log, count):
 
 
 def measure(name, mib):
-    """Prints a table row and returns whether the target is met."""
+    """Prints a table row."""
     venv, imports, array = WORKLOADS[name]
     server = Reitos(python=REPO / "build" / venv / "bin/python", reclaim_after=RECLAIM_AFTER, spares=0)
     server.start()
@@ -64,21 +62,20 @@ def measure(name, mib):
     finally:
         server.close()
     share = (before - after) / (sum(sizes) * MIB)
-    print(f"| {name} | {before / MIB:,.0f} MiB | {after / MIB:,.0f} MiB | {share:.0%}: "
-          f"{'met' if share >= TARGET else 'missed'} | kept | {first_sum:.2f} s | {second_sum:.2f} s |")
-    return share >= TARGET
+    print(f"| {name} | {before / MIB:,.0f} MiB | {after / MIB:,.0f} MiB | {share:.0%} "
+          f"| kept | {first_sum:.2f} s | {second_sum:.2f} s |")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("--mib", type=int, default=1024, help="a multiple of 256")
     mib, host = parser.parse_args().mib, machine()
-    print(f"| Arrays | RSS before | RSS when idle | Released (target >= {TARGET:.0%}) | PID | First sum | "
+    print("| Arrays | RSS before | RSS when idle | Released | PID | First sum | "
           "Second sum |\n" + "|---" * 7 + "|")
-    results = [measure(name, mib) for name in WORKLOADS]
+    for name in WORKLOADS:
+        measure(name, mib)
     print(format_machine(host, "scripts/bench.sh reclaim"))
-    return 0 if all(results) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -11,7 +11,6 @@ from servers import MIB, Reitos, machine, pss
 from live_notebook import Notebook  # isort: skip - servers puts tests/lib on the path
 
 SETTLE_S = 8  # for anything that loads in the background
-TARGET = 1.2
 
 
 def open_tabs(server, count, create):
@@ -40,7 +39,7 @@ def main():
             assert tab.text("print(len(texts))") == str(args.strings)
             tab.server.stop_kernel(tab.kid)
         print(f"{args.tabs} empty kernels: {empty:.0f} MiB; reopened with saved state: {reopened:.0f} MiB; "
-              f"ratio {reopened / empty:.2f} (target: at most {TARGET})")
+              f"ratio {reopened / empty:.2f}")
         print(format_machine(host, host["command"]))
     finally:
         server.close()

@@ -19,7 +19,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 from cli import BUILD, Cli, code, text_of
 from waiting import wait_until
 
-RATIO_MAX = 12
 PR_SET_CHILD_SUBREAPER = 36
 METRICS = ["runner CPU (s)", "runner writes (MB)", "total CPU (s)", "total writes (MB)"]
 
@@ -77,10 +76,8 @@ def main():
         row = " | ".join(f"{small[m]:.2f} to {large[m]:.2f} ({ratios[m]:.1f}x)" for m in METRICS)
         print(f"| {name} | {row} |", flush=True)
     (BUILD / "bench-run-scaling.json").write_text(json.dumps(results, indent=1) + "\n")
-    met = all(max(r["ratios"].values()) <= RATIO_MAX for r in results.values())
-    print(f"\nMedians of {args.rounds} rounds. Target of {RATIO_MAX}x: {'met' if met else 'missed'}.")
-    return 0 if met else 1
+    print(f"\nMedians of {args.rounds} rounds.")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -13,7 +13,7 @@ from tuning_env import resnet_server  # noqa: E402
 
 
 def report_accuracy():
-    print("Simulated PERSEUS servers (targets: peaks within 2%, gains within 0.02, at most 5% late)")
+    print("Simulated PERSEUS servers")
     done = subprocess.run(
         [BUILD / "tests/test_serving_bench"],
         env={**os.environ, "CHECK_EXTENDED": "1"},
@@ -22,7 +22,7 @@ def report_accuracy():
     )
     print(*(line[2:] for line in done.stdout.splitlines() if line.startswith("# ")), sep="\n", flush=True)
     if done.returncode != 0:
-        print("A target was MISSED:", done.stderr, sep="\n")
+        print("The accuracy test failed:", done.stderr, sep="\n")
     return done.returncode
 
 

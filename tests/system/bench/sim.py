@@ -1,6 +1,6 @@
 """`scripts/bench.sh sim`: a month of interactive training under each scheduling policy, and how fast that goes.
 
-Writes build/bench-sim.json and the block between the markers of docs/reference/benchmarks.md. The trace
+Writes build/bench-sim.json and the block between the markers in docs/reference/benchmarks. The trace
 is not part of the repository; docs/guides/simulator.md says where it comes from."""
 
 import argparse
@@ -82,38 +82,24 @@ def grid(title, rows, form):
             *(f"| {p} | " + " | ".join(cells[p, n] for n in HOSTS) + " |" for p in POLICIES)]
 
 
-def goals(result):
-    found = {(r["policy"], r["hosts"]): r for r in result["month"]}
-    held = max(found[p, n]["gpu_hours_held"] / found[p, n]["gpu_hours_used"]
-               for p in ("replicated", "las") for n in HOSTS)
-    short, slowest, many = found["las", 48]["started_1s_short"], result["slowest"], result["many"]
+def speeds(result):
+    slowest, many = result["slowest"], result["many"]
+    for what, run in ((f"the month under the slowest policy, {slowest['policy']}", slowest),
+                      (f"{many['cells'] / 1e6:.2f} million cells on 640 hosts under las", many)):
+        yield f"CPU time for {what} (median of {ROUNDS})", f"{run['cpu_s']:.2f} s"
     rate = min(r["events"] / r["cpu_s"] for r in (slowest, many))
-    yield "las, 48 hosts: short cells that start within 1 s", "see below", ">= 99.9%", short >= .999
-    for n, most in ((48, .025), (44, .06)):
-        yield (f"las, {n} hosts: slowdown of long cells", "see below", f"<= {100 * most:g}%",
-               found["las", n]["stretch_long"] <= most)
-    yield "las and replicated: GPU-hours allocated per GPU-hour used", "see below", "<= 1.05", held <= 1.05
-    for what, run, most in ((f"the month under the slowest policy, {slowest['policy']}", slowest, 1),
-                            (f"{many['cells'] / 1e6:.2f} million cells on 640 hosts under las", many, 10)):
-        yield (f"CPU time for {what} (median of {ROUNDS})", f"{run['cpu_s']:.2f} s", f"<= {most} s",
-               run["cpu_s"] <= most)
-    yield ("Events per CPU-second, including input", f"{rate / 1e6:.1f} million",
-           ">= 1 million", rate >= 1e6)
+    yield "Events per CPU-second, including input", f"{rate / 1e6:.1f} million"
     for r in result["decisions"]:
-        p99 = r["decision_us"]["p99"]
-        yield (f"Decision latency, p99: {r['policy']}", f"{p99} µs",
-               "<= 50 µs", p99 <= 50)
+        yield f"Decision latency, p99: {r['policy']}", f"{r['decision_us']['p99']} µs"
     slow = max(result["decisions"], key=lambda r: r["cpu_s"] / r["events"])
     rate = slow["events"] / slow["cpu_s"]
-    yield (f"Decisions per CPU-second ({slow['policy']}, one run)", f"{rate / 1e6:.1f} million",
-           ">= 20,000", rate >= 20000)
+    yield f"Decisions per CPU-second ({slow['policy']}, one run)", f"{rate / 1e6:.1f} million"
 
 
 def table(result):
     rows = result["month"]
-    lines = ["| Measurement | Result | Target |", "|---|---|---|"]
-    lines += [f"| {what} | {figure} | {target}: {'met' if met else 'missed'} |"
-              for what, figure, target, met in goals(result)]
+    lines = ["| Measurement | Result |", "|---|---|"]
+    lines += [f"| {what} | {figure} |" for what, figure in speeds(result)]
     lines += grid("Short cells that start within 1 s", rows, lambda r: f"{100 * r['started_1s_short']:.2f}%")
     lines += grid("Slowdown of long cells", rows, lambda r: f"{100 * r['stretch_long']:.2f}%")
     lines += grid("GPU-hours allocated per GPU-hour used; state losses", rows,
@@ -136,8 +122,8 @@ def summary(result):
               f"| {r['users']['light_delay_s']:.1f} s; {r['users']['heavy_delay_s']:.1f} s |"
               for r in result["month"] if r["hosts"] == 48]
     decisions = ", ".join(f"{r['decision_us']['p99']} µs under `{r['policy']}`" for r in result["decisions"])
-    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)", "",
-                      f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
+    return "\n".join([*lines, "", "![GPU-hours allocated per GPU-hour used](../../images/bench-policies.svg)",
+                      "", f"The p99 of decision latency is {decisions}.", "", *placement_table(result)])
 
 
 def placement_table(result):

@@ -1,4 +1,4 @@
-"""CPU time and bytes written for N and 10 N versions of one kernel. The target ratio is at most 12."""
+"""CPU time and bytes written for N and 10 N versions of one kernel."""
 
 import argparse
 import os

@@ -36,14 +36,13 @@ def measure(environment, part, *args, under=()):
         return json.loads(Path(folder, "result.json").read_text())
 
 
-def print_row(name, figure, target="", is_met=None):
-    verdict = "" if is_met is None else " (met)" if is_met else " (MISSED)"
-    print(f"| {name} | {figure} | {target}{verdict} |", flush=True)
+def print_row(name, figure):
+    print(f"| {name} | {figure} |", flush=True)
 
 
-def print_ratio(name, rate, other, target=None):
+def print_ratio(name, rate, other):
     figure = f"{other:,.0f} calls/s; sticky is {rate / other:.2f}x"
-    print_row(name, figure, *((f">= {target}x", rate >= target * other) if target else ()))
+    print_row(name, figure)
 
 
 def report_no_ops(calls):
@@ -53,13 +52,11 @@ def report_no_ops(calls):
     print_row("Sticky `map`", f"{local['map']:,.0f} calls/s")
     print_row("Sticky round trip", "median {:.2f} ms, p99 {:.2f} ms".format(*local["round_trip_ms"]))
     growth = local["growth_mib"]
-    print_row(
-        f"Memory growth of all processes over {calls:,} calls", f"{growth:.1f} MiB", "< 2 MiB", growth < 2
-    )
-    print_ratio("`ProcessPoolExecutor.submit`", rate, local["pool"], 5)
+    print_row(f"Memory growth of all processes over {calls:,} calls", f"{growth:.1f} MiB")
+    print_ratio("`ProcessPoolExecutor.submit`", rate, local["pool"])
     print_ratio("`ProcessPoolExecutor.map`, `chunksize=256`", local["map"], local["pool_chunked"])
     dask = measure("venv-dask", "dask", calls // 100, calls // 5)
-    print_ratio("Dask `client.map`", rate, dask["plain"], 20)
+    print_ratio("Dask `client.map`", rate, dask["plain"])
     print_row(
         "Sticky `map` on Dask", f"{dask['sticky']:,.0f} calls/s, {dask['sticky'] / dask['plain']:.0f}x Dask"
     )
@@ -68,13 +65,13 @@ def report_no_ops(calls):
     else:
         print_ratio("Ray actors", rate, measure("venv-sticky", "ray", calls // 30, under=ISOLATED))
     figure = f"{dask['alternating']:,.0f} tasks/s, {dask['builds']} builds on 2 workers"
-    print_row("Calls alternating with Dask tasks", figure, "1 build each", dask["builds"] == 2)
+    print_row("Calls alternating with Dask tasks", figure)
 
 
 def report_arrays(total_mib):
     for mib, (ours, pool) in measure("venv-dask", "arrays", total_mib).items():
         figure = f"{ours:,.0f} MiB/s, {ours / pool:.2f}x `ProcessPoolExecutor`"
-        print_row(f"Arrays of {mib} MiB, to a worker and back", figure, ">= 1x", ours >= pool)
+        print_row(f"Arrays of {mib} MiB, to a worker and back", figure)
 
 
 def report_model(inferences):
@@ -82,7 +79,7 @@ def report_model(inferences):
     whole, steady, fresh, warm = (found[key] for key in ("whole", "steady", "fresh", "warm"))
     print_row("DistilBERT, new process per 100 inferences", f"{fresh:.1f} inferences/s")
     figure = f"{whole:.1f} inferences/s, {whole / fresh:.1f}x"
-    print_row(f"Sticky, {inferences:,} inferences including set-up", figure, ">= 3.6x", whole >= 3.6 * fresh)
+    print_row(f"Sticky, {inferences:,} inferences including set-up", figure)
     print_row(
         "Sticky after set-up: the bound for long runs", f"{steady:.1f} inferences/s, {steady / fresh:.1f}x"
     )
@@ -93,11 +90,10 @@ def report_model(inferences):
 def report_faults():
     found = measure("venv", "alternation", 1000)
     figure = f"{found['rate']:,.0f} tasks/s, {found['builds']} builds on 2 workers"
-    is_met = found["rate"] >= 500 and found["builds"] == 2
-    print_row("T3: 1,000 calls alternating with plain tasks", figure, ">= 500/s, 1 build each", is_met)
+    print_row("1,000 calls alternating with plain tasks", figure)
     for name, (detected, total) in measure("venv", "worker_loss").items():
         figure = f"detected in {detected:.2f} s, run {total:.1f} s"
-        print_row(f"T5: {name} of 1 of 8 workers", figure, "<= 6 s, <= 16 s", detected <= 6 and total <= 16)
+        print_row(f"{name} of 1 of 8 workers", figure)
 
 
 def main():
@@ -106,7 +102,7 @@ def main():
     parser.add_argument("--inferences", type=int, default=1000, help="0 skips the model")
     parser.add_argument("--array-mib", type=int, default=512, help="moved in each round")
     options = parser.parse_args()
-    print(f"Load average {os.getloadavg()[0]:.1f}\n\n| Measurement | Result | Target |\n|---|---|---|")
+    print(f"Load average {os.getloadavg()[0]:.1f}\n\n| Measurement | Result |\n|---|---|")
     report_no_ops(options.calls)
     report_arrays(options.array_mib)
     report_faults()

@@ -19,7 +19,6 @@ import svm_simulation  # noqa: E402  (also puts the built package on the path)
 import tuning_simulation  # noqa: E402
 from svm_search import KERNELS, load_digits, svm_error  # noqa: E402
 
-TARGET = 2
 RESAMPLES = 2000
 
 
@@ -76,10 +75,7 @@ def report_simulation(images, seeds):
     for name in rounds[0]:
         speedup = statistics.median(sum(r[name]) / sum(r["unaware"]) for r in rounds)
         counts = [round(statistics.mean(c)) for c in zip(*(r[name] for r in rounds))]
-        verdict = (
-            f"  (target {TARGET}x: {'met' if speedup >= TARGET else 'MISSED'})" if name == "throughput" else ""
-        )
-        print(f"{name:34}{speedup:10.2f}x  {counts}{verdict}")
+        print(f"{name:34}{speedup:10.2f}x  {counts}")
 
 
 def load_on_core(core):
