@@ -111,13 +111,13 @@ class Keeper:
     def start(self):
         """Connects, restores, and takes its place in the shell. FileNotFoundError: there is no daemon."""
         with contextlib.suppress(Closed):
-            if self.recovery.continues:
+            if self.recovery.state.continues:
                 self.link.arrive(time.monotonic() + RESTORE_S)
             elif os.environ.pop("REITOS_STATE_EXPECTED", "") or self.link.reach(FileNotFoundError):
-                self.link.arrive(time.monotonic() + (RESTORE_S if self.recovery.resuming else WELCOME_S))
+                self.link.arrive(time.monotonic() + (RESTORE_S if self.recovery.state.resuming else WELCOME_S))
         if self.link.refused:
             return
-        if self.recovery.pending:
+        if self.recovery.state.pending:
             self.recovery.restore(self.autosave.savepoints)
         if not self.link.welcomed:
             self.link.lose("the daemon does not answer")
@@ -136,9 +136,7 @@ class Keeper:
     def hello(self):
         version = ".".join(map(str, sys.version_info[:3]))
         return {"op": "hello", "kernel": self.kernel, "process": self.process, "pid": os.getpid(),
-                "restore": self.recovery.pending and self.recovery.continues,
-                "resume": self.recovery.pending and self.recovery.resuming,
-                "defer": self.recovery.pending and self.recovery.may_defer,
+                **self.recovery.state.request(),
                 "head": self.version or 0, "python": version,
                 "abi": sys.implementation.cache_tag, "format": 1, "fallback": True}
 

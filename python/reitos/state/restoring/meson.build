@@ -10,6 +10,7 @@ state_files = files(
   'placement.py',
   'recompute.py',
   'recovery.py',
+  'recovery_state.py',
   'reloaded.py',
   'starting_values.py',
   'undo.py',

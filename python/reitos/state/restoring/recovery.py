@@ -37,6 +37,7 @@ from reitos.state.restoring import (
 )
 from reitos.state.restoring.deferral import Deferral
 from reitos.state.restoring.late import OBJECTS_MIN, Late
+from reitos.state.restoring.recovery_state import RecoveryState
 from reitos.state.restoring.unloaded import Unloaded
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
@@ -78,36 +79,22 @@ def _saved_at(run: dict[str, Any]) -> float:
 
 
 class Recovery:
-    """`pending`: the state has yet to be restored. `restored` is the report; None if nothing was restored.
-
-    `deferred`: the kernel stands at a version that it has not loaded, until resume() or decline().
-    """
+    """Acts on the decisions of `state`. `restored` is the report; None if nothing was restored."""
 
     def __init__(self, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
                  changes: Changes, cells: CellTracker, mark: Mark, notices: Notices, saver: Saver,
-                 pending: bool) -> None:
+                 replaces_process: bool) -> None:
         self._shell, self._loop, self._link = shell, loop, link
         self._queue, self._changes, self._cells = queue, changes, cells
         self._mark, self._notices, self._saver = mark, notices, saver
         resume = os.environ.pop("REITOS_STATE_RESUME", None)
         self._deferral = Deferral(mark.path, notices)
-        self._deferred_run = self._deferral.take()  # what the daemon said when it deferred the resume
-        if not pending:
-            self._deferred_run = {}
-        elif self._deferred_run.get("loading") and resume is None:
-            self._deferred_run, resume, pending = {}, "crashed", False
-        self.deferred = False
-        self.may_defer = resume == "wanted" or bool(self._deferred_run)
-        self.resuming = resume == "wanted"  # it asks for the state of the notebook's last kernel
-        self.continues = pending  # an earlier process of this kernel
-        self._shim_died = self.resuming and pending  # with that process, so it was not the kernel's fault
+        self.state = RecoveryState(replaces_process, resume, self._deferral.take())
         self._cause = os.environ.pop("REITOS_STATE_CAUSE", None)  # why that ended, if the shim knows
-        self.pending = pending or self.resuming
-        self._last_run: dict[str, Any] | None = None  # how that kernel, or our last process, ended
-        if resume == "crashed":
+        if self.state.load_crashed:
             notices.tell(message("restore-crashed"), True)
         self.slept = os.environ.pop("REITOS_SLEPT", None)  # see woken(); None after a crash
-        if self._deferred_run:  # the last process had no state, so its end is of no interest
+        if self.state.record:  # the last process had no state, so its end is of no interest
             self.slept = self._cause = None
         self.restored: Any = None
         self._notice = ""
@@ -138,15 +125,12 @@ class Recovery:
         self._read_error = reply.get("failed")
         self.mirror.on_welcome(reply)
         self.on_mismatch(reply)
-        if self.pending and (evicted_us := reply.get("evicted")):
+        if self.state.pending and (evicted_us := reply.get("evicted")):
             self._notices.tell(message("state-evicted", time=describe_time(evicted_us / 1e6)), True)
-        if self.pending:
-            self._last_run, self.resuming = reply.get("last_run"), reply.get("resumed", False)
-            self.deferred, self._fallback = reply.get("deferred", False), reply.get("damaged")
-            if self._deferred_run and not self.resuming:  # otherwise another kernel has run meanwhile
-                self._last_run, self.resuming = self._deferred_run["run"], self._deferred_run["resuming"]
-                self._shim_died = not self.resuming
-        if len(files) > 1 and self.pending:
+        if self.state.pending:
+            self.state.on_welcome(reply)
+            self._fallback = reply.get("damaged")
+        if len(files) > 1 and self.state.pending:
             record = read_json(files.pop(0))
             self._image = files[:]
             files.clear()
@@ -183,12 +167,15 @@ class Recovery:
     # ---- a deferred resume ----
 
     @property
+    def deferred(self) -> bool:
+        return self.state.deferred
+
+    @property
     def last_run(self) -> dict[str, Any]:
-        return self._last_run or {}
+        return self.state.last_run or {}
 
     def _defer(self, savepoints: SavepointFinder) -> None:
-        self._deferred_run = {"run": self._last_run, "resuming": self.resuming}
-        self._deferral.write(**self._deferred_run)
+        self._deferral.write(**self.state.record)
         version = self._queue.version
         assert version is not None
         if not savepoints.find_unfinished(version) and self.last_run.get("cell"):
@@ -196,13 +183,11 @@ class Recovery:
 
     def resume(self, savepoints: SavepointFinder) -> None:
         """Asks for the state as a new process would, so it is the latest even if the tab was open for long."""
-        assert self.deferred
-        self.deferred = self.may_defer = False
-        self.pending = self.continues = self.resuming = True
+        self.state.on_resume()
         self._link.disconnect()
         with contextlib.suppress(Closed):  # restore() reports it
             self._link.arrive(time.monotonic() + RESTORE_S)
-        self._deferral.write(**self._deferred_run, loading=True)
+        self._deferral.write(**self.state.record, loading=True)
         try:
             self.restore(savepoints)
         finally:
@@ -212,8 +197,7 @@ class Recovery:
 
     def decline(self) -> str:
         """The kernel stays empty. Returns a sentence that offers the saved state."""
-        assert self.deferred
-        self.deferred = self.resuming = False
+        self.state.on_decline()
         version, when = self._queue.version, ""
         try:
             self._link.ask("tag", name=DECLINED_TAG, version=version)
@@ -221,14 +205,14 @@ class Recovery:
             self._notices.log(f"cannot protect version {version} from pruning: {error}")
         self._queue.move_to(0)
         self._deferral.take()
-        if self._last_run:
-            when = f" from {describe_time(_saved_at(self._last_run))}"
+        if self.last_run:
+            when = f" from {describe_time(_saved_at(self.last_run))}"
         return f"To get the saved variables{when}, run `%reitos checkout {version}`."
 
     # ---- restoring ----
 
     def restore(self, savepoints: SavepointFinder) -> None:
-        self.pending = False
+        self.state.on_restore()
         if self.deferred:
             self._defer(savepoints)
             return
@@ -245,19 +229,19 @@ class Recovery:
             crashed_ns = os.stat(self._mark.path + ".old").st_ctime_ns
         savepoints.on_crash(crashed_ns)
         if self._image is None and self._queue.version is None and self._link.welcomed and not self._read_error:
-            if self.resuming:
+            if self.state.resuming:
                 self._offer_first_cell(savepoints)
-            elif self.continues and self.slept is None:
+            elif self.state.continues and self.slept is None:
                 self._tell_empty(savepoints)
             return
-        if self.resuming:
+        if self.state.resuming:
             self._mark.set_request(MARK_RESUMING)
         restored = self.restored = self._load()
         self._mark.set_request("-")
         # Only a savepoint holds the source of a cell that the saved execution count does not include.
         if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
             restored.savepoint_cell = shell.execution_count
-        if self.resuming:
+        if self.state.resuming:
             self._find_unfinished_cell(restored, savepoints)
         restored.lost = self._cells.adopt_lost_cells()
         if restored.lost and (autosave := savepoints.find_offer(restored.lost, restored.version)):
@@ -283,16 +267,16 @@ class Recovery:
         self._report_damage()
 
     def _set_cause(self, restored: Any) -> None:
-        run = self._last_run
+        run = self.last_run
         if self._cause == "out-of-memory":
             restored.cause_detail = "out of memory"
         elif self._cause:
             restored.cause = self._cause
         elif self.slept is not None:
             restored.how = woken(self.slept)
-        elif run and (self.resuming or self._shim_died or run["cause"] not in CAUSES_OF_ANY_CRASH):
+        elif run and (self.state.follows_stop or run["cause"] not in CAUSES_OF_ANY_CRASH):
             restored.cause = run["cause"]
-            if self.resuming and restored.cause == "host-lost":  # all that is known is that no end is recorded
+            if self.state.resuming and restored.cause == "host-lost":  # we know only that no end is recorded
                 restored.cause_detail = "or the notebook is still open there"
         if run and self.slept is None:
             restored.saved_at = _saved_at(run)
@@ -302,7 +286,7 @@ class Recovery:
 
     def _find_unfinished_cell(self, restored: Any, savepoints: SavepointFinder) -> None:
         """Notes the cell that the last kernel was running, as a process that crashed would have."""
-        run, saved = self._last_run or {}, self._shell.execution_count
+        run, saved = self.last_run, self._shell.execution_count
         interrupted = run.get("cell") or 0
         last = interrupted or run.get("last_cell") or 0
         self._mark.before = None
@@ -321,7 +305,7 @@ class Recovery:
             restored.notes.append(note)
 
     def _offer_first_cell(self, savepoints: SavepointFinder) -> None:
-        if self._last_run and (autosave := savepoints.find_unfinished(None)):
+        if self.last_run and (autosave := savepoints.find_unfinished(None)):
             self._notice = f"The last kernel ended during its first cell. {autosave.offer()}."
             self._notices.tell(coded("nothing-restored", self._notice))
 
@@ -344,11 +328,11 @@ class Recovery:
 
     def has_resumed(self) -> bool:
         """Whether the state was loaded after a stop of the kernel, as opposed to a crash or sleep."""
-        return self.restored is not None and not self.restored.error and (self.resuming or self._shim_died)
+        return self.restored is not None and not self.restored.error and self.state.follows_stop
 
     def follows_crash(self) -> bool:
         """Whether an interactive kernel has state where plain Jupyter would have restarted it empty."""
-        if self.restored is None or self.restored.error or not self._last_run:
+        if self.restored is None or self.restored.error or not self.last_run:
             return False
         return self.slept is None and self.restored.cause == "crash"
 
@@ -382,7 +366,7 @@ class Recovery:
             else:
                 report = image_loader.load(image[0], self._shell.user_ns, self._shell, notes, packs=image[1:],
                                            changes=self._changes)
-            if self.resuming:
+            if self.state.resuming:
                 notes += starting_values.follow_notebook(report.ambient, self._shell)
             notes += placement.describe_waiting() + placement.describe_unused_gpu(self._shell.user_ns)
             restored = Restored(version, report, notes)
