@@ -35,7 +35,6 @@ class FirstRequest:
         self._savepoints, self._status_file = savepoints, status_file
         self._is_past = False
         self.choice = ""  # the command that the running request has decided with, such as "resume"
-        self.is_preparing = False  # read by the control thread
         self.describe_changes: Callable[[str], str] | None = None  # see reitos.stale.since_save
 
     def on_request(self, request: dict[str, Any]) -> None:
@@ -63,11 +62,7 @@ class FirstRequest:
         """`request` will run on another node, which cannot know how the notebook's last kernel ended."""
         if self._is_past or is_hidden(request):
             return
-        self.is_preparing = True
-        try:
-            self.on_request(request)
-        finally:
-            self.is_preparing = False
+        self.on_request(request)
         if self._recovery.slept is None:  # the next process repeats the notice of a sleep or migration
             self._notices.show_pending_in(request)
 

@@ -63,6 +63,28 @@ def test_state_travels_through_workers_and_the_mirror(facility):
     assert not facility.jobs() and not (facility.dir / "data.tar").exists()
 
 
+def test_input_for_the_kernels_loop_does_not_fail_a_migration(facility):
+    nb = facility.serve().open()
+    nb.run("""
+import time
+class Waking:
+    def __reduce__(self):  # each comparison meets input, as from a completion request
+        get_ipython().kernel.io_loop.asyncio_loop.call_soon_threadsafe(int)
+        time.sleep(0.1)
+        return Waking, ()
+rows = [Waking(), *({"n": n} for n in range(20_000))]
+""")
+    assert nb.run(f"{GPU}print(len(rows), {JOB})", timeout=DEADLINE).text == "20001 1\n"
+
+
+@pytest.mark.extended
+def test_a_slow_completion_does_not_fail_a_migration(facility):
+    nb = facility.serve().open()
+    nb.run("import time\nget_ipython().kernel.shell_handlers['complete_request'] = lambda *_: time.sleep(8)")
+    nb.c.request("complete_request", {"code": "ti", "cursor_pos": 2})
+    assert nb.run(f"{GPU}print({JOB})", timeout=DEADLINE).text == "1\n"
+
+
 def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
     nb = facility.serve("--", "--clusters=far").open()
     (facility.slurm / "refusal").write_text("Invalid account")

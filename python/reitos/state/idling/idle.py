@@ -31,8 +31,10 @@ from reitos.state.objects.parts import waits_for_work
 from reitos.state.process import ambient, environment, modules, secret_values, settings
 
 REQUEST, REPLY = "reitos_sleep_request", "reitos_sleep_reply"
+NOT_YET = {"reason": "", "saving": True}  # the shim asks again, whereas a reason is final
 MARK = "asleep"  # tells the shim that the process has ended for this
 ANSWER_S = 4     # for the main loop, which code of the notebook may hold up
+BLOCKED_MAX = 15  # such waits in a row fail a migration; a slow completion request is over by then
 SHOWN_MAX = 5    # of one kind
 # Whose threads and tasks serve the kernel, or have nothing to lose.
 SERVICES = {"ipykernel", "IPython", "tornado", "zmq", "jupyter_client", "reitos", "tqdm", "debugpy",
@@ -83,6 +85,8 @@ class Idle:
         # after a cell is not all: what it left behind may have run on.
         self.context = None
         self.leaves_host = False  # the last request was for a migration
+        self.is_answering = False  # read by the control thread
+        self.timeouts = 0  # requests in a row that found the loop blocked
         self.looked = (), []  # threads, and what running() says of them
         ambient.running = self.running
         self.check = RestoreCheck(shell, loop, link, queue, mark, notices, saver)
@@ -101,33 +105,42 @@ class Idle:
         try:
             said = await asyncio.wait_for(asyncio.wrap_future(asked), ANSWER_S)
         except asyncio.TimeoutError:
-            copying = self.changes.encoding or self.queue.waiting or self.first_request.is_preparing
-            said = ({"reason": "", "saving": True} if copying
-                    else {"reason": "the kernel's event loop is blocked"})
+            said = NOT_YET
+            if not (self.changes.encoding or self.queue.waiting or self.is_answering):
+                self.timeouts += 1
+                if self.timeouts >= BLOCKED_MAX or not parent["content"].get("leaves"):
+                    said = {"reason": "the kernel's event loop is blocked"}
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
+        self.is_answering, self.timeouts = True, 0
+        try:
+            return self.decide(content)
+        finally:
+            self.is_answering = False
+
+    def decide(self, content):
         self.leaves_host = content.get("leaves", False)
         try:
             if "request" in content:
                 self.first_request.before_migration(content["request"])
             if self.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
-                return {"reason": "", "saving": True}
+                return NOT_YET
             reasons = self.reasons(content.get("wanted", False))
             if self.leaves_host and self.first_request.must_warn_of_older_values():
                 reasons.append("its saved state may be out of date; run any cell to see the warning")
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()
             if not reasons and self.context is not None:
-                self.compare()
+                self.compare(may_yield=not content.get("wanted"))  # or it might never finish
                 reasons = list(self.unsaved())
             if self.queue.waiting:
-                return {"reason": "", "saving": True}
+                return NOT_YET
             if not reasons and not self.recovery.deferred and not self.check.has_passed():
                 self.check.start(content.get("wanted", False))
-                return {"reason": "", "saving": True}
-        except BlockingIOError:
-            reasons = ["a request arrived"]
+                return NOT_YET
+        except BlockingIOError:  # the loop has input
+            return NOT_YET
         except Exception as e:
             self.notices.log_error("cannot determine whether the kernel may sleep")
             reasons = [f"{type(e).__name__}: {e}"]
@@ -145,7 +158,7 @@ class Idle:
         """Others wait for them, and too much is there for a save after each cell."""
         device_memory.lift_limits()
         self.context = None
-        self.saver.context.run(self.background.compare, True)
+        self.saver.context.run(self.background.compare, True, may_yield=False)
         return list(self.unsaved())
 
     # ---- is all of it saved? ----
