@@ -1,11 +1,12 @@
 # One place for the commands of a working day; the work is done by Meson, Ninja and scripts/.
-.PHONY: help build run les dist check check-heavy check-all check-gpu bench soak lint format clean distclean
+.PHONY: help build run les wheel dist docs check check-heavy check-all check-gpu bench soak lint format clean distclean
 
 help:
 	@echo "make build        install what is missing, build build/reitosd, build/reitos, build/venv"
 	@echo "make run          build, start the daemon here and print its URL"
 	@echo "make les          also build the large-eddy solver, build/reitos-les"
-	@echo "make dist         build a self-contained wheel and a Debian package in dist/"
+	@echo "make wheel        build a self-contained wheel in dist/"
+	@echo "make dist         build the wheel and a Debian package in dist/"
 	@echo "make check        run the unit tests and light end-to-end tests"
 	@echo "make check-heavy  run the other tests of CI (ML libraries, clusters, browsers, sanitizers)"
 	@echo "make check-all    run both, and the long variations (Slurm, JAX, other Pythons, fault schedules)"
@@ -24,6 +25,9 @@ run: build
 
 les: build
 	@scripts/les.sh
+
+wheel:
+	@scripts/dist.sh wheel
 
 dist:
 	@scripts/dist.sh
