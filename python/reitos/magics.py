@@ -485,7 +485,7 @@ class Commands:
             print("Saved to disk even if they hold secrets: " + ", ".join(sorted(secret_values.included)))
 
     def do_off(self):
-        self.keeper.saver.off = True
+        self.keeper.saver.state.switch(on=False)
         print("Saving is off; existing versions are kept. Run `%reitos on` to enable it.")
 
     def do_keep(self, how="on"):
@@ -496,7 +496,7 @@ class Commands:
               "This kernel may sleep while idle; the next request wakes it.")
 
     def do_on(self):
-        self.keeper.saver.off = False
+        self.keeper.saver.state.switch(on=True)
         print("Saving is on.")
 
 

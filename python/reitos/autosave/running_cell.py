@@ -241,7 +241,7 @@ class RunningCell:
                 raise NotResumable(f"{names[0]} has an autograd graph that is waiting for backward()")
             frames = position.before_statement(self.code.root, statement, self.namespace)
             if compares_all:
-                self._saver.ran.append(None)
+                self._saver.state.note_code(None)
             self._save(frames, f"{BEFORE_LINE} {statement.lineno}",
                        lambda found: self._find_unsaved(frames, [], found))
 
@@ -275,9 +275,9 @@ class RunningCell:
                     self.namespace[VARIABLE] = {"frames": frames, "where": where,
                                                 "transcript": self.execution.capture_output(),
                                                 "written": self.execution.capture_files()}
-                self._saver.ran.append(self.source)
+                self._saver.state.note_code(self.source)
                 if self.schedule.requested:
-                    self._saver.ran.append(None)  # no later comparison will find what the code does not show
+                    self._saver.state.note_code(None)  # no later comparison finds what the code does not show
                 with run_magic.as_outside_scripts(), findings.collecting() as found:
                     self._saver.save(record)
             except BaseException as error:  # a reducer of the notebook may raise anything

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import time
 import types
 from typing import Any
@@ -47,8 +46,8 @@ class CellEvents:
         if self._recovery.deferred:
             return
         if saver.last is None and not self._cells.has_undurable_cells():  # a lost cell would count as saved
-            saver.last = Savepoint(self._shell.user_ns["_ih"][-1], None, self._cells.count - 1, self._shell)
-            saver.context = contextvars.copy_context()
+            saver.state.adopt(Savepoint(self._shell.user_ns["_ih"][-1], None, self._cells.count - 1,
+                                        self._shell))
         self._changes.foreign.clear()
         self._background.restart()
 
@@ -71,7 +70,7 @@ class CellEvents:
         if not runs_on(self._loop):
             return
         if self._cells.silent:
-            self._saver.ran.append(None)
+            self._saver.state.note_code(None)
         self._cells.busy = self._cells.silent = True
         request = self._app.kernel.get_parent("shell")
         self._saver.before_request(can_share_save(request))
@@ -115,13 +114,14 @@ class CellEvents:
             if on_loop:
                 self._cells.busy = False
             if not magics.ONLY.fullmatch(source):
-                saver.ran.append(source)
+                saver.state.note_code(source)
                 if self._recovery.deferred or self._is_probe(source):
                     if not self._changes.whole:  # there is a version to compare with
                         self._loop.call_soon_threadsafe(self.ran_outside_cells)
                 elif source.strip() and not self._saver.off and not self._recovery.would_hide_state(result):
-                    saver.due = Cell(source, self._cells.began, result, self._shell)
-                    self._autosave.savepoints.retire_with(saver.due)
+                    cell = Cell(source, self._cells.began, result, self._shell)
+                    self._autosave.savepoints.retire_with(cell)
+                    saver.state.schedule(cell)
                     if self._cells.began is not None:
                         saver.coalescer.note_cell(time.monotonic() - self._cells.began[1])
                     gate.set_save_pending(True)

@@ -135,7 +135,7 @@ class FinalSave:
         await _wait_until(lambda: not (cell and cell.saving), deadline)
 
     async def _save_finished_cells(self, deadline: float) -> None:
-        self._saver.stopping = True
+        self._saver.state.stop()
         await _wait_until(lambda: not self._changes.encoding, deadline)  # waking the loop would abandon a save
 
         async def save() -> None:

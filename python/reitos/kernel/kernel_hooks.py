@@ -136,9 +136,9 @@ class KernelHooks:
         async def handle(*args: Any) -> Any:
             if (args[-1].get("content") or {}).get("reitos_save"):
                 await self._final_save.before_shutdown(args[-1]["content"].get("reitos_timeout_ms"))
-            saver.stopping = True
+            saver.state.stop()
             may_need_flush = saver.coalescer.seq or saver.model_files.is_in_use()
-            if saver.attempting or saver.deferred or may_need_flush and not self._cells.busy:
+            if saver.state.attempting or saver.deferred or may_need_flush and not self._cells.busy:
                 deadline = time.monotonic() + CAPACITY_WAIT_S
                 flushed = asyncio.run_coroutine_threadsafe(flush(deadline), self._loop)
                 await asyncio.wait([asyncio.wrap_future(flushed)], timeout=CAPACITY_WAIT_S)

@@ -143,4 +143,4 @@ class BackgroundCheck:
                 os.close(image)
         if not sent and not saver.covered:
             self._queue.send({"op": "covered", "seq": self._queue.seq})
-        saver.covered = True
+        saver.state.on_all_compared()

@@ -11,6 +11,7 @@ state_files = files(
   'model_catalog.py',
   'model_files.py',
   'oversized.py',
+  'save_state.py',
   'saver.py',
   'stranded.py',
   'time_budget.py',

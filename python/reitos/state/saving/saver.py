@@ -37,6 +37,7 @@ from reitos.state.saving.held import Held
 from reitos.state.saving.image_writer import collect
 from reitos.state.saving.model_files import ModelFiles
 from reitos.state.saving.oversized import Oversized
+from reitos.state.saving.save_state import SaveState
 from reitos.state.saving.stranded import StrandedWork
 from reitos.state.saving.time_budget import SaveTooSlow, TimeBudget
 from reitos.state.saving.unsaved import UnsavedNotice
@@ -60,11 +61,7 @@ class Saver:
         self._ipython = None if hasattr(shell, "is_script") else shell
         self._link, self._queue, self._changes = link, queue, changes
         self._cells, self._mark, self._notices = cells, mark, notices
-        self.due: Any = None  # the record.Cell that has ended and is not captured yet
-        self.last: Any = None  # the last one that was captured
-        self.ran: list[str | None] = []  # sources that ran since the last capture; None: unknown code
-        self.covered = True  # all variables were compared since the last cell
-        self.context = contextvars.copy_context()  # of the last cell; it holds NumPy's options
+        self.state = SaveState(self._on_deferred)
         self.held = Held()
         self.coalescer = Coalescer()
         self.streaming = self._changes.streaming = Streaming(link, queue, os.path.dirname(mark.path))
@@ -72,14 +69,9 @@ class Saver:
         self.streaming.make_offer = self.model_files.make_offer
         self.unsaved = UnsavedNotice(shell, changes, notices)
         self.oversized = Oversized(queue, changes, self.streaming, notices, self.model_files.referenced)
-        self.deferred = False  # completed cells have changes that are not captured yet
-        self.attempting = False  # a save is running that may yet be deferred; other threads read this
-        self.stopping = False  # a shutdown was requested
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
-        self._last_looked: list[str] | None = None  # `looked` of the last record with state
-        self.off = False  # nothing is saved, at the user's request
         self.capture_extras: Callable[[], dict[str, Any]] = dict  # additions to the state of the process
         self.cell_saved: Event[[]] = Event()  # a cell or a savepoint was captured
         self.version_captured: Event[[]] = Event()  # any capture other than an autosave
@@ -89,6 +81,40 @@ class Saver:
         queue.became_durable.subscribe(self._on_durable)
         self.stranded.gpu_failed.subscribe(self.unsaved.on_gpu_failure)
         device_digest.fell_back.subscribe(notices.log)
+
+    # ---- the state, for reading ----
+
+    @property
+    def due(self) -> Any:
+        return self.state.due
+
+    @property
+    def deferred(self) -> bool:
+        return self.state.deferred
+
+    @property
+    def last(self) -> Any:
+        return self.state.last
+
+    @property
+    def context(self) -> contextvars.Context:
+        return self.state.context
+
+    @property
+    def ran(self) -> list[str | None]:
+        return self.state.ran
+
+    @property
+    def covered(self) -> bool:
+        return self.state.covered
+
+    @property
+    def off(self) -> bool:
+        return self.state.off
+
+    @property
+    def stopping(self) -> bool:
+        return self.state.stopping
 
     # ---- events ----
 
@@ -101,13 +127,14 @@ class Saver:
             self._queue.send({"op": "deferred", "active": True})
 
     def on_checkout(self) -> None:
-        self.covered, self._last_looked = False, []
+        self.state.on_checkout()
         self.stranded.end_omission()
-        self.ran.clear()
+
+    def on_flush_request(self) -> None:
+        self.coalescer.urgent = self.deferred
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
-        if self.due is None:
-            self._set_deferred(False)
+        self.state.on_failure()
         if self._queue.complaint != why:
             text = message("save-failed", count=count, why=why, advice=self.oversized.explain(code))
             self._notices.tell(text, True, code=code)
@@ -131,20 +158,20 @@ class Saver:
 
         until_request: the kernel is idle, so postpone the save only if a request arrives meanwhile.
         """
-        cell, self.due = self.due, None
+        can_save = not self._link.refused and self._link.mine()
+        cell = self.state.take(may_postpone=can_save and postpone is not None)
         gate.request_restore(False)
-        if cell is None or self._link.refused or not self._link.mine():
+        if cell is None or not can_save:
             gate.set_save_pending(False)
             return
         with self._cells.shielded():
             try:
-                self.attempting = postpone is not None
                 self._let_reply_go()
                 attempt = self._save_until_request if until_request else self._save_unless_deferrable
                 if not postpone:
                     self.save(cell)
                 elif not attempt(cell):
-                    self._set_deferred(True)
+                    self.state.postpone()
                     postpone(cell)
                     return
                 device_memory.refresh_mirrors()
@@ -152,7 +179,7 @@ class Saver:
                 self._notices.log_error(f"cell [{cell.count}] is not saved")
                 self._queue.record_failure(cell, text_of(error))
             finally:
-                self.attempting = False
+                self.state.end_attempt()
                 gate.set_save_pending(self.due is not None)
                 self.stranded.watch()
                 self.status_changed.emit()
@@ -268,8 +295,7 @@ class Saver:
             if not isinstance(error, StreamError):
                 raise
             self._queue.record_failure(cell, str(error), error.code)  # the background check tries again
-        self.ran.clear()
-        self.last, self.context = cell, contextvars.copy_context()
+        self.state.on_cell_saved(cell)
         self.cell_saved.emit()
         return True
 
@@ -295,12 +321,11 @@ class Saver:
         if self.streaming.offer and not self.streaming.streamed:
             record["model_files"] = self.streaming.offer
         self.model_files.after_save()
-        self.covered, self._last_looked = looked is None, record.get("looked")
-        save = self._queue.add(cell, notes, record, image, whole, self.covered, self.streaming.streamed)
+        save = self._queue.add(cell, notes, record, image, whole, looked is None, self.streaming.streamed)
         self.oversized.note_captured(max(save.bytes, self.streaming.size))
         if not cell.autosave:  # otherwise the cell's own save still has to account for coalesced cells
             self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
-            self._set_deferred(False)
+        self.state.on_captured(record.get("looked"), cell.autosave)
 
     def save_nothing(self, cell: Any) -> None:
         """A version without variables, for its record's sake."""
@@ -318,7 +343,7 @@ class Saver:
         queue, cells = self._queue, self._cells
         queue.catch_up()
         seq, failures = queue.seq + 1, queue.failures
-        self.ran.append(cells.source)
+        self.state.note_code(cells.source)
         with cells.unfinished(), cells.shielded(in_cell=cells.busy):
             self.save(cells.savepoint_record())
         if wait and not queue.wait_until_durable(seq, wait):
@@ -369,11 +394,9 @@ class Saver:
         """Whether the save is deferred because it would block the kernel in the GPU queue."""
         return self._needs_gpu or self.stranded.exists() and self._can_coalesce()
 
-    def _set_deferred(self, deferred: bool) -> None:
-        if deferred != self.deferred:
-            self.deferred = deferred
-            self._mark.set_deferred(deferred)
-            self._queue.send({"op": "deferred", "active": deferred})
+    def _on_deferred(self) -> None:
+        self._mark.set_deferred(self.deferred)
+        self._queue.send({"op": "deferred", "active": self.deferred})
 
     def defer(self, cell: Any, patience: int = 1) -> None:
         """Saves the cell unless another one starts within a moment, or before its GPU is back."""
@@ -392,7 +415,7 @@ class Saver:
                 self.save_due()
 
         deadline = time.monotonic() + patience * self.coalescer.idle_delay
-        self.due, self.context = cell, contextvars.copy_context()
+        self.state.reschedule(cell)
         gate.request_restore(self._awaits_gpu())
         loop.call_soon(poll)
 
@@ -404,8 +427,8 @@ class Saver:
         cell.coalesced, cell.names = True, self._cells.watch.fields()
         record = {**cell.record(["no saved state: coalesced with a later cell"]), **cell.names,
                   "coalesced": True}
-        if self._last_looked is not None:  # a crash restores the last state with this record
-            record["looked"] = self._last_looked
+        if self.state.looked is not None:  # a crash restores the last state with this record
+            record["looked"] = self.state.looked
         self._queue.add(cell, [], record, memory_file("state"), False, self.covered)
         self.coalescer.cells.append(cell.count)
 

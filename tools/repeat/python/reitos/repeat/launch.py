@@ -31,7 +31,7 @@ def start_session(exchange: str) -> None:
     from reitos.repeat.session import Session
 
     if kernel.keeper is not None:  # its versions would lack the hidden variables
-        kernel.keeper.saver.off = True
+        kernel.keeper.saver.state.switch(on=False)
     launch.session = Session(sys.modules["IPython"].get_ipython(), json.loads(Path(exchange).read_bytes()))
     Path(exchange).write_text(json.dumps(launch.session.start()))
 
