@@ -109,9 +109,9 @@ def main():
     print("|---|---|")
     for title, key, unit, digits in (("Wall time with `--no-state`", "plain", "s", 1),
                                      ("Wall time with saved state", "seconds", "s", 1),
-                                     ("Ratio (target: at most 1.05)", "ratio", "x", 2),
+                                     ("Ratio", "ratio", "x", 2),
                                      ("From the last reply until durable", "durable", "s", 1),
-                                     ("Daemon's peak private memory (target: 128 MiB)", "memory", "MiB", 0),
+                                     ("Daemon's peak private memory", "memory", "MiB", 0),
                                      ("Stored", "stored", "MiB", 0)):
         print(f"| {title} | {format_distribution([r[key] for r in rounds], unit, digits)} |")
     print(f"| Cells with a save of their own | {statistics.median(r['saves'] for r in rounds):g} |")

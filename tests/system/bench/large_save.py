@@ -123,10 +123,10 @@ def main():
     print("|---|---|")
     for title, key, unit, digits in (("`torch.save` and `fsync`", "torch", "s", 1),
                                      ("Until the version is durable", "reitos", "s", 1),
-                                     ("Ratio (target: at most 0.9)", "ratio", "x", 2),
+                                     ("Ratio", "ratio", "x", 2),
                                      ("A raw write and `fsync`", "raw", "s", 1),
                                      ("Ratio to the raw write", "raw_ratio", "x", 2),
-                                     ("Extra memory (target: at most 1024 MiB)", "memory", "MiB", 0),
+                                     ("Extra memory", "memory", "MiB", 0),
                                      ("The save after a read-only `.numpy()`", "read", "s", 2)):
         print(f"| {title} | {format_distribution([r[key] for r in rounds], unit, digits)} |")
     print("\n" + format_machine(host, host["command"]))
