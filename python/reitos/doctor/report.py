@@ -42,7 +42,8 @@ def verdict(results: dict[str, Result], decisive: str) -> dict[str, str]:
     names = {status: ", ".join(name for name, result in results.items() if result.status == status)
              for status in ("failed", "warning", "skipped")}
     if names["failed"]:
-        return {"status": "failed", "message": f"failed checks: {names['failed']}"}
+        cause = next(result.message for result in results.values() if result.status == "failed")
+        return {"status": "failed", "message": f"{cause} (failed checks: {names['failed']})"}
     if decisive not in results or results[decisive].status == "skipped":
         return {"status": "skipped", "message": f"not established, because '{decisive}' did not run"}
     remarks = "".join(f"; {status}: {names[status]}" for status in ("warning", "skipped") if names[status])

@@ -122,7 +122,8 @@ def test_digest_faults_fail_without_pytorch(cli, fault, cause):
     digest = report["checks"][-1]
     assert "cannot use the digest kernel" in digest["message"] and cause in digest["message"]
     assert digest["details"]["log"] and "/tmp" not in str(report)
-    assert report["verdicts"]["saving"] == {"status": "failed", "message": "failed checks: digest"}
+    assert report["verdicts"]["saving"] == {"status": "failed",
+                                            "message": f"{digest['message']} (failed checks: digest)"}
 
 
 @pytest.mark.extended
