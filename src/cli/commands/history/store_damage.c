@@ -1,5 +1,6 @@
 #include "cli/commands/history/store_damage.h"
 
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -212,7 +213,7 @@ static void print_recovered(const json_t *row)
         printf("  The notebook has another history. To use this one: reitos store attach %.*s "
                "NOTEBOOK\n",
                ID_SHOWN, id);
-    else if (!json_get_bool(row, "resumes", 0))
+    else if (!json_get_bool(row, "resumes", 0) && !fnmatch("*.ipynb", path, 0))
         printf("  The notebook does not resume from them. The newest: %%reitos checkout %lld\n",
                newest);
 }
