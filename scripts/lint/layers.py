@@ -125,6 +125,7 @@ STATE_BASE = "state/common state/process state/frames state/objects state/daemon
 PYTHON_ALLOWED = {
     "analysis": "",  # the planner of `reitos repeat` loads these two without a kernel
     "audit": "",
+    "launch": "",  # runs where the rest of the package cannot be loaded
     "modules": "",  # entry points and small helpers, which may import any package of the core
     "pool": "modules",
     "state/common": "modules analysis",
@@ -146,7 +147,7 @@ PYTHON_ALLOWED = {
     "stale": "modules analysis state",
     "tasks": "modules analysis audit",
     "repro": "modules audit",
-    "repeat": "modules analysis audit state kernel tasks repro",
+    "repeat": "modules analysis audit launch state kernel tasks repro",
     "package": "modules audit tasks repeat",
     "contexts": "modules state tasks",
     "tuning": "modules state contexts",

@@ -66,7 +66,7 @@ class RemoteGpu:
         self.on_use: Callable[[], None] = lambda: None
         vars(ctypes)["_dlopen"] = self._open_library
         import_hooks.when_imported("torch", self._hook_torch)
-        if preloaded := getattr(sys.meta_path[0], "hidden", {}).get("torch"):  # see zygote.Stash
+        if preloaded := getattr(sys.meta_path[0], "hidden", {}).get("torch"):  # see launch/stash.py
             self._hook_torch(preloaded)
 
     def applies(self) -> bool:

@@ -315,7 +315,8 @@ def test_interrupt(shim):
         if k.client.get_iopub_msg(timeout=DEADLINE)["msg_type"] == "stream":
             break
     os.killpg(k.pid, signal.SIGINT)
-    reply = k.client.get_shell_msg(timeout=DEADLINE)
+    while (reply := k.client.get_shell_msg(timeout=DEADLINE))["msg_type"] == "kernel_info_reply":
+        pass  # ready() repeats its request if the start is slow
     assert reply["content"]["ename"] == "KeyboardInterrupt"
 
 

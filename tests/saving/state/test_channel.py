@@ -267,6 +267,7 @@ def test_without_a_daemon(shim, tmp_path):
 def test_without_the_extension(shim, daemon, tmp_path):
     alone = tmp_path / "zygote.py"
     alone.write_text(ZYGOTE.read_text())
+    (tmp_path / "launch").symlink_to(ZYGOTE.parent / "launch")
     k = shim.plain({**shim.env, "REITOS_STATE": daemon.path}, launch=(str(alone), "--kernel")).ready()
     assert k.run("import os; print('REITOS_STATE' in os.environ)") == "False\n"
     lines = [line for line in k.log.read_text().splitlines() if line.startswith("reitos:")]

@@ -11,7 +11,7 @@ from lib_state import BUILD, PYTHON, python
 LOAD = """
 import sys; sys.path.insert(0, sys.argv[1])
 import zygote
-state = zygote.State()
+state = zygote.load_launch("package").package.State()
 state.load()
 print(state.why, getattr(state.modules.get("reitos._state"), "__file__", None))
 """

@@ -23,7 +23,7 @@ session: Any = None
 def start_session(exchange: str) -> None:
     runpy.run_path(str(PACKAGE / "loader.py"))["load_package"]()
     if importlib.util.find_spec("reitos._state") is None:  # not the Python that REITOS was built for
-        from reitos.zygote import build_extension
+        from reitos.launch.package import build_extension
 
         sys.modules["reitos"].__path__.append(build_extension(str(PACKAGE)))
     from reitos.kernel import kernel
