@@ -23,7 +23,7 @@ class Cli:
         self.work = self.home / "work"
         self.work.mkdir()
         self.env = {k: v for k, v in os.environ.items()
-                    if not k.startswith(("REITOS_", "JUPYTER_", "JPY_", "XDG_"))}
+                    if k == "REITOS_ZYGOTE_WAIT" or not k.startswith(("REITOS_", "JUPYTER_", "JPY_", "XDG_"))}
         self.env["REITOS_BROKER"] = "none"  # not the host's own
         self.env.update(HOME=str(self.home), IPYTHONDIR=str(self.home / "ipython"),
                         REITOS_DATA=str(self.data), REITOS_PYTHON=str(PYTHON), REITOS_SPARES="0",

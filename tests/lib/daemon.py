@@ -99,7 +99,7 @@ class Daemon:
             self.port = self.url = None
         self.options = options
         self.env = {**os.environ, **home_variables(self.home)}
-        kept = {"REITOS_STATE_LATE"}  # so that a whole run can be made with another value
+        kept = {"REITOS_STATE_LATE", "REITOS_ZYGOTE_WAIT"}  # so that a whole run can be made with another value
         for key in [k for k in self.env if k.startswith(("REITOS_", "JUPYTERHUB_")) and k not in kept]:
             del self.env[key]
         self.env["REITOS_BROKER"] = "none"  # not the host's own

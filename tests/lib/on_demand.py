@@ -35,7 +35,8 @@ class Facility:
         job_env = {"TMPDIR": disk, "REITOS_SCRATCH": disk, **(job_env or {"REITOS_SIMULATED_DEVICES": "1"})}
         (self.slurm / "env.json").write_text(json.dumps(job_env))
         self.env = {name: value for name, value in os.environ.items()
-                    if not name.startswith(("REITOS_", "JUPYTER", "XDG_", "SLURM_"))}
+                    if name == "REITOS_ZYGOTE_WAIT"
+                    or not name.startswith(("REITOS_", "JUPYTER", "XDG_", "SLURM_"))}
         self.env.update(HOME=str(self.home), MOCK_SLURM=str(self.slurm), REITOS_PYTHON=str(PYTHON),
                         PATH=f"{self.slurm}:{BUILD}:{os.environ['PATH']}", REITOS_BROKER="none",
                         REITOS_SPARES="0", REITOS_PRELOAD="")

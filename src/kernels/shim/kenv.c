@@ -182,6 +182,17 @@ json_t *kenv_kept_argv(json_t *argv, const char *script)
     return kept;
 }
 
+json_t *kenv_early_argv(json_t *argv, const char *script)
+{
+    size_t i = skip_python_options(argv, 0);
+    if (!*script || strcmp(word(argv, i), "-m") != 0)
+        return json_incref(argv);
+    json_t *early = json_copy(argv);
+    json_array_set_new(early, i, json_string(script));
+    json_array_set_new(early, i + 1, json_string("--early-kernel"));
+    return early;
+}
+
 json_t *kenv_zygote_args(const json_t *argv)
 {
     json_t *args = json_array();

@@ -23,6 +23,8 @@ void kenv_free(char **v); /* NULL-safe */
  * interpreter may follow a launcher such as `uv run` or `conda run`. Any other `argv`, and with ""
  * for `script`: itself. New reference. */
 json_t *kenv_kept_argv(json_t *argv, const char *script);
+/* Likewise with "--early-kernel", for an `argv` that a zygote could fork. */
+json_t *kenv_early_argv(json_t *argv, const char *script);
 /* Whether `argv` starts ipykernel through such a launcher. */
 bool kenv_uses_launcher(const json_t *argv);
 /* What a zygote's kernel gets as arguments: those of `argv` after "-m MODULE", without

@@ -114,12 +114,15 @@ static void launched(struct kernel *k, pid_t pid, const char *via)
     kernel_outbox_flush(k);
 }
 
-static void spawn(struct kernel *k, const json_t *env)
+/* `is_early`: it would have been forked if the zygote were ready. */
+static void spawn(struct kernel *k, const json_t *env, bool is_early)
 {
     struct err e = {0};
     pid_t pid;
+    json_t *given = json_object_get(k->spec, "argv");
+    const char *script = zygotes_script(k->host->zygotes);
     autojson json_t *kept =
-        kenv_kept_argv(json_object_get(k->spec, "argv"), zygotes_script(k->host->zygotes));
+        is_early ? kenv_early_argv(given, script) : kenv_kept_argv(given, script);
     char **argv = kenv_argv(kept, k->files.connection);
     char **envp = kenv_array(env);
     autofree char *cwd = folder_of(k);
@@ -179,7 +182,7 @@ static void on_forked(void *arg, pid_t pid, const struct err *e)
     if (e && k->state == KSTATE_LAUNCHING) {
         log_warn("starting kernel without a zygote", "kernel", k->id, "reason", e->msg, NULL);
         autojson json_t *env = kernel_environment(k);
-        spawn(k, env);
+        spawn(k, env, e->code == ERR_BUSY);
     } else if (e) {
         launch_failed(k); /* it is being stopped */
     } else if (k->state == KSTATE_LAUNCHING) {
@@ -241,7 +244,7 @@ void kernel_launch(struct kernel *k)
         k->life->forking = 0;
         log_info("starting kernel without a zygote", "kernel", k->id, "reason", e.msg, NULL);
     }
-    spawn(k, env);
+    spawn(k, env, e.code == ERR_BUSY);
 }
 
 void kernel_on_ready(struct kernel *k)
@@ -258,7 +261,7 @@ void kernel_on_ready(struct kernel *k)
     k->next.cause = NULL;
     k->life->missed_beats = 0;
     kernel_set_reason(k, "");
-    zygotes_busy(k->host->zygotes);
+    zygotes_kernel_ready(k->host->zygotes, zygote_of(k));
     log_info("kernel ready", "kernel", k->id, "via", k->life->via, NULL);
     autojson json_t *before = k->info ? json_incref(k->info) : NULL;
     kernel_serve(k);

@@ -1,3 +1,4 @@
+#include <assert.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -15,6 +16,9 @@
 #define SEND_BUFFER (4 << 20)    /* for whole environments */
 #define RETRY_US (60 * 1000000L) /* a zygote that failed is tried again after this */
 #define REFILL_MS 200
+#define DELAY_MS 2000   /* for the first kernel to be requested, or to answer its first cell */
+#define YIELD_MS 30000  /* for the first kernel to become ready */
+#define START_MS 600000 /* ends only a hung import: PyTorch takes minutes on a loaded machine */
 
 struct request {
     struct list link;
@@ -85,6 +89,18 @@ static int send_packet(struct zygote *z, const char *text, struct err *e)
     return n < 0 ? err_errno(e, errno, "asking the zygote") : 0;
 }
 
+static void request_late(void *arg)
+{
+    struct request *r = arg;
+    if (!r->packet) {
+        zygote_down(r->z, "did not fork in time", 1);
+        return;
+    }
+    struct err e = {0};
+    err_set(&e, ERR_BUSY, "zygote: not ready yet");
+    finish(r, 0, &e);
+}
+
 static void send_waiting(struct zygote *z)
 {
     list_foreach(it, &z->requests)
@@ -99,6 +115,8 @@ static void send_waiting(struct zygote *z)
         }
         free(r->packet);
         r->packet = NULL;
+        loop_timer_stop(r->deadline);
+        r->deadline = loop_timer_start(z->all->conf.loop, ZYGOTE_FORK_MS, 0, request_late, r);
     }
 }
 
@@ -214,8 +232,29 @@ void zygote_start(struct zygote *z)
     z->poll->data = z;
     uv_poll_init(z->all->conf.loop, z->poll, z->fd);
     uv_poll_start(z->poll, UV_READABLE, on_readable);
-    z->deadline = loop_timer_start(z->all->conf.loop, ZYGOTE_START_MS, 0, start_late, z);
+    z->deadline = loop_timer_start(z->all->conf.loop, START_MS, 0, start_late, z);
     kproc_watch(z->pid, zygote_exited, z);
+}
+
+static void start_due(void *arg)
+{
+    struct zygote *z = arg;
+    z->deadline = loop_timer_stop(z->deadline);
+    z->state = ZSTATE_DOWN;
+    zygote_start(z);
+}
+
+static void schedule_start(struct zygote *z, enum zstate state)
+{
+    assert(z->state < state && state < ZSTATE_STARTING);
+    if (z->all->requests_wait) {
+        zygote_start(z);
+        return;
+    }
+    unsigned ms = state == ZSTATE_YIELDING ? YIELD_MS : DELAY_MS;
+    z->state = state;
+    loop_timer_stop(z->deadline);
+    z->deadline = loop_timer_start(z->all->conf.loop, ms, 0, start_due, z);
 }
 
 static char *join_preload(const json_t *which)
@@ -264,18 +303,16 @@ static char *fork_packet(const struct zfork *f)
     return m ? json_text(m) : NULL;
 }
 
-static void fork_late(void *arg)
-{
-    struct request *r = arg;
-    zygote_down(r->z, "did not fork in time", 1);
-}
-
 int zygote_fork(struct zygote *z, const struct zfork *f, zfork_cb cb, void *arg, struct err *e)
 {
     if (z->state == ZSTATE_DOWN)
         zygote_start(z);
     if (z->state == ZSTATE_DOWN)
         return err_set(e, ERR_UNAVAILABLE, "zygote: it failed before");
+    if (z->state == ZSTATE_PREPARED)
+        schedule_start(z, ZSTATE_YIELDING);
+    if (z->state != ZSTATE_READY && !z->all->requests_wait)
+        return err_set(e, ERR_BUSY, "zygote: not ready yet");
     autofree char *packet = fork_packet(f);
     if (!packet)
         return err_set(e, ERR_INVALID, "zygote: request is not UTF-8");
@@ -289,9 +326,9 @@ int zygote_fork(struct zygote *z, const struct zfork *f, zfork_cb cb, void *arg,
     unsigned ms = ZYGOTE_FORK_MS;
     if (z->state == ZSTATE_STARTING) {
         r->packet = STEAL(packet);
-        ms += ZYGOTE_START_MS;
+        ms = ZYGOTE_WAIT_MS;
     }
-    r->deadline = loop_timer_start(z->all->conf.loop, ms, 0, fork_late, r);
+    r->deadline = loop_timer_start(z->all->conf.loop, ms, 0, request_late, r);
     list_append(&z->requests, &r->link);
     return 0;
 }
@@ -302,8 +339,7 @@ int zygotes_fork(struct zygotes *zs, const json_t *which, const struct zfork *f,
     struct zygote *z = zygote_find(zs, which);
     if (z)
         return zygote_fork(z, f, cb, arg, e);
-    /* A plain start is faster than waiting for a zygote to import everything. */
-    zygote_start(zygote_add(zs, which, f->env));
+    schedule_start(zygote_add(zs, which, f->env), ZSTATE_YIELDING);
     return err_set(e, ERR_UNAVAILABLE, "zygote: not started yet");
 }
 
@@ -316,6 +352,8 @@ struct zygotes *zygotes_new(const struct zygotes_conf *conf)
     zs->conf.data = xstrdup(conf->data);
     zs->conf.script = xstrdup(conf->script);
     list_init(&zs->list);
+    const char *wait = sys.env("REITOS_ZYGOTE_WAIT");
+    zs->requests_wait = wait && strcmp(wait, "1") == 0;
     return zs;
 }
 
@@ -372,6 +410,14 @@ void zygotes_busy(struct zygotes *zs)
     zs->refill = loop_timer_start(zs->conf.loop, REFILL_MS, 0, refill, zs);
 }
 
+void zygotes_kernel_ready(struct zygotes *zs, const json_t *which)
+{
+    struct zygote *z = which ? zygote_find(zs, which) : NULL;
+    if (z && z->state == ZSTATE_YIELDING)
+        schedule_start(z, ZSTATE_DUE);
+    zygotes_busy(zs);
+}
+
 int zygotes_prepare(struct zygotes *zs, const json_t *which, const json_t *env, int spares,
                     struct err *e)
 {
@@ -383,7 +429,7 @@ int zygotes_prepare(struct zygotes *zs, const json_t *which, const json_t *env, 
     z->want_spares = spares;
     z->spare_failures = 0;
     if (z->state == ZSTATE_DOWN)
-        zygote_start(z);
+        schedule_start(z, ZSTATE_PREPARED);
     else
         zygotes_busy(zs);
     return 0;

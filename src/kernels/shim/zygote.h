@@ -1,8 +1,14 @@
 /* Zygotes and the kernels that they make ahead (docs/internals/protocol.md, "Shim and zygote").
  *
- * A zygote is keyed by Python interpreter and preload list. One that fails is logged, and not
- * tried again for a minute; its callers spawn plainly. Spares are refilled when no kernel has been
- * started for a moment. Loop thread only; callbacks never run inside the call that caused them.
+ * A zygote is keyed by Python interpreter and preload list. Until it is ready, its callers spawn
+ * kernels. So that it does not compete with the first one, it starts a moment after that kernel is
+ * ready, or after zygotes_prepare() if none is requested meanwhile. One that fails is logged, and
+ * not tried again for a minute. Spares are refilled when no kernel has been started for a moment.
+ *
+ * With REITOS_ZYGOTE_WAIT=1, a zygote starts at once and requests wait for it. That takes less CPU
+ * time in total, and makes it predictable which kernels are forked.
+ *
+ * Loop thread only; callbacks never run inside the call that caused them.
  */
 #ifndef REITOS_KERNEL_ZYGOTE_H
 #define REITOS_KERNEL_ZYGOTE_H
@@ -35,9 +41,10 @@ struct zfork {
 };
 typedef void (*zfork_cb)(void *arg, pid_t pid, const struct err *e); /* e NULL: forked */
 
-/* Asks for a kernel; `cb` runs once, at the latest after ZYGOTE_FORK_MS. Waits for a zygote that
- * is starting. ERR_UNAVAILABLE when there is none: one is started for the next time. */
-#define ZYGOTE_START_MS 30000
+/* Asks for a kernel; `cb` runs once, at the latest after ZYGOTE_FORK_MS (plus ZYGOTE_WAIT_MS if it
+ * waits). ERR_BUSY, here or in `cb`: the zygote is not ready yet. ERR_UNAVAILABLE when there is
+ * none: one is started for the next time. */
+#define ZYGOTE_WAIT_MS 30000
 #define ZYGOTE_FORK_MS 10000
 int zygotes_fork(struct zygotes *zs, const json_t *which, const struct zfork *f, zfork_cb cb,
                  void *arg, struct err *e) WARN_UNUSED;
@@ -54,5 +61,7 @@ struct spare_taken {
 int zygotes_take(struct zygotes *zs, const json_t *which, const struct zfork *f,
                  struct spare_taken *ret);
 void zygotes_busy(struct zygotes *zs); /* a kernel starts now: refill later */
+/* A kernel has become ready. `which` is NULL if it has no zygote. */
+void zygotes_kernel_ready(struct zygotes *zs, const json_t *which);
 
 #endif

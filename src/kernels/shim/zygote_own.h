@@ -2,11 +2,21 @@
 #ifndef REITOS_KERNEL_ZYGOTE_OWN_H
 #define REITOS_KERNEL_ZYGOTE_OWN_H
 
+#include <stdbool.h>
+
 #include "base/io/loop.h"
 #include "base/list.h"
 #include "shim/zygote.h"
 
-enum zstate { ZSTATE_DOWN, ZSTATE_STARTING, ZSTATE_READY };
+enum zstate {
+    ZSTATE_DOWN,
+    /* In the next three states there is no process yet, and `deadline` starts it. */
+    ZSTATE_PREPARED, /* no kernel has been requested */
+    ZSTATE_YIELDING, /* the first kernel is starting */
+    ZSTATE_DUE,      /* that kernel is ready; further ones cause no delay */
+    ZSTATE_STARTING,
+    ZSTATE_READY
+};
 
 struct zygote {
     struct list link;
@@ -28,6 +38,7 @@ struct zygotes {
     struct zygotes_conf conf;
     struct list list;
     struct loop_timer *refill;
+    bool requests_wait; /* REITOS_ZYGOTE_WAIT */
 };
 
 int zygote_fork(struct zygote *z, const struct zfork *f, zfork_cb cb, void *arg,

@@ -100,7 +100,7 @@ def test_upgraded_preloaded_packages_are_imported_anew(daemon_factory, tmp_path)
 
     def open_forked():
         opened.append(Sleeper(daemon, f"{len(opened)}.ipynb"))
-        return opened[-1].model()["via"] != "exec" and opened[-1]
+        return opened[-1].model()["via"] != "spawn" and opened[-1]
 
     nb = wait_until(open_forked, "the zygote")
     assert nb.text("import sys; print('pandas' in sys.meta_path[0].hidden)") == "True"

@@ -111,7 +111,7 @@ def test_forked_kernel_has_the_conditions_of_a_plain_one(server):
     def open_forked():
         kernel = ReitosKernel(server, f"forked{next(names)}")
         kernel.run("pass")
-        if kernel.model()["via"] != "exec":
+        if kernel.model()["via"] != "spawn":
             return kernel
         kernel.close()
         return None
