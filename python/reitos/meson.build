@@ -26,6 +26,7 @@ extension_files = files(
   '../reitos_state/identity.c', '../reitos_state/instance_dict.c', '../reitos_state/time_budget.c',
   '../reitos_state/pause.c', '../reitos_state/references.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
+  '../reitos_state/namespace.c',
   '../reitos_state/enc_refusal.c', '../reitos_state/enc_secrets.c',
   '../reitos_state/watch.c') + state_sources
 xxhash_header = xxhash.partial_dependency(includes: true, compile_args: true)

@@ -176,9 +176,14 @@ PyObject *identity_new(PyObject *object)
     return (PyObject *)self;
 }
 
+bool identity_check(PyObject *object)
+{
+    return Py_IS_TYPE(object, &identity_type);
+}
+
 bool identity_matches(PyObject *identity, PyObject *object)
 {
-    assert(Py_IS_TYPE(identity, &identity_type));
+    assert(identity_check(identity));
     const struct identity *self = (struct identity *)identity;
     if (self->address != object)
         return false;

@@ -20,6 +20,8 @@ int identity_register(PyObject *module);
 /* Returns a new reference, or NULL with an exception. */
 PyObject *identity_new(PyObject *object);
 
+bool identity_check(PyObject *object); /* whether it is an Identity */
+
 /* Runs no Python code and cannot fail. */
 bool identity_matches(PyObject *identity, PyObject *object);
 
