@@ -515,7 +515,7 @@ paths:
     get:
       summary: "List the cells that wait for resources that their node lacks"
       responses:
-        "200": {description: "an array of kernel, cell (message ID), need, devices, cores, memory (MiB), movable (its kernel has passed the check that a POST starts), job_of_cell (0 unless suspended), and node if another one has them"}
+        "200": {description: "an array of kernel, cell (message ID), need, devices, cores, memory (MiB), movable (its kernel has passed the check that a POST starts), job_of_cell (0 unless suspended), kernel_memory (MiB), last_node, and node if another one has them"}
   /reitos/api/kernels/{id}/demand:
     parameters:
       - {name: id, in: path, required: true, schema: {type: string}}

@@ -1,4 +1,4 @@
-"""A kernel in a GPU job: suspends its cell at the notice of the time limit, and records the GPU's profile."""
+"""A kernel in a GPU job: suspends its cell when the job is about to end, and records the GPU's profile."""
 
 from __future__ import annotations
 

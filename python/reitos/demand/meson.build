@@ -1,7 +1,11 @@
 demand_files = files(
   '__init__.py',
   'displaced_use.py',
+  'file_search.py',
+  'file_transfer.py',
   'in_job.py',
+  'local_files.py',
+  'mounts.py',
   'on_server.py',
   'prediction.py',
   'profile.py',

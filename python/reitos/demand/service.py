@@ -8,6 +8,7 @@ from typing import Any
 
 from reitos.autosave.service import Autosaver
 from reitos.demand.in_job import InJob
+from reitos.demand.local_files import LocalFiles
 from reitos.demand.on_server import OnServer
 from reitos.demand.profile import Profile
 from reitos.demand.remote_gpu import RemoteGpu
@@ -15,6 +16,7 @@ from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import Suspension
 from reitos.state.common.notices import Notices
 from reitos.state.idling.idle import Idle
+from reitos.state.saving.effects import Watch
 
 
 class Demand:
@@ -23,10 +25,14 @@ class Demand:
     `folder` has the settings (src/cli/provision/demand_settings.c). Raises OSError or ValueError without them.
     """
 
-    def __init__(self, folder: str, in_job: bool, notices: Notices) -> None:
+    def __init__(self, folder: str, in_job: bool, data: str, shell: Any, watch: Watch,
+                 notices: Notices) -> None:
         with open(os.path.join(folder, "on-demand.json"), "rb") as file:
             settings = json.load(file)
         self._in_job, self._max_jobs, self._notices = in_job, settings["max_jobs"], notices
+        self._local_files = LocalFiles(folder, settings.get("root", folder), data, in_job, shell, watch,
+                                       notices)
+        self._local_files.unpack()
         self._profile = Profile(folder, settings["job_options"])
         self._output = RepeatedOutput()
         self._gpu: RemoteGpu | None = None
@@ -35,7 +41,9 @@ class Demand:
 
     def start(self, shell: Any, autosave: Autosaver, idle: Idle) -> None:
         """Once the kernel's state is restored."""
-        suspension = Suspension(shell.kernel, idle, autosave.savepoints.files)
+        suspension = Suspension(shell.kernel, idle, autosave.savepoints.files, self._local_files)
+        shell.events.register("post_run_cell", self._local_files.on_cell_end)
+        idle.before_exit.append(self._local_files.before_exit)
         self._output.watch_displays(shell.display_pub)
         if self._in_job:
             autosave.observer = InJob(shell.kernel, suspension, self._profile,

@@ -13,7 +13,9 @@ from typing import Any, NoReturn
 from reitos.autosave.execution import Execution
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.savepoints import Autosave, find_named
+from reitos.demand.local_files import LocalFiles
 from reitos.demand.repeated_output import Digests
+from reitos.state.common import host_memory
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.idling.idle import Idle
@@ -31,8 +33,8 @@ class CannotMove(Exception):
 class Suspension:
     """For the main thread. It applies the checks of a migration between cells, which `idle` knows."""
 
-    def __init__(self, kernel: Any, idle: Idle, files: WrittenFiles) -> None:
-        self._kernel, self._idle, self._files = kernel, idle, files
+    def __init__(self, kernel: Any, idle: Idle, files: WrittenFiles, local_files: LocalFiles) -> None:
+        self._kernel, self._idle, self._files, self._local_files = kernel, idle, files, local_files
         self._queue, self._saver = idle.queue, idle.saver
         self._streams = sys.stdout, sys.stderr
         restored = idle.recovery.restored
@@ -91,7 +93,12 @@ class Suspension:
 
     def suspend(self, savepoint: Autosave | None, job: int, shown: Digests | None = None) -> NoReturn:
         """Without a savepoint, the request starts again from the head. `shown`: the output since then."""
-        ticket: dict[str, object] = {"job": job, "shown": shown or {}}
+        try:
+            with self._files.unobserved():
+                self._local_files.pack_and_report()
+        except OSError as error:  # only on the server
+            raise CannotMove(f"its local files cannot be copied: {error}") from None
+        ticket: dict[str, object] = {"job": job, "shown": shown or {}, "memory_mib": host_memory.own_mib()}
         ticket["has_just_stopped"] = self._idle.cells.busy  # otherwise the user continues an earlier run
         if savepoint is not None:
             savepoint.needs_number = True

@@ -176,16 +176,17 @@ class Keeper:
         self.status_file.publish()
 
 
-def prepare_demand(notices):
+def prepare_demand(made):
     """None unless this is a kernel of an on-demand server or of its jobs, which may inherit its variable."""
     job, server = (os.environ.pop(f"REITOS_STATE_DEMAND_{role}", "") for role in ("JOB", "SERVER"))
     if not job and not server:
         return None
     from reitos.demand.service import Demand
     try:
-        return Demand(job or server, bool(job), notices)
+        data = os.path.dirname(os.path.dirname(made.link.path))
+        return Demand(job or server, bool(job), data, made.shell, made.cells.watch, made.notices)
     except (OSError, ValueError) as error:
-        notices.tell(message("job-detection-off", why=error), True)
+        made.notices.tell(message("job-detection-off", why=error), True)
         return None
 
 
@@ -194,7 +195,7 @@ def attach(app, path, restore, log_fd):
     global keeper
     from tornado.ioloop import IOLoop
     made = Keeper(app, IOLoop.current().asyncio_loop, path, restore, log_fd)
-    demand = prepare_demand(made.notices)
+    demand = prepare_demand(made)
     secret_values.begin()
     secret_values.watch_getpass(app.kernel)
     ambient.begin()  # without the variables that were for us

@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 #include "cli/provision/cluster_files.h"
 
@@ -22,6 +23,20 @@ static json_t *job_options(const struct cli *c)
     return words;
 }
 
+/* For python/reitos/demand/mounts.py. */
+static int record_mounts(const char *dir, struct err *e)
+{
+    autobuf struct buf text = BUF_INIT(BUF_DEFAULT_MAX), mounts = BUF_INIT(BUF_DEFAULT_MAX / 2);
+    autofree char *path = xasprintf("%s/server-mounts", dir);
+    int rc = fs_read_path("/proc/sys/kernel/random/boot_id", mounts.max, &text, e);
+    if (rc == 0)
+        rc = fs_read_path("/proc/self/mountinfo", mounts.max, &mounts, e);
+    if (rc < 0)
+        return rc;
+    buf_add(&text, "%s", buf_str(&mounts));
+    return fs_write_path(path, buf_str(&text), text.len, 0600, e);
+}
+
 int demand_settings_for_server(const struct cli *c, const char *dir, struct err *e)
 {
     int64_t max_jobs = 0;
@@ -30,9 +45,13 @@ int demand_settings_for_server(const struct cli *c, const char *dir, struct err 
         return rc;
     if (max_jobs < 1)
         return err_set(e, ERR_INVALID, "--max-jobs must be at least 1");
-    autojson json_t *settings =
-        json_pack("{s:I,s:b,s:o?}", "max_jobs", (json_int_t)max_jobs, "explicit_requests",
-                  cli_given(c, "explicit-requests"), "job_options", job_options(c));
+    if (record_mounts(dir, e) < 0)
+        return e->code;
+    autofree char *root =
+        realpath(cli_value(c, "root") ? cli_value(c, "root") : c->conf.root, NULL);
+    autojson json_t *settings = json_pack("{s:I,s:b,s:o?,s:o*}", "max_jobs", (json_int_t)max_jobs,
+                                          "explicit_requests", cli_given(c, "explicit-requests"),
+                                          "job_options", job_options(c), "root", json_string(root));
     sys_default_env("REITOS_STATE_DEMAND_SERVER", dir);
     return cluster_write_json(dir, "on-demand.json", settings, e);
 }

@@ -16,6 +16,11 @@
 #define UNSUITABLE_US 10000000 /* for a node that is up to report its devices */
 #define JOIN_US 300000000      /* for a running job to connect */
 #define SERVER_MIB 1024        /* for the job's daemon and shim */
+#define SMALL_KERNEL_MIB 256   /* any job is assumed to hold this */
+#define KERNEL_FACTOR 2        /* a save or a trial restore can take as much memory again */
+#define USED_MAX 256
+#define LEAVING_US 10000000 /* for the batch system to show that a job is ending */
+#define ENDING_US 120000000 /* ... and why */
 #define ATTEMPTS_MAX 3
 #define REPORT_MAX 1900
 #define CANCEL_HINT "Interrupt the kernel to cancel."
@@ -25,12 +30,14 @@ void gpu_jobs_init(struct gpu_jobs *g, const struct provider *provider)
     *g = (struct gpu_jobs){.cli = provider->cli,
                            .provider = provider,
                            .jobs = json_object(),
+                           .used = json_object(),
                            .attempts = json_object()};
 }
 
 void gpu_jobs_free(struct gpu_jobs *g)
 {
     json_decref(g->jobs);
+    json_decref(g->used);
     json_decref(g->attempts);
 }
 
@@ -91,7 +98,10 @@ static void submit(struct gpu_jobs *g, const json_t *cell)
     struct err e = {0};
     struct job_id id;
     struct job_size size = {json_get_int(cell, "devices", 1), json_get_int(cell, "cores", 0),
-                            json_get_int(cell, "memory", 0)};
+                            json_get_int(cell, "memory", 0), 0};
+    int64_t kernel_mib = json_get_int(cell, "kernel_memory", 0);
+    if (kernel_mib > SMALL_KERNEL_MIB)
+        size.least_mib = KERNEL_FACTOR * kernel_mib + SERVER_MIB;
     if (size.memory_mib)
         size.memory_mib += SERVER_MIB;
     const char *need = json_get_str(cell, "need", "");
@@ -218,11 +228,42 @@ static bool count_attempt(struct gpu_jobs *g, const json_t *cell)
     const char *kernel = json_get_str(cell, "kernel", "");
     const json_t *last = json_object_get(g->attempts, kernel);
     json_int_t count = 1;
-    if (json_equal(json_object_get(last, "cell"), cell))
+    json_t *run = json_pack("[s,I]", json_get_str(cell, "cell", ""),
+                            (json_int_t)json_get_int(cell, "job_of_cell", 0));
+    if (json_equal(json_object_get(last, "run"), run))
         count += json_get_int(last, "count", 0);
-    json_object_set_new(g->attempts, kernel,
-                        json_pack("{s:o,s:I}", "cell", json_deep_copy(cell), "count", count));
+    json_object_set_new(g->attempts, kernel, json_pack("{s:o,s:I}", "run", run, "count", count));
     return count <= ATTEMPTS_MAX;
+}
+
+/* A cancelled job suspends its cell as a preempted one does, and the batch system tells them apart
+ * only once it has ended. Returns whether the cell waits for that, or has failed. */
+static bool is_held_by_last_job(struct gpu_jobs *g, const json_t *cell)
+{
+    const struct provider *p = g->provider;
+    json_t *job = json_object_get(g->used, json_get_str(cell, "last_node", ""));
+    if (!job || json_get_int(cell, "job_of_cell", 0) < 2)
+        return false;
+    int64_t waited_us = elapsed_us(job, "left_us");
+    if (waited_us < json_get_int(job, "next_us", 0))
+        return true;
+    struct err e = {0};
+    struct job_id id = job_id_of(json_get_str(job, "name", ""), job);
+    struct job_status s = {.phase = JOB_ENDING};
+    if (p->ops->poll(p, &id, &s, &e) < 0)
+        log_warn("cannot query a job", "job", id.name, "reason", e.msg, NULL);
+    if (s.phase == JOB_CANCELLED) {
+        autofree char *error = xasprintf("%s %s was cancelled", p->ops->noun, id.name);
+        report(g, cell, error, true);
+        return true;
+    }
+    if (s.phase == JOB_ENDED || waited_us > (s.phase == JOB_ENDING ? ENDING_US : LEAVING_US))
+        return false;
+    json_object_set_new(job, "next_us", json_integer(waited_us * 5 / 4));
+    autofree char *text =
+        xasprintf("Waiting for %s %s to end. " CANCEL_HINT, p->ops->noun, id.name);
+    report(g, cell, text, false);
+    return true;
 }
 
 static void serve_cell(struct gpu_jobs *g, const json_t *cell)
@@ -236,6 +277,8 @@ static void serve_cell(struct gpu_jobs *g, const json_t *cell)
         report(g, cell, text, false);
     } else if (!job && !json_get_bool(cell, "movable", 0)) {
         report(g, cell, "Checking that the kernel can migrate. " CANCEL_HINT, false);
+    } else if (!job && is_held_by_last_job(g, cell)) {
+        return;
     } else if (!job && !count_attempt(g, cell)) {
         report(g, cell,
                "several jobs have ended before the kernel was restored in them; raise --time",
@@ -249,6 +292,15 @@ static void serve_cell(struct gpu_jobs *g, const json_t *cell)
         if (status && (failed || json_get_bool(job, "fresh", 0)))
             report(g, cell, status, failed);
     }
+}
+
+static void remember_used(struct gpu_jobs *g, const struct job_id *id)
+{
+    autofree char *node = xasprintf("%s-%s", g->provider->ops->node_prefix, id->name);
+    if (json_object_size(g->used) >= USED_MAX)
+        json_object_del(g->used, json_object_iter_key(json_object_iter(g->used)));
+    json_object_set_new(g->used, node,
+                        json_pack("{s:s,s:s}", "name", id->name, "scope", id->scope));
 }
 
 /* A node that is up may be in use, and ends itself when it is idle. */
@@ -266,8 +318,9 @@ static void drop_finished_jobs(struct gpu_jobs *g)
         if (keep)
             continue;
         struct job_id unwanted = job_id_of(id, job);
-        if (!json_object_get(job, "up_us") &&
-            g->provider->ops->cancel(g->provider, &unwanted, &e) < 0)
+        if (json_object_get(job, "up_us"))
+            remember_used(g, &unwanted);
+        else if (g->provider->ops->cancel(g->provider, &unwanted, &e) < 0)
             log_warn("cannot cancel a job that no cell waits for", "job", id, "reason", e.msg,
                      NULL);
         json_object_del(g->jobs, id);

@@ -11,6 +11,7 @@ struct gpu_jobs {
     const struct provider *provider; /* borrowed */
     json_t *attempts; /* {kernel ID: {cell, count}}: jobs submitted since that cell last ran */
     json_t *jobs;     /* {job: {devices, cores, memory, ...}} whose node is not in use yet */
+    json_t *used;     /* {node: {name, scope, ...}} of the latest jobs that have left `jobs` */
     int64_t query_us; /* monotonic: when the provider is asked next */
     int64_t pause_us; /* between two queries; grows while jobs are pending */
 };

@@ -2,7 +2,7 @@
  *
  * Runs reitosd with keys of its own. SIGTERM, SIGUSR1 (a job's time is nearly over) and long
  * idleness let its kernels leave first; it ends when they have. A second SIGTERM does not wait for
- * them. */
+ * them. In an on-demand job, both signals also suspend running cells; SIGINT waits for those. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -59,14 +59,16 @@ struct noderun {
     int64_t left_us;            /* it began to leave; 0: it stays */
     int64_t until_us;           /* reitosd is told to end then; 0: when the kernels have left */
     int64_t killed_us;          /* reitosd was told to end, and has so long; 0: not yet */
-    bool expiring;              /* its job is near the time limit */
+    bool expiring;              /* its job is about to end */
     int bored;                  /* it leaves for it is idle, and stays when it is needed */
 };
 
-static volatile sig_atomic_t asked, notified;
+static volatile sig_atomic_t asked, notified, terminated;
 
 static void on_signal(int signum)
 {
+    if (signum == SIGTERM)
+        terminated = 1;
     if (signum == SIGUSR1)
         notified = 1;
     else
@@ -199,6 +201,13 @@ static void end_daemon(struct noderun *n)
     kill(n->daemon, SIGTERM);
 }
 
+static void suspend_cells(struct noderun *n)
+{
+    n->expiring = true;
+    if (n->left_us)
+        drain(n, 1); /* a drain for another cause waits for running cells */
+}
+
 static void time_is_over(struct noderun *n)
 {
     const char *script = cli_value(n->c, "successor");
@@ -209,9 +218,7 @@ static void time_is_over(struct noderun *n)
         log_error("cannot submit a replacement job", "reason", e.msg, NULL);
     else if (script)
         log_info("submitted a replacement job", "job", job.name, NULL);
-    n->expiring = true;
-    if (n->left_us)
-        drain(n, 1); /* a drain for another cause waits for running cells */
+    suspend_cells(n);
     /* What still runs a cell then is ended, and goes on elsewhere without that. */
     int64_t within = n->notice_us - SHUTDOWN_US;
     leave(n, "the job is near its time limit", within > 0 ? within : n->notice_us / 2);
@@ -315,6 +322,8 @@ static int watch(struct noderun *n, struct err *e)
             notified = 0;
             time_is_over(n);
         }
+        if (terminated && !n->expiring)
+            suspend_cells(n);
         if (asked)
             leave(n, "shutdown was requested", 0);
         if (asked > 1 || (n->until_us && now > n->until_us))

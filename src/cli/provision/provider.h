@@ -12,8 +12,10 @@ struct job_id {
 
 struct job_size {
     int64_t gpus, cores, memory_mib; /* 0: the system's default */
+    int64_t least_mib;               /* replaces a default memory that is less */
 };
 
+/* JOB_CANCELLED: by a person, so its cell does not continue. A preempted job is JOB_ENDED. */
 enum job_phase { JOB_PENDING, JOB_RUNNING, JOB_ENDING, JOB_CANCELLED, JOB_ENDED };
 
 struct job_status {

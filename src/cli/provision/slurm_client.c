@@ -1,6 +1,7 @@
 #include "cli/provision/slurm_client.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 #include <wordexp.h>
@@ -153,6 +154,24 @@ int slurm_time_limit(const char *job, char **ret, struct err *e)
                        e);
 }
 
+int slurm_job_memory(const struct job_id *job, int64_t *ret_mib, struct err *e)
+{
+    autofree char *jobs = xasprintf("--jobs=%s", job->name), *text = NULL;
+    const char *argv[] = {"squeue", "--noheader", jobs, "--Format=tres-alloc:500", NULL};
+    int rc = ask_cluster(job->scope, argv, &text, e);
+    if (rc < 0)
+        return rc;
+    const char *field = text ? strstr(text, ",mem=") : NULL; /* as in cpu=1,mem=1.50G,node=1 */
+    char *unit = NULL;
+    double size = field ? strtod(field + strlen(",mem="), &unit) : 0;
+    if (!(size > 0 && size < INT32_MAX) || !*unit || !strchr("MGT", *unit))
+        return err_set(e, ERR_NOT_FOUND, "squeue shows no memory for job %s", job->name);
+    for (const char *smaller = "MGT"; *smaller != *unit; smaller++)
+        size *= 1024;
+    *ret_mib = (int64_t)size;
+    return 0;
+}
+
 /* Without --jobs, because squeue then fails for a forgotten job as it does for a real error. */
 int slurm_job_state(const struct job_id *job, json_t **ret, struct err *e)
 {
@@ -225,6 +244,6 @@ int slurm_end_job(const json_t *listed, struct err *e)
     if (strcmp(json_get_str(listed, "state", ""), "PENDING") == 0)
         return slurm_cancel(job, cluster, e);
     autofree char *output = NULL;
-    const char *argv[] = {"scancel", "--batch", "--signal=TERM", job, NULL};
+    const char *argv[] = {"scancel", "--batch", "--signal=INT", job, NULL}; /* see noderun.c */
     return ask_cluster(cluster, argv, &output, e);
 }

@@ -13,6 +13,8 @@
 int slurm_submit(const char *dir, const char *script, struct job_id *ret,
                  struct err *e) WARN_UNUSED;
 int slurm_time_limit(const char *job, char **ret, struct err *e) WARN_UNUSED; /* heap */
+/* With the site's defaults applied. ERR_NOT_FOUND if Slurm does not allocate memory. */
+int slurm_job_memory(const struct job_id *job, int64_t *ret_mib, struct err *e) WARN_UNUSED;
 /* {state, start, reason}, as a new reference; NULL if Slurm has forgotten the job. */
 int slurm_job_state(const struct job_id *job, json_t **ret, struct err *e) WARN_UNUSED;
 /* {job: {job, state, cluster}} for the jobs that have not ended. New reference. */

@@ -37,13 +37,14 @@ static int start(const struct provider *p, struct err *e)
 }
 
 /* Slurm rejects some pairs of options, so a kind that the user has given is left to them. */
-static int submit(const struct provider *p, struct job_size size, struct job_id *ret, struct err *e)
+static int submit_sized(const struct provider *p, struct job_size size, struct job_id *ret,
+                        struct err *e)
 {
     const struct cli *c = p->cli;
     autofree char *gres = xasprintf("--gres=gpu:%lld", (long long)size.gpus);
     autofree char *cpus = xasprintf("--cpus-per-task=%lld", (long long)size.cores);
     autofree char *memory = xasprintf("--mem=%lldM", (long long)size.memory_mib);
-    const char *options[4] = {0}, **next = options;
+    const char *options[5] = {"--no-requeue"}, **next = options + 1;
     if (!slurm_has_option(c, "--gpus") && !slurm_has_option(c, "-G"))
         *next++ = gres;
     if (size.cores && !slurm_has_option(c, "--cpus-per-gpu"))
@@ -55,6 +56,27 @@ static int submit(const struct provider *p, struct job_size size, struct job_id 
     if (rc < 0)
         return rc;
     return slurm_submit(p->dir, script, ret, e);
+}
+
+/* The default memory depends on the partition, the options and the site's plugins, so only a
+ * submitted job shows it. Asking for `least_mib` in the first place could lower it. */
+static int submit(const struct provider *p, struct job_size size, struct job_id *ret, struct err *e)
+{
+    int rc = submit_sized(p, size, ret, e);
+    if (rc < 0 || !size.least_mib || size.memory_mib || slurm_has_option(p->cli, "--mem"))
+        return rc;
+    struct err why = {0};
+    struct job_id first = *ret;
+    int64_t default_mib = 0;
+    rc = slurm_job_memory(&first, &default_mib, &why);
+    if (rc == 0 && default_mib >= size.least_mib)
+        return 0;
+    size.memory_mib = size.least_mib;
+    if (rc < 0 || submit_sized(p, size, ret, &why) < 0)
+        log_warn("the job keeps the default memory", "job", first.name, "reason", why.msg, NULL);
+    else if (slurm_cancel(first.name, first.scope, &why) < 0)
+        log_warn("cannot cancel a job", "job", first.name, "reason", why.msg, NULL);
+    return 0;
 }
 
 static enum job_phase phase_of(const char *state)

@@ -20,12 +20,14 @@ static json_t *waiting_cell(const struct kernel *k, const json_t *nodes)
     const char *text = json_get_str(k->model, "lacks", "");
     if (!*text || k->lost_us || need_parse(text, strlen(text), &need, NULL) < 0)
         return NULL;
-    return json_pack("{s:s,s:s,s:s,s:I,s:I,s:I,s:s*,s:b,s:I}", "kernel", k->id, "cell",
+    return json_pack("{s:s,s:s,s:s,s:I,s:I,s:I,s:s*,s:b,s:I,s:I,s:s}", "kernel", k->id, "cell",
                      json_get_str(k->model, "lacks_cell", ""), "need", text, "devices",
                      (json_int_t)need.devices, "cores", (json_int_t)need.cores, "memory",
                      (json_int_t)need.memory, "node", room_node_that_has(k->gw, nodes, &need),
                      "movable", json_get_bool(k->model, "movable", 0), "job_of_cell",
-                     (json_int_t)json_get_int(k->model, "lacks_job", 0));
+                     (json_int_t)json_get_int(k->model, "lacks_job", 0), "kernel_memory",
+                     (json_int_t)json_get_int(k->model, "leaving_mib", 0), "last_node",
+                     json_get_str(k->model, "last_node", ""));
 }
 
 static void get_demand(struct gw *gw, struct http_req *r, const char *const *p)

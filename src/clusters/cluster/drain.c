@@ -11,6 +11,7 @@
 #include "base/files/fs.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "base/process/stop_deadline.h"
 #include "cluster/cluster.h"
 #include "gateway/kernels/kernels.h"
 #include "node/node.h"
@@ -24,7 +25,7 @@ struct draining {
     struct gw *gw;
     struct loop_timer *look, *late;
     json_t *failures; /* {kernel ID: why its last migration failed} */
-    int64_t began_us;
+    int64_t began_us, retire_s;
     void (*retired)(void *arg); /* NULL: the node stays */
     void *arg;
 };
@@ -105,7 +106,7 @@ static void look(void *arg)
     int taken = cluster_roomiest(gw, NULL) != NULL;
     while (taken && (k = next(gw, d->retired ? d->began_us : sys.mono_us() - AGAIN_US))) {
         k->tried_us = sys.mono_us();
-        move_kernel(k, NULL, d->retired ? RETIRE_MS / 1000 : MOVE_S, on_moved, gw);
+        move_kernel(k, NULL, d->retired ? d->retire_s : MOVE_S, on_moved, gw);
     }
     if (d->retired && (!taken || !any_leaves(gw)))
         retire_end(d);
@@ -123,13 +124,26 @@ static struct draining *drain(struct gw *gw)
     return gw->drain;
 }
 
+static void suspend_cells(const struct gw *gw)
+{
+    if (gw->conf->node_on_demand && gw->shim)
+        shimc_call(gw->shim, json_pack("{s:s}", "op", "expiring"), 5000, NULL, NULL);
+}
+
 void cluster_retire(struct gw *gw, void (*retired)(void *arg), void *arg)
 {
+    int ms = RETIRE_MS;
+    /* A job drains before it stops its daemon, unless the batch system signals all processes. */
+    if (gw->conf->node_on_demand && !gw->draining) {
+        suspend_cells(gw);
+        ms = stop_kernels_ms(stop_deadline_left_ms());
+    }
     struct draining *d = drain(gw);
     d->began_us = sys.mono_us();
     d->retired = retired;
     d->arg = arg;
-    d->late = loop_timer_start(gw->loop, RETIRE_MS, 0, retire_end, d);
+    d->retire_s = (ms + 999) / 1000;
+    d->late = loop_timer_start(gw->loop, (uint64_t)ms, 0, retire_end, d);
 }
 
 void drain_follow_host(struct gw *gw, int drained)
@@ -195,8 +209,8 @@ static void post_drain(struct gw *gw, struct http_req *r, const char *const *p)
         if (gw->draining)
             drain(gw);
         drain_restore(gw);
-        if (json_get_bool(body, "expiring", 0) && gw->conf->node_on_demand && gw->shim)
-            shimc_call(gw->shim, json_pack("{s:s}", "op", "expiring"), 5000, NULL, NULL);
+        if (json_get_bool(body, "expiring", 0))
+            suspend_cells(gw);
         http_reply_json(r, 200, json_pack("{s:s,s:b}", "node", p[0], "draining", gw->draining));
         return;
     }

@@ -58,6 +58,7 @@ json_t *kernel_model(const struct kernel *k)
                         k->info ? json_boolean(kernel_keeps_state(k)) : json_null());
     json_object_set_new(model, "user", json_string(json_get_str(k->spec, "user", "")));
     json_object_set_new(model, "epoch", json_integer(kernel_epoch(k)));
+    json_object_set_new(model, "last_node", json_string(json_get_str(k->spec, "last_node", "")));
     kernel_record_describe(k, model);
     kernel_loss_describe(k, model);
     kernel_need_describe(k, model);

@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/messages.h"
 #include "shim/kernel_own.h"
+#include "shim/suspended.h"
 #include "wire/notice.h"
 
 #define ASK "reitos_sleep_request"
@@ -33,6 +34,7 @@ struct kernel_sleep {
     char *refusal;               /* why its last migration failed; or NULL */
     char *checked_cell; /* the ID of the cell of the last kernel_check_movable(); or NULL */
     bool movable;       /* its result */
+    int64_t memory_mib; /* the kernel's size at that check */
 };
 
 static void on_doze(void *arg);
@@ -305,6 +307,7 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
     } else if (k->state == KSTATE_DROWSY) {
         stay(k);
     } else if (checks_movable(k) && !k->sleep->renews) {
+        k->sleep->memory_mib = json_get_int(content, "memory_mib", k->sleep->memory_mib);
         note_movable(k, why, json_get_bool(content, "saving", 0));
     } else if (k->state != KSTATE_READY || *why || kernel_sent_us(k) >= k->sleep->asked_us ||
                !is_quiet(k)) {
@@ -345,6 +348,10 @@ void kernel_sleep_describe(const struct kernel *k, json_t *model)
     json_object_set_new(model, "leaves", json_boolean(k->sleep->leaves));
     bool movable = k->state == KSTATE_ASLEEP || (checks_movable(k) && k->sleep->movable);
     json_object_set_new(model, "movable", json_boolean(movable));
+    if (!admission_lacks(k->admission))
+        return;
+    int64_t mib = suspended_memory_mib(execq_next_cell(k->queue));
+    json_object_set_new(model, "leaving_mib", json_integer(mib ? mib : k->sleep->memory_mib));
 }
 
 void kernel_sleep_init(struct kernel *k)

@@ -51,6 +51,7 @@ int kernel_start(const struct kernel_host *host, const json_t *request, struct k
     const json_t *after = json_object_get(request, "after");
     if (json_is_object(after))
         kernel_take(k, after);
+    json_object_set_new(k->spec, "last_node", json_string(json_get_str(after, "node", "")));
     json_object_del(k->spec, "after");
     if (!k->next.restore && json_get_bool(request, "resume", 0))
         k->next.resume = RESUME_WANTED;

@@ -44,6 +44,12 @@ int64_t suspended_job(const struct jmsg *cell)
     return json_get_int(ticket, "job", 0);
 }
 
+int64_t suspended_memory_mib(const struct jmsg *cell)
+{
+    autojson json_t *ticket = read_ticket(cell);
+    return json_get_int(ticket, "memory_mib", 0);
+}
+
 char *suspended_offer(const struct jmsg *cell)
 {
     autojson json_t *ticket = read_ticket(cell);

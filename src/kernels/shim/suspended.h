@@ -11,6 +11,7 @@
 struct jmsg *suspended_request(const struct jmsg *cell, json_t *ticket);
 /* Which of the cell's jobs it waits for or runs in, from 1. 0 if it is NULL or not suspended. */
 int64_t suspended_job(const struct jmsg *cell);
+int64_t suspended_memory_mib(const struct jmsg *cell); /* of the process that ended; or 0 */
 /* How the user can continue it, if it does not get its node. Heap; NULL if it has no savepoint. */
 char *suspended_offer(const struct jmsg *cell);
 

@@ -44,9 +44,9 @@ def open_notebook(facility, *options):
     return nb
 
 
-def give_notice(facility, job):
+def give_notice(facility, job, name="USR1"):
     wait_until((facility.home / f"in-job-{job}").exists, f"a step in job {job}")
-    facility.run("scancel", "--batch", "--signal=USR1", str(job))
+    facility.run("scancel", "--batch", f"--signal={name}", str(job))
 
 
 def wait_for_notice(nb, text):
@@ -59,7 +59,9 @@ def test_a_cell_moves_at_its_first_cuda_call_and_outlasts_time_limits(facility):
     cell = nb.c.execute_async("note('once ')\nprint(job())\ntrain()")
     queued = nb.c.execute_async("print(*steps)")
     give_notice(facility, 1)
-    give_notice(facility, 2)
+    nb.c.ws.ping()  # the server closes a silent connection
+    give_notice(facility, 2, "TERM")  # an eviction
+    nb.c.ws.ping()
     wait_until((facility.home / "in-job-3").exists, "a step in job 3")
     (facility.home / "finish").touch()
     result = nb.collect(cell)

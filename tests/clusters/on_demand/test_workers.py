@@ -85,6 +85,19 @@ def test_a_slow_completion_does_not_fail_a_migration(facility):
     assert nb.run(f"{GPU}print({JOB})", timeout=DEADLINE).text == "1\n"
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize(("default", "job"), [("500M", 2), ("62.50G", 1)])
+def test_a_job_gets_enough_memory_for_its_kernel_and_no_less_than_the_default(facility, default, job):
+    (facility.slurm / "hold").touch()
+    nb = facility.serve(MOCK_SLURM_MEMORY=default).open()
+    nb.run("data = bytearray(b'a') * (256 << 20)")
+    nb.c.execute_async(GPU + "pass")
+    wait_for_notice(nb, f"Waiting for Slurm job {job}")
+    assert facility.jobs() == [str(job)]
+    options = json.loads((facility.slurm / f"default/{job}/options").read_text())
+    assert int(options["mem"].removesuffix("M")) > 1536 if job == 2 else "mem" not in options
+
+
 def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
     nb = facility.serve("--", "--clusters=far").open()
     (facility.slurm / "refusal").write_text("Invalid account")
@@ -95,6 +108,7 @@ def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
     wait_for_notice(nb, "Waiting for Slurm job 1 .*reason: Resources")
     facility.run("scancel", "--clusters=far", "1")
     assert "job 1 was cancelled" in failure(nb, request)
+    assert "no-requeue" in json.loads((facility.slurm / "far/1/options").read_text())
 
     nb.c.execute_async(GPU + "pass")
     wait_for_notice(nb, "Waiting for Slurm job 2")

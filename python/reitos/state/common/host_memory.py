@@ -46,3 +46,10 @@ def free_share(root: Path = Path("/")) -> float:
     host = read_counters(root / "proc/meminfo")
     groups = (free / max(limit, 1) for limit, free in cgroup_limits(root, all_cache=True))
     return min([host["MemAvailable"] / host["MemTotal"], *groups])
+
+
+def own_mib() -> int:
+    """What this process holds, apart from mapped files, which Linux can read again."""
+    with open("/proc/self/status", "rb") as file:
+        sizes = [line.split()[1] for line in file if line.startswith((b"RssAnon:", b"RssShmem:", b"VmSwap:"))]
+    return sum(map(int, sizes)) >> 10

@@ -21,6 +21,7 @@ import time
 import types
 from io import open  # the notebook may wrap the builtin one
 
+from reitos.state.common import host_memory
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import missing_of
@@ -85,6 +86,7 @@ class Idle:
         # after a cell is not all: what it left behind may have run on.
         self.context = None
         self.leaves_host = False  # the last request was for a migration
+        self.before_exit = []  # the last steps, which may be repeated; each may return reasons to stay
         self.is_answering = False  # read by the control thread
         self.timeouts = 0  # requests in a row that found the loop blocked
         self.looked = (), []  # threads, and what running() says of them
@@ -139,6 +141,7 @@ class Idle:
             if not reasons and not self.recovery.deferred and not self.check.has_passed():
                 self.check.start(content.get("wanted", False))
                 return NOT_YET
+            reasons = reasons or [why for step in self.before_exit for why in step() or ()]
         except BlockingIOError:  # the loop has input
             return NOT_YET
         except Exception as e:
@@ -152,7 +155,7 @@ class Idle:
                 workers.unlink_semaphores()
             finally:
                 os._exit(0)  # nothing else is tidied up: the state refers to what would be
-        return {"reason": "; ".join(reasons)}
+        return {"reason": "; ".join(reasons), "memory_mib": host_memory.own_mib()}
 
     def empty_devices(self):
         """Others wait for them, and too much is there for a save after each cell."""

@@ -1,0 +1,166 @@
+"""Lets the files that a notebook wrote on a host's own disk, as in /tmp, follow its kernel.
+
+The server's kernel packs them when it leaves. A job may be lost at any time, so its kernel also packs them
+after each cell. The next process unpacks them before it restores variables, which may open them.
+
+A file or folder that exceeds the limit, or cannot be copied, stays as a whole. The next host names it. In a
+job, which may take its disk with it, it is also named at once, and keeps the kernel there for as long as the
+job may run. Nothing here fails a cell.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+from reitos.daemon_client import DaemonUnavailable, request
+from reitos.demand import file_search
+from reitos.demand.file_transfer import FileTransfer
+from reitos.demand.mounts import Mounts, is_below
+from reitos.state.common.messages import message
+from reitos.state.common.notices import Notices
+from reitos.state.common.restored import abridged
+from reitos.state.saving.effects import Watch, effects_of
+
+BYTES_MAX, FILES_MAX = 1 << 30, 10_000
+TOO_LARGE = "over the limit of 1 GiB in 10,000 files"
+SERVER = "server"  # its node's name
+SCANNED_MAX = 50_000  # of one folder
+FILE_CLOCK_NS = 20_000_000  # the resolution of time stamps
+
+Files = dict[str, os.stat_result]
+
+
+def _describe(problems: dict[str, str]) -> str:
+    return f"{abridged(file_search.outermost(set(problems)))} ({next(iter(problems.values()))})"
+
+
+def _size(files: Files) -> int:
+    return sum(status.st_size for status in files.values())
+
+
+class LocalFiles:
+    """For the main thread. `folder` is the cluster's, `root` the served one, and `data` this node's."""
+
+    def __init__(self, folder: str, root: str, data: str, in_job: bool, shell: Any, watch: Watch,
+                 notices: Notices) -> None:
+        self._data, self._in_job = os.path.realpath(data), in_job
+        self._shell, self._watch, self._notices = shell, watch, notices
+        self._mounts = Mounts(folder, [root, os.getcwd()])
+        self._host = f"{os.uname().nodename}:{data}"
+        self._folder = Path(folder, "files", os.environ["REITOS_KERNEL_ID"])
+        self._transfer = FileTransfer(str(self._folder), self._host, not in_job)
+        self._since_ns = time.time_ns() - FILE_CLOCK_NS
+        self._places: set[str] = set()  # files and folders to search
+        self._patterns: dict[str, list[str]] = {}  # by the source of a cell
+        self._reported = ""
+
+    def unpack(self) -> None:
+        """Raises OSError or ValueError if the manifest is unusable."""
+        transfer = self._transfer
+        transfer.load()
+        self._unpack(transfer)
+        self._places.update(filter(self._is_wanted, file_search.outermost({*transfer.entries, *transfer.left})))
+        left = [path for path, host in transfer.left.items() if host != self._host and self._is_wanted(path)]
+        if left:
+            self._notices.tell(message("job-files-left", files=abridged(left)), True)
+        try:
+            if Path(self._data, "node").read_text() == SERVER:
+                self._unpack_for_stopped_kernels()
+        except (OSError, ValueError, DaemonUnavailable):  # their copies stay
+            self._notices.log_error("cannot unpack the files of stopped kernels")
+
+    def _unpack(self, transfer: FileTransfer) -> bool:
+        conflicts, failures = transfer.unpack(self._mounts.server_sees)
+        if conflicts:
+            self._notices.tell(message("job-files-conflict", files=abridged(conflicts)), True)
+        if failures:
+            text = message("job-files-not-placed", files=_describe(failures), folder=transfer.copies)
+            self._notices.tell(text, True)
+        return not failures
+
+    def _unpack_for_stopped_kernels(self) -> None:
+        """A kernel that was stopped in a job has no next process."""
+        others = [path.parent for path in self._folder.parent.glob("*/manifest.json")
+                  if path.parent != self._folder and not path.parent.suffix]
+        if not others or (response := request(self._data, "GET", "api/kernels")).status != 200:
+            return
+        running = {kernel["id"] for kernel in json.loads(response.body)}
+        for folder in (folder for folder in others if folder.name not in running):
+            claimed = folder.rename(folder.with_suffix(".stopped"))  # fails if another kernel was faster
+            transfer = FileTransfer(str(claimed), self._host, True)
+            transfer.load()
+            if self._unpack(transfer) and not any(path.is_file() for path in Path(transfer.copies).rglob("*")):
+                shutil.rmtree(claimed)
+
+    def on_cell_end(self, result: object = None) -> None:
+        if self._in_job:
+            self.pack_and_report()
+        else:
+            self._places.update(file_search.existing(self._written(), (), self._is_wanted))
+
+    def pack_and_report(self) -> None:
+        problem = self._pack()
+        if problem and problem != self._reported and self._in_job:
+            self._notices.show(message("job-files-at-risk", files=problem), True)
+        self._reported = problem
+
+    def before_exit(self) -> list[str]:
+        """Between cells. Returns reasons to stay."""
+        problem = self._pack()
+        return [f"only this job's disk has {problem}"] if problem and self._in_job else []
+
+    def _is_wanted(self, path: str) -> bool:
+        is_safe = self._mounts.server_sees if self._in_job else self._mounts.is_shared
+        return not is_safe(path) and not is_below(path, self._data)
+
+    def _written(self) -> list[str]:
+        return list(effects_of(dict(self._watch.notes)).get("files", ()))
+
+    def _find_places(self) -> list[str]:
+        namespace = dict(self._shell.user_ns)
+        sources = [*self._shell.history_manager.input_hist_raw, getattr(self._watch.info, "raw_cell", "")]
+        for source in set(sources) - self._patterns.keys():
+            self._patterns[source] = file_search.patterns_in(source)
+        values = (value for name, value in namespace.items() if not str(name).startswith("_"))
+        paths = [os.readlink("/proc/self/cwd"), *self._written(), *file_search.paths_among(values)]
+        self._places = set(filter(os.path.lexists, self._places))
+        self._places |= file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted)
+        return file_search.outermost(self._places)
+
+    def _search(self, place: str) -> Files:
+        """On the server, an earlier kernel may have downloaded what this one found in place."""
+        takes_old = not self._in_job and file_search.is_temporary(place) or place in self._transfer.left
+        user, found = os.geteuid(), itertools.islice(file_search.walk(place, self._is_wanted), SCANNED_MAX)
+        return {path: status for path, status in found if status.st_uid == user
+                and (takes_old or status.st_ctime_ns >= self._since_ns or path in self._transfer.entries)}
+
+    def _pack(self) -> str:
+        """Returns a description of what stays."""
+        try:
+            chosen, left = self._choose({place: self._search(place) for place in self._find_places()})
+            problems = dict.fromkeys(left, TOO_LARGE) | self._transfer.pack(chosen, left)
+        except OSError as error:
+            self._notices.log_error("cannot pack local files")
+            if not self._in_job:
+                raise
+            problems = dict.fromkeys(self._places, str(error))
+        return _describe(problems) if problems else ""
+
+    @staticmethod
+    def _choose(places: dict[str, Files]) -> tuple[Files, list[str]]:
+        """The smallest first. Part of a data set would be worse than none."""
+        chosen: Files = {}
+        left, total = [], 0
+        for place, files in sorted(places.items(), key=lambda item: _size(item[1])):
+            if total + _size(files) > BYTES_MAX or len(chosen) + len(files) > FILES_MAX:
+                left.append(place)
+            else:
+                chosen |= files
+                total += _size(files)
+        return chosen, left

@@ -1,0 +1,120 @@
+"""Files on a host's own disk follow their kernel. Slurm is a mock, whose jobs each mount a tmpfs."""
+
+import os
+import runpy
+import shutil
+import subprocess
+from contextlib import closing
+
+import pytest
+from cli import REPO
+from on_demand import Facility
+from slurm_server import GPU, wait_for_notice
+from waiting import DEADLINE, wait_until
+
+FileTransfer = runpy.run_path(str(REPO / "python/reitos/demand/file_transfer.py"))["FileTransfer"]
+
+
+@pytest.fixture
+def facility():
+    with closing(Facility()) as made:
+        mount = f"mount -t tmpfs tmpfs {made.folder('local')}"
+        if subprocess.run(["unshare", "-m", *mount.split()], check=False).returncode:
+            pytest.skip("needs root, to mount a file system")
+        sbatch = made.slurm / "sbatch"
+        shutil.copy(sbatch, made.slurm / "submit")
+        sbatch.write_text(f"""#!/bin/sh\nexec unshare -m sh -c '{mount} && exec submit "$@"' sh "$@"\n""")
+        yield made
+
+
+def test_files_travel_both_ways_and_a_large_one_keeps_the_job(facility):
+    local = facility.folder("local")
+    nb = facility.serve("--idle", "2s").open()
+    nb.run(f"import os\n!mkdir -p {local}/data/empty; cd {local}/data; echo 1 >a; echo 2 >b; ln -s a link\n"
+           f"!truncate -s 2G {local}/corpus")
+    result = nb.run(f"""{GPU}print(*sorted(os.listdir('{local}/data')), os.path.exists('{local}/corpus'))
+os.system(f'echo trained >{local}/model-{{3 + 4}}.pt; truncate -s 2G {local}/huge')
+os.system('cd {local}/data; echo 3 >>a; rm b')""", timeout=DEADLINE)
+    assert result.text == "a b empty link False\n"
+    assert f"previous host: {local}/corpus" in nb.shown(result)
+    assert f"Only this job's disk has {local}/huge" in nb.shown(result)
+    wait_for_notice(nb, "cannot end.*huge")
+    nb.run(f"os.remove('{local}/huge')")
+    wait_until(lambda: not facility.jobs(), "the job to end")
+    assert nb.text(f"print(*open('{local}/data/link').read().split())") == "1 3"
+    assert sorted(os.listdir(local)) == ["corpus", "data", "model-7.pt"] and not (local / "data/b").exists()
+    assert [path.name for path in facility.dir.glob("files/**/*") if path.is_file()] == ["manifest.json"]
+
+
+@pytest.mark.extended
+def test_an_open_file_survives_an_eviction_a_lost_job_and_a_shutdown(facility):
+    log = facility.folder("local") / "log"
+    server = facility.serve()
+    nb = server.open()
+    nb.run("import os, time; n = 0")
+    cell = nb.c.execute_async(f"""{GPU}with open('{log}', 'w') as file:
+    while os.environ['SLURM_JOB_ID'] == '1':
+        n += 1; print(n, file=file); open('started', 'w').close(); time.sleep(0.05)
+    print('end', file=file)""")
+    wait_until((facility.home / "started").exists, "the loop")
+    facility.run("scancel", "--batch", "--signal=TERM", "1")
+    assert nb.collect(cell).status == "ok"
+    nb.calm()
+    facility.kill("gpu")
+    steps = int(nb.text("print(n)"))
+    assert log.read_text().split() == [*map(str, range(1, steps + 1)), "end"]
+
+    nb.run(f"{GPU}!echo last >{log}", timeout=DEADLINE)
+    nb.server.api("DELETE", f"api/kernels/{nb.kid}")
+    wait_until(lambda: not server.api("GET", "api/kernels").json(), "the kernel to stop")
+    assert server.open().text(f"print(open('{log}').read())") == "last"
+    assert not os.listdir(facility.dir / "files")
+
+
+def write(path, text, seconds):
+    path.write_text(text)
+    os.utime(path, (seconds, seconds))
+
+
+def on_host(tmp_path, host):
+    transfer = FileTransfer(str(tmp_path / "shared"), host, host == "server")
+    transfer.load()
+    return transfer
+
+
+@pytest.mark.parametrize(("seconds", "texts"), [(1, ["job", "other"]), (3, ["other", "job"])])
+def test_a_conflict_keeps_both_files(tmp_path, seconds, texts):
+    path, older = tmp_path / "model", tmp_path / "model.conflict-1"
+    write(path, "job", 2)
+    on_host(tmp_path, "job").pack({str(path): path.stat()}, [])
+    write(path, "other", seconds)
+    assert on_host(tmp_path, "server").unpack(lambda _: True) == ([str(older)], {})
+    assert [path.read_text(), older.read_text()] == texts
+
+
+def test_a_deletion_spares_a_file_that_changed_meanwhile(tmp_path):
+    path = tmp_path / "data"
+    write(path, "first", 1)
+    on_host(tmp_path, "server").pack({str(path): path.stat()}, [])
+    job = on_host(tmp_path, "job")
+    job.unpack(lambda _: False)
+    path.unlink()
+    job.pack({}, [])
+    write(path, "edited", 2)
+    on_host(tmp_path, "server").unpack(lambda _: True)
+    assert path.read_text() == "edited"
+
+
+def test_a_file_that_cannot_be_placed_waits_for_the_next_host(tmp_path):
+    path = tmp_path / "out/model"
+    path.parent.mkdir()
+    write(path, "trained", 1)
+    on_host(tmp_path, "job").pack({str(path): path.stat()}, [])
+    shutil.rmtree(path.parent)
+    path.parent.touch()
+    server = on_host(tmp_path, "server")
+    assert server.unpack(lambda _: True) == ([], {str(path): "Not a directory"})
+    server.pack({}, [])
+    path.parent.unlink()
+    on_host(tmp_path, "next").unpack(lambda _: False)
+    assert path.read_text() == "trained"
