@@ -214,6 +214,8 @@ class RunningCell:
             self._save_snapshot(where)
         else:
             self._save(frames, where, lambda found: self._find_obstacle(frames, levels, found))
+            if site in self._obstacles and len(levels) > 1:  # the obstacle may end with this call
+                self.schedule.allow_retry()
         self._boundaries.skip(frame)
         if not self.schedule.resumable_is_due():
             self._boundaries.stop()

@@ -24,6 +24,7 @@ class Schedule:
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
         self.requested = False  # likewise, but only a resumable one, and there is time to wait for it
         self.early = False  # a resumable save is due before its time
+        self._has_retry = self._has_retried = False
 
     def _is_affordable(self, now: float, share: float) -> bool:
         return self._spent + self._last_cost <= share * (now - self._started)
@@ -32,7 +33,11 @@ class Schedule:
         now = self._clock()
         is_time = now - self._last_resumable >= self.interval
         is_forced = self.urgent or self.requested or self.early
-        return is_forced or is_time and self._is_affordable(now, RESUMABLE_SHARE)
+        return is_forced or is_time and (self._has_retry or self._is_affordable(now, RESUMABLE_SHARE))
+
+    def allow_retry(self) -> None:
+        """The last save was in the wrong place. Once per resumable save, the next borrows from the budget."""
+        self._has_retry, self._has_retried = not self._has_retried, True
 
     def expire(self) -> None:
         """Ends the current interval and lifts the cell's budget, so that `reitos doctor` need not wait."""
@@ -55,5 +60,6 @@ class Schedule:
         now = self._last_save = self._clock()
         self._last_cost = now - started
         self._spent += self._last_cost
+        self._has_retry = False
         if resumable:
-            self._last_resumable = now
+            self._last_resumable, self._has_retried = now, False

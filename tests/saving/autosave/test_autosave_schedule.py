@@ -40,3 +40,15 @@ def test_long_iterations_get_snapshots_in_between():
     resumable, snapshots, _ = simulate(cost=0.125, iteration=600, hours=1)
     times = sorted(resumable + snapshots)
     assert len(resumable) == 5 and max(later - earlier for earlier, later in zip(times, times[1:])) < 77
+
+
+def test_one_save_in_the_wrong_place_does_not_delay_the_next():
+    now = 0.0
+    schedule, due = Schedule(60, lambda: now), []
+    for wait, resumable in (60, False), (0, False), (600, True), (60, False):
+        now += wait + 20
+        schedule.record_save(now - 20, resumable)
+        if not resumable:
+            schedule.allow_retry()
+        due.append(schedule.resumable_is_due())
+    assert due == [True, False, False, True]
