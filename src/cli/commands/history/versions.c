@@ -269,6 +269,40 @@ static int ask_data_folder(const struct cli *c, const char *of, json_t *question
     return rc;
 }
 
+static bool lists_damage(const json_t *answer)
+{
+    const json_t *versions = json_object_get(answer, "versions");
+    for (size_t i = 0; i < json_array_size(versions); i++)
+        if (json_object_get(json_array_get(versions, i), "damaged"))
+            return true;
+    return false;
+}
+
+/* A reader sees the store as it was when opened, so a version that was saved before the index was
+ * read looks damaged. A second reader has every version that the first one listed. */
+static int ask_and_confirm_damage(const struct cli *c, const char *of, json_t *question,
+                                  json_t **ret, struct err *e)
+{
+    autojson json_t *owned = question, *later = NULL;
+    int rc = ask_data_folder(c, of, json_incref(owned), 0, ret, e);
+    if (rc < 0 || !lists_damage(*ret))
+        return rc;
+    rc = ask_data_folder(c, of, json_incref(owned), 0, &later, e);
+    json_t *versions = json_object_get(*ret, "versions"), *first, *second;
+    size_t i, k;
+    json_array_foreach(versions, i, first)
+    {
+        int64_t number =
+            json_object_get(first, "damaged") ? json_get_int(first, "version", -1) : -1;
+        json_array_foreach(json_object_get(later, "versions"), k, second)
+        {
+            if (json_get_int(second, "version", 0) == number)
+                json_array_set(versions, i, second);
+        }
+    }
+    return rc;
+}
+
 /* Moves the version of a first operand NOTEBOOK:VERSION into the question. */
 static int take_version(json_t *question, const char *version, struct err *e)
 {
@@ -299,7 +333,8 @@ int versions_ask(const struct cli *c, const char *of, json_t *question, int eras
     served_free(&here);
     of = length ? notebook : of;
     if (!node)
-        return ask_data_folder(c, of, question, erases, ret, e);
+        return erases ? ask_data_folder(c, of, question, erases, ret, e)
+                      : ask_and_confirm_damage(c, of, question, ret, e);
     int rc = cluster_query_versions(c, of, question, ret, e);
     json_decref(question);
     return rc;
