@@ -1,4 +1,5 @@
 missed_output_files = files('__init__.py', 'adoption.py',
+  'cells.py',
   'notebooks.py', 'server.py', 'watcher.py')
 foreach f : missed_output_files
   fs.copyfile(f)

@@ -11,6 +11,8 @@ from typing import Any
 import nbformat
 from jupyter_server.utils import ensure_async
 
+from reitos.missed_output.cells import Place, code_cells
+
 Model = dict[str, Any]
 
 
@@ -21,6 +23,7 @@ class WrittenCell:
     execution_count: int | None
     done: bool
     seen: bool  # a tab has had the complete output, so a cell without output was cleared on purpose
+    place: Place | None  # only if the file has no ID for it
 
 
 @dataclass
@@ -32,12 +35,8 @@ class Written:
     revision: int = 0
     cells: dict[str, WrittenCell] = field(default_factory=dict)
 
-
-def code_cells(notebook: Any) -> dict[str, Any]:
-    """By ID. A client's notebook has not been validated yet."""
-    cells = notebook.get("cells") if isinstance(notebook, dict) else None
-    return {cell["id"]: cell for cell in (cells if isinstance(cells, list) else ())
-            if isinstance(cell, dict) and cell.get("cell_type") == "code" and isinstance(cell.get("id"), str)}
+    def places(self) -> dict[str, Place]:
+        return {cell_id: cell.place for cell_id, cell in self.cells.items() if cell.place}
 
 
 def set_outputs(cell: Model, outputs: list[Model], execution_count: int | None) -> None:
@@ -84,11 +83,15 @@ class Notebooks:
         output of the cells in `shown` itself."""
         async with self._lock(path):
             model = await self._read(path)
-            cells = code_cells(model["content"])
+            written = self._find(path, model) or Written()
+            places = written.places()  # later reads of the journal start after the previous execution
+            for execution in executions:
+                place = Place(execution.get("source_sha256", ""), execution.get("previous_sha256", ""))
+                places.setdefault(execution["id"], place)
+            cells = code_cells(model["content"], places)
             executions = [execution for execution in executions if execution["id"] in cells]
             if not executions:
                 return
-            written = self._find(path, model) or Written()
             served = self._served.get(path, {})
             if served.get("last_modified") == model["last_modified"]:  # a kernel proxy's writes keep the time
                 written.visible = written.visible or served
@@ -102,7 +105,8 @@ class Notebooks:
             for execution in executions:
                 cell_id, done = execution["id"], execution["done"]
                 seen = done and cell_id in shown
-                written.cells[cell_id] = WrittenCell(execution["execution_count"], done, seen)
+                written.cells[cell_id] = WrittenCell(execution["execution_count"], done, seen,
+                                                     None if "id" in cells[cell_id] else places[cell_id])
             self._written[path] = written
 
     async def get(self, path: str, **options: Any) -> Model:
@@ -134,10 +138,11 @@ class Notebooks:
         except Exception:  # the client's save replaces whatever cannot be read
             self.manager.log.warning("REITOS cannot read the outputs in %s", path, exc_info=True)
             return {}
-        written, on_disk = self._find(path, disk), code_cells(disk["content"])
+        written = self._find(path, disk) or Written()
+        on_disk = code_cells(disk["content"], written.places())
         kept = {}
-        for cell_id, cell in code_cells(model.get("content")).items():
-            ahead = written.cells.get(cell_id) if written else None
+        for cell_id, cell in code_cells(model.get("content"), written.places()).items():
+            ahead = written.cells.get(cell_id)
             count = cell.get("execution_count")
             empty = count is None and not cell.get("outputs")
             if not ahead or cell_id not in on_disk or (ahead.seen and empty):
@@ -157,16 +162,19 @@ class Notebooks:
             ahead = written.cells if self._find(path, model) else {}
             cells = [{"id": cell_id, "outputs": cell["outputs"], "execution_count": cell["execution_count"],
                       "done": ahead[cell_id].done}
-                     for cell_id, cell in code_cells(model["content"]).items() if cell_id in ahead]
-            self.mark_seen(path)
+                     for cell_id, cell in code_cells(model["content"], {}).items() if cell_id in ahead]
+            for cell in cells:
+                ahead[cell["id"]].seen = cell["done"]
             return {"revision": written.revision, "cells": cells}
 
     def mark_seen(self, path: str) -> None:
         for cell in self._written[path].cells.values() if path in self._written else ():
             cell.seen = cell.done
 
-    def has_cell(self, cell_id: str) -> bool:
-        return any(cell_id in written.cells for written in self._written.values())
+    def find_cells(self, cell_id: str, source: str) -> list[str]:
+        """The IDs of the written cells that a request may run again. `source` is a digest."""
+        return [known for written in self._written.values() for known, cell in written.cells.items()
+                if known == cell_id or (cell.place and cell.place.source == source)]
 
     def forget_cell(self, cell_id: str, path: str) -> None:
         """A tab runs the cell again."""

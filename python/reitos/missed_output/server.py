@@ -19,6 +19,7 @@ from tornado import ioloop, web
 from traitlets import Bool
 from traitlets.config import Configurable
 
+from reitos.missed_output.cells import digest
 from reitos.missed_output.notebooks import Model, Notebooks
 from reitos.missed_output.watcher import AskDaemon, Watcher
 
@@ -120,19 +121,22 @@ class ChangesHandler(JupyterHandler):
         self.finish({**await missed.notebooks.changes(path, int(revision)), "following": following})
 
 
-def find_cell_id(message: str | bytes, binary_protocol: bool) -> str | None:
-    """Of an execute request. A malformed message is for the server to reject."""
+def find_cell(message: str | bytes, binary_protocol: bool) -> tuple[str, str] | None:
+    """The cell ID and source digest of an execute request. A malformed message is for the server to reject."""
     try:
         if binary_protocol and isinstance(message, bytes):
-            header, _, metadata = map(json.loads, deserialize_msg_from_ws_v1(message)[1][:3])
+            parts = deserialize_msg_from_ws_v1(message)[1]
+            if b"execute_request" not in parts[0]:
+                return None
+            header, _, metadata, content = map(json.loads, parts[:4])
         elif isinstance(message, str) and "execute_request" in message:
-            header, metadata = map(json.loads(message).get, ("header", "metadata"))
+            header, metadata, content = map(json.loads(message).get, ("header", "metadata", "content"))
         else:
             return None
         cell_id = metadata["cellId"] if header["msg_type"] == "execute_request" else None
+        return (cell_id, digest(content["code"])) if cell_id and isinstance(cell_id, str) else None
     except (ValueError, LookupError, TypeError, AttributeError):
         return None
-    return cell_id if isinstance(cell_id, str) else None
 
 
 def last_contact(handler: Any) -> float:
@@ -162,11 +166,11 @@ def extend_connection(base: Any, missed: MissedOutput) -> type:
             return super().disconnect()
 
         def handle_incoming_message(self, message: str | bytes) -> Any:
-            cell_id = find_cell_id(message, bool(self.websocket_handler.selected_subprotocol))
-            if cell_id and self._reitos_watcher:
-                self._reitos_watcher.on_execute(self.session_id, cell_id)
-            if cell_id and missed.notebooks.has_cell(cell_id):
-                missed.start(missed.forget_cell(self.kernel_id, cell_id))
+            if cell := find_cell(message, bool(self.websocket_handler.selected_subprotocol)):
+                if self._reitos_watcher:
+                    self._reitos_watcher.on_execute(self.session_id, cell[0])
+                for cell_id in missed.notebooks.find_cells(*cell):
+                    missed.start(missed.forget_cell(self.kernel_id, cell_id))
             return super().handle_incoming_message(message)
 
     return Connection

@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/messages.h"
 #include "wire/nb.h"
+#include "wire/nb_redirect.h"
 #include "wire/notice.h"
 
 struct missed {
@@ -15,6 +16,7 @@ struct missed {
     /* Of the last cell while it runs; otherwise NULL. */
     char *request_id;
     struct nb_cell *fold;
+    json_t *widgets;       /* for nb_is_redirected() */
     struct jmsg *question; /* an input request that waits for a host */
 };
 
@@ -51,6 +53,7 @@ static void end_cell(struct missed *s)
 {
     missed_cells(s);
     s->fold = nb_cell_free(s->fold);
+    json_decref(STEAL(s->widgets));
     s->question = jmsg_unref(s->question);
     free(STEAL(s->request_id));
 }
@@ -177,7 +180,7 @@ bool missed_feed(struct missed *s, struct jmsg *m)
         jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
         return false;
     json_t *cell = last_cell(s);
-    if (m->channel == JCHAN_IOPUB && nb_cell_bytes(s->fold) < MISSED_CELL_MAX)
+    if (!nb_is_redirected(&s->widgets, m) && nb_cell_bytes(s->fold) < MISSED_CELL_MAX)
         nb_cell_feed(s->fold, m);
     if (jmsg_is(m, "execute_reply")) {
         json_object_set(cell, "status", json_object_get(content, "status"));

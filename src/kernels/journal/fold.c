@@ -138,6 +138,8 @@ static json_t *updated_keys(const json_t *content)
     const json_t *state = json_object_get(data, "state");
     if (strcmp(json_get_str(data, "method", ""), "update") != 0 || !json_is_object(state))
         return NULL;
+    if (json_object_get(state, "msg_id"))
+        return NULL; /* it decides where the following output is shown; see wire/nb_redirect.h */
     json_t *keys = json_object();
     const char *key;
     json_t *v, *path;

@@ -197,7 +197,9 @@ static void test_widgets(void **state)
         record("comm_msg", "q", UPDATE("c", "{\"a\":2}", "[]"), 0),        /* by 4 */
         record("comm_msg", "p", UPDATE("c", "{\"b\":1}", "[[\"a\"]]"), 1), /* before custom */
         record("comm_msg", "p", "{\"comm_id\":\"c\",\"data\":{\"method\":\"custom\"}}", 0),
-        record("comm_msg", "p", UPDATE("c", "{\"a\":2,\"b\":3}", "[]"), 0), /* stays */
+        record("comm_msg", "p", UPDATE("c", "{\"a\":2,\"b\":3}", "[]"), 0),  /* stays */
+        record("comm_msg", "p", UPDATE("o", "{\"msg_id\":\"p\"}", "[]"), 0), /* stays */
+        record("comm_msg", "p", UPDATE("o", "{\"msg_id\":\"\"}", "[]"), 0),
         record("comm_close", "p", "{\"comm_id\":\"c\"}", 0),
         record("comm_msg", "p", "nonsense", 0),
         record("comm_msg", "p", "[]", 0),

@@ -76,6 +76,39 @@ def test_outputs_without_a_client(book, cell):
     assert [e["last_modified"] for e in listing if e["name"] == b.name] == [before["last_modified"]]
 
 
+def test_notebook_without_cell_ids(book, cell):
+    b = book(cell.source + "\nn = 1", "print(n)", "n = 2", "print(n)", "print('never run')")
+    page = {**b.load(), "nbformat_minor": 0}
+    for one in page["cells"]:
+        del one["id"]
+    b.save(page)
+    b.connect()
+    for n, one in enumerate(page["cells"][:4]):
+        b.client.execute_async(one["source"], f"invented-{n}")
+    b.wait_for_output()
+    b.leave()
+    cell.finish()
+    expected = [LINES, "1\n", "", "2\n", ""]
+    wait_until(lambda: list(map(text_of, b.disk()["cells"])) == expected, details=b.disk)
+    assert "invented" not in str(b.disk())
+    b.save(page)  # a tab that has had none of the output
+    assert list(map(text_of, b.disk()["cells"])) == expected
+    assert b.disk()["nbformat_minor"] == 0 and "invented" not in str(b.disk())
+
+
+def test_output_widget_does_not_clear_its_cell(book, cell):
+    """Rich, and so Lightning, redraws its progress bars in this way."""
+    b = book(cell.source + "\nimport ipywidgets\nbar = ipywidgets.Output()\nbar.clear_output(wait=True)\n"
+             "with bar: print('50%')\nprint('end')")
+    b.connect()
+    b.run(0)
+    b.wait_for_output()
+    b.leave()
+    cell.finish()
+    wait_until(lambda: "end" in b.text(), details=b.disk)
+    assert b.text() == LINES + "end\n"
+
+
 def test_reload_in_mid_cell_and_save(book, cell):
     b = book(cell.source, "other")
     b.connect()

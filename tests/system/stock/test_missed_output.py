@@ -77,6 +77,29 @@ def test_output_is_written_and_survives_the_save_of_a_stale_tab(server):
     tab.kernel.close()
 
 
+def test_notebook_without_cell_ids(server):
+    tab = Tab(server, "colab.ipynb")
+    flag = tab.file.with_suffix(".go")
+    sources = [f"{code_waiting_for(flag)}n = 1", "print(n)", "n += 1; n", "print(n)"]
+    cells = [{"cell_type": "code", "metadata": {}, "source": source, "outputs": [], "execution_count": None}
+             for source in sources]
+    tab.model["content"].update(cells=cells, nbformat_minor=0)
+    tab.save()
+    tab.kernel.channels.execute("pass")
+    for n, source in enumerate(sources):
+        tab.kernel.channels.execute_async(source, f"invented-{n}")
+    tab.kernel.channels.close()
+    wait_until(lambda: '"execution_count": 2' in tab.file.read_text(), "the running cell in the file")
+    flag.touch()
+    tab.wait_on_disk("", "1\n", "2", "2\n")
+    tab.kernel.channels = server.connect(tab.kernel.kid)
+    tab.kernel.channels.execute(sources[2], cell_id="of-a-new-tab")
+    cells[2].update(execution_count=4, outputs=[{"output_type": "stream", "name": "stdout", "text": "3"}])
+    tab.save()
+    assert tab.on_disk() == ["", "1\n", "3", "2\n"] and '"id"' not in tab.file.read_text()
+    tab.kernel.close()
+
+
 def test_a_new_run_and_another_program_take_precedence(server):
     tab = Tab(server, "rerun.ipynb")
     tab.start_and_leave().touch()

@@ -13,6 +13,7 @@
 #include "cli/core/cli.h"
 #include "journal/journal.h"
 #include "wire/nb.h"
+#include "wire/nb_redirect.h"
 
 #define FOLLOW_MS 100
 #define SUMMARY_COLUMNS 60
@@ -25,6 +26,7 @@ struct view {
     char **ring;
     int64_t keep, seen; /* keep 0: everything, at once */
     json_t *cells;      /* outputs: request id -> index into folds */
+    json_t *widgets;    /* for nb_is_redirected() */
     struct nb_cell *folds[CELLS_MAX];
     char *heads[CELLS_MAX]; /* "In [3]: source" */
 };
@@ -226,7 +228,8 @@ static void take_output(struct view *v, struct jmsg *m, const struct jhead *h)
         return;
     if (!strcmp(h->msg_type, "execute_input"))
         take_head(v, at, content);
-    IGNORE_RESULT(nb_cell_feed(v->folds[at], m)); /* whether it changed does not matter here */
+    if (!nb_is_redirected(&v->widgets, m))
+        IGNORE_RESULT(nb_cell_feed(v->folds[at], m)); /* whether it changed does not matter */
     if (!strcmp(h->msg_type, "status") &&
         !strcmp(json_get_str(content, "execution_state", ""), "idle")) {
         close_cell(v, at);
@@ -293,6 +296,7 @@ static void close_cells(struct view *v)
     for (size_t i = 0; i < CELLS_MAX; i++)
         if (v->folds[i])
             close_cell(v, i);
+    json_decref(STEAL(v->widgets));
 }
 
 static int follow(struct view *v, struct jreader *r, const char *dir, struct err *e)

@@ -9,9 +9,10 @@
 static json_t *describe(const struct exec *x)
 {
     json_t *outputs = x->fold ? json_deep_copy(nb_cell_outputs(x->fold)) : json_array();
-    return json_pack("{s:s,s:s,s:o,s:o?,s:b}", "id", x->cell_id, "msg_id", x->msg_id, "outputs",
-                     outputs, "execution_count", x->count ? json_integer(x->count) : NULL, "done",
-                     x->done);
+    return json_pack("{s:s,s:s,s:o,s:o?,s:b,s:s,s:s}", "id", x->cell_id, "msg_id", x->msg_id,
+                     "outputs", outputs, "execution_count",
+                     x->count ? json_integer(x->count) : NULL, "done", x->done, "source_sha256",
+                     x->source, "previous_sha256", x->previous);
 }
 
 /* The last execution is always read again, because threads may add to its output. */

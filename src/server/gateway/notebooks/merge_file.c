@@ -164,6 +164,7 @@ int merge_tracks_flush(const struct cenv *env, const char *path, struct track *c
         return 0;
     struct flush f = {.cells = json_object()};
     int rc = disk_read(env, path, &f.disk, e);
+    json_t *matched = merge_add_ids(f.disk.nb, tracks, n);
     for (size_t i = 0; rc == 0 && i < n; i++) {
         list_foreach(it, &tracks[i]->execs)
         {
@@ -173,6 +174,7 @@ int merge_tracks_flush(const struct cenv *env, const char *path, struct track *c
                 put_exec(&f, tracks[i], x);
         }
     }
+    merge_remove_ids(matched);
     if (rc == 0 && json_object_size(f.cells))
         rc = flush_write(env, path, &f, e);
     for (size_t i = 0; i < n; i++) {
@@ -316,7 +318,11 @@ json_t *merge_save(const struct cenv *env, const char *path, struct merge_hold *
     for (size_t k = 0; h && k < h->n; k++)
         list_foreach(it, &h->tracks[k]->execs) container_of(it, struct exec, link)->verdict =
             VERDICT_NONE;
+    json_t *matched = h ? merge_add_ids(nb, h->tracks, h->n) : NULL;
+    if (h)
+        json_decref(merge_add_ids(s.disk.nb, h->tracks, h->n)); /* that copy is only read */
     json_array_foreach(json_object_get(nb, "cells"), i, cell) save_cell(&s, h, cell);
+    merge_remove_ids(matched);
     json_decref(s.disk.nb);
     json_decref(s.pinned);
     return s.kept;

@@ -19,6 +19,8 @@
 struct exec {
     struct list link; /* oldest first */
     char *msg_id, *cell_id;
+    /* Digests of the code that ran, and of the execution before it; empty if unknown. */
+    char source[SHA256_HEX], previous[SHA256_HEX];
     uint64_t first;       /* journal position of what `fold` holds at most */
     unsigned epoch;       /* track.epoch at the request */
     struct nb_cell *fold; /* NULL: empty */
@@ -44,10 +46,11 @@ struct track {
     struct jreader *reader;
     struct list execs;
     size_t nexecs;
-    size_t clients; /* connected, as of the start of the job */
-    unsigned epoch; /* counts the times that the last client left */
-    int warned;     /* about a file that cannot be merged into */
-    int lost;       /* outputs were dropped: the file cannot take them */
+    json_t *widgets; /* for nb_is_redirected() */
+    size_t clients;  /* connected, as of the start of the job */
+    unsigned epoch;  /* counts the times that the last client left */
+    int warned;      /* about a file that cannot be merged into */
+    int lost;        /* outputs were dropped: the file cannot take them */
 };
 
 struct track *track_new(char *dir, uint64_t next); /* dir is taken */
@@ -73,6 +76,11 @@ struct merge_hold {
     struct tracker **trackers;
     struct track **tracks; /* of the same order */
 };
+
+/* merge_match.c: gives cells without an ID that of their latest execution. `nb` may be NULL.
+ * Returns those cells for merge_remove_ids(), which frees the list and must precede any write. */
+json_t *merge_add_ids(json_t *nb, struct track *const *tracks, size_t n);
+void merge_remove_ids(json_t *changed);
 
 /* merge_file.c */
 int merge_tracks_flush(const struct cenv *env, const char *path, struct track *const *tracks,

@@ -1,9 +1,11 @@
 /* Following a kernel's journal: which cell an output belongs to, and its outputs so far. */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "gateway/notebooks/merge_int.h"
+#include "wire/nb_redirect.h"
 
 struct track *track_new(char *dir, uint64_t next)
 {
@@ -30,6 +32,7 @@ void track_free(struct track *t)
         return;
     list_foreach(it, &t->execs) track_drop(t, container_of(it, struct exec, link));
     jreader_close(t->reader);
+    json_decref(t->widgets);
     free(t->dir);
     free(t);
 }
@@ -182,6 +185,18 @@ static void update_displays(struct track *t, const struct exec *own, const struc
     }
 }
 
+/* Unlike the request, execute_input has the source of a continued cell. */
+static void on_input(const struct track *t, struct exec *x, const struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    if (jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+        return;
+    const char *code = json_get_str(content, "code", "");
+    sha256_hex(code, strlen(code), x->source);
+    for (struct list *it = x->link.prev; it != &t->execs && !*x->previous; it = it->prev)
+        memcpy(x->previous, container_of(it, struct exec, link)->source, sizeof x->previous);
+}
+
 static void on_output(struct track *t, struct exec *x, struct jmsg *m, const char *type)
 {
     if (m->seq < x->first)
@@ -189,7 +204,9 @@ static void on_output(struct track *t, struct exec *x, struct jmsg *m, const cha
     if (!x->started) {
         x->started = x->dirty = 1; /* the outputs of the run before go */
     }
-    if (x->base && strcmp(type, "execute_input") != 0)
+    if (strcmp(type, "execute_input") == 0)
+        on_input(t, x, m);
+    else if (x->base)
         clear_base(x, m, type);
     if (!x->fold)
         x->fold = nb_cell_new();
@@ -218,7 +235,7 @@ static void feed(struct track *t, struct jmsg *m, int64_t wall_us)
         x->changed_us = wall_us;
     if (m->channel == JCHAN_SHELL && x && strcmp(h->msg_type, "execute_reply") == 0)
         on_reply(t, x, m);
-    if (m->channel != JCHAN_IOPUB)
+    if (m->channel != JCHAN_IOPUB || nb_is_redirected(&t->widgets, m))
         return;
     if (x && strcmp(h->msg_type, "status") == 0)
         on_status(t, x, m);
@@ -284,10 +301,11 @@ json_t *track_save(const struct track *t)
             break;
         if (x->base || x->done)
             json_array_insert_new(list, 0,
-                                  json_pack("{s:s, s:s, s:I, s:I, s:i, s:b}", "msg", x->msg_id,
-                                            "cell", x->cell_id, "base", (json_int_t)x->base,
-                                            "first", (json_int_t)x->first, "count", x->count,
-                                            "done", x->done));
+                                  json_pack("{s:s, s:s, s:I, s:I, s:i, s:b, s:s, s:s}", "msg",
+                                            x->msg_id, "cell", x->cell_id, "base",
+                                            (json_int_t)x->base, "first", (json_int_t)x->first,
+                                            "count", x->count, "done", x->done, "source", x->source,
+                                            "previous", x->previous));
     }
     return list;
 }
@@ -306,6 +324,8 @@ void track_load(struct track *t, const json_t *saved)
         x->base = (size_t)base;
         x->count = (int)json_get_int(v, "count", 0);
         x->done = json_get_bool(v, "done", 0);
+        snprintf(x->source, sizeof x->source, "%s", json_get_str(v, "source", ""));
+        snprintf(x->previous, sizeof x->previous, "%s", json_get_str(v, "previous", ""));
         x->started = x->gap = 1;
     }
 }
