@@ -29,6 +29,11 @@ def is_loaded() -> bool:
     return _library() is not None
 
 
+def is_initialized() -> bool:
+    """Whether this process has initialized CUDA through the gate."""
+    return bool(getattr(_library(), "reitos_gate_device_count", int)())
+
+
 def epoch() -> int | None:
     """A number that changes when this process submits GPU work. None: unknown."""
     gate = _library()

@@ -9,9 +9,9 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-/* Looks in a row: much of it had changed, then faults cost more than hashing; or little had. */
-#define RESTLESS_MAX 3
-#define CALM_MAX 3
+/* Looks in a row that find little changed, after which a rewritten buffer is watched again. Hashing
+ * it that often costs about as much as the faults of one more rewrite. */
+#define CALM_MAX 8
 #define BUCKETS 4093 /* a prime, because addresses are aligned */
 
 struct buffers {
@@ -94,13 +94,17 @@ static bool became_pinned(struct buffers *t, const struct buffer *b)
     return pinned || pinned_contains(&t->pinned, b->p + b->len - 1);
 }
 
+/* Each watch splits a mapping, and Linux limits their number. */
+static bool can_watch(const struct buffers *t, const struct buffer *b, bool foreign)
+{
+    return !foreign && b->len >= STATE_BUFFER_MIN && t->pages &&
+           !pinned_overlaps(&t->pinned, b->p, b->len);
+}
+
 /* From now on. False: it cannot be watched, and has digests instead. */
 static bool watch(struct buffers *t, struct buffer *b, bool foreign)
 {
-    /* Each watch splits a mapping, and Linux limits their number. */
-    bool suitable = !foreign && b->len >= STATE_BUFFER_MIN && t->pages &&
-                    !pinned_overlaps(&t->pinned, b->p, b->len);
-    if (suitable && pages_watch(t->pages, b->p, b->len, NULL) == 0) {
+    if (can_watch(t, b, foreign) && pages_watch(t->pages, b->p, b->len, NULL) == 0) {
         compare_edges(b, false);
         return true;
     }
@@ -137,15 +141,34 @@ void buffer_compare_window(struct buffer *b, size_t first, const char *data, siz
         b->unread = false;
 }
 
+/* Watching b would hide the writes that such a buffer has yet to learn of. */
+static bool overlaps_watched(const struct buffers *t, const struct buffer *b)
+{
+    for (const struct buffer *other = t->list; other < t->list + t->n; other++)
+        if (!other->digests && b->p < other->p + other->len && other->p < b->p + b->len)
+            return true;
+    return false;
+}
+
+static void stop_watching(struct buffers *t, struct buffer *b)
+{
+    take_digests(b);
+    compare_edges(b, true); /* a thread may have written between the look and now */
+    if (pages_written(t->pages, b->p, b->len, mark, b, NULL) < 0)
+        memset(b->changed, 1, b->pieces);
+    pages_unwatch(t->pages, b->p, b->len);
+}
+
 /* Watching costs a fault for each page that is written, hashing a look at every byte. */
 static void choose(struct buffers *t, struct buffer *b, bool foreign)
 {
     size_t n = count_changed(b);
-    b->restless = n > b->pieces / 2 ? b->restless + 1 : 0;
+    b->rewritten = b->saved && n > b->pieces / 2;
     b->calm = n <= b->pieces / 4 ? b->calm + 1 : 0;
-    if (!b->digests && b->restless >= RESTLESS_MAX) {
-        take_digests(b);
-    } else if (b->digests && b->calm >= CALM_MAX && watch(t, b, foreign)) {
+    if (!b->digests && b->rewritten) {
+        stop_watching(t, b);
+    } else if (b->digests && b->calm >= CALM_MAX && can_watch(t, b, foreign) &&
+               !overlaps_watched(t, b) && watch(t, b, foreign)) {
         compare(b); /* written between the look and now */
         free(STEAL(b->digests));
     }

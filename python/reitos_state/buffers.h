@@ -3,7 +3,7 @@
  * One table for each kernel process, kept from save to save. A buffer is known by its address and
  * length: whatever object shows that memory, bytes that nobody has written are those that were
  * saved. Memory of an allocator is watched page by page (state/pages.h); memory that others may
- * write to unseen, a buffer that is rewritten again and again, and all of them where the system
+ * write to unseen, a buffer that was recently rewritten, and all of them where the system
  * cannot watch, are hashed piece by piece.
  *
  *     buffers_begin(t)
@@ -36,7 +36,8 @@ struct buffer {
     struct digest head, tail; /* of the bytes before and behind the whole pages */
     PyObject *name;           /* whose buffer it is in the last state; None: the ambient state's */
     uint32_t index;           /* which of its buffers */
-    uint8_t restless, calm;   /* looks in a row that found much changed, or little */
+    uint8_t calm;             /* looks in a row that found little changed */
+    bool rewritten;           /* most of it has changed since it was saved */
     bool saved;               /* it is in the last state; else all pieces are changed */
     uint64_t stamp;           /* on a device: of the contents that were last compared */
     bool unread;              /* on a device: `changed` is out of date */

@@ -1,4 +1,4 @@
-/* Writes the large buffers of an image: whole or as their changed pieces, each either into the
+/* Writes the large buffers of an image: whole or as their changed pieces, either into the
  * image or to the daemon's stream. */
 #include "enc.h"
 
@@ -18,6 +18,7 @@ struct output { /* of one buffer */
     struct buffer *known; /* NULL: it has no entry in the table */
     struct buf *runs;     /* NULL: it is written whole */
     struct state_run last_run;
+    size_t index; /* among the image's buffers */
     bool streamed;
 };
 
@@ -25,11 +26,10 @@ static int emit(const struct output *o, const char *data, size_t len)
 {
     struct writer *w = o->writer;
     if (o->streamed)
-        return buffer_stream_send(&w->stream, data, len);
+        return buffer_stream_send(&w->stream, o->index, data, len);
     if (enc_write_at(w->fd, data, len, w->at) < 0)
         return -1;
     w->at += len;
-    w->stream.inline_left -= len;
     return 0;
 }
 
@@ -108,7 +108,8 @@ static int write_buffer(const struct enc *e, struct writer *w, const struct regi
     struct output o = {.writer = w,
                        .known = b,
                        .runs = b && b->saved ? runs : NULL,
-                       .streamed = bytes_at_most(b, r) > w->stream.inline_left};
+                       .index = (size_t)(r - e->buffers),
+                       .streamed = w->stream.writer.fd >= 0 && bytes_at_most(b, r) > 0};
     w->at = (w->at + STATE_PAGE - 1) / STATE_PAGE * STATE_PAGE;
     *entry = (struct state_buffer){
         .offset = o.streamed ? w->stream.pieces : w->at, .len = r->len, .streamed = o.streamed};
@@ -124,6 +125,34 @@ static int write_buffer(const struct enc *e, struct writer *w, const struct regi
     return 0;
 }
 
+static int plan_snapshot(const struct enc *e, struct buffer_stream *stream)
+{
+    PyObject *list = PyList_New(e->nbuffers);
+    for (uint32_t i = 0; list && i < e->nbuffers; i++) {
+        const struct region *r = &e->buffers[i];
+        const struct buffer *b = find_known(e, r);
+        unsigned long long address = r->source ? 0 : (uintptr_t)r->p;
+        PyObject *entry = Py_BuildValue("(Knni)", address, (Py_ssize_t)r->len,
+                                        (Py_ssize_t)bytes_at_most(b, r), b && b->rewritten);
+        PyList_SET_ITEM(list, i, entry);
+        if (!entry)
+            Py_CLEAR(list);
+    }
+    int rc = list ? buffer_stream_plan(stream, list) : -1;
+    Py_XDECREF(list);
+    return rc;
+}
+
+/* Host memory goes first and without a break: reading a device lets other threads run. */
+enum pass { PASS_CLONED, PASS_HOST, PASS_DEVICE, PASSES };
+
+static enum pass pass_of(const struct enc *e, const struct writer *w, uint32_t buffer)
+{
+    if (e->buffers[buffer].source)
+        return PASS_DEVICE;
+    return buffer_stream_is_cloned(&w->stream, buffer) ? PASS_CLONED : PASS_HOST;
+}
+
 int enc_write_buffers(const struct enc *e, int fd, struct state_buffer *entries, struct buf *runs,
                       uint64_t *at)
 {
@@ -132,10 +161,11 @@ int enc_write_buffers(const struct enc *e, int fd, struct state_buffer *entries,
     for (uint32_t i = 0; i < e->nbuffers; i++)
         total += bytes_at_most(find_known(e, &e->buffers[i]), &e->buffers[i]);
     int rc = buffer_stream_open(&w.stream, e->streaming, total, e->held_bytes);
-    /* Host memory goes first and without a break: reading a device lets other threads run. */
-    for (int on_device = 0; on_device <= 1; on_device++)
+    if (rc == 0 && w.stream.writer.fd >= 0)
+        rc = plan_snapshot(e, &w.stream);
+    for (enum pass pass = PASS_CLONED; pass < PASSES; pass++)
         for (uint32_t i = 0; i < e->nbuffers && rc == 0; i++)
-            if ((e->buffers[i].source != NULL) == on_device)
+            if (pass_of(e, &w, i) == pass)
                 rc = write_buffer(e, &w, &e->buffers[i], &entries[i], &runs[i]);
     if (rc == 0)
         rc = buffer_stream_finish(&w.stream);

@@ -15,6 +15,7 @@
 #include "np.h"
 #include "references.h"
 #include "remap.h"
+#include "sender.h"
 #include "span.h"
 #include "termination.h"
 #include "watch.h"
@@ -681,6 +682,8 @@ PyMODINIT_FUNC PyInit__state(void)
         (watch_setup(module) < 0 || identity_register(module) < 0 || frames_register(module) < 0))
         Py_CLEAR(module);
     if (module && (span_register(module) < 0 || references_register(module) < 0))
+        Py_CLEAR(module);
+    if (module && sender_register(module) < 0)
         Py_CLEAR(module);
     if (module && PyModule_AddStringConstant(module, "SHARES_WITH", DEC_SHARES_WITH) < 0)
         Py_CLEAR(module);

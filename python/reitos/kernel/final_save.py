@@ -14,6 +14,7 @@ from typing import Any
 from reitos import _state, gate
 from reitos.autosave.service import Autosaver
 from reitos.state.common.notices import Notices
+from reitos.state.daemon import sender
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
@@ -92,6 +93,7 @@ class FinalSave:
             await self._take_savepoint(deadline, self.exit_process)
             if not self._cells.busy:
                 await self._save_finished_cells(deadline)
+            await sender.finished(deadline)
         finally:
             self.exit_process()
 
@@ -104,8 +106,10 @@ class FinalSave:
             os.killpg(0, signal.SIGINT)
             await self._await_cell(EXIT_S + _spare_seconds(deadline), deadline)
         if cells.busy and not self._saver.deferred:  # it ignores the interrupt, and no other cell is at stake
+            await sender.finished(deadline)
             os._exit(0)
         await self._save_finished_cells(deadline)
+        await sender.finished(deadline)
         timer = threading.Timer(EXIT_S, os._exit, (0,))
         timer.daemon = True
         timer.start()
@@ -123,8 +127,12 @@ class FinalSave:
     async def _take_savepoint(self, deadline: float, exit_process: Callable[[], None]) -> None:
         """Returns only if there is none. The process exits at the savepoint, so that no work is done twice
         and no `finally` block removes what the cell needs. The daemon finishes the saves that it was sent."""
+        def exit_when_sent() -> None:
+            sender.wait(deadline)
+            exit_process()
+
         self._autosave.savepoints.files.stopping = self._saver.streaming.is_final = True
-        cell = self._autosave.request_final_save(exit_process)
+        cell = self._autosave.request_final_save(exit_when_sent)
         if cell is not None and cell.is_in_loop():  # if it is paused, its neighbour may be stopping too
             await _wait_until(lambda: not (self._cells.busy and gate.released() and gate.allocated_bytes()),
                               (time.monotonic() + deadline) / 2)

@@ -157,7 +157,7 @@ class Keeper:
         elif op == "referenced" and files:
             self.saver.model_files.on_referenced(read_json(files.pop()))
         elif op == "flush":
-            self.saver.coalescer.urgent = self.saver.deferred
+            self.saver.on_flush_request()
         elif op == "failed" and seq in self.queue.waiting:
             self.queue.drop(seq, message.get("reason", ""), codes.of_message(message, "reason"))
         elif op == "mirror":

@@ -16,6 +16,7 @@ from reitos.kernel.cell_events import EVENTS, CellEvents
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
 from reitos.state.common.event_loop import runs_on
+from reitos.state.daemon import sender
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.save_queue import CAPACITY_WAIT_S, SaveQueue
 from reitos.state.idling.idle import Idle
@@ -142,6 +143,7 @@ class KernelHooks:
                 deadline = time.monotonic() + CAPACITY_WAIT_S
                 flushed = asyncio.run_coroutine_threadsafe(flush(deadline), self._loop)
                 await asyncio.wait([asyncio.wrap_future(flushed)], timeout=CAPACITY_WAIT_S)
+            await sender.finished(time.monotonic() + CAPACITY_WAIT_S)
             return await _call(handler, args)
         return handle
 

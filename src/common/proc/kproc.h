@@ -69,7 +69,9 @@ void kproc_signal_below(pid_t pid, int sig);
  */
 int kproc_on_gpu(pid_t pid);
 /* Bytes of memory that `pid` and its descendants have written to; files that are mapped do not
- * count. `exactly`: what several of them share counts once. That takes long where there is much. */
+ * count. `exactly`: what several of them share counts once. That takes long where there is much.
+ * It also leaves out the snapshot of a background save (reitos_state/sender.h), so that saving
+ * cannot take a kernel beyond a limit. */
 uint64_t kproc_memory(pid_t pid, int exactly);
 
 /* "killed by signal 9 (SIGKILL)", "exit code 1", "out of memory". Returns `out`. */

@@ -105,6 +105,13 @@ int pages_watch(struct pages *p, const void *a, size_t len, struct err *e)
     return 0;
 }
 
+void pages_unwatch(struct pages *p, const void *a, size_t len)
+{
+    struct uffd_protect unprotect = {.mode = 0};
+    if (whole(a, len, &unprotect.range)) /* a page that stays protected costs one more fault */
+        IGNORE_RESULT(ioctl(p->uffd, UFFD_IO_PROTECT, &unprotect));
+}
+
 static int scan(struct pages *p, struct uffd_range r, struct scan s, pages_cb cb, void *arg,
                 struct err *e)
 {

@@ -29,6 +29,8 @@ int pages_open(struct pages **ret, struct err *e) WARN_UNUSED;
 void pages_close(struct pages *p); /* NULL-safe; nothing is watched any more */
 
 int pages_watch(struct pages *p, const void *a, size_t len, struct err *e) WARN_UNUSED;
+/* Writes cause no more faults, and all pages count as written. */
+void pages_unwatch(struct pages *p, const void *a, size_t len);
 /* Calls back for each stretch that was written, in order, and watches it again from before the
  * call: what is written meanwhile shows up next time. */
 typedef void (*pages_cb)(void *arg, const char *from, const char *to);

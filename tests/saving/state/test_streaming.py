@@ -73,10 +73,10 @@ def test_whole_and_edited_buffers(nb):
     assert 6 << 20 < stored_bytes(nb) - before < 8 << 20
 
 
-@pytest.mark.parametrize(("count", "copied"), [(1, 1), (4, 1), (6, 0)])
+@pytest.mark.parametrize(("count", "copied"), [(1, 1), (4, 0)])
 def test_image_stays_within_the_limit(nb, count, copied):
     size = nb.text(f"import numpy as np, reitos; arrays = [np.arange(150_000.) for _ in range({count})]\n"
-                   f"reitos.savepoint(0); print(*(s.bytes for s in {KEEPER}.queue.waiting.values()))")
+                   f"reitos.savepoint(0); print(*(s.image_bytes for s in {KEEPER}.queue.waiting.values()))")
     assert int(size) // 1_200_000 == copied
 
 

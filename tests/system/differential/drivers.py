@@ -183,6 +183,12 @@ class ReitosKernel(Kernel):
     def receive(self):
         return self._channels.recv()
 
+    def await_queued(self):
+        """Until the shim has the cells that were sent: it answers kernel_info itself, in order."""
+        request = self._channels.request("kernel_info_request")
+        while self.receive()["parent_header"].get("msg_id") != request:
+            pass
+
     def model(self):
         models = self.server.client.api("GET", "reitos/api/kernels", expect=200).json()["kernels"]
         return next(model for model in models if model["id"] == self.id)

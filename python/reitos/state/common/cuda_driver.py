@@ -37,6 +37,10 @@ def call(function: str, *arguments: object, accepted: int = 0) -> None:
         raise DriverError(f"{function} failed with CUDA error {status}", status)
 
 
+def is_initialized() -> bool:
+    return status_of("cuCtxGetCurrent", ctypes.byref(ctypes.c_void_p())) == 0
+
+
 def current_context() -> int | None:
     """The handle of this thread's context, if it has one."""
     context = ctypes.c_void_p()

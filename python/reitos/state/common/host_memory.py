@@ -33,10 +33,10 @@ def cgroup_limits(root: Path, all_cache: bool = False) -> Iterator[tuple[int, in
         yield group.limit, group.limit - used
 
 
-def available(root: Path = Path("/")) -> int:
+def available(root: Path = Path("/"), all_cache: bool = False) -> int:
     """The smallest free amount among the host and the control groups, less a reserve."""
     host = read_counters(root / "proc/meminfo")
-    limits = [(host["MemTotal"] << 10, host["MemAvailable"] << 10), *cgroup_limits(root)]
+    limits = [(host["MemTotal"] << 10, host["MemAvailable"] << 10), *cgroup_limits(root, all_cache)]
     host_total = limits[0][0]
     return max(0, min(int(free - min(limit, host_total) * RESERVE) for limit, free in limits))
 

@@ -5,6 +5,8 @@ state_files = files(
   'link.py',
   'mirror_status.py',
   'save_queue.py',
+  'sender.py',
+  'snapshot_plan.py',
   'spill.py',
   'streaming.py',
 )

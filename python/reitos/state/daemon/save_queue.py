@@ -5,13 +5,14 @@ from __future__ import annotations
 import functools
 import os
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
 from reitos.cgroup import memory_limit
 from reitos.state.common.event import Event
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import GAP_MARK
+from reitos.state.daemon import sender
 from reitos.state.daemon.channel import Closed, Descriptor, sealed_json
 from reitos.state.daemon.link import PAUSE_S, WELCOME_S, Link
 
@@ -20,8 +21,14 @@ HANDOVER_S = 60
 CAPACITY_WAIT_S = 30  # for a daemon that does not keep up
 WAITING_MAX = 64  # saves
 MEMORY_SHARE = 0.05  # of the memory limit, for the images of waiting saves
+SMALL_BYTES = 64 << 20  # a larger image is not kept once the daemon has it
 FAILURES_MAX = 100
 NOTES_MAX = 20  # sentences in a record
+
+
+class Stream(NamedTuple):
+    size: int  # in bytes, at most
+    in_background: bool
 
 
 class Save:
@@ -29,17 +36,20 @@ class Save:
 
     base: the save that it is a delta of; 0 for the restored state, None if it is complete.
     covered: all variables were compared.
-    streamed: the image refers to a stream, so it is of use only on the connection that carried that.
+    stream: what the image refers to. It is then of use only on the connection that carried that.
     """
 
     def __init__(self, seq: int, base: int | None, covered: bool, cell: Any, notes: list[str], record: int,
-                 image: int, streamed: bool) -> None:
-        self.streamed = streamed
+                 image: int, stream: Stream | None) -> None:
+        self.streamed, self.can_resend = stream is not None, stream is None
+        self.in_background = stream is not None and stream.in_background
         self.seq, self.base, self.covered, self.cell, self.notes = seq, base, covered, cell, notes
         self.files = Descriptor(record), Descriptor(image)
-        self.bytes = os.fstat(image).st_size
+        self.image_bytes = os.fstat(image).st_size
+        self.bytes = self.image_bytes + (stream.size if stream else 0)
 
     def close(self) -> None:
+        self.can_resend = False
         for file in self.files:
             file.close()
 
@@ -75,12 +85,12 @@ class SaveQueue:
         return notes
 
     def add(self, cell: Any, notes: list[str], record: dict[str, Any], image: int, whole: bool,
-            covered: bool, streamed: bool = False) -> Save:
+            covered: bool, stream: Stream | None = None) -> Save:
         """Takes ownership of `image`."""
         sealed = sealed_json(record)
         base, self.seq = None if whole else self.seq, self.seq + 1
         self.after_autosave = cell.autosave
-        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image, streamed)
+        save = self.waiting[self.seq] = Save(self.seq, base, covered, cell, notes, sealed, image, stream)
         self._transmit(save)
         self._link.reach()
         return save
@@ -99,6 +109,8 @@ class SaveQueue:
         if save.base is not None:
             message["base"] = save.base
         self.send(message, [file.fd for file in save.files])
+        if save.image_bytes > SMALL_BYTES and self._link.welcomed:
+            save.close()  # a running cell would not read the confirmation
 
     def send(self, message: dict[str, Any], files: list[int] | None = None) -> None:
         """Sends a message if the daemon is connected."""
@@ -164,12 +176,17 @@ class SaveQueue:
         return True
 
     def waiting_bytes(self) -> int:
-        return sum(save.bytes for save in self.waiting.values())
+        return sum(save.image_bytes for save in self.waiting.values())
+
+    def has_background_save(self) -> bool:
+        return any(save.in_background for save in self.waiting.values())
 
     def drop(self, seq: int, why: str, code: str | None = None) -> None:
         """A save has failed, and so have those based on it. The next one is complete."""
         newer_notes = self.take_notes()
         save = self.waiting.get(seq)
+        if save is not None and save.in_background and code is None:
+            why = sender.failure() or why
         while save is not None:
             self.waiting.pop(save.seq).close()
             self.notes += save.notes
@@ -201,7 +218,7 @@ class SaveQueue:
         for save in list(self.waiting.values()):
             if save.seq <= received:
                 self._finish(save.seq)
-            elif save.streamed:
+            elif not save.can_resend:
                 self.drop(save.seq, UNREACHABLE)
             elif save.seq in self.waiting:  # not dropped with its base
                 self._transmit(save)

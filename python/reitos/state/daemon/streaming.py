@@ -1,13 +1,17 @@
-"""Decides which buffer data a save copies into its image, and which it streams to the daemon.
+"""Decides whether a save copies its buffers into its image, or streams them to the daemon.
 
-A copy lets the next cell start at once, but occupies memory until the save is durable. A save that exceeds
-the snapshot limit is therefore sent through a socket while the kernel waits (reitos_state/buffer_stream.h).
-Copies that reducers make count against the same limit, and wait on disk beyond their share of it.
+An image can wait for a daemon that is away, but its new pages are slow to fill. A large save is therefore sent
+through a socket (reitos_state/buffer_stream.h): in the background if memory can hold a snapshot
+(snapshot_plan.py), and otherwise while the kernel waits. The kernel also waits after a failed save, so that
+the same cause cannot defeat every attempt. Large copies that reducers make wait on disk.
 """
 
 from __future__ import annotations
 
+import asyncio
+import atexit
 import errno
+import math
 import os
 import shutil
 import socket
@@ -15,20 +19,20 @@ import weakref
 from collections.abc import Callable
 from typing import NoReturn
 
+from reitos import _state
 from reitos.state.common.errors import SaveTooLarge
-from reitos.state.daemon import codes
+from reitos.state.daemon import codes, sender, snapshot_plan
 from reitos.state.daemon.channel import close_all, sealed_json
 from reitos.state.daemon.link import Link
-from reitos.state.daemon.save_queue import UNREACHABLE, SaveQueue
+from reitos.state.daemon.save_queue import SMALL_BYTES, UNREACHABLE, SaveQueue, Stream
+from reitos.state.daemon.sender import STALLED
 from reitos.state.daemon.spill import SpilledBuffer, SpillFile
 
-SNAPSHOT_BYTES = 768 << 20  # for all saves that are not durable yet
-SMALL_BYTES = 64 << 20  # always copied, so that a small save never waits for a large one
-COPY_SHARE = 3  # copying less than a third of a save costs more memory and time than it is worth
+SNAPSHOT_BYTES = 768 << 20  # for all images that are waiting for the daemon
 REDUCERS_SHARE = 8  # of the limit, an eighth may be output of reducers
 DISK_FACTOR = 3  # free space needed to spill a buffer, so that the store can still take it
 SEND_BUFFER_BYTES = 4 << 20  # Linux may grant less
-STALLED = "the daemon does not keep up"
+STAGING_KEPT_S = 120  # after its last use, or until the running cell ends
 
 
 class StreamError(Exception):
@@ -39,8 +43,15 @@ class StreamError(Exception):
         self.code = code
 
 
+def _configured_limit() -> int | None:
+    setting = os.environ.get("REITOS_SNAPSHOT_MIB", "")
+    if setting and not setting.isdecimal():
+        raise StreamError(f"REITOS_SNAPSHOT_MIB is {setting[:20]!r}; set it to a whole number")
+    return int(setting) << 20 if setting else None
+
+
 class Streaming:
-    """The policy of one kernel. The encoder calls spill(), begin() and fail()."""
+    """The policy of one kernel. The encoder calls spill(), begin(), plan() and fail()."""
 
     def __init__(self, link: Link, queue: SaveQueue, spill_folder: str) -> None:
         self.spill_folder = spill_folder
@@ -50,13 +61,20 @@ class Streaming:
         self.timeout = 60.0  # seconds without progress
         self.stop_fd = -1  # once it is readable, a streamed save raises SaveTooLarge
         self.streamed = False  # the last image refers to a stream
+        self.snapshot: snapshot_plan.Plan | None = None  # of that stream, if it is sent in the background
         self.size = 0  # bytes of buffers that it wrote, or compared on a device
         self.make_offer: Callable[[int], dict[str, object] | None] = lambda size: None
         self.offer: dict[str, object] | None = None  # model files that may hold those buffers
         self.can_repeat = False  # another save follows if this one fails
         self.is_final = False  # the process exits after its next savepoint
         self._fitting_size: int | None = 0  # of a stream that was measured and fits; None: the next one does
+        self._may_clone = True
+        self._staging_timer: asyncio.TimerHandle | None = None
         queue.failed.subscribe(self._on_failure)
+        atexit.register(sender.wait, math.inf)  # the sender has deadlines of its own
+
+    def last_stream(self) -> Stream | None:
+        return Stream(self.size, self.snapshot is not None) if self.streamed else None
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         if code == codes.OVER_BUDGET:
@@ -74,10 +92,8 @@ class Streaming:
         return 0
 
     def _snapshot_limit(self) -> int:
-        setting = os.environ.get("REITOS_SNAPSHOT_MIB", "")
-        if setting and not setting.isdecimal():
-            raise StreamError(f"REITOS_SNAPSHOT_MIB is {setting[:20]!r}; set it to a whole number")
-        limit = int(setting) << 20 if setting else min(SNAPSHOT_BYTES, int(self._queue.capacity))
+        if (limit := _configured_limit()) is None:
+            limit = min(SNAPSHOT_BYTES, int(self._queue.capacity))
         return max(limit - self._queue.waiting_bytes(), min(limit, SMALL_BYTES))
 
     def spill(self, data: memoryview, held: int) -> SpilledBuffer | None:
@@ -95,28 +111,64 @@ class Streaming:
             self._link.log(f"a reducer's output stays in memory: {error}")
             return None
 
-    def begin(self, size: int, held: int) -> tuple[int, int, int, int] | None:
-        """None if `size` bytes fit in the image beside `held` bytes of reducers' output. Otherwise a socket
-        that the caller closes, the bytes that may still go into the image, the timeout in milliseconds, and
-        stop_fd."""
-        self.size, self.streamed = size, False
+    def _fits_image(self, size: int, held: int) -> bool:
+        if not size or not self.supported:
+            return True
+        return size + held <= self._snapshot_limit() and (size <= SMALL_BYTES or not self._link.welcomed)
+
+    def begin(self, size: int, held: int) -> tuple[int, int, int] | None:
+        """None if `size` bytes go into the image, beside `held` bytes of reducers' output. Otherwise a socket
+        that the caller closes, the timeout in milliseconds, and stop_fd."""
+        self.size, self.streamed, self.snapshot = size, False, None
         self.offer = self.make_offer(size)
-        if not size or not self.supported or size <= (limit := max(self._snapshot_limit() - held, 0)):
+        if self._fits_image(size, held):
             return None
+        if sender.is_busy():
+            if not _state.await_sender(self.stop_fd):
+                raise SaveTooLarge
+            self._link.stalled |= _state.sender_status() == errno.ETIMEDOUT
         if self._link.stalled and self._link.channel is not None and not self._link.channel.wait(0):
             raise StreamError(STALLED)
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+            ours.setblocking(False)
             offer = [sealed_json(self.offer)] if self.offer else []
             self._queue.send({"op": "stream", "bytes": self._size_to_check(), "codes": True},
                              [theirs.fileno(), *offer])
             close_all(offer)
             if not self._link.welcomed:
+                if self._fits_image(size, held):
+                    return None
                 raise StreamError(UNREACHABLE)
             self.streamed = True
-            copied = limit if size <= COPY_SHARE * limit else 0
-            return ours.detach(), copied, int(self.timeout * 1000), self.stop_fd
+            return ours.detach(), int(self.timeout * 1000), self.stop_fd
+
+    def plan(self, buffers: list[tuple[int, int, int, bool]]) -> snapshot_plan.Plan | None:
+        """For the stream that has begun. None: the kernel waits for it."""
+        self._may_clone &= _state.sender_status() != errno.EFAULT
+        limit = _configured_limit()
+        has_spilled = self._spill_file is not None and self._spill_file() is not None
+        if self.is_final or self._queue.complaint or has_spilled or limit is not None and self.size > limit:
+            return None
+        try:
+            process = snapshot_plan.survey(self._may_clone)
+        except OSError as error:
+            self._link.log(f"the kernel waits for a save, because its free memory is unknown: {error}")
+            return None
+        self.snapshot = snapshot_plan.choose([snapshot_plan.Buffer(*each) for each in buffers], process)
+        if self.snapshot is not None and self.snapshot.keeps_staging:
+            self._release_staging_later()
+        return self.snapshot
+
+    def _release_staging_later(self) -> None:
+        if self._staging_timer is not None:
+            self._staging_timer.cancel()
+        self._staging_timer = self._link.loop.call_later(STAGING_KEPT_S, self._release_staging)
+
+    def _release_staging(self) -> None:
+        if not _state.release_staging():
+            self._release_staging_later()
 
     def fail(self, error: int, from_daemon: bytes) -> NoReturn:
         if error == errno.ECANCELED:

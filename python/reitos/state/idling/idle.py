@@ -25,6 +25,7 @@ from reitos.state.common import host_memory
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import missing_of
+from reitos.state.daemon import sender
 from reitos.state.idling import reclaim
 from reitos.state.idling.restore_check import RestoreCheck
 from reitos.state.objects import autograd, device_memory, http_pools, native_types, progress_bars, workers
@@ -249,7 +250,7 @@ class Idle:
             with contextlib.suppress(OSError, ValueError, IndexError), open(f"/proc/{name}/stat", "rb") as f:
                 title, _, rest = f.read().partition(b" (")[2].rpartition(b") ")
                 state, parent, _, session = rest.split()[:4]
-                if int(name) == me or int(name) in ignored or state in b"ZX":
+                if int(name) == me or int(name) in ignored or state in b"ZX" or title == sender.NAME:
                     continue
                 ours = me in (int(parent), int(session))
                 if not ours and int(parent) == shim:

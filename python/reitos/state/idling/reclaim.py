@@ -162,6 +162,7 @@ class Reclaimer:
             # The periodic comparison of all variables would read the buffers back in.
             if not self.has_background_work():
                 self._background.check_and_pause()
+            _state.release_staging()
             await self.release_buffers()
         except OSError as e:
             self._notices.log(f"cannot release the memory of large buffers: {e}")

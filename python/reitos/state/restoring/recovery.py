@@ -192,7 +192,7 @@ class Recovery:
             self.restore(savepoints)
         finally:
             self._deferral.take()
-        self._saver.ran.clear()
+        self._saver.state.on_restore()
         self._loop.call_later(SLICE_PAUSE_S, self.load_slice)
 
     def decline(self) -> str:

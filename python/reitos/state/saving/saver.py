@@ -24,7 +24,8 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import memory_file, seal
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import WAITING_MAX, SaveQueue
-from reitos.state.daemon.streaming import STALLED, StreamError, Streaming
+from reitos.state.daemon.sender import STALLED
+from reitos.state.daemon.streaming import StreamError, Streaming
 from reitos.state.objects import device_digest, device_memory
 from reitos.state.process import ambient, device_barrier
 from reitos.state.process.device_barrier import Outcome
@@ -72,6 +73,7 @@ class Saver:
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
+        self._is_marked = False
         self.capture_extras: Callable[[], dict[str, Any]] = dict  # additions to the state of the process
         self.cell_saved: Event[[]] = Event()  # a cell or a savepoint was captured
         self.version_captured: Event[[]] = Event()  # any capture other than an autosave
@@ -135,6 +137,7 @@ class Saver:
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         self.state.on_failure()
+        self._update_mark()
         if self._queue.complaint != why:
             text = message("save-failed", count=count, why=why, advice=self.oversized.explain(code))
             self._notices.tell(text, True, code=code)
@@ -142,6 +145,7 @@ class Saver:
     def _on_durable(self, seq: int, count: int) -> None:
         self._cells.on_durable(count)
         self.coalescer.note_durable(seq)
+        self._update_mark()
 
     def before_request(self, can_share_save: bool) -> None:
         """Saves what the previous cell left, or coalesces it with the cell that is about to run."""
@@ -321,7 +325,8 @@ class Saver:
         if self.streaming.offer and not self.streaming.streamed:
             record["model_files"] = self.streaming.offer
         self.model_files.after_save()
-        save = self._queue.add(cell, notes, record, image, whole, looked is None, self.streaming.streamed)
+        save = self._queue.add(cell, notes, record, image, whole, looked is None, self.streaming.last_stream())
+        self._update_mark()
         self.oversized.note_captured(max(save.bytes, self.streaming.size))
         if not cell.autosave:  # otherwise the cell's own save still has to account for coalesced cells
             self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
@@ -394,8 +399,15 @@ class Saver:
         """Whether the save is deferred because it would block the kernel in the GPU queue."""
         return self._needs_gpu or self.stranded.exists() and self._can_coalesce()
 
+    def _update_mark(self) -> None:
+        """Asks the shim for time at a shutdown, while a save still needs this process."""
+        is_needed = self.deferred or self._queue.has_background_save()
+        if is_needed != self._is_marked:
+            self._is_marked = is_needed
+            self._mark.set_deferred(is_needed)
+
     def _on_deferred(self) -> None:
-        self._mark.set_deferred(self.deferred)
+        self._update_mark()
         self._queue.send({"op": "deferred", "active": self.deferred})
 
     def defer(self, cell: Any, patience: int = 1) -> None:
@@ -433,7 +445,7 @@ class Saver:
         self.coalescer.cells.append(cell.count)
 
     def writing_large(self) -> bool:
-        return self.coalescer.seq in self._queue.waiting
+        return self.coalescer.seq in self._queue.waiting or self._queue.has_background_save()
 
     def flush_large_saves(self) -> bool:
         """Captures a deferred save now. Returns whether a large save is still being written."""

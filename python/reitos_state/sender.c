@@ -1,0 +1,274 @@
+/* The encoder lists frames, and then starts a thread. The thread takes a descriptor table of its
+ * own, so that the notebook can neither close the socket nor pass it to a forked worker, and starts
+ * the clone if there are frames for one. Only then does the kernel continue. The thread waits for
+ * the clone, sends the staged frames, ends the stream and frees the snapshot.
+ *
+ * The daemon publishes nothing from a stream without an end. Every failure therefore just frees the
+ * snapshot and closes the socket: the daemon is gone, stalls or refuses the data, the clone is
+ * killed, or the notebook needs the memory. The daemon then reports the save as failed.
+ */
+#include "sender.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <pthread.h>
+#include <sched.h>
+#include <semaphore.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+#include "sender_clone.h"
+#include "staging.h"
+#include "state/image.h"
+
+#define NAME "reitos-sender"                    /* as in proc/kproc_tree.c */
+#define FRAME_BYTES ((size_t)128 * STATE_PIECE) /* the clone releases memory frame by frame */
+#define MEMORY_CHECK_US 5000
+#define FDS_MAX 65536
+#define NR_CLOSE_RANGE 436 /* older headers lack it and its flag */
+#define UNSHARE_TABLE 2U
+
+enum phase { IDLE, LISTING, SENDING };
+
+/* While it is SENDING, all but the first two fields belong to the thread. */
+static struct {
+    pid_t owner;
+    _Atomic enum phase phase;
+    int error; /* of the last save */
+    struct staging staging;
+    struct slice *frames;
+    size_t count, capacity, cloned; /* the first `cloned` frames are the clone's */
+    struct frame_writer writer;
+    sem_t started;
+    bool has_started;
+    pid_t clone;
+    uint64_t memory_max;
+    int64_t checked_us;
+} sender;
+
+/* A forked process has neither the thread nor the staging area. */
+static enum phase current_phase(void)
+{
+    if (sender.owner != getpid()) {
+        memset(&sender, 0, sizeof sender);
+        sender.owner = getpid();
+    }
+    return sender.phase;
+}
+
+static void finish(int error)
+{
+    assert(sender.phase != IDLE);
+    if (error) /* the socket may still refer to its pages */
+        staging_release(&sender.staging);
+    else
+        staging_finish(&sender.staging);
+    free(STEAL(sender.frames));
+    sender.count = sender.capacity = sender.cloned = 0;
+    sender.error = error;
+    sender.phase = IDLE;
+}
+
+static int send_from(const struct frame_writer *w, size_t first)
+{
+    int error = 0;
+    for (size_t i = first; i < sender.count && !error; i++)
+        error = frame_writer_send(w, sender.frames[i].data, sender.frames[i].len);
+    if (!error)
+        error = frame_writer_drain(w);
+    return error ? error : frame_writer_send(w, NULL, 0);
+}
+
+/* ---- the thread: it calls the system directly where a preloaded library tracks descriptors ----
+ */
+
+/* Resident anonymous memory; 0 if the process is gone. */
+static uint64_t anonymous_bytes(pid_t pid)
+{
+    char path[32], text[128] = "";
+    snprintf(path, sizeof path, "/proc/%d/statm", pid);
+    long fd = syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return 0;
+    syscall(SYS_read, fd, text, sizeof text - 1);
+    syscall(SYS_close, fd);
+    char *at = text + strcspn(text, " ");
+    uint64_t resident = strtoull(at, &at, 10);
+    return (resident - strtoull(at, NULL, 10)) * (uint64_t)getpagesize();
+}
+
+/* Pages that the clone still shares count twice, because the kernel may write to them. */
+static int check_memory(void *unused)
+{
+    (void)unused;
+    if (sys.mono_us() - sender.checked_us < MEMORY_CHECK_US)
+        return 0;
+    sender.checked_us = sys.mono_us();
+    uint64_t clones = sender.clone ? anonymous_bytes(sender.clone) : 0;
+    return anonymous_bytes(sender.owner) + clones > sender.memory_max ? ENOMEM : 0;
+}
+
+static bool keep_only_descriptor(int kept)
+{
+    int end = kept;
+    if (syscall(NR_CLOSE_RANGE, kept + 1, ~0U, UNSHARE_TABLE) < 0) { /* before Linux 5.9 */
+        if (unshare(CLONE_FILES) < 0)
+            return false;
+        end = FDS_MAX;
+    }
+    for (int fd = 0; fd < end; fd++)
+        if (fd != kept)
+            syscall(SYS_close, fd);
+    return true;
+}
+
+static bool take_snapshot(struct frame_writer *w)
+{
+    if (prctl(PR_SET_NAME, NAME) < 0 || !keep_only_descriptor(w->fd))
+        return false;
+    w->check = check_memory;
+    frame_writer_use_references(w);
+    sender.memory_max += anonymous_bytes(sender.owner);
+    sender.clone = sender.cloned ? sender_clone_start(w, sender.frames, sender.cloned) : 0;
+    return sender.clone >= 0;
+}
+
+static void *run_thread(void *unused)
+{
+    struct frame_writer w = sender.writer;
+    bool has_started = sender.has_started = take_snapshot(&w);
+    sem_post(&sender.started);
+    if (!has_started)
+        return unused;
+    int error = sender.clone ? sender_clone_wait(sender.clone, &w) : 0;
+    sender.clone = 0;
+    finish(error ? error : send_from(&w, sender.cloned));
+    shutdown(w.fd, SHUT_WR); /* only now, so that the error is known when the daemon answers */
+    return unused;
+}
+
+/* ---- for the encoder ---- */
+
+bool sender_begin(size_t staged, bool keep, uint64_t spare)
+{
+    if (current_phase() != IDLE || !staging_reserve(&sender.staging, staged, keep))
+        return false;
+    sender.memory_max = spare;
+    sender.phase = LISTING;
+    return true;
+}
+
+static void add_frames(const char *data, size_t len)
+{
+    assert(sender.phase == LISTING);
+    for (size_t at = 0; at < len; at += FRAME_BYTES) {
+        if (sender.count == sender.capacity) {
+            sender.capacity = 2 * sender.capacity + 64;
+            sender.frames = xrealloc(sender.frames, sender.capacity * sizeof *sender.frames);
+        }
+        sender.frames[sender.count++] = (struct slice){data + at, Py_MIN(FRAME_BYTES, len - at)};
+    }
+}
+
+void sender_add_cloned(const void *data, size_t len)
+{
+    assert(sender.cloned == sender.count);
+    add_frames(data, len);
+    sender.cloned = sender.count;
+}
+
+int sender_add_staged(const void *data, size_t len)
+{
+    const void *copy = staging_copy(&sender.staging, data, len);
+    if (!copy)
+        return ENOBUFS;
+    add_frames(copy, len);
+    return 0;
+}
+
+static bool start_thread(void)
+{
+    pthread_t thread;
+    sigset_t all, before;
+    sender.has_started = false;
+    sem_init(&sender.started, 0, 0);
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    if (pthread_create(&thread, NULL, run_thread, NULL) == 0) {
+        pthread_detach(thread);
+        while (sem_wait(&sender.started) < 0) /* the thread waits for nothing before it posts */
+            assert(errno == EINTR);
+    }
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    return sender.has_started;
+}
+
+int sender_start(const struct frame_writer *w)
+{
+    assert(sender.phase == LISTING);
+    sender.writer = *w;
+    sender.phase = SENDING;
+    if (start_thread())
+        return 0;
+    int error = send_from(w, 0);
+    finish(0);
+    return error;
+}
+
+void sender_cancel(void)
+{
+    assert(sender.phase == LISTING);
+    finish(0);
+}
+
+/* ---- for Python ---- */
+
+static PyObject *sender_status(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    return PyLong_FromLong(current_phase() == IDLE ? sender.error : EINPROGRESS);
+}
+
+static PyObject *await_sender(PyObject *self, PyObject *args)
+{
+    struct pollfd stop = {.events = POLLIN};
+    (void)self;
+    if (!PyArg_ParseTuple(args, "i:await_sender", &stop.fd))
+        return NULL;
+    while (current_phase() == SENDING) /* each of the thread's waits has a deadline */
+        if (poll(&stop, 1, 1) > 0)
+            Py_RETURN_FALSE;
+    Py_RETURN_TRUE;
+}
+
+static PyObject *release_staging(PyObject *self, PyObject *unused)
+{
+    (void)self, (void)unused;
+    if (current_phase() != IDLE)
+        Py_RETURN_FALSE;
+    staging_release(&sender.staging);
+    Py_RETURN_TRUE;
+}
+
+int sender_register(PyObject *module)
+{
+    static PyMethodDef methods[] = {
+        {"sender_status", sender_status, METH_NOARGS,
+         "sender_status(): EINPROGRESS, or 0 or the errno value of the last background save."},
+        {"await_sender", await_sender, METH_VARARGS,
+         "await_sender(stop_fd): holds the GIL. False if the descriptor became readable first."},
+        {"release_staging", release_staging, METH_NOARGS,
+         "release_staging(): frees the staging area. False if it is in use."},
+        {NULL, NULL, 0, NULL},
+    };
+    if (PyModule_AddStringConstant(module, "SENDER_NAME", NAME) < 0)
+        return -1;
+    return PyModule_AddFunctions(module, methods);
+}
