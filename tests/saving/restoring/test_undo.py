@@ -23,6 +23,17 @@ def open_with_cells(daemon, name, *sources):
     return Notebook(daemon, name, create=False)
 
 
+def test_an_undone_cell_is_not_reported_as_lost(daemon):
+    nb = Notebook(daemon, "mistake.ipynb")
+    pid = int(nb.text("import os; x = 1; print(os.getpid())"))
+    nb.run("x = 2")
+    nb.run("%reitos undo")
+    wait_until(lambda: nb.log()["head"] == 1, "the undo")
+    nb.kill(pid)
+    result = nb.run("print(x)")
+    assert result.text == "1\n" and "[2]" not in nb.shown(result)
+
+
 def test_undo_steps_by_cells(daemon):
     nb = Notebook(daemon, "steps.ipynb")
     assert "no earlier cell" in refusal(nb, "%reitos undo")

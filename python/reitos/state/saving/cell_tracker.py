@@ -56,6 +56,8 @@ class CellTracker:
         self._undurable = max(first, count + 1), last, source
 
     def on_checkout(self) -> None:
+        if self._undurable[1] != self.count:  # otherwise the running cell has work of its own to lose
+            self._mark.set_cell(self.count, *NO_CELLS)
         self._undurable = NO_CELLS
 
     def savepoint_record(self) -> Any:
