@@ -128,7 +128,10 @@ char *kfiles_mark_new(const struct kfiles *f)
 {
     autofree char *path = xasprintf("%s/began", f->dir);
     autofree char *old = xasprintf("%s.old", path);
-    IGNORE_RESULT(rename(path, old)); /* absent at first */
+    /* A launch that failed early leaves an empty mark, and the old one still names the lost cells.
+     */
+    autofree char *last = kfiles_mark(f);
+    IGNORE_RESULT(*last ? rename(path, old) : unlink(path)); /* absent at first */
     autofd int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0 || posix_fallocate(fd, 0, KFILES_MARK_FILE) != 0)
         return NULL;

@@ -292,6 +292,23 @@ static void files_of_a_kernel(void **state)
     rmdir(kernels);
 }
 
+static void a_failed_launch_keeps_the_old_mark(void **state)
+{
+    struct fixture *f = *state;
+    struct kfiles k;
+    assert_int_equal(kfiles_init(&k, f->dir, "0123456789abcdef", NULL), 0);
+    kfiles_mark_cells(&k, 13, "5", 13, "train()");
+    autofree char *failed = kfiles_mark_new(&k), *path = kfiles_mark_new(&k);
+    assert_string_equal(failed, path);
+    assert_int_equal(kfiles_mark_last_cell(&k), 0);
+    autofree char *old = xasprintf("%s.old", path), *kernels = xasprintf("%s/kernels", f->dir);
+    assert_int_equal(rename(old, path), 0);
+    assert_int_equal(kfiles_mark_last_cell(&k), 13);
+    kfiles_remove(&k);
+    kfiles_free(&k);
+    rmdir(kernels);
+}
+
 int main(void)
 {
     json_setup();
@@ -306,6 +323,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(a_number_stays_taken, setup, teardown),
         cmocka_unit_test_setup_teardown(sweeping, setup, teardown),
         cmocka_unit_test_setup_teardown(files_of_a_kernel, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_failed_launch_keeps_the_old_mark, setup, teardown),
     };
     return cmocka_run_group_tests_name("kproc", tests, NULL, NULL);
 }
