@@ -124,4 +124,5 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             from reitos.autosave.legacy.positions import LegacyResumption
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         notes += cell.execution.rewind_files(running.get("written"))
+    checkout.saver.coalescer.note_continued(running.get("includes", []))
     output.begin(autosave, running.get("transcript"), notes)

@@ -275,6 +275,7 @@ class RunningCell:
             try:
                 if frames is not None:
                     self.namespace[VARIABLE] = {"frames": frames, "where": where,
+                                                "includes": list(self._saver.coalescer.cells),
                                                 "transcript": self.execution.capture_output(),
                                                 "written": self.execution.capture_files()}
                 self._saver.state.note_code(self.source)

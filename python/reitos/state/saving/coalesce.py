@@ -72,6 +72,10 @@ class Coalescer:
             blocked = self.clock() - started
             self.cooldown_end = self.clock() + max(self.cooldown_max, self.blocking_factor * blocked)
 
+    def note_continued(self, cells: list[int]) -> None:
+        """A savepoint was loaded that includes these coalesced cells, and so the next save does too."""
+        self.cells = list(cells)
+
     def note_durable(self, seq: int) -> None:
         if seq == self.seq:
             duration = self.clock() - self.started

@@ -1,0 +1,26 @@
+"""A cell that was continued is as fresh as one that ran through."""
+
+import json
+from contextlib import closing
+
+from long_cells import CUES, LongCellNotebook, start_daemon
+
+COALESCE = ("vars(__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer).update("
+            "large_bytes=1 << 20, idle_delay=600, cooldown_max=600, cooldown_factor=1e9)")
+SETUP = f"{COALESCE}\nimport numpy as np\nx = np.arange(500_000.)", "x += 1; rate = 2", "steps = 6"
+LOOP = "for i in range(steps):\n    x *= rate; save_if(i == 2); kill_if(i == 4)"
+
+
+def test_cells_that_only_the_savepoint_includes_count_as_run():
+    with closing(start_daemon(preload="numpy")) as daemon:
+        nb = LongCellNotebook(daemon, "training")
+        for source in SETUP:
+            nb.run(source)
+        nb.run_until_killed(LOOP)
+        assert sorted(v["execution_count"] for v in nb.log()["versions"] if v.get("coalesced")) == [3, 4]
+        nb.run("%reitos continue")
+        cells = [{"id": f"c{n}", "cell_type": "code", "metadata": {}, "source": source, "outputs": [],
+                  "execution_count": None} for n, source in enumerate([CUES, *SETUP, LOOP])]
+        path = nb.folder / "a.ipynb"
+        path.write_text(json.dumps({**json.loads(path.read_text()), "cells": cells}))
+        assert ": 0 of 5." in nb.text("%reitos stale")
