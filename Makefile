@@ -7,6 +7,7 @@ help:
 	@echo "make les          also build the large-eddy solver, build/reitos-les"
 	@echo "make wheel        build a self-contained wheel in dist/"
 	@echo "make dist         build the wheel and a Debian package in dist/"
+	@echo "make docs         build the manual as a site with search, in build/site"
 	@echo "make check        run the unit tests and light end-to-end tests"
 	@echo "make check-heavy  run the other tests of CI (ML libraries, clusters, browsers, sanitizers)"
 	@echo "make check-all    run both, and the long variations (Slurm, JAX, other Pythons, fault schedules)"
@@ -31,6 +32,9 @@ wheel:
 
 dist:
 	@scripts/dist.sh
+
+docs:
+	@scripts/docs.sh
 
 check:
 	@scripts/check.sh $(CHECK)

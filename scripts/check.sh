@@ -7,7 +7,7 @@ export REITOS_BROKER=none # tests must not join the host's own broker
 export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in another folder
 
 light_stages="light-setup style unit light-integration"
-heavy_stages="setup lint integration thirdparty sanitize fuzz serial e2e"
+heavy_stages="setup lint docs integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
     extended-thirdparty extended-e2e extended-pythons extended-oldest extended-aarch64"
 gpu_stages="gpu-detect gpu-setup gpu-integration"
@@ -123,6 +123,10 @@ stage_style() {
 
 stage_lint() {
     scripts/lint/analyze.py
+}
+
+stage_docs() {
+    scripts/docs.sh
 }
 
 stage_unit() {
