@@ -26,6 +26,16 @@ INTRODUCTION = """# Messages
 Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code;
 programs find it in the output's `metadata.reitos.code`. The wording may change between releases, but a code
 keeps its meaning.
+
+These lines have no code of their own:
+
+- [Restored without NAME](saved-objects.md#parts-that-cannot-be-saved) and
+  [Not restored exactly](saved-objects.md#library-objects), after a restore
+- [Native types that are not known to be restored exactly](saved-objects.md#native-objects), in its details
+- [Files returned to the savepoint](../guides/long-cell-files.md) and
+  [Files NOT returned](continuing.md#changes-that-cannot-be-reversed), when a cell continues
+- [The kernel cannot sleep](sleep.md#what-prevents-sleep), in `%reitos status`
+- The texts in [JupyterLab's status bar](../guides/jupyterlab-extension.md#status-item)
 """
 
 

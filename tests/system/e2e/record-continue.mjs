@@ -1,29 +1,23 @@
-// Records docs/images/continue.gif. Run it after `scripts/check.sh setup`:  node record-continue.mjs
+// Follows docs/tutorials/first-crash.md in real time, and records its screenshots and continue.gif in docs/images.
+// Run it after `scripts/check.sh setup`:  node record-continue.mjs
 import { execFileSync } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { notebook, startBrowser, waitForKernel } from './browser.mjs';
+import { notebook, openNotebook, startBrowser, waitForKernel } from './browser.mjs';
 import { Daemon, repo } from './daemon.mjs';
 import { Lab, press } from './interface.mjs';
 
-const SETUP = `from sklearn import datasets, neural_network
-X, y = datasets.load_digits(return_X_y=True)
-model = neural_network.MLPClassifier(256, learning_rate_init=1e-4, random_state=0)`;
-const TRAINING = `def train(model):
-    for epoch in range(1, 601):
-        model.partial_fit(X, y, classes=range(10))
-        print(f"\\repoch {epoch}/600  loss {model.loss_:.4f}", end="")
-
-train(model)`;
+const tutorial = readFileSync(join(repo, 'docs/tutorials/first-crash.md'), 'utf8');
+const [setup, training, , check, mistake] = [...tutorial.matchAll(/```python\n(.*?)\n```/gs)].map(found => found[1]);
 const ENCODE = `import json, sys; from PIL import Image
 paths, durations = zip(*json.load(sys.stdin))
 first, *rest = (Image.open(path).convert("RGB").quantize(128) for path in paths)
 first.save(sys.argv[1], save_all=True, append_images=rest, duration=durations, loop=0)`;
 
 const daemon = new Daemon();
-writeFileSync(join(daemon.root, 'train.ipynb'), notebook(SETUP, TRAINING));
-await daemon.start('--autosave-interval', '2');
+writeFileSync(join(daemon.root, 'train.ipynb'), notebook(setup, training, '', ''));
+await daemon.start('--preload', '');
 const { page, close } = await startBrowser(daemon, 'lab/tree/train.ipynb');
 const lab = new Lab(page);
 const frames = [];
@@ -36,31 +30,54 @@ async function addFrame(milliseconds) {
 
 async function addEpochs(...epochs) {
   for (const epoch of epochs) {
-    await page.waitForFunction(
-      least => [...document.body.innerText.matchAll(/epoch (\d+)\//g)].some(found => Number(found[1]) >= least), epoch);
-    await addFrame(600);
+    await lab.output(1, `epoch ${epoch}`).waitFor();
+    await addFrame(900);
   }
 }
 
+const saveImage = (name, clip) => page.screenshot({ path: join(repo, `docs/images/${name}.png`), animations: 'disabled', clip });
+
 try {
-  await page.setViewportSize({ width: 960, height: 560 });
+  await page.setViewportSize({ width: 1040, height: 660 });
   await waitForKernel(page);
   await lab.execute('application:toggle-left-area');
   await lab.run(0);
+  await lab.indicator('Saved v1').waitFor();
   await lab.run(1);
-  await addEpochs(1, 80, 160, 240, 320);
+  await addEpochs(1, 2, 3);
   await lab.indicator('cell can continue').waitFor();
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   process.kill(kernels[0].pid, 'SIGKILL');
   const offer = lab.cell(1).locator('.reitos-Unfinished');
   await offer.waitFor();
   await addFrame(4000);
+  await saveImage('crashed');
   await press(offer, 'Continue');
-  await addEpochs(400, 470, 540, 600);
+  await addEpochs(4, 5, 6);
   await lab.cell(1).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
   await addFrame(3000);
   execFileSync(join(repo, 'build/venv/bin/python'), ['-c', ENCODE, join(repo, 'docs/images/continue.gif')],
     { input: JSON.stringify(frames) });
+
+  await lab.run(2, check);
+  await lab.output(2, '6').waitFor();
+  await lab.run(3, mistake);
+  await lab.indicator(/^Saved/).click();
+  await lab.version(mistake).click();
+  await lab.details.getByRole('row', { name: /^model .* changed/ }).waitFor();
+  await lab.execute('reitos:undo');
+  await page.getByText('Undid cell').first().waitFor();
+  await saveImage('history');
+
+  await page.evaluate(() => window.jupyterapp.shell.currentWidget.context.save());
+  await page.goto('about:blank');
+  daemon.process.kill('SIGINT');
+  await daemon.exited;
+  await daemon.start('--preload', '');
+  await openNotebook(page, daemon, 'train.ipynb');
+  await lab.execute('application:toggle-left-area');
+  await lab.bar('Resume').waitFor();
+  await saveImage('resume', { x: 0, y: 0, width: 1040, height: 310 });
 } finally {
   await close();
   await daemon.stop();
