@@ -1,4 +1,4 @@
-/* Sockets and the order of things; what a save is, is in statejob.c. */
+/* The socket and its packets, which become jobs. statechan_conn.h lists the other parts. */
 #include "history/statechan.h"
 
 #include <errno.h>
@@ -11,30 +11,20 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
-#include "base/config/conf.h"
 #include "base/io/fdpass.h"
 #include "base/io/loop.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "history/budget_watch.h"
-#include "history/head_own.h"
-#include "history/intact.h"
-#include "history/last_run.h"
-#include "history/lineage_own.h"
 #include "history/stateask.h"
 #include "history/statechan_conn.h"
 #include "history/statechan_own.h"
-#include "history/statecheck.h"
-#include "history/statecodes.h"
-#include "mirror/mirror.h"
 #include "store/remote.h"
 
 #define PENDING_MAX 16 /* saves of one kernel; more stay in the socket */
 #define SEND_BUFFER (1 << 20)
 #define MIRROR_POLL_MS 1000
-#define TELL_US 10000000
 #define FILES_MAX (STATE_FILES_MAX + 2) /* that go with a packet; Linux takes 253 */
 
 static void close_poll(uv_handle_t *h)
@@ -51,7 +41,7 @@ static uv_poll_t *poll_start(uv_loop_t *loop, int fd, uv_poll_cb cb, void *arg)
     return p;
 }
 
-static void conn_free(struct conn *c)
+void statechan_free_conn(struct conn *c)
 {
     list_remove(&c->link);
     head_release(c->head);
@@ -74,14 +64,12 @@ static void conn_close(struct conn *c)
     }
     upload_free(STEAL(c->upload));
     if (list_empty(&c->jobs) && !c->sc->ending)
-        conn_free(c);
+        statechan_free_conn(c);
 }
 
 /* ---- sending ---- */
 
-/* `m` is taken. A kernel that does not read what it asked for is cut off: it comes back, and hears
- * what it missed from the welcome. */
-static void reply(struct conn *c, json_t *m, const int *fds, size_t nfds)
+void statechan_send_files(struct conn *c, json_t *m, const int *fds, size_t nfds)
 {
     autofree char *text = json_text(m);
     json_decref(m);
@@ -94,11 +82,10 @@ static void reply(struct conn *c, json_t *m, const int *fds, size_t nfds)
 
 void statechan_send(struct conn *c, json_t *message)
 {
-    reply(c, message, NULL, 0);
+    statechan_send_files(c, message, NULL, 0);
 }
 
-/* A text, and the state of a version, where there is one. */
-static void reply_state(struct conn *c, json_t *m, int text, const struct stateask_image *image)
+void statechan_send_state(struct conn *c, json_t *m, int text, const struct stateask_image *image)
 {
     int fds[FILES_MAX] = {text};
     size_t n = 1;
@@ -107,565 +94,7 @@ static void reply_state(struct conn *c, json_t *m, int text, const struct statea
         memcpy(fds + n, image->files.fds, image->files.n * sizeof *fds);
         n += image->files.n;
     }
-    reply(c, m, fds, text < 0 ? 0 : n);
-}
-
-static void refuse(struct conn *c, const char *reason)
-{
-    reply(c, json_pack("{s:s,s:s}", "op", "refused", "reason", reason), NULL, 0);
-}
-
-/* ---- jobs: one at a time, in order ---- */
-
-static void next_job(struct conn *c);
-static void on_readable(uv_poll_t *p, int status, int events);
-
-static int of_same_kernel(const struct conn *a, const struct conn *b)
-{
-    return a->kernel && b->kernel && !strcmp(a->kernel, b->kernel);
-}
-
-static void job_end(struct conn *c, struct statejob *j)
-{
-    struct statechan *sc = c->sc;
-    list_remove(&j->link);
-    statejob_free(j);
-    c->njobs--;
-    c->working = 0;
-    if (c->fd >= 0)
-        uv_poll_start(c->poll, UV_READABLE, on_readable);
-    sc->ending++;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *other = container_of(it, struct conn, link);
-        if (of_same_kernel(other, c))
-            next_job(other);
-    }
-    if (--sc->ending)
-        return;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *done = container_of(it, struct conn, link);
-        if (done->fd < 0 && list_empty(&done->jobs))
-            conn_free(done);
-    }
-}
-
-static void tell_saved(struct conn *c, const struct statejob *j, const struct err *e, uint64_t n)
-{
-    const struct statechan_conf *conf = &c->sc->conf;
-    free(c->failure);
-    c->failure = e ? xstrdup(e->msg) : NULL;
-    if (e) {
-        log_warn("version not saved", "kernel", c->kernel, "reason", e->msg, NULL);
-        reply(c,
-              json_pack("{s:s,s:I,s:s,s:s?}", "op", "failed", "seq", (json_int_t)j->seq, "reason",
-                        e->msg, "code", j->code),
-              NULL, 0);
-    } else {
-        c->sc->saved_bytes += j->bytes;
-        statechan_mark_run(c);
-        reply(c,
-              json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq, "version",
-                        (json_int_t)n, "alone", c->alone),
-              NULL, 0);
-    }
-    budget_watch_check(c->sc->budget, 0, false);
-    if (conf->saved)
-        conf->saved(conf->arg, c->kernel, n, e ? e->msg : NULL);
-}
-
-static void on_checked(void *arg, const char *kernel, json_t *damaged);
-
-/* Verifies a version's arrays, after copying to the local disk what is only in the mirror. */
-static void start_check(struct conn *c, const struct chunk_id *body)
-{
-    c->sc->checks++;
-    c->is_fetched = true;
-    statecheck(c->sc->conf.loop, c->sc->conf.store, body, c->kernel, on_checked, c->sc);
-}
-
-static void on_published(void *arg, const struct err *e, uint64_t version)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    c->is_local = !e && !j->needs_mirror;
-    if (!e && j->needs_mirror && !c->is_fetched)
-        start_check(c, &j->body);
-    tell_saved(c, j, e, version);
-    job_end(c, j);
-}
-
-static void not_saved(struct statejob *j)
-{
-    tell_saved(j->owner, j, &j->e, 0);
-    job_end(j->owner, j);
-}
-
-/* Except in a worker, a version without enough replicas is published: it is durable here. */
-static void on_spread(void *arg, const struct err *e)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (e && c->sc->conf.needs_replica) {
-        j->e = *e;
-        not_saved(j);
-        return;
-    }
-    if (e && !c->alone)
-        log_warn("versions are not replicated", "kernel", c->kernel, "reason", e->msg, NULL);
-    c->alone = e != NULL;
-    if (j->base >= 0 && !head_has_base(c->head, &j->before)) {
-        err_set(&j->e, ERR_CONFLICT, "a variable was erased from the base version during the save");
-        not_saved(j);
-        return;
-    }
-    int flags = (j->covered ? PUBLISH_COVERED : 0) | (j->coalesced ? PUBLISH_COALESCED : 0);
-    if (json_get_bool(j->question, "autosave", 0))
-        flags |= PUBLISH_AUTOSAVE;
-    if (json_get_bool(j->question, "unchanged", 0))
-        flags |= PUBLISH_UNCHANGED;
-    head_publish_save(c->head, &j->body, j->seq, flags, json_object_get(j->question, "autosaves"),
-                      on_published, j);
-}
-
-/* Before the version is published, so that the kernel watches every file that one depends on. */
-static void report_model_files(struct statejob *j)
-{
-    autofd int text = statejob_text_file(j->model_files, &j->e);
-    if (text >= 0)
-        reply(j->owner, json_pack("{s:s}", "op", "referenced"), &text, 1);
-}
-
-static void on_stored(void *arg)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    const struct statechan_conf *conf = &c->sc->conf;
-    if (j->e.code == 0 && j->model_files)
-        report_model_files(j);
-    if (j->e.code < 0)
-        not_saved(j);
-    else if (conf->spread)
-        conf->spread(conf->arg, c->kernel, &j->body, on_spread, j);
-    else
-        on_spread(j, NULL);
-}
-
-static void on_answer(void *arg, const struct err *e, json_t *answer,
-                      const struct stateask_image *image)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    struct err bad = {0};
-    autofd int text = e ? -1 : statejob_text_file(answer, &bad);
-    const char *reason = e ? e->msg : text < 0 ? bad.msg : NULL;
-    const char *code = e ? json_get_str(answer, "code", NULL) : NULL;
-    const char *name = json_get_str(j->question, "name", "");
-    const char *what = json_get_str(j->question, "what", "");
-    if (!e && !strcmp(what, "forget"))
-        statechan_rewritten(c->sc, json_get_str(answer, "other_lineage", head_lineage(c->head)));
-    if (!e && !strcmp(what, "branch") && !json_object_get(answer, "other_lineage") &&
-        (uint64_t)json_get_int(json_object_get(answer, "branches"), name, 0) ==
-            head_version(c->head))
-        head_take_branch(c->head, name);
-    reply_state(c,
-                json_pack("{s:s,s:I,s:b,s:s?,s:s?}", "op", "answer", "id", (json_int_t)j->seq, "ok",
-                          !reason, "reason", reason, "code", code),
-                reason ? -1 : text, image);
-    job_end(c, j);
-}
-
-static void on_notebook(void *arg, const struct err *e, const json_t *answer)
-{
-    struct statejob *j = arg;
-    on_answer(j, e, (json_t *)answer, &j->image);
-}
-
-static void start_ask(struct conn *c, struct statejob *j)
-{
-    if (!strcmp(json_get_str(j->question, "what", ""), "notebook")) {
-        head_describe_notebook(c->head, on_notebook, j);
-        return;
-    }
-    struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages};
-    const char *other = json_get_str(j->question, "lineage", NULL);
-    json_object_set_new(j->question, "beside", json_string(c->head->path));
-    if (other)
-        stateask(&conf, other, 0, NULL, j->question, on_answer, j);
-    else
-        stateask(&conf, head_lineage(c->head), head_version(c->head), head_branch(c->head),
-                 j->question, on_answer, j);
-}
-
-/* In a cluster, any node must be able to restore a version, whatever its own caches hold. */
-static json_t *model_file_settings(const struct conf *o)
-{
-    if (!o || o->copy_model_weights || *o->nodes)
-        return json_null();
-    return json_pack("{s:s,s:s}", "folders", o->model_folders, "mirror", o->mirror);
-}
-
-static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
-{
-    const struct stateask_image none = {.fd = -1}, *image = j ? &j->image : &none;
-    const char *failed = j && j->e.code < 0 ? j->e.msg : NULL;
-    uint64_t at = head_version(c->head);
-    json_t *m = json_pack(
-        "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
-        "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
-        failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
-    json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
-    json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));
-    if (c->run)
-        json_object_set_new(m, "last_run", last_run_describe(c->run));
-    c->mirror = mirror_notebook_status(c->sc->conf.store, head_lineage(c->head));
-    json_t *mirror = c->mirror ? c->mirror : json_object_get(c->run, "mirror");
-    json_object_set(m, "mirror", mirror);
-    if (mirror && c->run)
-        json_object_update_new(json_object_get(m, "last_run"),
-                               json_pack("{s:O*,s:O*}", "time", json_object_get(c->run, "time"),
-                                         "ended", json_object_get(c->run, "ended")));
-    if (head_evicted_us(c->head))
-        json_object_set_new(m, "evicted", json_integer(head_evicted_us(c->head)));
-    budget_watch_note_opened(c->sc->budget, head_lineage(c->head));
-    const char *warning = budget_watch_unread_warning(c->sc->budget);
-    if (warning)
-        json_object_update_new(
-            m, json_pack("{s:s,s:s}", "notice", warning, "notice_code", STATECODE_BUDGET_WARNING));
-    json_object_set_new(m, "mismatch", json_string(c->sc->conf.lineages->pairing.problem));
-    if (last_run_damaged(c->head))
-        json_object_set_new(m, "damaged",
-                            json_pack("{s:I,s:I}", "version", (json_int_t)last_run_damaged(c->head),
-                                      "fallback_time", (json_int_t)c->fallback_us));
-    json_object_set_new(m, "resumed", json_boolean(c->resume));
-    json_object_set_new(m, "deferred", json_boolean(c->defer && at));
-    reply_state(c, m, image->fd >= 0 ? j->record_fd : -1, image);
-}
-
-static int will_pass(int code)
-{
-    return code == ERR_UNAVAILABLE || code == ERR_BUSY || code == ERR_TIMEOUT || code == ERR_MEMORY;
-}
-
-/* Ends a hello unanswered. The kernel sends another one. */
-static void retry_hello(struct statejob *j)
-{
-    struct conn *c = j->owner;
-    if (c->fd >= 0)
-        shutdown(c->fd, SHUT_RDWR); /* shows up in its poll */
-    job_end(c, j);
-}
-
-/* 1: records or versions cannot be had now, and the job has ended. The kernel says hello again, for
- * as long as it can wait. */
-static int put_off(struct statejob *j, const struct err *e)
-{
-    struct conn *c = j->owner;
-    if (!e || !will_pass(e->code))
-        return 0;
-    if (sys.mono_us() - c->sc->told_us > TELL_US)
-        log_warn("a kernel waits for its state", "kernel", c->kernel, "reason", e->msg, NULL);
-    c->sc->told_us = sys.mono_us();
-    retry_hello(j);
-    return 1;
-}
-
-static void on_checked(void *arg, const char *kernel, json_t *damaged)
-{
-    struct statechan *sc = arg;
-    sc->checks--;
-    list_foreach(it, &sc->conns)
-    {
-        struct conn *c = container_of(it, struct conn, link);
-        if (c->kernel && !strcmp(c->kernel, kernel))
-            reply(c, json_pack("{s:s,s:O}", "op", "checked", "damaged", damaged), NULL, 0);
-    }
-}
-
-static void on_written(void *arg)
-{
-    struct statejob *j = arg;
-    job_end(j->owner, j);
-}
-
-/* The kernel has the state of a version that it has not saved itself. */
-static void check_out(struct statejob *j, uint64_t version, uint64_t seq)
-{
-    struct conn *c = j->owner;
-    head_move(c->head, version);
-    last_run_claim(c->head);
-    head_checkout(c->head, version, seq, on_written, j);
-}
-
-/* `earlier`: the version that was restored in place of a damaged head, or NULL. */
-static void finish_restore(struct statejob *j, const struct version_ref *earlier)
-{
-    struct conn *c = j->owner;
-    if (earlier) {
-        log_error("the latest version is damaged, so an earlier one is restored; run `reitos store "
-                  "verify`",
-                  "kernel", c->kernel, NULL);
-        last_run_fall_back(c->head, earlier->number);
-        c->fallback_us = earlier->time_us;
-    }
-    if (j->e.code < 0) {
-        log_error("version cannot be restored", "kernel", c->kernel, "reason", j->e.msg, NULL);
-        head_move(c->head, 0); /* what cannot be read is no base of what comes */
-    }
-    welcome(c, 0, j);
-    if (j->image.files.n > 0)
-        start_check(c, &j->body);
-    if ((c->resume || earlier) && head_version(c->head)) /* otherwise the next kernel tries again */
-        check_out(j, head_version(c->head), 0);
-    else
-        job_end(c, j);
-}
-
-static void on_restored(void *arg)
-{
-    struct statejob *j = arg;
-    const struct conn *c = j->owner;
-    /* If the mirror vanished during this attempt, the next one restores what is local. */
-    if (!j->is_offline && put_off(j, &j->e))
-        return;
-    if (c->takes_fallback && intact_is_wanted(j))
-        intact_restore(c->sc->conf.loop, c->head, j, finish_restore);
-    else
-        finish_restore(j, NULL);
-}
-
-static void on_here(void *arg, const struct err *e)
-{
-    struct statejob *j = arg;
-    const struct conn *c = j->owner;
-    if (put_off(j, e)) /* the node that has it may be back in a moment */
-        return;
-    if (e) {
-        j->e = *e;
-        on_restored(j);
-        return;
-    }
-    j->is_offline = mirror_is_unreachable(j->store);
-    loop_work(c->sc->conf.loop, statejob_restore, on_restored, j);
-}
-
-static void on_found(void *arg, const struct err *e, const struct version_ref *v, size_t n)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    (void)n;
-    if (put_off(j, e))
-        return;
-    if (e) {
-        j->e = *e;
-        on_restored(j);
-        return;
-    }
-    j->body = v->body;
-    if (c->sc->conf.fetch)
-        c->sc->conf.fetch(c->sc->conf.arg, &j->body, on_here, j);
-    else
-        on_here(j, NULL);
-}
-
-static void restore_head(void *arg)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (!head_version(c->head)) {
-        welcome(c, head_seq(c->head), NULL);
-        job_end(c, j);
-        return;
-    }
-    if (c->defer) {
-        on_restored(j);
-        return;
-    }
-    lineage_version(c->sc->conf.lineages, head_lineage(c->head), head_version(c->head), on_found,
-                    j);
-}
-
-static enum statechan_life life_of(const struct conn *asking, const char *kernel)
-{
-    const struct statechan_conf *conf = &asking->sc->conf;
-    if (!strcmp(kernel, asking->kernel)) /* Jupyter Server reuses the ID */
-        return STATECHAN_GONE;
-    enum statechan_life life = conf->life ? conf->life(conf->arg, kernel) : STATECHAN_GONE;
-    list_foreach(it, &asking->sc->conns)
-    {
-        const struct conn *c = container_of(it, struct conn, link);
-        if (life == STATECHAN_GONE && c->njobs && c->kernel && !strcmp(c->kernel, kernel))
-            return STATECHAN_STOPPING; /* its last saves are not published yet */
-    }
-    return life;
-}
-
-static void on_last_run(void *arg, const struct err *e, const json_t *run)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (put_off(j, e))
-        return;
-    if (e) {
-        j->e = *e;
-        on_restored(j);
-        return;
-    }
-    bool resumes = run && stop_cause_resumes(last_run_cause(run));
-    enum statechan_life life = resumes ? life_of(c, json_get_str(run, "kernel", "")) : 0;
-    if (life == STATECHAN_STOPPING ||
-        last_run_is_writing(c->sc->conf.lineages, head_lineage(c->head))) {
-        retry_hello(j);
-        return;
-    }
-    json_decref(c->run);
-    c->run = c->restore ? json_deep_copy(last_run_own(c->head)) : NULL;
-    if (c->run)
-        json_object_set(c->run, "mirror", json_object_get(run, "mirror"));
-    if (c->run && !resumes) { /* it was restarted, and has saved nothing since */
-        json_decref(STEAL(c->run));
-        head_move(c->head, 0);
-    }
-    c->resume = resumes && life == STATECHAN_GONE && !c->run;
-    if (c->resume) {
-        c->run = json_deep_copy(run);
-        last_run_adopt(c->head, run);
-        c->defer |= !c->at && json_get_bool(run, "doubtful", 0);
-    }
-    /* Another kernel's version is claimed only once it has been read. */
-    if (c->run && !(c->resume && head_version(c->head)))
-        last_run_claim(c->head);
-    restore_head(j);
-}
-
-/* Returns the last save of this process that was published. */
-static uint64_t begin_process(struct conn *c)
-{
-    bool is_new = !head_has_process(c->head, c->process);
-    uint64_t seq = head_begin(c->head, c->process, c->restore, c->at);
-    if (c->restore)
-        c->run = json_deep_copy(last_run_own(c->head));
-    if (is_new && !c->resume)
-        last_run_new_process(c->head, c->restore || c->at);
-    return seq;
-}
-
-static void on_head(void *arg, const struct err *e, struct head *h)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (put_off(j, e))
-        return;
-    if (e) {
-        refuse(c, e->msg);
-        job_end(c, j);
-        return;
-    }
-    c->head = h;
-    if (c->restore && (head_is_reserved(h) || !last_run_is_tracked(h)))
-        c->resume = 0;
-    if (c->resume && !last_run_is_tracked(h)) { /* the shim has yet to report its notebook */
-        retry_hello(j);
-        return;
-    }
-    uint64_t seq = begin_process(c);
-    if (c->resume) {
-        last_run_read(h, on_last_run, j);
-    } else if (c->restore && head_is_reserved(h)) {
-        head_take(h, restore_head, j);
-    } else if (c->restore && head_version(h)) {
-        restore_head(j);
-    } else {
-        welcome(c, seq, NULL);
-        job_end(c, j);
-    }
-}
-
-/* Whether an earlier process of the kernel has left saves that are not published yet. */
-static int must_wait(const struct conn *c)
-{
-    for (struct list *it = c->link.prev; it != &c->sc->conns; it = it->prev) {
-        const struct conn *earlier = container_of(it, struct conn, link);
-        if (of_same_kernel(earlier, c) && earlier->njobs)
-            return 1;
-    }
-    return 0;
-}
-
-/* Its hello was refused. */
-static void without_head(struct conn *c, struct statejob *j)
-{
-    err_set(&j->e, ERR_UNAVAILABLE, "no state is kept for this kernel");
-    if (j->kind == STATEJOB_SAVE)
-        on_stored(j);
-    else if (j->kind == STATEJOB_ASK)
-        on_answer(j, &j->e, NULL, &j->image);
-    else
-        job_end(c, j);
-}
-
-static void on_base(void *arg, const struct err *e, const struct chunk_id *body)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (e) {
-        j->e = *e;
-        on_stored(j);
-        return;
-    }
-    j->before = *body;
-    j->needs_mirror = remote_of(j->store) && !c->is_local;
-    loop_work(c->sc->conf.loop, statejob_save, on_stored, j);
-}
-
-/* `h` is the connection's: it is opened once more since it may just be learning its notebook. */
-static void start_job(void *arg, const struct err *e, struct head *h)
-{
-    struct statejob *j = arg;
-    struct conn *c = j->owner;
-    if (e) {
-        without_head(c, j);
-        return;
-    }
-    if (j->kind == STATEJOB_SAVE)
-        j->origin = head_origin(c->head, j->question);
-    if (j->kind == STATEJOB_SAVE && j->base >= 0) {
-        head_base(c->head, (uint64_t)j->base, on_base, j);
-    } else if (j->kind == STATEJOB_SAVE) {
-        loop_work(c->sc->conf.loop, statejob_save, on_stored, j);
-    } else if (j->kind == STATEJOB_COVERED) {
-        head_covered(c->head, j->seq, on_written, j);
-    } else if (j->kind == STATEJOB_ASK) {
-        start_ask(c, j);
-    } else {
-        c->is_local = c->is_fetched = false;
-        check_out(j, j->seq, (uint64_t)json_get_int(j->question, "seq", 0));
-    }
-    head_release(h);
-}
-
-static void next_job(struct conn *c)
-{
-    if (c->working || list_empty(&c->jobs) || must_wait(c))
-        return;
-    struct statejob *j = container_of(c->jobs.next, struct statejob, link);
-    if (j->upload && !upload_has_ended(j->upload))
-        return;
-    c->working = 1;
-    if (j->kind != STATEJOB_HELLO && !c->head)
-        without_head(c, j);
-    else
-        head_open(c->sc->conf.lineages, c->kernel, j->kind == STATEJOB_HELLO ? on_head : start_job,
-                  j);
-}
-
-static void push_job(struct conn *c, struct statejob *j)
-{
-    list_append(&c->jobs, &j->link);
-    if (++c->njobs >= PENDING_MAX && c->fd >= 0)
-        uv_poll_stop(c->poll);
-    next_job(c);
+    statechan_send_files(c, m, fds, text < 0 ? 0 : n);
 }
 
 /* ---- receiving ---- */
@@ -679,7 +108,7 @@ static void supersede(struct conn *by)
     list_foreach(it, &by->sc->conns)
     {
         struct conn *c = container_of(it, struct conn, link);
-        if (c == by || c->fd < 0 || !of_same_kernel(c, by))
+        if (c == by || c->fd < 0 || !statechan_is_same_kernel(c, by))
             continue;
         drain(c);
     }
@@ -700,7 +129,7 @@ static int on_hello(struct conn *c, const json_t *m)
     int64_t at = json_get_int(m, "head", 0);
     c->at = at > 0 ? (uint64_t)at : 0;
     supersede(c);
-    push_job(c, statejob_new(c->sc->conf.store, c, STATEJOB_HELLO));
+    statechan_push_job(c, statejob_new(c->sc->conf.store, c, STATEJOB_HELLO));
     return 0;
 }
 
@@ -708,8 +137,8 @@ static void on_upload_ended(void *arg, const struct err *failed)
 {
     struct conn *c = arg;
     if (failed) /* also tells a kernel that gave up waiting that the daemon is back */
-        reply(c, json_pack("{s:s,s:s}", "op", "stream_failed", "reason", failed->msg), NULL, 0);
-    next_job(c);
+        statechan_send(c, json_pack("{s:s,s:s}", "op", "stream_failed", "reason", failed->msg));
+    statechan_next_job(c);
 }
 
 /* It starts at once, beside earlier jobs, because the kernel is blocked until it ends. */
@@ -743,7 +172,7 @@ static int on_save(struct conn *c, json_t *m, int *fds, size_t nfds)
     if (json_get_bool(m, "streamed", 0))
         j->upload = STEAL(c->upload);
     upload_free(STEAL(c->upload)); /* of a save that was abandoned */
-    push_job(c, j);
+    statechan_push_job(c, j);
     return 0;
 }
 
@@ -757,7 +186,7 @@ static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const 
     j->seq = (uint64_t)n;
     j->question = json_incref(m);
     upload_free(STEAL(c->upload)); /* an abandoned one must not delay erasing a variable */
-    push_job(c, j);
+    statechan_push_job(c, j);
     return 0;
 }
 
@@ -839,6 +268,16 @@ static void on_readable(uv_poll_t *p, int status, int events)
         rc = receive(c);
     if (rc < 0)
         conn_close(c);
+}
+
+void statechan_update_polling(struct conn *c)
+{
+    if (c->fd < 0)
+        return;
+    if (c->njobs < PENDING_MAX)
+        uv_poll_start(c->poll, UV_READABLE, on_readable);
+    else
+        uv_poll_stop(c->poll);
 }
 
 /* ---- the socket ---- */

@@ -1,11 +1,11 @@
-/* The state channel's connections, shared by statechan.c and statechan_report.c. Loop thread only.
- */
+/* The state channel's connections, and what its files call in each other. Loop thread only. */
 #ifndef REITOS_HISTORY_STATECHAN_CONN_H
 #define REITOS_HISTORY_STATECHAN_CONN_H
 
 #include "base/list.h"
 #include "history/run_marks.h"
 #include "history/statechan.h"
+#include "history/statechan_own.h"
 
 struct statechan {
     struct statechan_conf conf;
@@ -52,7 +52,42 @@ struct conn {
     int64_t marked_us;     /* the time in its run mark */
 };
 
-void statechan_send(struct conn *c, json_t *message); /* takes `message` */
+/* ---- statechan.c: the socket ---- */
+
+/* These take the message and borrow the descriptors. A kernel that does not read is disconnected:
+ * it reconnects, and learns what it missed from the welcome. */
+void statechan_send(struct conn *c, json_t *message);
+void statechan_send_files(struct conn *c, json_t *m, const int *fds, size_t nfds);
+/* With a text file and the image, if it has one; with neither if `text` is -1. */
+void statechan_send_state(struct conn *c, json_t *m, int text, const struct stateask_image *image);
+/* Reads packets only while the connection's queue has free capacity. */
+void statechan_update_polling(struct conn *c);
+void statechan_free_conn(struct conn *c); /* it is closed and has no jobs */
+
+/* ---- statechan_queue.c: the order of jobs ---- */
+
+int statechan_is_same_kernel(const struct conn *a, const struct conn *b);
+void statechan_push_job(struct conn *c, struct statejob *j); /* takes `j` */
+void statechan_next_job(struct conn *c);                     /* starts it, unless it must wait */
+/* Frees the running job, and the connection too if it is closed and has no other. */
+void statechan_end_job(struct conn *c, struct statejob *j);
+/* Records that the kernel has the state of a version that it did not save, and ends the job. */
+void statechan_check_out(struct statejob *j, uint64_t version, uint64_t seq);
+
+/* ---- statechan_hello.c, statechan_save.c and statechan_ask.c: the jobs ---- */
+
+/* Each ends its job, possibly within the call. The first is a callback of head_open(). */
+void statechan_start_hello(void *arg, const struct err *e, struct head *h);
+void statechan_start_save(struct conn *c, struct statejob *j);
+void statechan_start_ask(struct conn *c, struct statejob *j);
+/* These send j->e to the kernel, and end the job. */
+void statechan_fail_save(struct statejob *j);
+void statechan_fail_ask(struct statejob *j);
+/* Verifies a version's arrays, after copying to the local disk what is only in the mirror. */
+void statechan_start_check(struct conn *c, const struct chunk_id *body);
+
+/* ---- statechan_report.c: notifications ---- */
+
 /* Checks that the store and its index match, unless that is known, and reports a mismatch. */
 void statechan_check_pairing(struct statechan *sc);
 /* Updates the notebook's run mark, if the mirror may not record its last save. */

@@ -1,4 +1,4 @@
-/* Shared by statechan.c (sockets, order) and statejob.c (what the thread pool does). */
+/* Shared by the state channel and statejob.c (what the thread pool does). */
 #ifndef REITOS_KERNEL_STATECHAN_OWN_H
 #define REITOS_KERNEL_STATECHAN_OWN_H
 

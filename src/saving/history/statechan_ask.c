@@ -1,0 +1,59 @@
+/* Passes a kernel's questions about its history to stateask.c, and sends the answers. */
+#include <string.h>
+
+#include "base/alloc.h"
+#include "history/head_own.h"
+#include "history/lineage_own.h"
+#include "history/statechan_conn.h"
+
+static void on_answer(void *arg, const struct err *e, json_t *answer,
+                      const struct stateask_image *image)
+{
+    struct statejob *j = arg;
+    struct conn *c = j->owner;
+    struct err bad = {0};
+    autofd int text = e ? -1 : statejob_text_file(answer, &bad);
+    const char *reason = e ? e->msg : text < 0 ? bad.msg : NULL;
+    const char *code = e ? json_get_str(answer, "code", NULL) : NULL;
+    const char *name = json_get_str(j->question, "name", "");
+    const char *what = json_get_str(j->question, "what", "");
+    if (!e && !strcmp(what, "forget"))
+        statechan_rewritten(c->sc, json_get_str(answer, "other_lineage", head_lineage(c->head)));
+    if (!e && !strcmp(what, "branch") && !json_object_get(answer, "other_lineage") &&
+        (uint64_t)json_get_int(json_object_get(answer, "branches"), name, 0) ==
+            head_version(c->head))
+        head_take_branch(c->head, name);
+    statechan_send_state(c,
+                         json_pack("{s:s,s:I,s:b,s:s?,s:s?}", "op", "answer", "id",
+                                   (json_int_t)j->seq, "ok", !reason, "reason", reason, "code",
+                                   code),
+                         reason ? -1 : text, image);
+    statechan_end_job(c, j);
+}
+
+static void on_notebook(void *arg, const struct err *e, const json_t *answer)
+{
+    struct statejob *j = arg;
+    on_answer(j, e, (json_t *)answer, &j->image);
+}
+
+void statechan_start_ask(struct conn *c, struct statejob *j)
+{
+    if (!strcmp(json_get_str(j->question, "what", ""), "notebook")) {
+        head_describe_notebook(c->head, on_notebook, j);
+        return;
+    }
+    struct stateask_conf conf = {c->sc->conf.loop, c->sc->conf.store, c->sc->conf.lineages};
+    const char *other = json_get_str(j->question, "lineage", NULL);
+    json_object_set_new(j->question, "beside", json_string(c->head->path));
+    if (other)
+        stateask(&conf, other, 0, NULL, j->question, on_answer, j);
+    else
+        stateask(&conf, head_lineage(c->head), head_version(c->head), head_branch(c->head),
+                 j->question, on_answer, j);
+}
+
+void statechan_fail_ask(struct statejob *j)
+{
+    on_answer(j, &j->e, NULL, &j->image);
+}
