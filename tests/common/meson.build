@@ -1,6 +1,7 @@
 unit_tests += {
   'tests/common/base/test_child.c': base,
   'tests/common/base/test_conf.c': base,
+  'tests/common/base/test_crc.c': base,
   'tests/common/base/test_fs.c': base,
   'tests/common/base/test_fs_beneath.c': [base, dependency('threads')],
   'tests/common/base/test_json5.c': base,

@@ -265,13 +265,55 @@ __attribute__((target("sse4.2"))) static uint32_t crc_sse42(uint32_t crc, const 
         crc = __builtin_ia32_crc32qi(crc, *p++);
     return crc;
 }
+
+#define CRC_LANE ((size_t)1024)
+#define CRC_LANES 4
+
+/* What each byte of a checksum becomes after a lane of zeros. */
+static uint32_t crc_shift_table[4][256];
+
+static void crc_fill_shifts(void)
+{
+    static const unsigned char zeros[CRC_LANE];
+    for (int t = 0; t < 4; t++)
+        for (uint32_t i = 0; i < 256; i++)
+            crc_shift_table[t][i] = crc_sse42(i << 8 * t, zeros, sizeof zeros);
+}
+
+static uint32_t crc_shift(uint32_t crc)
+{
+    return crc_shift_table[0][crc & 0xff] ^ crc_shift_table[1][crc >> 8 & 0xff] ^
+           crc_shift_table[2][crc >> 16 & 0xff] ^ crc_shift_table[3][crc >> 24];
+}
+
+/* The instruction takes three cycles, but one can start in each. So adjacent lanes are summed
+ * independently, and combined by the checksum's linearity. */
+__attribute__((target("sse4.2"))) static uint32_t crc_lanes(uint32_t crc, const unsigned char *p,
+                                                            size_t len)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    for (; len >= CRC_LANES * CRC_LANE; len -= CRC_LANES * CRC_LANE, p += CRC_LANES * CRC_LANE) {
+        uint64_t sums[CRC_LANES] = {0}, word;
+        pthread_once(&once, crc_fill_shifts);
+        for (size_t at = 0; at < CRC_LANE; at += 8) {
+#pragma GCC unroll 4
+            for (size_t k = 0; k < CRC_LANES; k++) {
+                memcpy(&word, p + k * CRC_LANE + at, 8);
+                sums[k] = __builtin_ia32_crc32di(sums[k], word);
+            }
+        }
+        for (size_t k = 0; k < CRC_LANES; k++)
+            crc = crc_shift(crc) ^ (uint32_t)sums[k];
+    }
+    return crc_sse42(crc, p, len);
+}
 #endif
 
 uint32_t crc32c(uint32_t crc, const void *data, size_t len)
 {
 #ifdef __x86_64__
     if (__builtin_cpu_supports("sse4.2"))
-        return ~crc_sse42(~crc, data, len);
+        return ~crc_lanes(~crc, data, len);
 #endif
     return ~crc_soft(~crc, data, len);
 }
