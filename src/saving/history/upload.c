@@ -93,17 +93,26 @@ static void take_turn(void *arg)
         u->result = receive(u, &u->error);
     if (u->result >= 0)
         return;
+    state_stream_abort(u->stream);
     u->is_over_budget = store_is_over_ceiling(u->batch);
     store_drop(u->batch);
     store_end(STEAL(u->batch));
     send_failure(u);
 }
 
+/* A write may be in flight, which the loop must not wait for. */
+static void take_last_turn(void *arg)
+{
+    struct upload *u = arg;
+    state_stream_abort(u->stream);
+    u->result = err_set(&u->error, ERR_PROTOCOL, "the kernel abandoned the save");
+}
+
 static void on_turn_done(void *arg)
 {
     struct upload *u = arg;
-    if (u->result == 0 && !u->cancelled) {
-        loop_work(u->loop, take_turn, on_turn_done, u);
+    if (u->result == 0) {
+        loop_work(u->loop, u->cancelled ? take_last_turn : take_turn, on_turn_done, u);
         return;
     }
     u->running = false;

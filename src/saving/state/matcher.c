@@ -304,6 +304,16 @@ static int put_reference(struct matcher *m, struct store_batch *b, const struct 
     return rc;
 }
 
+int matcher_put_reference(struct matcher *m, struct store_batch *b, struct slice piece,
+                          struct chunk_id *ret, struct err *e)
+{
+    const struct cursor *c = m ? find_piece(m, piece) : NULL;
+    if (!c)
+        return 0;
+    int rc = put_reference(m, b, c, piece, ret, e);
+    return rc < 0 ? rc : 1;
+}
+
 int matcher_put_pieces(struct matcher *m, struct store_batch *b, const void *data, size_t len,
                        struct chunk_id *ids, struct err *e)
 {

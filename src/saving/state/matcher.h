@@ -22,6 +22,11 @@ void matcher_free(struct matcher *m); /* NULL-safe */
 int matcher_put_pieces(struct matcher *m, struct store_batch *b, const void *data, size_t len,
                        struct chunk_id *ids, struct err *e) WARN_UNUSED;
 
+/* For a caller that stores pieces itself: returns 1 if a reference was stored in place of the next
+ * piece, and 0 if no file holds it or `m` is NULL. */
+int matcher_put_reference(struct matcher *m, struct store_batch *b, struct slice piece,
+                          struct chunk_id *ret, struct err *e) WARN_UNUSED;
+
 /* The files that the references depend on, as a list of [path, inode, size, modification time in
  * ns]. A new reference, or NULL if there are none. NULL-safe. */
 json_t *matcher_dependencies(const struct matcher *m);

@@ -11,8 +11,9 @@
 #include "state/tree.h"
 #include "state/tree_bytes.h"
 #include "state/tree_page.h"
+#include "store/piece_writer.h"
 
-#define EXTENTS_MAX 1024 /* of a buffer; each is a mapping */
+#define EXTENTS_MAX 1024 /* of a buffer, beyond one per streamed run; each is a mapping */
 #define REPEATED_MIN 64  /* equal pieces, one behind the other, that get their place together */
 #define REPEATED_EXTENTS 32
 
@@ -104,7 +105,7 @@ static int add_extent(struct extents *x, const struct state_extent *next)
     }
     int r = last->len ? state_extent_add(&x->text, last) : 0;
     *last = *next;
-    return r < 0 ? r : ++x->n > EXTENTS_MAX ? ERR_LIMIT : 0;
+    return r < 0 ? r : ++x->n > EXTENTS_MAX + x->position / PIECE_WINDOW_BYTES ? ERR_LIMIT : 0;
 }
 
 /* A piece that cannot be mapped is copied into the image. */

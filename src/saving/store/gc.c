@@ -167,11 +167,11 @@ static int same_place(const struct store *s, const struct entry *n)
 static int append(struct store *s, struct entry *n, const struct buf *stored, struct err *e)
 {
     struct slice bytes = {stored->data, stored->len};
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     s->exempt = 1;
     int r = same_place(s, n) ? packs_append_chunk(s, n, &bytes, 1, e) : 0;
     s->exempt = 0;
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     return r;
 }
 
@@ -202,7 +202,7 @@ static int append_pieces(struct store *s, struct entry *pieces, struct slice *da
 {
     int r = 0;
     size_t count = 0;
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     for (size_t i = 0; i < n; i++) {
         if (!same_place(s, &pieces[i]))
             continue;
@@ -211,9 +211,9 @@ static int append_pieces(struct store *s, struct entry *pieces, struct slice *da
     }
     s->exempt = 1;
     if (count)
-        r = packs_append_run(s, pieces, data, count, e);
+        r = packs_append_run(s, pieces, data, count, false, e);
     s->exempt = 0;
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     return r;
 }
 
@@ -410,10 +410,10 @@ static int sweep(struct gc *g, struct err *e)
     uint32_t *numbers;
     size_t n;
     int full = 0;
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     int r = packs_seal(s, e);
     uint32_t last = s->number;
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     if (r == 0)
         r = pack_list(s->dirfd, &numbers, &n, e);
     if (r < 0)

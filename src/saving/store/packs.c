@@ -146,6 +146,18 @@ int packs_load(struct store *s, struct err *e)
 
 /* ---- appending ---- */
 
+void packs_lock_tail(struct store *s)
+{
+    pthread_mutex_lock(&s->appending);
+    pthread_mutex_lock(&s->lock);
+}
+
+void packs_unlock_tail(struct store *s)
+{
+    pthread_mutex_unlock(&s->lock);
+    pthread_mutex_unlock(&s->appending);
+}
+
 static void close_pack(struct store *s)
 {
     close(s->fd);
@@ -350,9 +362,10 @@ static int ready(struct store *s, uint64_t need, struct err *e)
 
 /* Nothing may follow a record that was half written: the pack is left without an index, and the
  * next opening finds its whole records by reading it. */
-static int write_record(struct store *s, const struct slice *parts, size_t n, struct err *e)
+static int write_record(struct store *s, const struct slice *parts, size_t n, uint64_t offset,
+                        struct err *e)
 {
-    int r = pack_pwrite(s->fd, parts, n, s->tail, e);
+    int r = pack_pwrite(s->fd, parts, n, offset, e);
     if (r == 0)
         return 0;
     if (fdatasync(s->fd) == 0) {
@@ -385,7 +398,7 @@ int packs_append_chunk(struct store *s, struct entry *n, const struct slice *bod
     n->touched = s->generation;
     pack_chunk_head(n, head);
     memcpy(all + 1, body, parts * sizeof *body);
-    r = write_record(s, all, parts + 1, e);
+    r = write_record(s, all, parts + 1, s->tail, e);
     if (r < 0)
         return r;
     advance(s, pack_align(s->tail + len, 8));
@@ -393,8 +406,37 @@ int packs_append_chunk(struct store *s, struct entry *n, const struct slice *bod
     return 0;
 }
 
+/* Writes whole pieces past the page cache, and releases the lock meanwhile. */
+static bool write_direct(struct store *s, const struct slice *data, size_t n, uint64_t offset)
+{
+    char name[PACK_NAME_MAX];
+    struct stat ours, opened;
+    autofd int fd =
+        openat(s->dirfd, pack_name(s->number, "pack", name), O_WRONLY | O_DIRECT | O_CLOEXEC);
+    if (fd < 0 || fstat(s->fd, &ours) < 0 || fstat(fd, &opened) < 0 ||
+        ours.st_ino != opened.st_ino) /* a backup was put in its place */
+        return false;
+    pthread_mutex_unlock(&s->lock);
+    int r = pack_pwrite(fd, data, n, offset, NULL);
+    pthread_mutex_lock(&s->lock);
+    return r == 0;
+}
+
+/* What is not written directly, for any reason, goes through the page cache. That also reports a
+ * full or failing disk. */
+static int write_pieces(struct store *s, const struct slice *data, size_t n, uint64_t offset,
+                        bool direct, struct err *e)
+{
+    size_t whole = n - (data[n - 1].len < STORE_PIECE), done = 0;
+    if (direct && whole * STORE_PIECE >= WRITEBACK_MIN && write_direct(s, data, whole, offset))
+        done = whole;
+    if (s->fd < 0) /* another thread called packs_lose() */
+        return err_set(e, ERR_IO, "%s: the disk failed, or files there were removed", s->path);
+    return write_record(s, data + done, n - done, offset + done * STORE_PIECE, e);
+}
+
 int packs_append_run(struct store *s, struct entry *pieces, const struct slice *data, size_t n,
-                     struct err *e)
+                     bool direct, struct err *e)
 {
     uint8_t head[PACK_RECORD_HEAD], table[PACK_RUN_MAX * PACK_RUN_ENTRY];
     static const uint8_t padding[PACK_PAGE];
@@ -404,11 +446,13 @@ int packs_append_run(struct store *s, struct entry *pieces, const struct slice *
     uint64_t first = pack_run_pieces(s->tail, n);
     uint64_t used = PACK_RECORD_HEAD + n * PACK_RUN_ENTRY;
     pack_run_head(pieces, n, head, table);
-    struct slice parts[PACK_PARTS_MAX] = {{head, sizeof head},
-                                          {table, n * PACK_RUN_ENTRY},
-                                          {padding, (size_t)(first - s->tail - used)}};
-    memcpy(parts + 3, data, n * sizeof *data);
-    r = write_record(s, parts, 3 + n, e);
+    struct slice parts[] = {{head, sizeof head},
+                            {table, n * PACK_RUN_ENTRY},
+                            {padding, (size_t)(first - s->tail - used)}};
+    /* The table goes first, so that a kill leaves a short record and not a damaged one. */
+    r = write_record(s, parts, COUNTOF(parts), s->tail, e);
+    if (r == 0)
+        r = write_pieces(s, data, n, first, direct, e);
     if (r < 0)
         return r;
     for (size_t i = 0; i < n; i++) {

@@ -61,10 +61,10 @@ static void cache_chunk(struct store *s, struct entry n, const struct buf *store
     if (s->options.read_only || (n.flags & ENTRY_PIECE))
         return;
     struct slice bytes = {stored->data, stored->len};
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     if (!index_find(&s->index, &n.id))
         IGNORE_RESULT(packs_append_chunk(s, &n, &bytes, 1, NULL)); /* it can be read again */
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
 }
 
 int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, struct buf *body,

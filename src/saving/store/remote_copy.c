@@ -67,12 +67,12 @@ static int append(struct store *s, struct entry *entries, const struct slice *da
 {
     int rc;
     struct store_batch *b = store_begin(s);
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     if ((entries->flags & (ENTRY_PIECE | ENTRY_ZSTD)) == ENTRY_PIECE)
-        rc = packs_append_run(s, entries, data, n, e);
+        rc = packs_append_run(s, entries, data, n, false, e);
     else
         rc = packs_append_chunk(s, entries, data, 1, e);
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     store_end(b);
     return rc;
 }

@@ -132,6 +132,7 @@ int store_open(const char *path, const struct store_options *o, struct store **r
     s->options = *o;
     s->fd = s->dirfd = s->lock_fd = -1;
     s->generation = 1;
+    pthread_mutex_init(&s->appending, NULL);
     pthread_mutex_init(&s->lock, NULL);
     pthread_mutex_init(&s->collecting, NULL);
     pthread_cond_init(&s->synced, NULL);
@@ -160,6 +161,7 @@ void store_close(struct store *s)
     pthread_cond_destroy(&s->synced);
     pthread_mutex_destroy(&s->collecting);
     pthread_mutex_destroy(&s->lock);
+    pthread_mutex_destroy(&s->appending);
     free(s->held);
     free(s->path);
     free(s);
@@ -281,13 +283,13 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
     autobuf struct buf packed = BUF_INIT(2 * PACK_BODY_MAX);
     packs_compress(&n, body, 3, 1, &packed);
     struct slice small = {packed.data, packed.len};
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     s->exempt = b->exempt;
     /* Another thread may have put it meanwhile. */
     if (!touch(s, &n.id) && (r = ceiling_admit(b, &n, 1, e)) > 0)
         r = packs_append_chunk(s, &n, packed.len ? &small : body, packed.len ? 1 : 3, e);
     s->exempt = 0;
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     store_stream_consumed(b, data, len);
     if (r == 0)
         *ret = n.id;
@@ -299,7 +301,7 @@ size_t store_pieces(size_t len)
     return (len + STORE_PIECE - 1) / STORE_PIECE;
 }
 
-static struct entry piece_entry(const struct slice *piece)
+struct entry piece_entry(const struct slice *piece)
 {
     /* In one part: after a separate count of references, BLAKE3 would hash the first KiBs of each
      * piece without its vector instructions. */
@@ -324,16 +326,15 @@ static void evict_pack(const struct store *s, uint32_t number)
         IGNORE_RESULT(posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED)); /* only costs memory */
 }
 
-/* Writes those of the run that are not there yet. */
-static int put_run(struct store_batch *b, const struct entry *entries, const struct slice *pieces,
-                   size_t n, struct err *e)
+int put_run(struct store_batch *b, const struct entry *entries, const struct slice *pieces,
+            size_t n, bool direct, struct err *e)
 {
     struct store *s = b->store;
     struct entry fresh[PACK_RUN_MAX];
     struct slice data[PACK_RUN_MAX];
     size_t count = 0;
     int r = 0;
-    pthread_mutex_lock(&s->lock);
+    packs_lock_tail(s);
     for (size_t i = 0; i < n; i++) {
         if (touch(s, &entries[i].id))
             continue;
@@ -343,10 +344,10 @@ static int put_run(struct store_batch *b, const struct entry *entries, const str
     s->exempt = b->exempt;
     uint32_t pack = s->number;
     if (count && (r = ceiling_admit(b, fresh, count, e)) > 0)
-        r = packs_append_run(s, fresh, data, count, e);
+        r = packs_append_run(s, fresh, data, count, direct, e);
     s->exempt = 0;
     int sealed = s->number != pack;
-    pthread_mutex_unlock(&s->lock);
+    packs_unlock_tail(s);
     b->piece_bytes += count * STORE_PIECE;
     if (sealed && b->piece_bytes > STORE_CACHED_BYTES)
         evict_pack(s, pack);
@@ -368,7 +369,7 @@ int store_put_pieces(struct store_batch *b, const void *data, size_t len, struct
             entries[i] = piece_entry(&pieces[i]);
             ids[first + i] = entries[i].id;
         }
-        int r = put_run(b, entries, pieces, n, e);
+        int r = put_run(b, entries, pieces, n, false, e);
         if (r < 0)
             return r;
         store_stream_consumed(b, pieces[0].data, (n - 1) * STORE_PIECE + pieces[n - 1].len);

@@ -48,6 +48,7 @@ struct store {
     struct store_options options;
     int dirfd; /* packs/ */
     int lock_fd;
+    pthread_mutex_t appending; /* see packs_lock_tail() */
     pthread_mutex_t lock;
     pthread_cond_t synced; /* a sync has ended */
     struct index index;
@@ -81,6 +82,17 @@ long format_of_store(const char *text);
  * put a store there. */
 int recreate_store(struct store *s, struct err *e) WARN_UNUSED;
 
+/* Hashes a piece. */
+struct entry piece_entry(const struct slice *piece);
+/* Appends those of up to PACK_RUN_MAX pieces that the store lacks. Takes the locks itself. */
+int put_run(struct store_batch *b, const struct entry *entries, const struct slice *pieces,
+            size_t n, bool direct, struct err *e) WARN_UNUSED;
+
+/* Takes `appending` and then `lock`, in order to append to the growing pack or seal it. A direct
+ * write keeps only the former, so that readers and the event loop do not wait for the disk. */
+void packs_lock_tail(struct store *s);
+void packs_unlock_tail(struct store *s);
+
 /* Opening and closing packs (packs.c); the caller holds the lock or is alone. */
 int packs_load(struct store *s, struct err *e) WARN_UNUSED;
 /* Makes the growing pack durable and writes its index; the next append begins another. */
@@ -93,12 +105,13 @@ void packs_lose(struct store *s, uint32_t number, uint64_t from);
 void packs_look(struct store *s);
 /* Forgets all that was appended behind `tail` of pack `number`, and gives its room back. */
 void packs_cut(struct store *s, uint32_t number, uint64_t tail);
-/* Appends records; entries get their places. The caller holds the lock. At a failure nothing of
+/* Appends records; entries get their places. The caller locks the tail. At a failure nothing of
  * the record counts, and the pack is closed so that nothing follows what was half written. */
 int packs_append_chunk(struct store *s, struct entry *n, const struct slice *body, size_t parts,
                        struct err *e) WARN_UNUSED;
+/* `direct`: the data is page-aligned, and a long run bypasses the page cache if it can. */
 int packs_append_run(struct store *s, struct entry *pieces, const struct slice *data, size_t n,
-                     struct err *e) WARN_UNUSED;
+                     bool direct, struct err *e) WARN_UNUSED;
 /* Opens a pack for reading; ERR_NOT_FOUND when it has been collected meanwhile. */
 int packs_open(const struct store *s, uint32_t number, int *ret_fd, struct err *e) WARN_UNUSED;
 /* The body at an entry's place, read and checked against its checksum. Takes the lock itself to
