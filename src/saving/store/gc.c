@@ -141,18 +141,51 @@ static int by_offset(const void *a, const void *b)
     return x->offset < y->offset ? -1 : x->offset > y->offset;
 }
 
-/* The entries of one pack, in order; heap. */
-static struct entry *entries_of(struct store *s, uint32_t number, size_t *ret_n)
+struct group { /* the chunks of a sealed pack, which can lose some but gains none */
+    struct chunk_id *ids;
+    size_t n, cap;
+};
+
+static int by_number(const void *a, const void *b)
+{
+    uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
+    return (x > y) - (x < y);
+}
+
+/* One group for each of these packs, from a single pass over the index; heap. */
+static struct group *group_by_pack(struct store *s, const uint32_t *numbers, size_t n)
+{
+    struct group *groups = xcalloc(n + 1, sizeof *groups);
+    pthread_mutex_lock(&s->lock);
+    for (size_t i = 0; i < s->index.cap && n > 0; i++) {
+        const struct entry *at = &s->index.slots[i];
+        if (chunk_id_is_none(&at->id))
+            continue;
+        const uint32_t *number = bsearch(&at->pack, numbers, n, sizeof *numbers, by_number);
+        if (!number)
+            continue;
+        struct group *to = &groups[number - numbers];
+        if (to->n == to->cap)
+            to->ids = xrealloc(to->ids, (to->cap = 2 * to->cap + 64) * sizeof *to->ids);
+        to->ids[to->n++] = at->id;
+    }
+    pthread_mutex_unlock(&s->lock);
+    return groups;
+}
+
+/* The entries that one pack has now; heap. */
+static struct entry *entries_of(struct store *s, uint32_t number, const struct group *group,
+                                size_t *ret_n)
 {
     size_t n = 0;
+    struct entry *list = xcalloc(group->n + 1, sizeof *list);
     pthread_mutex_lock(&s->lock);
-    struct entry *list = xcalloc(s->index.n + 1, sizeof *list);
-    for (size_t i = 0; i < s->index.cap; i++)
-        if (s->index.slots[i].pack == number && !chunk_id_is_none(&s->index.slots[i].id))
-            list[n++] = s->index.slots[i];
+    for (size_t i = 0; i < group->n; i++) {
+        const struct entry *now = index_find(&s->index, &group->ids[i]);
+        if (now && now->pack == number)
+            list[n++] = *now;
+    }
     pthread_mutex_unlock(&s->lock);
-    if (n)
-        qsort(list, n, sizeof *list, by_offset);
     *ret_n = n;
     return list;
 }
@@ -356,6 +389,7 @@ static int redo(struct gc *g, uint32_t number, struct entry *list, size_t n, int
     if (r < 0)
         return r;
     size_t live = drop_dead(g, list, n);
+    qsort(list, live, sizeof *list, by_offset);
     r = fits(g->s, list, live, e);
     if (r < 0)
         return r;
@@ -418,9 +452,10 @@ static int sweep(struct gc *g, struct err *e)
         r = pack_list(s->dirfd, &numbers, &n, e);
     if (r < 0)
         return r;
+    autofree struct group *groups = group_by_pack(s, numbers, n);
     for (size_t i = 0; i < n && r == 0 && numbers[i] <= last; i++) {
         size_t count;
-        autofree struct entry *list = entries_of(s, numbers[i], &count);
+        autofree struct entry *list = entries_of(s, numbers[i], &groups[i], &count);
         enum verdict what = verdict(g, numbers[i], list, count);
         if (what != LEAVE)
             r = redo(g, numbers[i], list, count, what == COMPRESS, e);
@@ -429,6 +464,8 @@ static int sweep(struct gc *g, struct err *e)
             r = 0;
         }
     }
+    for (size_t i = 0; i < n; i++)
+        free(groups[i].ids);
     free(numbers);
     return r == 0 && full ? ERR_FULL : r;
 }
