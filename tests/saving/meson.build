@@ -8,6 +8,7 @@ unit_tests += {
   'tests/saving/state/test_state_image.c': state,
   'tests/saving/state/test_state_stream.c': state,
   'tests/saving/state/test_state_tree.c': state,
+  'tests/saving/state/test_tree_cache.c': state,
   'tests/saving/store/test_piece_writer.c': store,
   'tests/saving/store/test_store.c': store,
   'tests/saving/store/test_store_damage.c': store,

@@ -45,6 +45,7 @@ void statechan_free_conn(struct conn *c)
 {
     list_remove(&c->link);
     head_release(c->head);
+    tree_cache_clear(&c->cache);
     free(c->kernel);
     free(c->process);
     free(c->failure);

@@ -6,6 +6,7 @@
 #include "history/run_marks.h"
 #include "history/statechan.h"
 #include "history/statechan_own.h"
+#include "state/tree_cache.h"
 
 struct statechan {
     struct statechan_conf conf;
@@ -37,7 +38,8 @@ struct conn {
     json_t *run;         /* the run that it resumes, or restores (history/last_run.h); NULL: none */
     uint64_t at;         /* what it says it stands at */
     struct head *head;
-    struct list jobs; /* the first one is at work */
+    struct tree_cache cache; /* lent to the running save */
+    struct list jobs;        /* the first one is at work */
     size_t njobs;
     int working;
     char *failure;         /* of the last save; NULL when it was published */

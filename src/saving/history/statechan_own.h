@@ -33,6 +33,7 @@ struct statejob {
     struct upload *upload;  /* of a save: its streamed buffers; NULL: none */
     json_t *model_files;    /* a save's result: matcher_dependencies() */
     json_t *origin;         /* of a save: head_origin() */
+    struct tree_cache *cache; /* of a save: borrowed from its connection */
     struct store_batch *batch;
     struct err e;     /* code 0: it went well */
     const char *code; /* of a failed save: from statecodes.h, or NULL */

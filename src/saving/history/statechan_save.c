@@ -51,6 +51,7 @@ void statechan_fail_save(struct statejob *j)
 void statechan_start_save(struct conn *c, struct statejob *j)
 {
     assert(j->kind == STATEJOB_SAVE && c->head);
+    j->cache = &c->cache;
     j->origin = head_origin(c->head, j->question);
     if (j->base >= 0)
         head_base(c->head, (uint64_t)j->base, on_base, j);

@@ -102,7 +102,7 @@ static int check_segment(struct store_batch *b, const struct state_image *img, u
     return rc;
 }
 
-static int put_image(struct store_batch *b, const struct mapped *m, const struct chunk_id *base,
+static int put_image(struct statejob *j, const struct mapped *m, const struct chunk_id *base,
                      const struct state_stream *stream, struct matcher *matcher,
                      struct chunk_id *ret, struct err *e)
 {
@@ -111,9 +111,9 @@ static int put_image(struct store_batch *b, const struct mapped *m, const struct
     if (rc < 0)
         return rc;
     for (uint32_t i = 0; i < state_image_segs(img) && rc == 0; i++)
-        rc = check_segment(b, img, i, e);
+        rc = check_segment(j->batch, img, i, e);
     if (rc == 0)
-        rc = state_tree_put_streamed(b, img, base, stream, matcher, ret, e);
+        rc = state_tree_put_streamed(j->batch, img, base, stream, matcher, j->cache, ret, e);
     state_image_close(img);
     return rc;
 }
@@ -134,7 +134,7 @@ static int put_state(struct statejob *j, const struct chunk_id *base,
         return rc;
     j->bytes = image.len + (stream ? state_stream_bytes(stream) : 0);
     store_stream_from(j->batch, image.p, image.len);
-    rc = put_image(j->batch, &image, base, stream, matcher, ret, e);
+    rc = put_image(j, &image, base, stream, matcher, ret, e);
     store_stream_from(j->batch, NULL, 0);
     unmap(&image);
     return rc;

@@ -18,9 +18,12 @@ struct user { /* the first name that uses a buffer, and which of its own it is *
 struct put {
     struct store_batch *b;
     const struct state_image *img;
-    uint32_t *order;     /* segments in the namespace's order */
-    struct user *owners; /* of each buffer */
-    struct tree *base;   /* NULL: the image is whole */
+    uint32_t *order;          /* segments in the namespace's order */
+    struct user *owners;      /* of each buffer */
+    struct tree *base;        /* NULL: the image is whole; it may lack the pages in `taken` */
+    struct tree_cache *cache; /* may be NULL */
+    const struct tree_cached_page *
+        *taken; /* from it, at the place of their first name in `order` */
     const struct state_stream *stream;
     struct matcher *matcher;
     uint64_t streamed; /* bytes of it that buffers have used */
@@ -30,8 +33,7 @@ struct put {
     struct chunk_id *refs;
     size_t nrefs, refs_cap;
     /* those that are stored */
-    struct chunk_id *pages;
-    json_t *counts; /* names of each */
+    struct tree_cache stored;
     uint64_t bytes; /* of their texts */
 };
 
@@ -306,43 +308,73 @@ static int put_name(struct put *p, uint32_t seg, struct err *e)
 
 /* ---- pages ---- */
 
-static int end_page(struct put *p, struct err *e)
+static int add_page(struct put *p, const struct tree_cached_page *page, struct err *e)
 {
-    size_t n = json_array_size(p->counts);
+    p->bytes += page->text_bytes;
+    if (p->bytes > TREE_PAGES_MAX)
+        return err_set(e, ERR_TOO_LARGE, "a state whose names refer to too many others");
+    tree_cache_add(&p->stored, *page);
+    return 0;
+}
+
+/* `end`: the place after its last name. */
+static int end_page(struct put *p, uint32_t end, struct err *e)
+{
     if (p->names == 0)
         return 0;
-    p->pages = xrealloc(p->pages, (n + 1) * sizeof *p->pages);
-    int r = buf_puts(&p->text, "]}");
-    p->bytes += p->text.len;
-    if (r < 0 || p->bytes > TREE_PAGES_MAX)
+    if (buf_puts(&p->text, "]}") < 0)
         return err_set(e, ERR_TOO_LARGE, "a state whose names refer to too many others");
-    r = store_put(p->b, p->refs, p->nrefs, p->text.data, p->text.len, &p->pages[n], e);
-    IGNORE_RESULT(json_array_append_new(p->counts, json_integer(p->names)));
+    struct tree_cached_page page = {.key =
+                                        tree_cache_key(p->img, p->order + end - p->names, p->names),
+                                    .names = p->names,
+                                    .text_bytes = p->text.len};
+    int r = store_put(p->b, p->refs, p->nrefs, p->text.data, p->text.len, &page.id, e);
     p->names = 0;
     p->nrefs = 0;
     buf_clear(&p->text);
-    return r;
+    return r < 0 ? r : add_page(p, &page, e);
 }
 
 /* Names choose where pages begin, so that one that comes or goes changes its own page only. */
-static bool begins_page(const struct put *p, struct slice name)
+static bool begins_page(const struct put *p, uint32_t place)
 {
-    return state_slot(name.data, name.len, NULL, 0) % TREE_PAGE_EACH == 0 ||
-           p->names >= TREE_PAGE_NAMES || p->text.len >= TREE_PAGE_FULL ||
+    struct slice name = state_image_seg(p->img, p->order[place])->name;
+    return state_slot(name.data, name.len, NULL, 0) % TREE_PAGE_EACH == 0;
+}
+
+static bool is_page_full(const struct put *p)
+{
+    return p->names >= TREE_PAGE_NAMES || p->text.len >= TREE_PAGE_FULL ||
            p->nrefs >= TREE_REFS_MAX;
+}
+
+static void take_cached_pages(struct put *p)
+{
+    uint32_t n = state_image_segs(p->img);
+    for (uint32_t first = 0, end = 1; end <= n; end++) {
+        if (end < n && !begins_page(p, end))
+            continue;
+        p->taken[first] = tree_cache_take(p->cache, p->b, p->img, p->order + first, end - first);
+        first = end;
+    }
 }
 
 static int put_pages(struct put *p, struct err *e)
 {
     int r = 0;
-    for (uint32_t i = 0; i < state_image_segs(p->img) && r == 0; i++) {
-        if (begins_page(p, state_image_seg(p->img, p->order[i])->name))
-            r = end_page(p, e);
-        if (r == 0)
-            r = buf_puts(&p->text, p->names++ ? "," : "{\"names\":[");
-        r = r < 0 ? r : put_name(p, p->order[i], e);
+    uint32_t i = 0;
+    while (i < state_image_segs(p->img) && r == 0) {
+        if ((begins_page(p, i) || is_page_full(p)) && (r = end_page(p, i, e)) < 0)
+            break;
+        if (p->taken[i]) {
+            r = add_page(p, p->taken[i], e);
+            i += p->taken[i]->names;
+            continue;
+        }
+        r = buf_puts(&p->text, p->names++ ? "," : "{\"names\":[");
+        r = r < 0 ? r : put_name(p, p->order[i++], e);
     }
-    return r < 0 ? r : end_page(p, e);
+    return r < 0 ? r : end_page(p, i, e);
 }
 
 static bool has_lib(const struct state_image *img, struct slice name)
@@ -374,12 +406,17 @@ static json_t *all_libs(const struct put *p)
 static int put_root(struct put *p, struct chunk_id *ret, struct err *e)
 {
     autobuf struct buf text = BUF_INIT(STORE_CHUNK_MAX);
-    json_t *libs = all_libs(p);
+    json_t *libs = all_libs(p), *counts = json_array();
+    autofree struct chunk_id *pages = xcalloc(p->stored.count, sizeof *pages);
+    for (size_t i = 0; i < p->stored.count; i++) {
+        pages[i] = p->stored.pages[i].id;
+        IGNORE_RESULT(json_array_append_new(counts, json_integer(p->stored.pages[i].names)));
+    }
     autojson json_t *root =
-        json_pack("{sisosO}", "format", STATE_TREE_FORMAT, "libraries", libs, "pages", p->counts);
+        json_pack("{sisoso}", "format", STATE_TREE_FORMAT, "libraries", libs, "pages", counts);
     if (json_write(root, &text) < 0)
         return err_set(e, ERR_TOO_LARGE, "a state with %u libraries", state_image_libs(p->img));
-    return store_put(p->b, p->pages, json_array_size(p->counts), text.data, text.len, ret, e);
+    return store_put(p->b, pages, p->stored.count, text.data, text.len, ret, e);
 }
 
 /* ---- the image ---- */
@@ -461,7 +498,43 @@ static void find_owners(struct put *p)
     }
 }
 
-static int put_image(struct put *p, struct chunk_id *ret, struct err *e)
+/* False if an edited buffer's base is not loaded: it may be that of an unchanged name. */
+static bool has_edited_buffers(const struct put *p)
+{
+    for (uint32_t i = 0; i < state_image_buffers(p->img); i++) {
+        const struct state_buffer *b = state_image_buffer(p->img, i);
+        if (b->edit.name.data && !buffer_before(p, b))
+            return false;
+    }
+    return true;
+}
+
+static bool load_changed_pages(struct put *p)
+{
+    take_cached_pages(p);
+    if (tree_cache_load_rest(p->cache, store_of(p->b), &p->base, NULL) < 0)
+        return false;
+    tree_index(p->base);
+    if (!has_edited_buffers(p))
+        tree_free(STEAL(p->base));
+    return p->base != NULL;
+}
+
+static int load_base(struct put *p, const struct chunk_id *base, struct err *e)
+{
+    struct err why = {0};
+    if (!state_image_is_delta(p->img))
+        return 0;
+    if (base && p->cache && chunk_id_equal(base, &p->cache->root) && load_changed_pages(p))
+        return 0;
+    if (!base || tree_load(store_of(p->b), base, &p->base, &why) < 0)
+        return err_set(e, ERR_CONFLICT, "the base version is missing: %s", why.msg);
+    tree_index(p->base);
+    return 0;
+}
+
+static int put_image(struct put *p, const struct chunk_id *base, struct chunk_id *ret,
+                     struct err *e)
 {
     uint32_t n = state_image_segs(p->img);
     if (n > STATE_TREE_NAMES_MAX)
@@ -470,7 +543,10 @@ static int put_image(struct put *p, struct chunk_id *ret, struct err *e)
     for (uint32_t i = 0; i < n; i++)
         p->order[i] = i;
     qsort_r(p->order, n, sizeof *p->order, by_place, (void *)p->img);
-    int r = check_names(p, e);
+    p->taken = xcalloc(n, sizeof *p->taken);
+    int r = load_base(p, base, e);
+    if (r == 0)
+        r = check_names(p, e);
     if (r == 0)
         r = check_bytes(p->img, e);
     if (r < 0)
@@ -480,42 +556,37 @@ static int put_image(struct put *p, struct chunk_id *ret, struct err *e)
     return r < 0 ? r : put_root(p, ret, e);
 }
 
-static int load_base(struct put *p, const struct chunk_id *base, struct err *e)
-{
-    struct err why = {0};
-    if (!state_image_is_delta(p->img))
-        return 0;
-    if (!base || tree_load(store_of(p->b), base, &p->base, &why) < 0)
-        return err_set(e, ERR_CONFLICT, "the base version is missing: %s", why.msg);
-    tree_index(p->base);
-    return 0;
-}
-
 int state_tree_put(struct store_batch *b, const struct state_image *img,
                    const struct chunk_id *base, struct chunk_id *ret, struct err *e)
 {
-    return state_tree_put_streamed(b, img, base, NULL, NULL, ret, e);
+    return state_tree_put_streamed(b, img, base, NULL, NULL, NULL, ret, e);
 }
 
 int state_tree_put_streamed(struct store_batch *b, const struct state_image *img,
                             const struct chunk_id *base, const struct state_stream *stream,
-                            struct matcher *matcher, struct chunk_id *ret, struct err *e)
+                            struct matcher *matcher, struct tree_cache *cache, struct chunk_id *ret,
+                            struct err *e)
 {
     struct put p = {.b = b,
                     .img = img,
                     .stream = stream,
                     .matcher = matcher,
                     .text = BUF_INIT(STORE_CHUNK_MAX),
-                    .counts = json_array()};
-    int r = load_base(&p, base, e);
-    if (r == 0)
-        r = put_image(&p, ret, e);
+                    .cache = cache};
+    int r = put_image(&p, base, ret, e);
+    if (cache)
+        tree_cache_clear(cache);
+    if (cache && r == 0) {
+        p.stored.root = *ret;
+        *cache = p.stored;
+    } else {
+        tree_cache_clear(&p.stored);
+    }
     tree_free(p.base);
     free(p.order);
     free(p.owners);
     free(p.refs);
-    free(p.pages);
-    json_decref(p.counts);
+    free(p.taken);
     buf_free(&p.text);
     return r;
 }

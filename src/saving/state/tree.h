@@ -27,6 +27,7 @@
 #include "base/formats/json.h"
 #include "state/image.h"
 #include "state/stream.h"
+#include "state/tree_cache.h"
 #include "store/store.h"
 
 #define STATE_TREE_FORMAT 1
@@ -43,10 +44,11 @@ int state_tree_put(struct store_batch *b, const struct state_image *img,
 
 /* The same for an image whose streamed buffers are in `stream` (may be NULL), which has ended and
  * was stored by this batch. ERR_CONFLICT also if the stream lacks them. The other buffers
- * go through `matcher` (may be NULL). */
+ * go through `matcher` (may be NULL). `cache` (may be NULL) then describes the new tree, or is
+ * empty after a failure. */
 int state_tree_put_streamed(struct store_batch *b, const struct state_image *img,
                             const struct chunk_id *base, const struct state_stream *stream,
-                            struct matcher *matcher, struct chunk_id *ret,
+                            struct matcher *matcher, struct tree_cache *cache, struct chunk_id *ret,
                             struct err *e) WARN_UNUSED;
 
 /* The tree of a state without names. */

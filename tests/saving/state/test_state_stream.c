@@ -102,7 +102,7 @@ static int put(struct fixture *f, const struct state_buffer *buffers, uint32_t n
     struct state_image *img = NULL;
     assert_int_equal(state_image_open(image, at + toc.len, &img, NULL), 0);
     assert_int_equal(state_image_whole(img), !buffers[0].streamed);
-    int r = state_tree_put_streamed(f->batch, img, base, f->stream, NULL, ret, NULL);
+    int r = state_tree_put_streamed(f->batch, img, base, f->stream, NULL, NULL, ret, NULL);
     state_image_close(img);
     return r;
 }
