@@ -1,6 +1,6 @@
 // Accessibility in light and dark themes, on realistic content. docs/images has two of the pictures.
 import assert from 'node:assert/strict';
-import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, test } from 'node:test';
 
@@ -17,7 +17,9 @@ let page;
 let lab;
 
 before(async () => {
-  copyFileSync(join(repo, 'examples/tour.ipynb'), join(daemon.root, 'tour.ipynb'));
+  writeFileSync(join(daemon.root, 'tour.ipynb'), readFileSync(join(repo, 'examples/tour.ipynb'), 'utf8').replace('time.sleep(4)',
+    'import autosave_cues as cues; cues.save_if(epoch == 25); cues.wait_until_durable()'));
+  copyFileSync(join(repo, 'tests/lib/autosave_cues.py'), join(daemon.root, 'autosave_cues.py'));
   const extension = join(daemon.home, 'jupyter/labextensions/needs-server');
   mkdirSync(extension, { recursive: true });
   writeFileSync(join(extension, 'package.json'), JSON.stringify({ name: 'needs-server', version: '1.0.0', jupyterlab: {
@@ -49,6 +51,8 @@ test('the history of the tour in both themes', async () => {
   await lab.execute('application:toggle-left-area');
   await waitForKernel(page);
   await lab.recoverFrom(() => lab.execute('notebook:run-all-cells'));
+  await press(lab.cell(5).locator('.reitos-Unfinished'), 'Continue');
+  await lab.output(5, 'epoch 30').waitFor();
   for (const index of [7, 8, 10, 11, 13, 14]) await lab.run(index);
   await lab.version('train(10)').nth(1).waitFor();
   await lab.version('train(30').click();
