@@ -1,0 +1,32 @@
+"""Runs the slow loops of the manual without waiting.
+
+Their time.sleep() only advances a clock, which decides when the savepoint and the kill happen. Both are real.
+"""
+
+import os
+from pathlib import Path
+
+DEFAULT_INTERVAL = 60
+ENVIRONMENT = {"PYTHONPATH": str(Path(__file__).parent), "OMP_NUM_THREADS": "1"}
+elapsed = 0
+
+
+def with_simulated_sleep(source, killed_after):
+    """The process that runs the result needs ENVIRONMENT."""
+    assert "time.sleep(" in source
+    return source.replace("time.sleep(", f"__import__('simulated_sleep').sleep({killed_after}, ")
+
+
+def sleep(killed_after, seconds):
+    import autosave_cues
+
+    global elapsed
+    first = Path("first-process")  # written before the savepoint, so that continuing does not undo it
+    if not first.exists():
+        first.write_text(str(os.getpid()))
+    if first.read_text() != str(os.getpid()):
+        return
+    elapsed += seconds
+    if elapsed >= killed_after:
+        autosave_cues.kill_now()
+    autosave_cues.save_if(elapsed >= DEFAULT_INTERVAL)
