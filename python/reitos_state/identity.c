@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-#define BUCKET_BITS 12
+#define BUCKET_BITS 15
 #define SHALLOW 16 /* nested deallocations that need no protection of the stack */
 
 struct identity {

@@ -12,6 +12,7 @@
 #include "identity.h"
 #include "late.h"
 #include "mapping.h"
+#include "namespace.h"
 #include "np.h"
 #include "references.h"
 #include "remap.h"
@@ -63,15 +64,14 @@ struct wish {
 
 static int list_names(struct enc *e, const struct wish *w, PyObject *items)
 {
-    Py_ssize_t n = PyList_GET_SIZE(items);
+    Py_ssize_t n = PyDict_GET_SIZE(items);
     e->names = PyMem_RawCalloc((size_t)n + 1, sizeof *e->names);
     if (!e->names) {
         PyErr_NoMemory();
         return -1;
     }
-    for (Py_ssize_t i = 0; i < n; i++) {
-        PyObject *pair = PyList_GET_ITEM(items, i);
-        PyObject *name = PyTuple_GET_ITEM(pair, 0);
+    PyObject *name, *value;
+    for (Py_ssize_t i = 0, at = 0; i < n && PyDict_Next(items, &at, &name, &value); i++) {
         if (!PyUnicode_CheckExact(name) || !PyUnicode_AsUTF8(name)) {
             PyErr_Clear(); /* reached through globals() only; nothing can mention it */
             continue;
@@ -80,7 +80,7 @@ static int list_names(struct enc *e, const struct wish *w, PyObject *items)
         if (wanted < 0)
             return -1;
         e->names[e->nnames++] = (struct name){.name = name,
-                                              .value = PyTuple_GET_ITEM(pair, 1),
+                                              .value = value,
                                               .order = (uint32_t)i,
                                               .state = wanted ? NAME_WAITS : NAME_KEPT,
                                               .kind = STATE_SEG_NAME};
@@ -262,7 +262,7 @@ static PyObject *state_encode(PyObject *self, PyObject *args)
         PyErr_SetString(PyExc_TypeError, "option only wants met, buffers wants info");
         return NULL;
     }
-    PyObject *items = PyDict_Items(w.names);
+    PyObject *items = PyDict_Copy(w.names);
     w.nothing = PyUnicode_FromString("");
     w.unions = PyList_New(0);
     int collecting = PyGC_Disable(); /* finalizers would be user code */
@@ -557,40 +557,6 @@ static PyObject *state_order(PyObject *self, PyObject *args)
     return rc < 0 ? NULL : Py_NewRef(Py_None);
 }
 
-static bool is_numbered_input(PyObject *key, PyObject *value)
-{
-    if (!PyUnicode_CheckExact(key) || !PyUnicode_IS_COMPACT_ASCII(key))
-        return false;
-    const char *name = PyUnicode_DATA(key);
-    Py_ssize_t len = PyUnicode_GET_LENGTH(key), at = 2;
-    if (len < 3 || name[0] != '_' || name[1] != 'i')
-        return false;
-    while (name[at] >= '0' && name[at] <= '9')
-        at++;
-    return at == len && PyUnicode_CheckExact(value);
-}
-
-/* IPython adds one _iN per cell, so Python loops over a namespace slow down with its age. */
-static PyObject *state_without_inputs(PyObject *self, PyObject *names)
-{
-    PyObject *key, *value;
-    (void)self;
-    if (!PyDict_Check(names))
-        return PyErr_Format(PyExc_TypeError, "the namespace must be a dict");
-    PyObject *rest = PyDict_New();
-    for (Py_ssize_t at = 0; rest && PyDict_Next(names, &at, &key, &value);) {
-        if (is_numbered_input(key, value))
-            continue;
-        Py_INCREF(key); /* its __hash__ may change the namespace */
-        Py_INCREF(value);
-        if (PyDict_SetItem(rest, key, value) < 0)
-            Py_CLEAR(rest);
-        Py_DECREF(key);
-        Py_DECREF(value);
-    }
-    return rest;
-}
-
 static PyObject *state_changed_bytes(PyObject *self, PyObject *buffers)
 {
     const struct buffers *t = buffers_of(buffers);
@@ -599,8 +565,6 @@ static PyObject *state_changed_bytes(PyObject *self, PyObject *buffers)
 }
 
 static PyMethodDef methods[] = {
-    {"without_inputs", state_without_inputs, METH_O,
-     "without_inputs(namespace): a copy without IPython's numbered inputs (_i1, _i2, ...)."},
     {"changed_bytes", state_changed_bytes, METH_O,
      "changed_bytes(buffers): within encode()'s check(), the buffer bytes that it would write."},
     {"encode", state_encode, METH_VARARGS,
@@ -684,6 +648,8 @@ PyMODINIT_FUNC PyInit__state(void)
     if (module && (span_register(module) < 0 || references_register(module) < 0))
         Py_CLEAR(module);
     if (module && sender_register(module) < 0)
+        Py_CLEAR(module);
+    if (module && namespace_register(module) < 0)
         Py_CLEAR(module);
     if (module && PyModule_AddStringConstant(module, "SHARES_WITH", DEC_SHARES_WITH) < 0)
         Py_CLEAR(module);

@@ -45,7 +45,7 @@ static inline bool is_numbered(PyObject *key, const char *prefix)
            strspn(name + start, "0123456789") == length - start;
 }
 
-static int is_input(struct item item)
+static inline int is_input(struct item item)
 {
     return is_numbered(item.key, "_i") && PyUnicode_CheckExact(item.value);
 }
@@ -55,7 +55,7 @@ static int is_result(struct item item)
     return is_numbered(item.key, "_");
 }
 
-static int is_odd(struct item item)
+static inline int is_odd(struct item item)
 {
     if (!is_ascii(item.key))
         return !PyUnicode_CheckExact(item.key) || !PyUnicode_IsIdentifier(item.key);
@@ -168,28 +168,64 @@ static int compare(PyObject *key, PyObject *value, PyObject *identities, PyObjec
     return PyErr_Occurred() || PyDict_SetItem(changed, key, value) < 0 ? -1 : identity != NULL;
 }
 
+/* Gives `identities` the order of `names`, followed by its other keys. */
+static int align(PyObject *identities, PyObject *names)
+{
+    PyObject *sorted = PyDict_New(), *key;
+    int rc = sorted ? 0 : -1;
+    for (Py_ssize_t at = 0; rc == 0 && PyDict_Next(names, &at, &key, NULL);) {
+        PyObject *identity = PyUnicode_CheckExact(key) ? PyDict_GetItem(identities, key) : NULL;
+        if (identity)
+            rc = PyDict_SetItem(sorted, key, identity);
+    }
+    if (rc == 0 && (rc = PyDict_Merge(sorted, identities, 0)) == 0) {
+        PyDict_Clear(identities);
+        rc = PyDict_Update(identities, sorted);
+    }
+    Py_XDECREF(sorted);
+    return rc;
+}
+
+/* The two dicts are usually in the same order. Stepping through both then needs no lookup, and does
+ * not read the keys, which are scattered in memory. Returns the number of known keys, or -1. */
+static Py_ssize_t compare_all(PyObject *names, PyObject *identities, PyObject *changed)
+{
+    PyObject *key, *value, *expected, *identity;
+    Py_ssize_t known = 0, misplaced = 0, cursor = 0;
+    for (Py_ssize_t at = 0; PyDict_Next(names, &at, &key, &value);) {
+        Py_ssize_t next = cursor;
+        bool in_step = PyDict_Next(identities, &next, &expected, &identity) && expected == key;
+        if (in_step)
+            cursor = next;
+        if (in_step && identity_check(identity) && identity_matches(identity, value)) {
+            known++;
+        } else if (!is_input((struct item){key, value, NULL})) {
+            Py_INCREF(key); /* its __hash__ may change the namespace */
+            Py_INCREF(value);
+            int rc = compare(key, value, identities, changed);
+            Py_DECREF(key);
+            Py_DECREF(value);
+            if (rc < 0)
+                return -1;
+            known += rc;
+            misplaced += rc && !in_step;
+        }
+    }
+    return misplaced > known / 4 && align(identities, names) < 0 ? -1 : known;
+}
+
 static PyObject *rebound(PyObject *self, PyObject *args)
 {
-    PyObject *names, *identities, *key, *value;
+    PyObject *names, *identities;
     (void)self;
     if (!PyArg_ParseTuple(args, "O!O!:rebound", &PyDict_Type, &names, &PyDict_Type, &identities))
         return NULL;
     PyObject *changed = PyDict_New();
-    Py_ssize_t known = 0;
-    for (Py_ssize_t at = 0; changed && PyDict_Next(names, &at, &key, &value);) {
-        if (is_input((struct item){key, value, NULL}))
-            continue;
-        Py_INCREF(key); /* its __hash__ may change the namespace */
-        Py_INCREF(value);
-        int rc = compare(key, value, identities, changed);
-        if (rc < 0)
-            Py_CLEAR(changed);
-        known += rc;
-        Py_DECREF(key);
-        Py_DECREF(value);
-    }
-    if (!changed)
+    Py_ssize_t known = changed ? compare_all(names, identities, changed) : -1;
+    if (known < 0) {
+        Py_XDECREF(changed);
         return NULL;
+    }
     if (known == PyDict_GET_SIZE(identities))
         return Py_BuildValue("(N[])", changed);
     return Py_BuildValue("(NN)", changed, select_items(identities, is_absent, names, KEYS));

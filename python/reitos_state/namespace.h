@@ -9,9 +9,9 @@
  *   classes_in(names)           the values that are classes
  *   names_bound_to(names, list) the keys whose value is one of these objects
  *   absent_from(names, dict)    the keys of the dict that `names` lacks
- *   rebound(names, identities)  compares with {key: Identity}, ignoring numbered inputs, and
- * returns
- *                               ({key: value} of what is new or differs, the keys that are gone)
+ *   rebound(names, identities)  compares with {key: Identity}, ignoring numbered inputs. Returns
+ *                               ({key: value} of what is new or differs, the keys that are gone).
+ *                               It may reorder `identities`.
  */
 #ifndef REITOS_STATE_NAMESPACE_H
 #define REITOS_STATE_NAMESPACE_H

@@ -379,27 +379,53 @@ static int put_text(struct buf *out, struct slice s)
     return rc < 0 ? rc : buf_append(out, s.data, s.len);
 }
 
-static int put_list(struct buf *out, const uint32_t *list, uint32_t n)
+static inline uint8_t *write_number(uint8_t *p, uint64_t v)
 {
-    int rc = put(out, n);
-    for (uint32_t i = 0; rc >= 0 && i < n; i++)
-        rc = put(out, list[i]);
-    return rc;
+    if (v >= 0x80)
+        return p + state_varint_put(p, v);
+    *p = (uint8_t)v;
+    return p + 1;
 }
 
+static inline uint8_t *write_text(uint8_t *p, struct slice s)
+{
+    p = write_number(p, s.len);
+    return s.len ? mempcpy(p, s.data, s.len) : p;
+}
+
+static inline uint8_t *write_list(uint8_t *p, const uint32_t *list, uint32_t n)
+{
+    p = write_number(p, n);
+    for (uint32_t i = 0; i < n; i++)
+        p = write_number(p, list[i]);
+    return p;
+}
+
+#define SEG_NUMBERS 11 /* that put_seg() writes, without the items of lists */
+
+/* Reserves its space at once, because it runs for every variable after every cell. */
 static int put_seg(struct buf *out, const struct state_seg *s)
 {
-    int rc = put(out, s->kind);
-    const struct slice *texts[] = {&s->name, &s->type, &s->reason};
-    for (size_t i = 0; rc >= 0 && i < COUNTOF(texts); i++)
-        rc = put_text(out, *texts[i]);
-    const uint64_t values[] = {s->offset, s->len, s->objects, s->order,
-                               s->opener == STATE_NO_OPENER ? 0 : (uint64_t)s->opener + 1};
-    for (size_t i = 0; rc >= 0 && i < COUNTOF(values); i++)
-        rc = put(out, values[i]);
-    if (rc >= 0)
-        rc = put_list(out, s->imports, s->nimports);
-    return rc < 0 ? rc : put_list(out, s->buffers, s->nbuffers);
+    size_t numbers = SEG_NUMBERS + (size_t)s->nimports + s->nbuffers;
+    size_t texts = s->name.len + s->type.len + s->reason.len;
+    char *start;
+    int rc = buf_reserve(out, numbers * STATE_VARINT_MAX + texts, &start);
+    if (rc < 0)
+        return rc;
+    uint8_t *p = write_number((uint8_t *)start, s->kind);
+    p = write_text(p, s->name);
+    p = write_text(p, s->type);
+    p = write_text(p, s->reason);
+    p = write_number(p, s->offset);
+    p = write_number(p, s->len);
+    p = write_number(p, s->objects);
+    p = write_number(p, s->order);
+    p = write_number(p, s->opener == STATE_NO_OPENER ? 0 : (uint64_t)s->opener + 1);
+    p = write_list(p, s->imports, s->nimports);
+    p = write_list(p, s->buffers, s->nbuffers);
+    *p = 0;
+    out->len += (size_t)((char *)p - start);
+    return 0;
 }
 
 int state_edit_add(struct buf *runs, struct state_run *before, struct state_run r)

@@ -55,7 +55,7 @@ def is_result(name):
 
 def keys(namespace):
     """(name, key, value) of what code has by globals() only, like globals()["a b"] or globals()[1]."""
-    for key in [k for k in _state.without_inputs(namespace) if not is_name(k)]:
+    for key in [k for k in _state.odd_keys(namespace) if not is_name(k)]:
         plain = type(key) in (str, int, float, bool, bytes, type(None))
         yield f"key {key!r}" if plain else f"key {object.__repr__(key)}", key, namespace.get(key)
 
@@ -63,27 +63,29 @@ def keys(namespace):
 def user_names(namespace, shell=None):
     """A dict of them, in the namespace's order. A name that IPython hides is the user's once it is bound
     to something else; numbered results (_3) count, since other names may share what they hold."""
+    found = _state.without_inputs(namespace)
+    special = _state.special_keys(found)
+    if any(type(key) is not str for key in special):  # it may be one of NumPy's strings
+        found = {str.__str__(key): value for key, value in found.items() if is_name(key)}
+        special = _state.special_keys(found)
     hidden = getattr(shell, "user_ns_hidden", {})
-    results = namespace.get("_oh") if shell is not None else None
-    shown = {id(v) for v in results.values()} if isinstance(results, dict) else set()
-    found = {}
-    for name, value in _state.without_inputs(namespace).items():
-        if type(name) is str and name.isidentifier() and (
-                is_result(name) or name[0] != "_" and name not in hidden and name not in KERNEL_NAMES):
-            found[name] = value  # most are, and this runs after every cell
-            continue
-        if not is_name(name):
-            continue
-        name = str.__str__(name)  # it may be one of NumPy's
-        if is_kernels(name) and is_input(name, value):
-            continue
-        if name in OF_MODULES and module_at_start.get(name, value) is value:
-            continue
-        if (name in hidden and hidden[name] is value and not is_result(name)
-                and (hidden_at_start is None or name in hidden_at_start)):
-            continue
-        if (shell is not None and name in ("_", "__", "___")
-                and (id(value) in shown or type(value) is str and not value)):
-            continue
-        found[name] = value
+    for name in {*special, *KERNEL_NAMES, *(hidden if hidden_at_start is None else hidden_at_start)}:
+        if name in found and not is_users(name, found[name], namespace, shell):
+            del found[name]
     return found
+
+
+def is_users(name, value, namespace, shell):
+    if not is_name(name) or is_kernels(name) and is_input(name, value):
+        return False
+    if name in OF_MODULES and module_at_start.get(name, value) is value:
+        return False
+    hidden = getattr(shell, "user_ns_hidden", {})
+    if (name in hidden and hidden[name] is value and not is_result(name)
+            and (hidden_at_start is None or name in hidden_at_start)):
+        return False
+    if shell is not None and name in ("_", "__", "___"):
+        results = namespace.get("_oh")
+        is_shown = isinstance(results, dict) and _state.names_bound_to(results, [value])
+        return not (is_shown or type(value) is str and not value)
+    return True

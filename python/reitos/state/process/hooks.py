@@ -127,8 +127,7 @@ def tables_of(cls):
 def memories(namespace):
     """(name, {class of the notebook: what a library remembers of it})"""
     found = {}
-    values = _state.without_inputs(namespace).values()
-    for cls in [v for v in values if is_a(v, type) and class_name(v)[0] == "__main__"]:
+    for cls in [v for v in _state.classes_in(namespace) if class_name(v)[0] == "__main__"]:
         package = str(type(cls).__module__).partition(".")[0]
         with contextlib.suppress(Exception):  # an odd class of a library: its own code compares them
             for table in tables_of(cls) if package not in ("builtins", "abc", "__main__") else ():

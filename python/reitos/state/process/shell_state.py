@@ -10,6 +10,7 @@ import re
 import sys
 from typing import Any
 
+from reitos import _state
 from reitos.state.process import cell_files, input_history, secret_values
 
 # What `from __future__ import ...` has set for all later cells.
@@ -21,7 +22,8 @@ def capture_shell(shell: Any) -> dict[str, Any]:
     """Sources of cells and their count. Results are names (_3); which of them are _, __ and ___ is here. What
     each cell changes stands together or grows at its end, so that little of it is stored anew."""
     out = shell.user_ns.get("_oh", {})
-    numbers = {id(v): n for n, v in out.items()}
+    shown = _state.names_bound_to(out, [shell.user_ns.get(n) for n in ("_", "__", "___")])
+    numbers = {id(out[n]): n for n in shown}
     last = {n: numbers.get(id(shell.user_ns.get(n))) for n in ("_", "__", "___")}
     return {"aliases": own_aliases(shell), "future": getattr(shell.compile, "flags", 0) & FUTURE,
             "folders": ([*map(str, shell.user_ns.get("_dh", ()))], [*map(str, shell.dir_stack)]),

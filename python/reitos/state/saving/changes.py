@@ -26,12 +26,12 @@ FAILED_READS_MAX = 8  # of device memory in one save; each makes it start again
 OUTPUTS, OUTPUT = {"_", "__", "___", "Out", "_oh"}, re.compile(r"_\d+")  # are saved as _1, _2, ...
 
 
-def reached(touched, names):
+def reached(touched, names, odd=None):
     """Those of `names` that code may use which mentions `touched`, without what they lead to: results also by
-    way of _ and Out, and what is left in modules (modules.py) in any way."""
-    results = not OUTPUTS.isdisjoint(touched)
-    return {n for n in names if n is not None and (
-        n in touched or not n.isidentifier() or results and OUTPUT.fullmatch(n))}
+    way of _ and Out, and what is left in modules (modules.py) in any way. `odd`: _state.odd_keys(names)."""
+    results = () if OUTPUTS.isdisjoint(touched) else _state.result_names(names)
+    odd = _state.odd_keys(names) if odd is None else odd
+    return {*(names.keys() & touched), *odd, *results} - {None}
 
 
 # What may draw in pyplot's figures without having them, by the words of its code and by its packages.
@@ -102,8 +102,11 @@ class Changes:
         if self.late is not None:
             self.late.all()
         self.names = {}    # name -> Known; the ambient state is None
+        self.identities = {}  # name -> Known.identity, for _state.rebound(); without the ambient state
+        self.odd = set()   # those of them that are no identifiers
         self.users = {}    # name -> names that refer to its objects
         self.report = {}   # name -> (how, why), as encode() gives it; also the paths in `lost`
+        self.missing = {}  # the entries of `report` that are "missing"
         self.lost = {}     # name -> {path: why} of resources in it that were saved as placeholders
         self.just_lost = {}  # the same, of the last call of encode()
         # Names that were not written since they were restored, in which code of libraries had a hand ->
@@ -139,10 +142,11 @@ class Changes:
             return None
         return mentions(known.codes)
 
-    def closed(self, only, names):
+    def closed(self, only, names, odd=None):
         """Those of `names` that are in `only`, with all that are related. None: that may be anything."""
         todo, seen, words = [None, *only], {None, *only}, set(only)
-        far = {n for n in names if n is not None and not n.isidentifier() and is_far(n)}
+        odd = _state.odd_keys(names) if odd is None else odd
+        far = {n for n in odd if n is not None and is_far(n)}
         while todo:
             name = todo.pop()
             more = self.mentioned(name)
@@ -171,22 +175,16 @@ class Changes:
         return {n for n in far if own or calls and library_state.may_change_inside(n, names[n]) or (
             draws if n.startswith(modules.FIGURE) else n.startswith(modules.COMM) and shows)}
 
-    def begin(self, names, touched):
-        """What a cell that mentions `touched` may have changed."""
-        near = {n for n in reached(touched, names) if not is_far(n)}
-        only, rebound = touched | near, self.names.keys() - names.keys() - {None}
-        for name, value in names.items():
-            known = self.names.get(name)
-            if known is None:
-                only.add(name)
-            elif not known.identity.matches(value):
-                only.add(name)
-                rebound.add(name)
-        for name in rebound:
+    def begin(self, names, touched, changed, gone):
+        """What a cell that mentions `touched` may have changed. The rest is the result of _state.rebound()."""
+        odd = self.odd.difference(gone).union(_state.odd_keys(changed))
+        near = {n for n in reached(touched, names, odd) if not is_far(n)}
+        only = {*touched, *near, *changed}
+        for name in *gone, *(changed.keys() & self.names.keys()):
             only |= self.users.get(name, set()) & names.keys()
-        same = {id(names[name]) for name in only & names.keys()}  # `model.fit()` is shown, and so is _3, too
-        only.update(name for name, value in names.items() if id(value) in same)
-        return self.closed(only, names)
+        same = [names[name] for name in only & names.keys()]  # `model.fit()` is shown, and so is _3, too
+        only.update(_state.names_bound_to(names, same))
+        return self.closed(only, names, odd)
 
     def stale(self, info, only):
         """Names left out that refer to a value which is no longer there: it cannot be saved any more, or lies
@@ -268,7 +266,7 @@ class Changes:
 
     def unsaved_names(self):
         """Those that a restore would not return, or not completely."""
-        return {name for name, (how, _) in self.report.items() if how == "missing"} | self.lost.keys()
+        return self.missing.keys() | self.lost.keys()
 
     def note_sizes(self, info, sizes):
         self.sizes = {name: size for name, size in self.sizes.items() if name not in info} | sizes
@@ -301,7 +299,10 @@ class Changes:
 
         touched = mentions([code]) if code is not None and not self.whole else None
         on_devices = device_memory.prepare(self.buffers)
-        only = None if touched is None else self.begin(names, touched | on_devices)
+        changed, gone = _state.rebound(names, self.identities)
+        only = None if touched is None else self.begin(names, touched | on_devices, changed, gone)
+        del changed  # the encoder takes an object with further references for a shared one
+        is_loading = self.late is not None
         used = self.closed(touched, names) if self.foreign and touched is not None else None
         for left in reversed(range(ROUNDS)):
             names = self.made(names, only)
@@ -309,19 +310,20 @@ class Changes:
             if report is not None:
                 break
             only = self.closed(only | more & names.keys(), names) if left > 1 else None
+        if is_loading:
+            gone = _state.absent_from(names, self.identities)
         self.again = set() if used is None else self.reworded(info) - used
-        self.unchanged = not any(name is not None and shown(name) for name in self.differing(names, info))
-        self.written(names, report, info, only is None)
+        self.unchanged = not any(name is not None and shown(name) for name in (*self.differing(info), *gone))
+        self.written(names, report, info, None if only is None else gone)
         return only
 
-    def differing(self, names, info):
-        """Names that were added, changed or removed since the last state, or cannot be compared with it."""
+    def differing(self, info):
+        """Names that were added or changed since the last state, or cannot be compared with it."""
         for name, (digest, _, _, _, buffers, _) in info.items():
             known = self.names.get(name)
             is_opaque = not digest or self.has_vital_loss(name)
             if name not in self.again and (known is None or is_opaque or known.digest != digest or buffers):
                 yield name
-        yield from self.names.keys() - names.keys()
 
     def made(self, names, only):
         """`names` with the values of those in `only` (None: all) that were not made yet."""
@@ -358,7 +360,7 @@ class Changes:
         report, info, _ = self.encode(names, ambient, fd, None, check, stop, True)
         if report is not None:
             self.again = reworded
-            self.written(names, report, info, True)
+            self.written(names, report, info)
         return changed
 
     def as_restored(self):
@@ -379,12 +381,12 @@ class Changes:
         """Names that are about to be written for the first time since they were restored, and are as they were
         then, if not in the same words."""
         restored = self.as_restored() if self.foreign else ()
-        return {n for n in info.keys() & self.names.keys() - {None} if (n in self.foreign or n in restored)
+        return {n for n in (info.keys() & self.names.keys()) - {None} if (n in self.foreign or n in restored)
                 and (self.names[n].digest == info[n][0]) == (n not in restored)}
 
-    def written(self, names, report, info, everything):
-        """The image is the last state from here on."""
-        for name in list(self.names.keys() - ({None} if everything else names.keys() | {None})):
+    def written(self, names, report, info, gone=None):
+        """The image is the last state from here on. `gone`: the names to forget; None for all."""
+        for name in list(self.identities) if gone is None else gone:
             self.unlink(name)
             self.report.pop(name, None)
         for name, found in info.items():
@@ -392,7 +394,14 @@ class Changes:
             self.foreign.pop(name, None)
         self.report.update(report)
         self.note_lost(info.keys())
+        self.note_missing(report)
         self.whole = False
+
+    def note_missing(self, written):
+        candidates = set(self.missing).union(written, *self.lost.values())
+        found = {name for name in candidates if name in self.report and self.report[name][0] == "missing"}
+        order = self.missing if found <= self.missing.keys() else self.report
+        self.missing = {name: self.report[name] for name in order if name in found}
 
     def note_lost(self, written):
         for name in [n for n in self.lost if n in written or n not in self.names]:
@@ -415,8 +424,12 @@ class Changes:
         self.whole = False
 
     def enter(self, name, known):
-        self.unlink(name)
+        self.drop_known(name)  # `identities` keeps its order, which makes comparing it faster
         self.names[name] = known
+        if name is not None:
+            self.identities[name] = known.identity
+            if not name.isidentifier():
+                self.odd.add(name)
         for other in known.imports:
             self.users.setdefault(other, set()).add(name)
 
@@ -425,7 +438,8 @@ class Changes:
         dict of those that were there before and are the same in it."""
         here = {**names, **(stay or {}), None: None}
         info = {n: found for n, found in info.items() if n in here}
-        self.written(here, {n: r for n, r in report.items() if n in names}, info, not stay)
+        gone = _state.absent_from(here, self.identities) if stay else None
+        self.written(here, {n: r for n, r in report.items() if n in names}, info, gone)
         self.foreign.update((n, False) for n, found in info.items() if found[4])
 
     def came(self, name, value, found):
@@ -436,6 +450,11 @@ class Changes:
             self.foreign.update({name: False} if found[4] else {})
 
     def unlink(self, name):
+        self.drop_known(name)
+        self.identities.pop(name, None)
+        self.odd.discard(name)
+
+    def drop_known(self, name):
         known = self.names.pop(name, None)
         for other in known.imports if known else ():
             self.users[other].discard(name)

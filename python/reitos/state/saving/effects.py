@@ -12,7 +12,6 @@ import builtins
 import contextlib
 import dis
 import functools
-import itertools
 import os
 import re
 import sys
@@ -201,8 +200,11 @@ class Watch:
     def begin(self, info):
         if self.active and not info.store_history:
             return  # a cell that another one runs
-        names = _state.without_inputs(self.shell.user_ns)  # at once: threads may change it
-        self.info, self.before, self.notes = info, dict(zip(names, map(_state.Identity, names.values()))), {}
+        changed, gone = _state.rebound(self.shell.user_ns, self.before)
+        self.before.update(zip(changed, map(_state.Identity, changed.values())))
+        for name in gone:
+            self.before.pop(name, None)
+        self.info, self.notes = info, {}
         self.active, self.settings = True, setting_changes.capture()
         _state.effects(self.notes)
 
@@ -232,10 +234,8 @@ class Watch:
         with contextlib.suppress(Exception):
             ns, before, code = self.shell.user_ns, self.before, self.code()
             reads, bound = names_of(code, ns) if code else ({ANYTHING}, ())
-            writes = {n for n, v in _state.without_inputs(ns).items()
-                      if n not in before or not before[n].matches(v)}
-            writes.update(itertools.filterfalse(ns.__contains__, before))
-            writes.update(bound)
+            changed, gone = _state.rebound(ns, before)
+            writes = {*changed, *gone, *bound}
             done = effects_of(self.notes)
             optional = {"effects": done, "settings": setting_changes.changes_since(self.settings, ambient),
                         "cell_id": text(str(getattr(self.info, "cell_id", None) or ""))}

@@ -9,8 +9,11 @@ from reitos.state.process import ambient, modules
 def collect(namespace: dict[str, Any], shell: Any = None) -> dict[str, Any]:
     """What is saved, as a dict: the user's names but the excluded ones, and what the notebook has left in
     modules."""
-    found = {**user_names(namespace, shell), **modules.collect(namespace, shell)}
-    return {n: v for n, v in found.items() if n not in ambient.excluded}
+    found = user_names(namespace, shell)
+    found.update(modules.collect(namespace, shell))
+    for name in found.keys() & ambient.excluded:
+        del found[name]
+    return found
 
 
 def save(namespace: dict[str, Any], fd: int, shell: Any = None) -> dict[str, tuple[str, str | None]]:

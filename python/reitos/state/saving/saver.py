@@ -308,9 +308,9 @@ class Saver:
         if self.stranded.detect_failure(after_capture=True):  # CUDA reports errors asynchronously
             raise GpuFailed("a CUDA error interrupted the save")
         seal(image)
-        self.held.saw(self._changes.report, self._shell.user_ns, cell)
+        self.held.saw(self._changes.missing, self._shell.user_ns, cell)
         if not cell.autosave:
-            self.stranded.on_captured(self._changes.report)
+            self.stranded.on_captured(self._changes.missing)
             self.version_captured.emit()
         if cell.done:
             self.unsaved.after_capture()

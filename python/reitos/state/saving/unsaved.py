@@ -53,7 +53,7 @@ class UnsavedNotice:
     def after_capture(self) -> None:
         if self._request is not None and (warning := secret_values.take_warning()):
             self.show(warning)
-        missing = {name: why for name, why in missing_of(self._changes.report).items()
+        missing = {name: why for name, why in missing_of(self._changes.missing).items()
                    if name in self._shell.user_ns and DESTROYED not in why}
         missing.update((shortened_path(path), why) for name, parts in self._changes.lost.items()
                        for path, why in parts.items() if type(why) is Vital and name in self._shell.user_ns)
