@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import contextvars
 import inspect
 import sys
 import sysconfig
@@ -25,6 +24,7 @@ SUSPENDS = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERA
 # While their code runs, they have state in threads, processes or native code that no savepoint holds.
 OPAQUE_MODULES = ("reitos.", "IPython.", "ipykernel.", "tqdm.", "joblib.", "jax.", "tensorflow.", "torch._",
                   "torch.autograd.", "torch.optim.", "torch.jit.", "torch.fx.", "torch.utils.data.",
+                  "wandb.sdk.", "transformers.utils.output_capturing.",  # the latter surrounds a forward pass
                   *lightning_display.EVALUATION_MODULES)
 ADAPTED_LOOP = "reitos.state.adapters.joblib", "call"  # written to be re-entered
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
@@ -81,13 +81,6 @@ def _require_plain_function(frame: types.FrameType) -> None:
         raise NotResumable(f"it was inside the generator or coroutine {code.co_name}()")
 
 
-def _require_no_context_token(level: Level) -> None:
-    """Transformers holds one around each forward pass, where a whole save would be spent on finding it."""
-    for name, value in frame_reader.read_variables(level.frame).items():
-        if type(value) is contextvars.Token and name in level.live_variables():
-            raise NotResumable(f"{level.frame.f_code.co_name}() had yet to reset a context variable")
-
-
 def frames_of_cell(innermost: types.FrameType | None, code: CellCode) -> list[types.FrameType]:
     """From the cell inwards. Empty if the cell is between two statements, or awaits something."""
     frames = []
@@ -121,7 +114,6 @@ def descend(innermost: types.FrameType, code: CellCode, shell: Any) -> Iterator[
             definition, code_map = frame_reader.source_of(frame.f_code)
             if not is_calling or not caller.stack().calls_directly(frame):
                 raise NotResumable(f"{frame.f_code.co_name}() was called by native code")
-            _require_no_context_token(caller)
             caller = Level(frame, code_map, definition)
         yield caller
 

@@ -169,6 +169,7 @@ class Savepoints:
         self.unfinished: Execution | None = None  # the last one that failed after a savepoint
         self.interrupted_by_stop = False  # from any thread: a cell that catches this interrupt has not finished
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
+        self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self._is_continued = False
         self._is_overtaken = False  # the latest savepoint is not that of the latest long or lost cell
         self._sources: dict[str, str] = {}  # of the unfinished executions that this process knows, by key
@@ -199,6 +200,8 @@ class Savepoints:
         self.files.end(finished)
         has_savepoint = execution.has_saved or self._is_continued
         self.has_just_finished = has_savepoint and finished
+        if has_savepoint or execution.obstacle:
+            self.why_none = "" if has_savepoint or finished else execution.describe()
         if has_savepoint:
             self._sources[execution.key] = execution.source
             self._is_overtaken = finished

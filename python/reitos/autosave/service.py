@@ -25,6 +25,7 @@ from reitos.autosave.transcript import Transcript
 from reitos.ipython_api import UsageError
 from reitos.state.common import continue_options
 from reitos.state.common.event_loop import runs_on
+from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
@@ -91,6 +92,9 @@ class Autosaver:
         self._timer_is_set = False
         self.observer: Observer | None = None
         self._polls_for_pause = False
+        if hasattr(shell, "safe_execfile"):  # before a restore binds it into the runner of %matplotlib
+            RunMagic(shell, lambda: _active is not None and runs_on(self._loop), self._next_script,
+                     self._transform, self._on_compiled)
 
     @property
     def running(self) -> RunningCell | None:
@@ -113,8 +117,6 @@ class Autosaver:
         shell.transform_ast = lambda tree: self._transform(transform_ast(tree))
         if hasattr(shell, "safe_execfile"):
             self._transcript = Transcript(self._app)
-            RunMagic(shell, lambda: _active is not None and runs_on(self._loop), self._next_script,
-                     self._transform, self._on_compiled)
 
     @staticmethod
     def _next_script() -> SavedScript | None:
@@ -295,14 +297,17 @@ class Autosaver:
 
     def _report_no_savepoint(self) -> None:
         """An error stops the queued cells, which may need the work of a cell that was lost."""
-        message = "Nothing to continue: no unfinished cell has a savepoint."
+        rule = f"A cell takes its first after {self.interval:g} s, between two iterations of a loop."
+        if not self.interval or self._saver.off:
+            rule = "Automatic savepoints are off."
+        text = message("nothing-to-continue", why=self.savepoints.why_none or rule)
         is_automatic = AUTOMATIC in self._request_part("metadata")
         if self.savepoints.has_just_finished:
             print("Nothing to continue: the previous cell has finished.")
         elif continue_options.IF_SAVED in continue_options.chosen() and not is_automatic:
-            print(message)
+            print(text)
         else:
-            raise UsageError(f"{message} If a cell was interrupted, run it again.")
+            raise UsageError(f"{text} If a cell was interrupted, run it again.")
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
         self.failure = "interrupted while loading the savepoint"  # IPython discards KeyboardInterrupt here

@@ -45,6 +45,15 @@ def _describe_savepoint(execution: Execution) -> dict[str, Any] | None:
             "continued_from": execution.continued_from, "is_new": execution.has_progressed}
 
 
+def _read_obstacle(memory: mmap.mmap) -> str:
+    """Why the cell that the previous process was running had no savepoint, if its status says so."""
+    try:
+        running = json.loads(memory[:memory.find(b"\0")]).get("running")
+    except ValueError:  # there was no such process, or it died while it wrote
+        return ""
+    return str(running["detail"]) if running and not running["can_continue"] else ""
+
+
 class StatusFile:
     """The status of one kernel. Does nothing if the kernel has no folder."""
 
@@ -69,6 +78,8 @@ class StatusFile:
             try:
                 os.posix_fallocate(fd, 0, FILE_BYTES)
                 self._memory = mmap.mmap(fd, FILE_BYTES)
+                if recovery.state.pending:
+                    autosave.savepoints.why_none = _read_obstacle(self._memory)
                 self._memory[0] = 0  # discard the status of the previous process
             finally:
                 os.close(fd)

@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+from pathlib import Path
 
 import pytest
 from daemon import BUILD, VENV
@@ -185,7 +186,12 @@ def test_earlier_traceback_does_not_prevent_savepoints(nb):
 
 def test_continuing_without_a_savepoint_is_an_error(nb):
     nb.run_until_killed("kill_if(True)")
-    assert "no unfinished cell has a savepoint" in nb.run("%reitos continue", "error").text
+    assert "has a savepoint. A cell takes its first after" in nb.run("%reitos continue", "error").text
+    traced = "import sys; sys.settrace(lambda *_: None); save_if(True, {0}); sys.settrace(None); {1}"
+    nb.run_until_killed(traced.format(1, "kill_if(True, 2)"))
+    assert "because a debugger" in (after_crash := nb.run("%reitos continue", "error").text)
+    nb.run(traced.format(3, "1 / 0"), "error")
+    assert "because a debugger" in nb.run("%reitos continue", "error").text != after_crash
     nb.run("%env REITOS_CONTINUE=if-saved")
     assert "Nothing to continue" in nb.text("%reitos continue")
 
@@ -424,23 +430,30 @@ def test_loop_is_saved_once_its_obstacle_has_passed(nb):
     assert re.search(after_iteration(5).replace("line 1", "line 3"), nb.shown(nb.run("%reitos continue")))
 
 
-def test_no_save_is_spent_below_a_context_variable_that_will_be_reset(nb):
-    nb.run("""
-import contextvars
-def layers(i):
-    for _ in range(3):
-        save_if(i == 2)
-def forward(i):
-    variable = contextvars.ContextVar("mode")
-    token = variable.set(i)
-    layers(i)
-    variable.reset(token)
-""")
+@pytest.mark.parametrize("setup, outside", [
+    ("from contextvars import ContextVar; mode = ContextVar('mode')", None),
+    ("from scopes import mode", None), ("from scopes import mode; mode.set('before');", "before")])
+def test_context_variables_are_reset_after_continuing(daemon, nb, setup, outside):
+    Path(daemon.env["PYTHONPATH"], "scopes.py").write_text(
+        "import contextvars; mode = contextvars.ContextVar('mode')")
+    nb.run("import importlib; importlib.invalidate_caches()\n" + setup)
+    nb.run_until_killed("""seen = []
+def work():
+    inner = mode.set(seen)
+    for i in range(6):
+        mode.get().append(i)
+        save_if(i in (1, 3), i); kill_if(i in (2, 4), -i)
+    mode.reset(inner)
+outer = mode.set('outer')
+work()
+seen.append(mode.get())
+mode.reset(outer)""")
+    nb.run_until_killed("%reitos continue")
+    nb.run("%reitos continue")
     nb.calm()
-    before = nb.log()["head"]
-    nb.run_until_killed("for i in range(9):\n    forward(i); kill_if(i == 6)")
-    assert [(v["version"], v["autosave"]["resumable"]) for v in nb.autosaves()] == [(before + 1, True)]
-    assert re.search(after_iteration(3), nb.shown(nb.run("%reitos continue")))
+    nb.kill(nb.pid())
+    assert nb.value("seen, mode.get(None)") == repr(([*range(6), "outer"], outside))
+    assert "already been used" in nb.run("mode.reset(outer)", "error").reply["evalue"]
 
 
 def test_variable_that_the_savepoint_lacks_is_not_deleted(nb):

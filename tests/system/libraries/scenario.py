@@ -14,7 +14,8 @@ PYTHON = str(REPO / "build/venv-ml/bin/python")
 CUES = "from autosave_cues import save_if, kill_if"
 NO_CUES = "def save_if(condition, name=None): pass\ndef kill_if(condition, name=None): pass"
 OFFLINE = {"ANONYMIZED_TELEMETRY": "False", "WANDB_ERROR_REPORTING": "false", "YOLO_OFFLINE": "true",
-           "AWS_EC2_METADATA_DISABLED": "true", "TF_CPP_MIN_LOG_LEVEL": "3"}
+           "AWS_EC2_METADATA_DISABLED": "true", "TF_CPP_MIN_LOG_LEVEL": "3",
+           "MLFLOW_DISABLE_TELEMETRY": "true", "DO_NOT_TRACK": "true"}
 
 
 @dataclass(frozen=True)

@@ -37,6 +37,7 @@ TEXTS = {
     "mirror-recovered": "This notebook is mirrored again.",
     "model-overwritten": "A file of the model {model} was overwritten. Restored weights are mapped from it and may have changed: load the model again.",
     "not-clean": "The first cell runs with the restored variables, modules and working directory. For a clean run, restart the kernel first.",
+    "nothing-to-continue": "Nothing to continue: no unfinished cell has a savepoint. {why}",
     "restore-crashed": "The kernel crashed while loading the notebook's saved state, and starts empty. The saved versions are unchanged (see `%reitos log`).",
     "resume-failed": "Resuming failed; the kernel's log has the cause. The saved versions are unchanged (see `%reitos log`).",
     "save-failed": "State not saved after [{count}]: {why}.{advice}",

@@ -1,6 +1,7 @@
 state_files = files(
   '__init__.py',
   'catalogue.py',
+  'context_variables.py',
   'continue_options.py',
   'cuda_driver.py',
   'errors.py',

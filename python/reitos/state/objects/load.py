@@ -15,6 +15,7 @@ import types
 import weakref
 from collections import OrderedDict
 
+from reitos.state.common import context_variables
 from reitos.state.common.errors import readable
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import class_name, find, is_a, python_class
@@ -292,7 +293,7 @@ class Context:
 
     def fill_context_variable(self, v, value):
         for x in value:
-            v.set(x)
+            context_variables.assign(v, x)
 
     def make_thread_local(self, cls, args, named):
         return threading.local.__new__(cls, *args, **named)

@@ -9,6 +9,7 @@ state_files = files(
   'classes.py',
   'code_objects.py',
   'column_memory.py',
+  'context_tokens.py',
   'device_digest.py',
   'device_handles.py',
   'device_memory.py',

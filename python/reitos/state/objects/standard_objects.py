@@ -27,6 +27,7 @@ from reitos.state.common.reflection import (
 from reitos.state.objects import (
     by_attributes,
     code_objects,
+    context_tokens,
     dict_iterators,
     dlpack_capsules,
     generators,
@@ -285,6 +286,7 @@ EXACT: dict[type, Callable[[Handlers, Any], How]] = {
     type(functools.cmp_to_key(max)): lambda save, v: (AS_REDUCE, (functools.cmp_to_key, parts.compares(v))),
     type(queue.SimpleQueue()): lambda save, v: make("simple_queue", (), parts.waiting(v)),
     contextvars.ContextVar: lambda save, v: make("context_variable", *parts.context_variable(v)),
+    contextvars.Token: lambda save, v: (AS_REDUCE, context_tokens.reduce(v)),
 }
 NAMED: dict[tuple[str, str], Callable[[Any, Any], How]] = {
     ("numpy", "dtype"): numpy_objects.dtype, ("numpy", "memmap"): numpy_objects.memory_map,

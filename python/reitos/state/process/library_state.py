@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos import _state, adapters
-from reitos.state.common import losses
+from reitos.state.common import context_variables, losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.former_value import FORGOTTEN, FormerValue
 from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals, own_modules
@@ -421,7 +421,7 @@ def place(entry: Entry) -> None:
     elif operation == "weak":
         add_weakly(target, *arguments)
     elif operation == "context":
-        target.set(*arguments)
+        context_variables.assign(target, *arguments)
     elif operation == "random":
         target.setstate(*arguments)
     elif operation == "call":

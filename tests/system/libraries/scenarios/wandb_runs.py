@@ -116,6 +116,19 @@ SCENARIOS = [
         before=["import wandb\nrun = wandb.init(config={'lr': 1})\nwandb.log({'a': 1})"],
         after=["wandb.log({'b': 2})\nprint(wandb.config.lr, dict(run.summary))\nwandb.finish()"]),
     Scenario(
+        "wandb-inside", "wandb", "A loop whose savepoint is due inside `wandb.log()`", env=ENV,
+        before=[READER, """class Loss(wandb.Histogram):
+    def to_json(self, run=None):
+        save_if(step == 2)
+        return step"""],
+        training="""wandb.init(id="inside")
+for step in range(6):
+    wandb.log({"loss": Loss([1]), "rate": 1})
+    written("inside", step)
+    kill_if(step == 4)
+wandb.finish()""",
+        after=["print(history('inside'))"]),
+    Scenario(
         "wandb-accelerate", "wandb", "A loop under Accelerate, with a watched model", env=ENV,
         before=[READER, MODEL + """from accelerate import Accelerator
 accelerator = Accelerator(log_with="wandb")
