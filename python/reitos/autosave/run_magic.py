@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from typing import Any, TypedDict
 
 from reitos.autosave import NotResumable
-from reitos.state.frames import definitions
+from reitos.autosave.call_stack import Level
+from reitos.state.frames import definitions, frame_reader
 
 MAGICS_MODULE = "IPython.core.magics.execution"
 
@@ -28,6 +29,7 @@ class SavedScript(TypedDict):
     path: str
     sum: int
     owner: types.FunctionType  # has the script's globals, which its other functions share
+    plot_settings: dict[str, Any]  # see _plot_settings(); older savepoints lack it
 
 
 @dataclass
@@ -35,6 +37,7 @@ class Running:
     sum: int
     main: types.ModuleType | None  # the notebook's, if the magic has replaced it
     argv: list[str]  # likewise
+    caller: types.FrameType  # of safe_execfile()
 
 
 class MainModule:
@@ -49,13 +52,24 @@ def _read(path: str) -> bytes:
         return file.read()
 
 
+def _plot_settings(caller: types.FrameType) -> dict[str, Any]:
+    """After %matplotlib, a script runs within rc_context(). This is the dict that its exit puts back."""
+    if caller.f_code.co_name != "mpl_execfile":
+        return {}
+    definition, code_map = frame_reader.source_of(caller.f_code)
+    manager = Level(caller, code_map, definition).stack().values[0].__self__
+    settings: dict[str, Any] = manager.gen.gi_frame.f_locals["orig"]
+    return settings
+
+
 def capture(frame: types.FrameType) -> SavedScript | None:
     """None unless it is a script's top-level code."""
     path = frame.f_code.co_filename
     if path not in _running:
         return None
     owner = types.FunctionType(compile("", path, "exec"), frame.f_globals)
-    return {"path": path, "sum": _running[path].sum, "owner": owner}
+    return {"path": path, "sum": _running[path].sum, "owner": owner,
+            "plot_settings": _plot_settings(_running[path].caller)}
 
 
 def require_same(saved: SavedScript) -> None:
@@ -94,7 +108,7 @@ class RunMagic:
         shell.safe_execfile = self._on_execute
 
     def _on_execute(self, name: str, *namespaces: dict[str, Any], **options: Any) -> None:
-        magic = sys._getframe(1)
+        magic = caller = sys._getframe(1)
         while magic.f_back and magic.f_back.f_globals.get("__name__") == MAGICS_MODULE:
             magic = magic.f_back
         if not self._is_wanted() or magic.f_code.co_name != "run" or "save_argv" not in magic.f_locals:
@@ -111,7 +125,10 @@ class RunMagic:
         except (OSError, SyntaxError, ValueError, RecursionError):  # IPython reports it, or copes
             self._execute(name, *namespaces, **options)
             return
-        _running[path] = Running(zlib.crc32(data), magic.f_locals["restore_main"], magic.f_locals["save_argv"])
+        if saved:
+            _plot_settings(caller).update(saved.get("plot_settings", {}))
+        _running[path] = Running(zlib.crc32(data), magic.f_locals["restore_main"], magic.f_locals["save_argv"],
+                                 caller)
         try:
             with self._globals(namespaces[0], saved) as namespace, self._compiling(data, whole, bool(saved)):
                 self._execute(path, namespace, namespace, **{**options, "shell_futures": True})

@@ -43,3 +43,16 @@ def test_script_continues(daemon, option):
     assert text.count("step 3") == text.count("step 5") == 1
     assert notebook.value(RESULT) == "((15, 6, ['train.py', '--rate', '1']), 15, 7, False, 7)"
     notebook.close()
+
+
+def test_plot_settings_end_with_the_continued_script(daemon):
+    notebook = LongCellNotebook(daemon, "plots")
+    (notebook.folder / "train.py").write_text(f"import matplotlib\nmatplotlib.rc('font', size=3)\n{CUES}\n"
+                                              "for i in range(3): save_if(i == 0); kill_if(i == 2)\n"
+                                              "inside = matplotlib.rcParams['font.size']")
+    notebook.run("%matplotlib inline\nimport matplotlib\nmatplotlib.rc('font', size=7)")
+    notebook.run_until_killed("%run train.py")
+    notebook.run("%reitos continue")
+    assert notebook.value("inside, matplotlib.rcParams['font.size'], matplotlib.is_interactive()") == (
+        "(3.0, 7.0, True)")
+    notebook.close()

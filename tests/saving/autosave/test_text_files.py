@@ -20,6 +20,8 @@ for ends, mode, encoding in itertools.product((["\n"], ["\r\n"], ["\n", "\r", "\
         assert text_files.newline_mode(file) == mode
         for count, line in enumerate(file, 1):
             other.seek(text_files.position(file))
+            text_files.set_newlines(other, file.newlines)
+            assert other.newlines == file.newlines or not file.newlines
             assert [line, *other] == expected[count - 1:], (ends, mode, encoding, count)
 """
 

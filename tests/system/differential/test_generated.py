@@ -39,6 +39,12 @@ def test_repeat_equals_plain_python_after_edits():
     assert any(trial.events["reused"] for trial in trials)
 
 
+def test_an_object_that_only_a_library_holds(runner):
+    cells = "mock_library.current = mock_library.Query(rows_0)", "print(mock_library.current.use())"
+    trial = runner.run(complete([step for cell in cells for step in (Cell(cell), Kill())]))
+    assert trial.verdict is Verdict.EQUAL, trial.detail
+
+
 def test_a_seed_decides_the_sessions():
     assert examples(sessions(), 1, 5) == examples(sessions(), 1, 5) != examples(sessions(), 2, 5)
 
@@ -59,6 +65,7 @@ def test_the_oracle_agrees_with_ipykernel(runner, tmp_path):
     ("rows_1 = list(rows_0)", "rows_0 & rows_1:"),
     ("array_2 = array_2.copy()", "array_1 & array_2:"),
     ("open('log_0.txt', 'w').close()", "log_0.txt:"),
+    ("mock_library.current = 1", "mock_library:"),
     ("print(1)", "stdout"),
 ])
 def test_an_injected_fault_is_silent(runner, fault, subject):

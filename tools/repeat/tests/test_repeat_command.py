@@ -330,6 +330,14 @@ def test_example_reuses_its_model_in_another_folder(cli):
 
 
 @pytest.mark.extended
+def test_a_first_figure_does_not_affect_later_cells(cli):
+    for cell in "pass", "plt.figure();":
+        write(cli, "%matplotlib inline\nimport matplotlib.pyplot as plt", cell, "plt.figure();", "total = 1")
+        done = repeat(cli)
+    assert len(done.ran) == 1, done.err
+
+
+@pytest.mark.extended
 def test_training_is_reused_when_plots_change(cli):
     cli.env["REITOS_PYTHON"] = ML_PYTHON
     training_notebook.write_data(cli.work, 256)

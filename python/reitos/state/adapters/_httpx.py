@@ -6,6 +6,13 @@ import sys
 from typing import Any
 
 from reitos.adapters import Adapter
+from reitos.state.objects.substitutes import ClosedHandle
+
+
+def _copy(original: object, changes: dict[str, Any]) -> object:
+    copy = object.__new__(type(original))
+    vars(copy).update(vars(original), **changes)
+    return copy
 
 
 def add_pools(adapter: Adapter) -> None:
@@ -21,10 +28,12 @@ def add_responses(adapter: Adapter) -> None:
         attributes = dict(vars(response))
         if response.is_closed:
             attributes.pop("_decoder", None)
-            attributes["extensions"] = {k: v for k, v in response.extensions.items() if k != "network_stream"}
-            if elapsed := getattr(response.stream, "elapsed", None):
-                attributes.setdefault("_elapsed", elapsed)
+            if network := response.extensions.get("network_stream"):
+                closed = dict.fromkeys(vars(network), ClosedHandle("connection", {}))
+                attributes["extensions"] = {**response.extensions, "network_stream": _copy(network, closed)}
             content = sys.modules[f"{adapter.package}._content"]
-            if not isinstance(response.stream, content.ByteStream):
+            if type(response.stream).__module__ == f"{adapter.package}._client":  # it also times the request
+                attributes["stream"] = _copy(response.stream, {"_stream": content.UnattachedStream()})
+            elif not isinstance(response.stream, content.ByteStream):
                 attributes["stream"] = content.UnattachedStream()
         return attributes

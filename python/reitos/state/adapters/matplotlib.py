@@ -69,6 +69,32 @@ def is_ours(save: Handlers, f: Any) -> bool:
     return False
 
 
+# ---- %run, which after %matplotlib draws the figures when its script ends ----
+
+
+def restore_runner(has_drawn: bool | None) -> None:
+    shell = traits.shell_now()
+    if shell is None:
+        return
+    magics = shell.magics_manager.registry["ExecutionMagics"]
+    tools = importlib.import_module("IPython.core.pylabtools")
+    magics.default_runner = None
+    if has_drawn is not None:
+        pyplot: Any = importlib.import_module("matplotlib.pyplot")
+        magics.default_runner = tools.mpl_runner(shell.safe_execfile)
+        pyplot.draw_if_interactive = tools.flag_calls(pyplot.draw_if_interactive)
+        pyplot.draw_if_interactive.called = has_drawn
+
+
+@adapter.library_state("runner", restore_runner)
+def capture_runner() -> bool | None:
+    shell, pyplot = traits.shell_now(), loaded("matplotlib.pyplot")
+    magics = shell and pyplot and shell.magics_manager.registry.get("ExecutionMagics")
+    if not magics or getattr(magics.default_runner, "__name__", "") != "mpl_execfile":
+        return None
+    return bool(getattr(pyplot.draw_if_interactive, "called", False))
+
+
 # ---- settings: parts of the ambient state ----
 
 

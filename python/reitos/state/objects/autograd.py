@@ -20,6 +20,7 @@ from reitos.state.common import losses
 from reitos.state.common.names import user_names
 
 LIVE, FREED = "live", "freed"  # stored in images: whether backward() could still run through the graph
+UNNAMED = "LostGraphBackward"  # the node of a tensor from an image that lacks its name
 MAX_NODES = 32  # inspected per tensor; backward() frees every node, so the nearest ones suffice
 MAX_OBJECTS = 200_000  # visited to find the variables that contain a tensor
 MAX_NAMES = 5  # listed in the notice
@@ -31,6 +32,7 @@ BACKWARD_ERROR = ("Cannot differentiate through this tensor: the kernel was rest
 saved_live: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 restored_live: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()  # not yet reported
 lost_nodes: weakref.WeakSet[Any] = weakref.WeakSet()  # placeholder graphs that are still in use
+lost_node_types: set[type] = set()
 
 
 @functools.lru_cache(1024)
@@ -40,7 +42,7 @@ def saved_tensor_attributes(node_type: type) -> list[str]:
 
 def is_node_freed(node: Any) -> bool:
     node_type: type = type(node)
-    if node_type.__name__ == "LostGraphBackward":
+    if node_type in lost_node_types:
         return True
     try:
         for name in saved_tensor_attributes(node_type):
@@ -68,19 +70,36 @@ def graph_status(tensor: Any) -> str | None:
     return LIVE
 
 
+def node_name(tensor: Any) -> str:
+    """As repr() shows it, for a tensor that has a graph."""
+    try:
+        node = tensor.grad_fn
+    except RuntimeError:  # see graph_status()
+        return "Invalid"
+    name = type(node).__name__
+    return sys.intern(node.name().rpartition("::")[2] if name == "CppFunction" else name)
+
+
 @functools.cache
-def lost_graph_function() -> Any:
+def lost_graph_function(name: str) -> Any:
+    """Its nodes print as those that they replace. Following their edges raises an error."""
+
     def forward(context: Any, tensor: Any, _anchor: Any) -> Any:
         context.mark_dirty(tensor)  # attaches the node in place, so identity and subclass are preserved
         lost_nodes.add(context)
         return tensor
 
-    def backward(_context: Any, _gradient: Any) -> None:
+    def backward(_context: Any, *_gradients: Any) -> None:
         raise RuntimeError(BACKWARD_ERROR)
 
     base = sys.modules["torch"].autograd.Function
     methods = {"forward": staticmethod(forward), "backward": staticmethod(backward)}
-    return type(base)("LostGraph", (base,), methods)
+    function = type(base)("LostGraph", (base,), methods)
+    node_type = function._backward_cls
+    node_type.__name__ = node_type.__qualname__ = name
+    node_type.next_functions = property(backward)
+    lost_node_types.add(node_type)
+    return function
 
 
 def node_of(value: Any) -> Any:
@@ -97,7 +116,7 @@ def crosses_lost_graph(outputs: Iterable[Any], inputs: Sequence[Any]) -> bool:
         node = pending.pop()
         if node in seen:
             continue
-        if type(node).__name__ == "LostGraphBackward":
+        if type(node) in lost_node_types:
             return True
         seen.add(node)
         pending += [child for child, _ in node.next_functions]
@@ -119,12 +138,12 @@ def install_engine_check() -> None:
     variable._execution_engine = type("CheckedEngine", (base,), {"run_backward": run_backward})()
 
 
-def attach_lost_graph(tensor: Any, status: str) -> None:
+def attach_lost_graph(tensor: Any, status: str, name: str) -> None:
     torch = sys.modules["torch"]
     assert not tensor.requires_grad
     install_engine_check()
     with torch.inference_mode(False), torch.enable_grad():
-        lost_graph_function().apply(tensor, torch.empty(0, device="cpu", requires_grad=True))
+        lost_graph_function(name).apply(tensor, torch.empty(0, device="cpu", requires_grad=True))
     if status == LIVE:
         restored_live[id(tensor)] = tensor
 

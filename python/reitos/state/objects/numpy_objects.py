@@ -42,7 +42,13 @@ def number(tp: type) -> How | None:
     return BY_NUMBER, scalar, dtype
 
 
+def with_byte_order(d: Any, order: str) -> Any:
+    return d.newbyteorder(order)
+
+
 def dtype(save: Handlers, d: Any) -> How:
+    if d.isnative and d.byteorder in "<>" and d.kind in "iufc":  # as from ctypes; unpickling makes it "="
+        return AS_REDUCE, (with_byte_order, (d.newbyteorder("="), d.byteorder))
     plain = d.isbuiltin == 1 and d.isnative and d.kind != "O" or d.str == "|O"
     if (plain or d.kind in "mMUS") and d.metadata is None:
         return AS_GLOBAL, "numpy.dtype", d.str

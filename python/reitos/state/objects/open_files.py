@@ -144,14 +144,16 @@ def _text(file: io.TextIOWrapper[Any]) -> Reduced | None:
         return None
     options = (file.encoding, file.errors, text_files.newline_mode(file), file.line_buffering,
                file.write_through)
-    return reopen_text, (file.buffer, options, text_files.position(file), dict(vars(file)))
+    return reopen_text, (file.buffer, options, text_files.position(file), dict(vars(file)), file.newlines)
 
 
-def reopen_text(buffer: Any, options: tuple[Any, ...], position: int, attributes: dict[str, Any]) -> Any:
+def reopen_text(buffer: Any, options: tuple[Any, ...], position: int, attributes: dict[str, Any],
+                newlines: str | tuple[str, ...] | None = None) -> Any:
     if type(buffer) is substitutes.Lost:
         return buffer
     file = io.TextIOWrapper(buffer, *options)
     file.seek(position)
+    text_files.set_newlines(file, newlines)
     vars(file).update(attributes)
     return file
 

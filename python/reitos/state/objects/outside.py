@@ -13,7 +13,7 @@ import urllib.parse
 
 from reitos.state.common import native_files
 from reitos.state.common.errors import OPEN_FILE, Unsaveable
-from reitos.state.objects import sqlite_settings
+from reitos.state.objects import sqlite_settings, text_files
 
 TEXT_MAX = 1 << 20  # of a text file that is looked through for its line ends
 SET_BY_PRAGMA = {("like", 2, 0), ("like", 3, 0)}  # the functions that case_sensitive_like replaces
@@ -36,7 +36,8 @@ def file_parts(v):
     text = buffer = None
     raw = v
     if type(raw) is io.TextIOWrapper:
-        text, raw = (raw.encoding, raw.errors, vars(raw).get("mode")), raw.buffer
+        text = raw.encoding, raw.errors, vars(raw).get("mode"), raw.newlines, raw.line_buffering
+        raw = raw.buffer
     if type(raw) in BUFFERS.values():
         buffer, raw = type(raw).__name__, raw.raw
     if type(raw) is not io.FileIO or (text and not buffer):
@@ -60,7 +61,7 @@ def reading(v, raw, text):
     if text and (found.st_size > TEXT_MAX or b"\r" in os.pread(raw.fileno(), TEXT_MAX, 0)):
         raise Unsaveable("open text file with an unknown newline mode")
     try:
-        return path, found.st_dev, found.st_ino, v.tell()
+        return path, found.st_dev, found.st_ino, text_files.tell(v) if text else v.tell()
     except OSError:
         raise Unsaveable("open file in the middle of a loop over its lines") from None
 
@@ -77,13 +78,16 @@ def make_file(name, mode, buffer, text, place):
     raw.name = name
     made = BUFFERS[buffer](raw) if buffer else raw
     if text:
-        made = io.TextIOWrapper(made, text[0], text[1])
+        newlines, line_buffering = text[3:] or (None, False)  # older images lack them
+        made = io.TextIOWrapper(made, text[0], text[1], line_buffering=line_buffering)
         if text[2] is not None:
             made.mode = text[2]
     if place is None:
         made.close()
     else:
         made.seek(place[3])
+    if text:
+        text_files.set_newlines(made, newlines)
     return made
 
 

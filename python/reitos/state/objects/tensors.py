@@ -103,7 +103,7 @@ class Tensors:
 
     def state(self, v, graph):
         retains = graph and v.retains_grad
-        found = {"graph": graph, "retains_grad": retains or None,
+        found = {"graph": graph, "grad_fn": graph and autograd.node_name(v), "retains_grad": retains or None,
                  "requires_grad": v.requires_grad and not graph or None,
                  "grad": v.grad if retains or not graph else None, "names": self.names(v),
                  "_backward_hooks": v._backward_hooks, "__dict__": vars(v) or None,
@@ -284,14 +284,14 @@ def fill_tensor(v, state):
             if name == "__dict__":
                 vars(v).update(value)
             elif name == "graph":
-                autograd.attach_lost_graph(v, value)
+                autograd.attach_lost_graph(v, value, state.get("grad_fn", autograd.UNNAMED))
             elif name == "retains_grad":
                 v.retain_grad()
             elif name == "grad" and value.device != v.device:
                 displaced.set_gradient(v, value)
             elif name == "coalesced":
                 v._coalesced_(value)
-            else:
+            elif name != "grad_fn":
                 setattr(v, name, value)
 
 

@@ -1,4 +1,4 @@
-"""What a TextIOWrapper does not expose: its newline mode, and its position during a loop over its lines.
+"""What a TextIOWrapper does not expose: its newline mode, its decoder, and its position in a loop over lines.
 
 The object's memory is only read. A probe finds the fields, and a pointer counts only if the garbage collector
 lists its target.
@@ -45,10 +45,28 @@ def newline_mode(file: io.TextIOWrapper) -> str | None:
     return mode if isinstance(mode, str) else None
 
 
+def set_newlines(file: io.TextIOWrapper, seen: str | tuple[str, ...] | None) -> None:
+    """Sets `file.newlines`, which only decoding does."""
+    if seen is None or seen == file.newlines:
+        return
+    [decoder] = (held for held in gc.get_referents(file) if type(held) is io.IncrementalNewlineDecoder)
+    state = decoder.getstate()
+    decoder.reset()
+    decoder.decode((seen if isinstance(seen, str) else " ".join(seen)).encode(file.encoding), True)
+    decoder.setstate(state)
+
+
+def tell(file: io.TextIOWrapper) -> int:
+    """TextIOWrapper.tell() may reset the decoder, which then forgets the line ends that it has seen."""
+    seen, offset = file.newlines, file.tell()
+    set_newlines(file, seen)
+    return offset
+
+
 def position(file: io.TextIOWrapper) -> int:
     """An argument for seek(). Flushes the file."""
     try:
-        return file.tell()
+        return tell(file)
     except OSError:
         if file.writable():
             raise Unsaveable("writable file in the middle of a loop over its lines") from None

@@ -79,11 +79,13 @@ STATEMENTS = {
         "$array = $array2.reshape(-1, 1).T", "$table[$text] = $array[:3]", "$node.link = $array",
         "del $array; $array = np.full(40000, $n.0)", "print($array.sum())",
         "$extra = $array.view('i8')", "$extra = np.broadcast_to($array, (2, *$array.shape))",
+        "$array = $array2.view($array2.dtype.newbyteorder('<'))",
     ],
     "files": [
         "with open($file, 'a') as file_0: print($total, file=file_0)",
         "with open($file, 'w') as file_0: print(len($rows), file=file_0)",
         "if os.path.exists($file): $total += os.path.getsize($file)",
+        "if os.path.exists($file):\n    with open($file) as file_0: $total += len(file_0.read())",
     ],
     "settings": [
         "os.environ[$setting] = $text", "os.environ[$setting] = $text; $table[$text] = 'by ' + $text",
@@ -114,6 +116,8 @@ TOP_LEVEL_STATEMENTS = {
     "reducers": [
         "lazy_0 = mock_library.Query($rows)", "lazy_0 = mock_library.Product($n, 2, evaluate=False)",
         "lazy_0 = mock_library.Quantity($n, $rows)", "print(lazy_0.use())",
+        "mock_library.current = mock_library.Query($rows)", "mock_library.current = lazy_0",
+        "print(mock_library.current and mock_library.current.use())",
     ],
 }
 
@@ -157,6 +161,7 @@ BLOCKS = {
     "generators": [
         "@contextlib.contextmanager\ndef scope_@(seen):\n    seen.append('in')\n    try:\n        yield\n"
         "    finally:\n        seen.append('out')\nwith scope_@($rows):\n    BODY",
+        "with mock_library.scoped($n):\n    BODY\n    $total += mock_library.scope.get()",
     ],
     "files": [
         "with open('out_@.txt', 'w') as file_@:\n    file_@.write('start')\n    BODY\n"

@@ -4,7 +4,9 @@ It calls no reducer and shares no code with saving, so it sees what a reducer lo
 object or call the mock service, so the process runs no cell afterwards.
 """
 
+import gc
 import json
+import logging
 import os
 import re
 import sys
@@ -52,6 +54,7 @@ PROBES = {
 SCALARS = str, bytes, int, float, complex, type(None)
 ATOMS = *SCALARS, type, types.ModuleType, types.FunctionType
 ADDRESS = re.compile(r"0x[0-9a-fA-F]{6,}")
+OBJECT_ID = re.compile(r"\d{7,}")
 
 
 def abridged(text):
@@ -97,6 +100,12 @@ def result_of(function, *args):
     return attempt(lambda: abridged(data_of(function(*args))))
 
 
+def configured_loggers(manager):
+    """The others come with any import, such as that of Parso by the first completion."""
+    return {name: logger for name, logger in manager.loggerDict.items() if isinstance(logger, logging.Logger)
+            and (logger.level or logger.handlers or logger.filters or logger.disabled or not logger.propagate)}
+
+
 def parts_of(value):
     if type(value) in (list, tuple):
         return [(f"[{i}]", item) for i, item in enumerate(value[:ITEMS_MAX])]
@@ -104,6 +113,8 @@ def parts_of(value):
         parts = [(f"[{shown(key)}]", item) for key, item in list(value.items())[:ITEMS_MAX]]
         return sorted(parts, key=lambda part: part[0])
     attributes = getattr(value, "__dict__", {})
+    if type(value) is logging.Manager:
+        attributes = {**attributes, "loggerDict": configured_loggers(value)}
     # An attribute that hides a descriptor is a cached property, which may be computed again.
     return [(f".{name}", attributes[name]) for name in sorted(attributes)
             if not name.startswith("_") and not hasattr(getattr(type(value), name, None), "__get__")]
@@ -154,12 +165,35 @@ def is_exported(kind):
                for each in list(vars(sys.modules[home]).values()))
 
 
+def tables_of_ids(value, ids):
+    """The attributes whose keys all contain the id() of a live object. A restore must renew such keys."""
+    return [name for name, table in sorted(vars(value).items())
+            if isinstance(table, (dict, set)) and table and all(
+                type(key) in (int, str) and not ids.isdisjoint(map(int, OBJECT_ID.findall(str(key))))
+                for key in table)]
+
+
+def close_each(found):
+    """Closes the files and connections in turn. Yields each one's name, and those that close with it."""
+    def states():
+        return {name: (result_of(getattr, value, "closed"), result_of(bool, value))
+                for name, value in found.items() if not isinstance(value, ATOMS)}
+
+    for name, value in found.items():
+        is_handle = hasattr(type(value), "close") and hasattr(type(value), "__exit__")
+        if is_handle and not any(value is stream for stream in (sys.stdin, sys.stdout, sys.stderr)):
+            before = states()
+            attempt(value.close)
+            yield name, [other for other, state in states().items() if state != before[other]]
+
+
 def describe(shell):
     """{variable: text}, which also lists the aliases of a mutable object."""
     found = {name: value for name, value in sorted(shell.user_ns.items())
              if not name.startswith("_") and name not in shell.user_ns_hidden}
     classes = {name: value for name, value in found.items() if isinstance(value, type)}
-    described = {}
+    described, objects = {}, gc.get_objects()
+    ids = set(map(id, objects))
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         for name, value in found.items():
@@ -172,7 +206,12 @@ def describe(shell):
             lines.append(f"instance of: {kinds}")
             if name in classes:
                 lines.append(f"exported: {is_exported(value)}")
+            if not isinstance(value, ATOMS):
+                lines.append(f"keyed by id(): {attempt(tables_of_ids, value, ids)}")
             described[name] = "\n".join(lines)
+        for name, closed in close_each(found):
+            for other in closed:
+                described[other] += f"\ncloses with: {name}"
     return described
 
 

@@ -1,5 +1,20 @@
 """An installed library whose reducers behave like those of Django, SymPy and Pint."""
 
+import contextlib
+import contextvars
+
+current = None  # like the connection of a magic, which no variable need hold
+scope = contextvars.ContextVar("scope")
+
+
+@contextlib.contextmanager
+def scoped(value):
+    token = scope.set(value)
+    try:
+        yield
+    finally:
+        scope.reset(token)
+
 
 class Query:
     """Reads its source when it is first used, or pickled."""

@@ -66,10 +66,10 @@ class Graph:
         if isinstance(value, random.Random):
             return [hash(value.getstate()[1])]
         if isinstance(value, io.IOBase):
-            return [value.closed]
+            return value.closed, value.newlines
         if type(value).__name__ == "ndarray":
             self.arrays.append(value)
-            return value.dtype.str, value.shape, value.flags.writeable, zlib.crc32(value.tobytes())
+            return repr(value.dtype), value.shape, value.flags.writeable, zlib.crc32(value.tobytes())
         return vars(value).items()
 
 
@@ -87,6 +87,9 @@ def observe():
     """Returns descriptions by variable, pair of variables ("a & b"), setting and file."""
     namespace = vars(sys.modules["__main__"])
     graphs = {name: Graph(namespace[name]) for name in sorted(namespace) if VARIABLE.fullmatch(name)}
+    if "mock_library" in namespace:
+        library = namespace["mock_library"]
+        graphs["mock_library"] = Graph((library.current, library.scope.get(None)))
     found = {name: graph.text for name, graph in graphs.items()}
     for left, right in itertools.combinations_with_replacement(graphs, 2):
         if objects := shared(graphs[left], graphs[right]):

@@ -105,6 +105,8 @@ class Variables:
             package = name.partition(modules.LOGGER)[2].partition(".")[0]
             if package in sys.modules and package not in ("__main__", *self._state.local_modules):
                 return False
+            if name == f"{library_state.STATE}matplotlib.runner":  # any first figure changes it
+                return False
             return not name.startswith(
                 (modules.COMM, f"{modules.SIGNAL}{signal.SIGCHLD.value}", library_state.DERIVED, *PLOT_OBJECTS)
             )
