@@ -143,15 +143,22 @@ def library(request):
 def test_goes_on(library, what):
     name, daemon = library
     setup, check = TESTS[name][what]
-    plain, killed = Notebook(daemon, f"{what}-plain.ipynb"), Notebook(daemon, f"{what}-killed.ipynb")
-    for n in plain, killed:
-        n.run(f"import os; os.environ['KERAS_BACKEND'] = {name!r}")
-        n.run(setup)
+
+    def start(kind):
+        notebook = Notebook(daemon, f"{what}-{kind}.ipynb")
+        notebook.run(f"import os; os.environ['KERAS_BACKEND'] = {name!r}")
+        notebook.run(setup)
+        return notebook
+
+    # One after the other: a client answers pings only while it reads, and the server drops one that does not.
+    plain = start("plain")
+    expected = plain.text(check)
+    killed = start("killed")
     killed.calm()
     assert killed.log()["head"] == 2, "looking for changes makes none"
     killed.kill(killed.pid())
     r = killed.run(check)
-    assert r.text == plain.text(check) + "\n"
+    assert r.text == expected + "\n"
     assert "Not restored" not in killed.shown(r)
     for n in plain, killed:
         n.server.stop_kernel(n.kid)
