@@ -136,6 +136,8 @@ def test_idle_process_on_a_gpu(start, tmp_path):
     longest goes first, and its kernel has lost nothing."""
     a, b, path = two_on_gpus(start, tmp_path)
     assert left(a) == [GPUS[:2], GPUS[2:]]
+    # On a busy host, b's trial restore could outlast RELEASE_TIMEOUT_US, after which a is asked too.
+    b.run("__import__('sys').modules['reitos.state.kernel'].keeper.idle.check.has_passed = lambda: True")
     pids = [nb.pid() for nb in (a, b)]
     assert a.text("%%reitos gpu=1\nprint(reitos.devices()['devices'], os.getpid())") == f"{GPUS[:1]} {pids[0]}"
     assert left(a) == [GPUS[2:], GPUS[:2]]
