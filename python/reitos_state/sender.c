@@ -28,7 +28,7 @@
 #include "staging.h"
 #include "state/image.h"
 
-#define NAME "reitos-sender"                    /* as in proc/kproc_tree.c */
+#define NAME "reitos-sender"                    /* as in proc/ksender.c */
 #define FRAME_BYTES ((size_t)128 * STATE_PIECE) /* the clone releases memory frame by frame */
 #define MEMORY_CHECK_US 5000
 #define FDS_MAX 65536

@@ -13,7 +13,7 @@ static void *map_area(size_t size)
     void *base = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (base == MAP_FAILED)
         return base;
-    /* The shim recognizes the area by this otherwise useless pair of flags (proc/kproc.h). */
+    /* The shim recognizes the area by this otherwise useless pair of flags (proc/ksender.c). */
     if (madvise(base, size, MADV_DONTFORK) < 0 || madvise(base, size, MADV_WIPEONFORK) < 0) {
         munmap(base, size);
         return MAP_FAILED;

@@ -11,9 +11,9 @@
 #include "base/files/fs.h"
 #include "base/process/proc.h"
 #include "proc/kproc.h"
+#include "proc/ksender.h"
 
 #define STATUS_MAX ((size_t)1 << 16)
-#define SENDER_NAME "reitos-sender" /* as in reitos_state/sender.c */
 
 static void pin(void *arg, pid_t pid, pid_t thread, int depth)
 {
@@ -102,45 +102,17 @@ static int64_t sum_of(pid_t pid, const char *file, const char *const names[2])
     return kib;
 }
 
-static int is_sender(pid_t pid)
-{
-    char path[64];
-    snprintf(path, sizeof path, "/proc/%d/comm", pid);
-    autobuf struct buf name = BUF_INIT(STATUS_MAX);
-    return fs_read_path(path, name.max, &name, NULL) >= 0 &&
-           !strcmp(buf_str(&name), SENDER_NAME "\n");
-}
-
-/* The staging area is the mapping with both MADV_DONTFORK and MADV_WIPEONFORK. */
-static int64_t staging_kib(pid_t pid)
-{
-    char line[256];
-    int64_t kib = 0, total = 0;
-    snprintf(line, sizeof line, "/proc/%d/smaps", pid);
-    FILE *smaps = fopen(line, "re");
-    if (!smaps)
-        return 0;
-    while (fgets(line, sizeof line, smaps)) {
-        if (!strncmp(line, "Rss:", 4))
-            kib = strtoll(line + 4, NULL, 10);
-        else if (!strncmp(line, "VmFlags:", 8) && strstr(line, " dc") && strstr(line, " wf"))
-            total += kib;
-    }
-    fclose(smaps);
-    return total;
-}
-
 static void add_memory(void *arg, pid_t pid, pid_t thread, int depth)
 {
     static const char *const rss[2] = {"\nRssAnon:", "\nRssShmem:"};
     static const char *const pss[2] = {"\nPss_Anon:", "\nPss_Shmem:"};
     struct memory *m = arg;
-    if (thread != pid || (m->exactly && depth == 1 && is_sender(pid)))
+    if (thread != pid || (m->exactly && depth == 1 && ksender_is(pid)))
         return;
     int64_t kib = m->exactly ? sum_of(pid, "smaps_rollup", pss) : -1;
     kib = kib < 0 ? sum_of(pid, "status", rss) : kib; /* Linux before 5.4 */
     if (m->exactly && depth == 0) {
-        kib -= staging_kib(pid);
+        kib -= ksender_staging_kib(pid);
         int64_t resident = sum_of(pid, "status", rss); /* the area may have just been freed */
         kib = resident < kib ? resident : kib;
     }

@@ -5,6 +5,7 @@ proc_lib = static_library('proc',
   'kproc.c',
   'kproc_sweep.c',
   'kproc_tree.c',
+  'ksender.c',
   'pageout.c',
   dependencies: proc_deps)
 proc = declare_dependency(link_with: proc_lib, dependencies: proc_deps)

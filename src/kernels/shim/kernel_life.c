@@ -10,6 +10,7 @@
 #include "base/files/disk_reserve.h"
 #include "base/log.h"
 #include "base/process/stop_deadline.h"
+#include "proc/ksender.h"
 #include "shim/kenv.h"
 #include "shim/kernel_own.h"
 
@@ -20,6 +21,7 @@
 #define DRAIN_MS 10 /* a kernel that has ended is silent when nothing came for so long */
 #define DRAIN_TICKS 300
 #define DEFERRED_SAVE_MS 5000 /* instead of the ASK times, to capture a coalesced save */
+#define SENDER_POLL_MS 1000
 #define BACKOFF_MS 200
 #define MARK_RESUMING "resuming" /* as in python/reitos/state/restoring/recovery.py */
 
@@ -35,6 +37,7 @@ struct kernel_life {
     enum { ASKED_NOT, ASKED_SHUTDOWN, ASKED_RESTART } asked; /* by a client's shutdown_request */
     int restart_asked;
     int escalation;                  /* next: 0 SIGTERM, 1 SIGKILL */
+    int64_t sender_deadline_us;      /* until then, a background save delays SIGTERM */
     char stop_cause[STOP_CAUSE_MAX]; /* empty until it is being stopped */
     int64_t stop_cell;               /* execution count of the cell that was running then; or 0 */
     int64_t stop_last_cell;          /* and of the last one that may have changed the state */
@@ -456,7 +459,10 @@ static void escalate(void *arg)
     k->life->timer = loop_timer_stop(k->life->timer);
     if (!k->pid)
         return;
-    if (k->life->escalation++ == 0) {
+    if (sys.mono_us() < k->life->sender_deadline_us && ksender_is_busy(k->pid)) {
+        log_info("waiting for a stopping kernel's save", "kernel", k->id, NULL);
+        k->life->timer = loop_timer_start(k->host->loop, SENDER_POLL_MS, 0, escalate, k);
+    } else if (k->life->escalation++ == 0) {
         kproc_signal(k->pid, SIGTERM);
         unsigned ms = k->state == KSTATE_RESTARTING ? RESTART_TERM_MS : STOP_TERM_MS;
         k->life->timer = loop_timer_start(k->host->loop, ms, 0, escalate, k);
@@ -481,6 +487,8 @@ static void end_process(struct kernel *k, int now, int restart, unsigned ask_ms)
 {
     k->life->timer = loop_timer_stop(k->life->timer);
     k->life->escalation = 0;
+    k->life->sender_deadline_us =
+        sys.mono_us() + ((int64_t)time_to_save_ms(k) - SENDER_POLL_MS) * 1000;
     if (now || !k->ready_us) {
         kproc_sweep(k->pid, k->id, SIGKILL); /* what has not served yet has nothing to save */
         return;

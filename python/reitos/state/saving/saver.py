@@ -73,7 +73,6 @@ class Saver:
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
-        self._is_marked = False
         self.capture_extras: Callable[[], dict[str, Any]] = dict  # additions to the state of the process
         self.cell_saved: Event[[]] = Event()  # a cell or a savepoint was captured
         self.version_captured: Event[[]] = Event()  # any capture other than an autosave
@@ -137,7 +136,6 @@ class Saver:
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         self.state.on_failure()
-        self._update_mark()
         if self._queue.complaint != why:
             text = message("save-failed", count=count, why=why, advice=self.oversized.explain(code))
             self._notices.tell(text, True, code=code)
@@ -145,7 +143,6 @@ class Saver:
     def _on_durable(self, seq: int, count: int) -> None:
         self._cells.on_durable(count)
         self.coalescer.note_durable(seq)
-        self._update_mark()
 
     def before_request(self, can_share_save: bool) -> None:
         """Saves what the previous cell left, or coalesces it with the cell that is about to run."""
@@ -326,7 +323,6 @@ class Saver:
             record["model_files"] = self.streaming.offer
         self.model_files.after_save()
         save = self._queue.add(cell, notes, record, image, whole, looked is None, self.streaming.last_stream())
-        self._update_mark()
         self.oversized.note_captured(max(save.bytes, self.streaming.size))
         if not cell.autosave:  # otherwise the cell's own save still has to account for coalesced cells
             self.coalescer.note_captured(save.seq, max(save.bytes, self.streaming.size), started)
@@ -399,15 +395,8 @@ class Saver:
         """Whether the save is deferred because it would block the kernel in the GPU queue."""
         return self._needs_gpu or self.stranded.exists() and self._can_coalesce()
 
-    def _update_mark(self) -> None:
-        """Asks the shim for time at a shutdown, while a save still needs this process."""
-        is_needed = self.deferred or self._queue.has_background_save()
-        if is_needed != self._is_marked:
-            self._is_marked = is_needed
-            self._mark.set_deferred(is_needed)
-
     def _on_deferred(self) -> None:
-        self._update_mark()
+        self._mark.set_deferred(self.deferred)
         self._queue.send({"op": "deferred", "active": self.deferred})
 
     def defer(self, cell: Any, patience: int = 1) -> None:
