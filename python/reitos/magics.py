@@ -51,6 +51,7 @@ import shlex
 import time
 
 from reitos import lent, resource_reports, resource_requests, stale
+from reitos.autosave.schedule import describe_interval
 from reitos.ipython_api import UsageError
 from reitos.state.common.messages import message
 from reitos.state.common.restored import counted, describe_time, plural, shown
@@ -174,6 +175,8 @@ class Commands:
             print(f"  {name} is not saved: {why}")
         if ambient.excluded:
             print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
+        if s["connected"] and not s["off"]:
+            print(f"  {describe_interval(k.autosave.interval, k.saver.state.savepoint_cost)}")
         for line in k.autosave.savepoints.status():
             print(f"  {line}")
         for why in k.idle.reasons():

@@ -293,6 +293,7 @@ class RunningCell:
                 self.saving = False
             self._cells.watch_libraries()
             self.schedule.record_save(started, record.resumable)
+            self._saver.state.note_savepoint_cost(time.monotonic() - started)
             self.pause_delay.on_save(record.resumable)
         if record.resumable:
             self.saved.emit()

@@ -13,6 +13,22 @@ SNAPSHOT_SHARE = 0.01  # lower, so that snapshots never use up the budget of res
 LOOP_GRACE = 0.25  # of the interval: how long a snapshot waits for a running loop to reach its next iteration
 
 
+def real_interval(interval: float, cost: float) -> float:
+    """Between the savepoints of a long cell, if each pauses it for `cost`."""
+    return max(interval, cost / RESUMABLE_SHARE)
+
+
+def describe_interval(interval: float, cost: float) -> str:
+    if not interval:
+        return "Running cells take no savepoints (--autosave-interval is 0)."
+    real = real_interval(interval, cost)
+    if real == interval:
+        return f"A running loop takes a savepoint every {interval:g} s."
+    every = f"{real:.3g} s" if real < 120 else f"{real / 60:.0f} min"
+    return (f"A running loop takes a savepoint about every {every} instead of {interval:g} s, because the last "
+            f"one paused it for {cost:.3g} s.")
+
+
 class Schedule:
     """A *resumable* save is one that the cell can continue from. A *snapshot* only holds the variables."""
 

@@ -5,7 +5,8 @@ import runpy
 import pytest
 from daemon import REPO
 
-Schedule = runpy.run_path(str(REPO / "python/reitos/autosave/schedule.py"))["Schedule"]
+MODULE = runpy.run_path(str(REPO / "python/reitos/autosave/schedule.py"))
+Schedule = MODULE["Schedule"]
 
 
 def simulate(cost, iteration, hours=3):
@@ -20,6 +21,14 @@ def simulate(cost, iteration, hours=3):
             schedule.record_save(started, at_boundary)
             saves[at_boundary].append(started)
     return saves[True], saves[False], now
+
+
+@pytest.mark.parametrize(("cost", "words"), [(0.125, "every 60 s."), (1.5, "about every 100 s instead of 60 s"),
+                                             (4.5, "about every 5 min")])
+def test_reported_interval_is_the_real_one(cost, words):
+    resumable, _, _ = simulate(cost, iteration=1, hours=1)
+    assert resumable[-1] - resumable[-2] == pytest.approx(MODULE["real_interval"](60, cost), abs=1)
+    assert words in MODULE["describe_interval"](60, cost)
 
 
 def test_cheap_saves_follow_the_interval():

@@ -42,6 +42,22 @@ def crash(nb):
     nb.kill(pid)
 
 
+def test_gpu_and_host_data_are_staged_and_never_cloned(lab):
+    a = lab.notebook(f"import os, reitos; del os.environ['REITOS_SNAPSHOT_MIB']\n{TENSORS}")
+    version, *plans = a.text(f"""def plan():
+    snapshot = {KEEPER}.saver.streaming.snapshot
+    return any(snapshot.cloned), snapshot.staged > 64 << 20
+host = [pattern(i) for i in range(4)]
+print(reitos.savepoint(), *plan(), end=' ')
+first.copy_(pattern(5)); second.copy_(pattern(6)); host[0] += 7; host[1] += 7
+reitos.savepoint(0); print(*plan())
+first.copy_(pattern(0)); del host""").split()
+    assert plans == ["False", "True"] * 2
+    a.calm(compared=False)
+    a.run(f"%reitos checkout {int(version) + 1}")
+    assert a.text("print(*map(start_of, (first, second, *host)))") == "5 6 7 8 2 3"
+
+
 def test_saves_do_not_need_a_released_gpu(lab):
     a = lab.notebook(TENSORS, "find().copy_(pattern(2));")
     a.calm(compared=False)

@@ -6,6 +6,7 @@ The daemon is stopped before a cell ends, so its save is in flight while the nex
 import contextlib
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -148,10 +149,24 @@ def test_terminated_kernel_finishes_sending(kernel, expected):
 
 
 def test_restarted_kernel_finishes_sending(kernel, expected):
-    run(kernel, SETUP + CELLS["cloned"][1])
-    run(kernel, "pass")
-    kernel.server.client.api("POST", f"api/kernels/{kernel.id}/restart", expect=200)
-    assert checksums_of(kernel, 1) == expected["cloned"][1]
+    server = kernel.server
+    with ThreadPoolExecutor() as pool, save_in_flight(kernel, "cloned") as (_, sender):
+        os.kill(sender, signal.SIGSTOP)
+        os.kill(server.pid, signal.SIGCONT)
+        restart = pool.submit(server.client.api, "POST", f"api/kernels/{kernel.id}/restart", expect=200)
+        log = Path(server.data, "run/shim.log")
+        wait_until(lambda: "stopping kernel's save" in log.read_text(), "the shim")
+        os.kill(sender, signal.SIGCONT)
+    restart.result()
+    assert checksums_of(kernel, 2) == expected["cloned"][1]
+
+
+def test_loop_continues_from_a_staged_savepoint(kernel, expected):
+    run(kernel, f"{SETUP}from autosave_cues import kill_if, save_if\n{CELLS['staged'][0]}")
+    assert kernel.run("for step in range(6):\n    a *= 2; b *= 2\n    save_if(step in (0, 1), step)\n"
+                      "    kill_if(step == 4)").error
+    run(kernel, "%reitos continue")
+    assert run(kernel, "a /= 64; b /= 64; checksums()") == expected["staged"][0]
 
 
 def test_full_store_keeps_the_previous_version(expected):
@@ -176,6 +191,12 @@ def test_snapshot_does_not_count_against_a_memory_request(kernel):
     kernel.settle()
     run(kernel, f"%%reitos mem={limit}M\ntime.sleep(0.3)")  # the shim measures every 50 ms
     assert "out of memory" in kernel.run(f"%%reitos mem={limit}M\nc = np.ones(12 << 20); pause('grown')").error
+
+
+def test_status_gives_the_interval_that_the_last_savepoint_allows(kernel):
+    assert "a savepoint every 60 s." in run(kernel, "%reitos status")
+    run(kernel, "import autosave_cues as cues\nfor step in range(3):\n    cues.save_if(step == 0)")
+    assert "instead of 0.001 s" in run(kernel, "cues.kernel.keeper.autosave.interval = 0.001\n%reitos status")
 
 
 def test_large_image_is_freed_during_a_cell(kernel):

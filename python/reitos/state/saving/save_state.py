@@ -57,6 +57,7 @@ class SaveState:
         self.ran: list[str | None] = []  # sources that ran since the last capture; None: unknown code
         self.looked: list[str] | None = None  # the variables that the last capture compared; None: all
         self.covered = True  # all variables were compared since the last cell
+        self.savepoint_cost = 0.0  # seconds for which the last autosave paused its cell
         self.off = False  # at the user's request
         self.stopping = False  # a shutdown was requested; this is final
 
@@ -112,6 +113,9 @@ class SaveState:
     def on_cell_saved(self, cell: Any) -> None:
         self.ran.clear()
         self.last, self.context = cell, contextvars.copy_context()
+
+    def note_savepoint_cost(self, seconds: float) -> None:
+        self.savepoint_cost = seconds
 
     def on_failure(self) -> None:
         self._step(Step.FAIL)
