@@ -13,6 +13,7 @@ from typing import Any
 
 from reitos import _state, gate
 from reitos.autosave.service import Autosaver
+from reitos.state.common.event import Event
 from reitos.state.common.notices import Notices
 from reitos.state.daemon import sender
 from reitos.state.saving.cell_tracker import CellTracker
@@ -24,6 +25,7 @@ DEFAULT_S, MAX_S, JOB_NOTICE_MAX_S, KERNELS_SHARE = 30, 86400, 900, 2 / 3
 OLD_SHIM_MS = 5000  # what a shim allows that names no timeout
 ITERATION_S = 2.5  # at least, for a loop to reach a point from which it can continue
 EXIT_S = 5  # for threads and exit handlers, once all is saved
+NOTICE_S = 5  # for the shim of a GPU job to ask its cell to suspend
 POLL_S = 0.01
 
 
@@ -59,6 +61,7 @@ class FinalSave:
         self._timeout = _read_seconds("REITOS_STOP_TIMEOUT", MAX_S)
         self._job_end = _read_seconds("SLURM_JOB_END_TIME")
         self._sigterm_deadline: float | None = None
+        self.finished: Event[[]] = Event()  # between cells, on the kernel's loop
         self.exit_process: Callable[[], None] = _die_of_sigterm  # after SIGTERM, from either thread
 
     def _seconds_after_sigterm(self) -> float:
@@ -90,12 +93,21 @@ class FinalSave:
         deadline = self._sigterm_deadline = time.monotonic() + self._seconds_after_sigterm()
         self.catch_sigterm()
         try:
+            await self._await_suspension(deadline - ITERATION_S)
             await self._take_savepoint(deadline, self.exit_process)
             if not self._cells.busy:
                 await self._save_finished_cells(deadline)
             await sender.finished(deadline)
         finally:
             self.exit_process()
+
+    async def _await_suspension(self, deadline: float) -> None:
+        """Slurm signals all processes of a preempted job. A suspended cell continues in another one."""
+        cell, cells = self._autosave.running, self._cells
+        if cell is not None and cell.execution.in_gpu_job:
+            await _wait_until(lambda: cell.schedule.requested or not cells.busy,
+                              min(time.monotonic() + NOTICE_S, deadline))
+            await _wait_until(lambda: not (cell.schedule.requested and cells.busy), deadline)
 
     async def before_shutdown(self, timeout_ms: int | None) -> None:
         """A cell that cannot take a savepoint is interrupted, and saved as far as it got."""
@@ -152,6 +164,7 @@ class FinalSave:
             self._saver.flush_large_saves()
             self._saver.stranded.before_exit()
             self._saver.model_files.flush()
+            self.finished.emit()
 
         saved = asyncio.run_coroutine_threadsafe(save(), self._loop)
         await _wait_until(saved.done, deadline)

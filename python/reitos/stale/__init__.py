@@ -10,6 +10,7 @@ REQUEST = "reitos_stale_request"
 def register(keeper: Any) -> None:
     """Installs the handler of `reitos_stale_request`. The analysis is imported on first use."""
     kernel = keeper.app.kernel
+    recorded_version = None
 
     async def handle(stream: Any, ident: Any, request: dict[str, Any]) -> None:
         from reitos.stale.service import for_kernel
@@ -22,6 +23,20 @@ def register(keeper: Any) -> None:
 
         return since_save.describe(service.for_kernel(keeper), running)
 
+    def record_files() -> None:
+        from reitos.stale import service, since_save
+
+        try:
+            since_save.record_files(service.for_kernel(keeper))
+        except Exception:  # noqa: BLE001 - at worst, the next resume names too many files
+            keeper.notices.log_error("cannot record the notebook's input files")
+
+    def before_sleep() -> None:
+        nonlocal recorded_version
+        if not keeper.idle.leaves_host and recorded_version != keeper.version:
+            recorded_version = keeper.version
+            record_files()
+
     def set_parent(request: dict[str, Any]) -> None:
         """Keeps the output of background threads with the last cell."""
         if request.get("header", {}).get("msg_type") != REQUEST:
@@ -29,4 +44,6 @@ def register(keeper: Any) -> None:
 
     set_output_parent, keeper.shell.set_parent = keeper.shell.set_parent, set_parent
     keeper.first_request.describe_changes = describe_changes
+    keeper.final_save.finished.subscribe(record_files)
+    keeper.idle.before_exit.append(before_sleep)
     kernel.shell_handlers[REQUEST] = handle

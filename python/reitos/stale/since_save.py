@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import glob
+import hashlib
 import itertools
+import json
 import os
 import stat
 import tempfile
@@ -82,18 +84,50 @@ def _is_linked_model(stale: StaleCells, path: str) -> bool:
     return any(os.path.exists(link) and os.path.samefile(link, path) for link in links)
 
 
+def _data_files(strings: list[str]) -> Iterator[tuple[str, os.stat_result]]:
+    for path in itertools.islice(_paths(strings), PATHS_MAX):
+        if not path.startswith(("/proc/", "/sys/")) and not path.endswith(".ipynb"):
+            with contextlib.suppress(OSError):  # most strings are not paths
+                if stat.S_ISREG((status := os.stat(path)).st_mode):
+                    yield path, status
+
+
+def _content_key(path: str, status: os.stat_result) -> str:
+    """A digest, because the path may be the value of a variable that is erased later."""
+    return hashlib.sha256(ascii((path, status.st_ino, status.st_size, status.st_mtime_ns)).encode()).hexdigest()
+
+
+def _record_path(stale: StaleCells) -> Path:
+    return Path(stale.keeper.link.path).parents[1] / "input-files" / f"{stale.keeper.lineage}.json"
+
+
+def _recorded_files(stale: StaleCells) -> dict[str, float]:
+    """Maps _content_key() to the earliest change time that was seen with it."""
+    try:
+        return {key: float(since) for key, since in json.loads(_record_path(stale).read_bytes()).items()}
+    except (OSError, ValueError, TypeError, AttributeError):  # the kernel was killed before or while writing
+        return {}
+
+
+def record_files(stale: StaleCells) -> None:
+    """Before the process exits. Kubernetes sets each file's group and mode when a pod starts, which only this
+    record can tell from a replacement."""
+    found = {_content_key(path, status): status.st_ctime for path, status in _data_files(_strings(stale))}
+    if found and not stale.keeper.recovery.deferred:
+        known, record = _recorded_files(stale), _record_path(stale)
+        record.parent.mkdir(exist_ok=True)
+        record.write_text(json.dumps({key: known.get(key, since) for key, since in found.items()}))
+
+
 def _changed_files(stale: StaleCells) -> list[str]:
     version = stale.keeper.ask("show")[0]
     saved = datetime.fromisoformat(version["started"].replace("Z", "+00:00")).timestamp() + version["seconds"]
     strings, found = _strings(stale), {}
-    for path in itertools.islice(_paths(strings), PATHS_MAX):
-        with contextlib.suppress(OSError):  # most strings are not paths
-            status = os.stat(path)
-            is_data = stat.S_ISREG(status.st_mode) and not path.startswith(("/proc/", "/sys/"))
-            # Unlike the modification time, this also shows a replacement by an older file.
-            if is_data and saved < status.st_ctime <= time.time() and not path.endswith(".ipynb"):
-                if status.st_mtime <= saved and _is_linked_model(stale, path):
-                    continue
+    known = _recorded_files(stale)
+    for path, status in _data_files(strings):
+        # Unlike the modification time, this also shows a replacement by an older file.
+        if saved < known.get(_content_key(path, status), status.st_ctime) <= time.time():
+            if status.st_mtime > saved or not _is_linked_model(stale, path):
                 found[status.st_dev, status.st_ino] = os.path.normpath(path)
     files = sorted(found.values())
     return files + _changed_folders(strings, saved, files)

@@ -1,5 +1,9 @@
 """Cells that move to a GPU job by themselves, and from job to job. Slurm is a mock, and the GPU a double."""
 
+import contextlib
+import os
+import signal
+
 import pytest
 from cuda_double import CudaDouble
 from on_demand import UP, Facility
@@ -73,6 +77,24 @@ def test_a_cell_moves_at_its_first_cuda_call_and_outlasts_time_limits(facility):
     assert (facility.home / "effects").read_text().split() == ["once", *steps]
     wait_until(lambda: not facility.jobs(), "the jobs to end")
     assert nb.text("print(job(), len(steps) - 1)") == f"None {len(steps)}"
+
+
+@pytest.mark.extended
+def test_a_preempted_cell_continues_and_a_cancelled_one_does_not(facility):
+    nb = open_notebook(facility)
+    cell = nb.c.execute_async("train()")
+    wait_until((facility.home / "in-job-1").exists, "a step in job 1")
+    for pid in sorted(facility.pids("gpu"), reverse=True):  # Slurm signals all processes
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+    wait_until((facility.home / "in-job-2").exists, "a step in job 2")
+    nb.c.ws.ping()
+    facility.run("scancel", "2")
+    result = nb.collect(cell)
+    assert "job 2 was cancelled" in result.reply["evalue"] and not facility.jobs()
+    (facility.home / "finish").touch()
+    assert nb.run(nb.shown(result).split("`")[-2]).value == "'3'"
+    assert nb.text("print(*steps[1:])").split() == (facility.home / "effects").read_text().split()
 
 
 def test_no_job_is_submitted_if_moving_would_repeat_or_lose_something(facility):

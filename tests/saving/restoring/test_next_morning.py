@@ -1,6 +1,7 @@
 """The first visible request of a reopened notebook decides between its saved state and a clean start."""
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -109,6 +110,8 @@ def test_a_resume_merges_with_the_new_start_and_names_changes(daemon_factory):
     d.env.update(PYTHONPATH="/new", TOOLS="/new/bin", MODE="b")
     write(d, setup, read, "limit = 2")
     (root / "data/sales.txt").write_text("2")
+    os.utime(root / "data/sales.txt", (1, 1))  # as `cp -p` of an older file
+    (root / "data/same.txt").chmod(0o664)  # as a kubelet does for fsGroup
     (root / "one/b.ipynb").rename(root / "data/b.ipynb")
     nb = reopen(d.start())
     result = nb.run("print(sys.path[:2], sys.path[-1], '/old' in sys.path, *map(os.getenv, ['TOOLS', 'MODE']))")
