@@ -7,6 +7,7 @@ that they started in the background may still be copying their last versions to 
 
 import os
 import signal
+import site
 import sys
 from pathlib import Path
 
@@ -25,7 +26,16 @@ def wait_for(pid: int) -> int:
             return os.waitstatus_to_exitcode(status)
 
 
+def create_user_site() -> None:
+    """A kernel that starts without this folder cannot import what `%pip install` puts there."""
+    try:
+        os.makedirs(site.getusersitepackages(), exist_ok=True)
+    except OSError as error:
+        print(f"reitos-entrypoint: `%pip install` will not work: {error}", file=sys.stderr)
+
+
 def main() -> int:
+    create_user_site()
     server = os.posix_spawnp(sys.argv[1], sys.argv[1:], os.environ, setsigdef=[signal.SIGPIPE, signal.SIGXFSZ])
     forwarded = (signal.SIGTERM, signal.SIGINT)
     for number in forwarded:

@@ -15,6 +15,8 @@ hub:
     KubeSpawner:
       # Time to save and mirror when a server is stopped or culled. The default is one second.
       delete_grace_period: 180
+      # Otherwise the kubelet sets the group and mode of every file in the home at each start.
+      pod_security_context: {fsGroupChangePolicy: OnRootMismatch}
 
 singleuser:
   image: {name: reitos-notebook, tag: latest}  # built from the Containerfile in this folder
@@ -22,6 +24,13 @@ singleuser:
     limits: {nvidia.com/gpu: "1"}  # one of the time-sliced replicas
   # A kernel that is swapped out of its GPU keeps that memory here.
   memory: {guarantee: 4G, limit: 24G}
+  storage:
+    # PyTorch's data loader workers need more than the default of 64 MiB.
+    extraVolumes:
+      - name: shm
+        emptyDir: {medium: Memory, sizeLimit: 8Gi}
+    extraVolumeMounts:
+      - {name: shm, mountPath: /dev/shm}
   extraEnv:
     REITOS_STOP_TIMEOUT: "180"  # a pod cannot read its own grace period
   extraPodConfig:

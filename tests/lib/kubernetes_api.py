@@ -125,7 +125,9 @@ class Kubernetes:
         volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
         mounts = [bind(self._make_volume(pod, volumes[mount["name"]], node), mount["mountPath"],
                        writable=not mount.get("readOnly")) for mount in spec["volumeMounts"]]
-        env = {entry["name"]: node if "valueFrom" in entry else entry.get("value", "")
+        downward = {"fieldRef": node, "resourceFieldRef": "10240"}
+        env = {entry["name"]: downward[min(entry["valueFrom"])] if "valueFrom" in entry
+               else entry.get("value", "")
                for entry in spec.get("env", [])}
         words = command or [re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word)
                             for word in spec["command"] + spec.get("args", [])]

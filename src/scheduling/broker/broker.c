@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "broker/broker_own.h"
+#include "device/device.h"
 #include "lease/hotplug.h"
 #include "lease/residency.h"
 
@@ -148,6 +149,8 @@ int broker_open(uv_loop_t *loop, const struct broker_conf *conf, struct broker *
     list_init(&b->intrusions);
     list_init(&b->admin.calls);
     list_init(&b->admin.kills);
+    if (conf->token_key_file)
+        device_serve_node();
     int rc = open_data(b, e);
     if (rc == 0 && conf->token_key_file) /* first, because quotas are restored by group */
         rc = identities_open(b->data, conf->token_key_file, &b->identities, e);

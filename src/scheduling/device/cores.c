@@ -36,9 +36,21 @@ struct quota quota_read(const char *root)
     return q;
 }
 
+static bool serves_node;
+
+void device_serve_node(void)
+{
+    serves_node = true;
+}
+
+static struct quota own_quota(void)
+{
+    return serves_node ? (struct quota){0} : quota_read("");
+}
+
 size_t device_cores(uint32_t *ret, size_t max)
 {
-    double quota = quota_read("").cores;
+    double quota = own_quota().cores;
     cpu_set_t set[8] = {0}; /* 8192 cores: Linux has no more */
     size_t n = 0;
     if (quota > 0 && quota < (double)max)
@@ -52,7 +64,7 @@ size_t device_cores(uint32_t *ret, size_t max)
 
 uint64_t device_memory(void)
 {
-    uint64_t limit = quota_read("").memory;
+    uint64_t limit = own_quota().memory;
     uint64_t all = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
     return limit && limit < all ? limit : all;
 }

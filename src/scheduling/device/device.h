@@ -118,5 +118,7 @@ const char *devices_find_new_gpu(const struct devices *d);
  * `max`. */
 size_t device_cores(uint32_t *ret, size_t max);
 uint64_t device_memory(void); /* bytes of this machine, or of its control group if that is less */
+/* Makes both ignore this process's control group, for a broker in a pod. Before threads start. */
+void device_serve_node(void);
 
 #endif

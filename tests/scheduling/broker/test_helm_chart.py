@@ -167,7 +167,8 @@ def test_an_upgrade_keeps_the_keys_and_bad_values_are_rejected(cluster):
 def test_a_pod_without_a_gpu_is_left_alone(cluster, hub):
     pod = spawn(cluster, hub, "cpu-user")
     assert pod["metadata"]["labels"]["earlier-hook"] == "ran"
-    assert "REITOS" not in json.dumps(pod["spec"]) and not token_secrets(pod)
+    assert "REITOS_BROKER" not in json.dumps(pod["spec"]) and not token_secrets(pod)
+    assert "limits.ephemeral-storage" in json.dumps(pod["spec"]["containers"][0]["env"])
 
 
 def test_the_hubs_pods_get_leases_under_limits_that_cover_all_nodes(cluster, hub, network):

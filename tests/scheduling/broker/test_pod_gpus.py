@@ -1,9 +1,13 @@
 """A pod keeps the GPU that Kubernetes gave it, whatever its node's broker sees."""
 
 import contextlib
+import json
+import os
+import subprocess
 
 import pytest
 from broker import Broker
+from cli import BUILD
 from containers import KEY
 from gpu_lab import GpuLab
 from waiting import DEADLINE, wait_until
@@ -67,3 +71,20 @@ def test_the_broker_sees_only_another_gpu(node):
     broker.start()
     assert len(pod.json("devices")["devices"]) == 1
     check_unmanaged(pod, "does not see this pod's GPU")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to mount a file system")
+@pytest.mark.parametrize("in_pod", [False, True])
+def test_a_broker_in_a_pod_offers_the_nodes_memory(tmp_path, in_pod):
+    """The control groups are mock files, in a private mount namespace."""
+    limit = 512 << 20
+    script = ("mount -t tmpfs tmpfs /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && "
+              f'echo {limit} | tee memory.max >memory/memory.limit_in_bytes && exec "$@"')
+    (tmp_path / "key").write_text(KEY)
+    options = {"token_key": tmp_path / "key"} if in_pod else {}
+    with contextlib.closing(Broker(under=["unshare", "-m", "sh", "-c", script, "sh"], simulated_devices=1,
+                                   **options)) as broker:
+        env = broker.start().env | {"REITOS_BROKER": broker.socket}
+        shown = subprocess.check_output([BUILD / "reitos", "devices", "-o", "json"], env=env, timeout=DEADLINE)
+    node_memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE")
+    assert json.loads(shown)["memory"] == (node_memory if in_pod else limit)

@@ -76,6 +76,16 @@ def add_broker(pod: Any) -> None:
                     *(notebook.env or [])]
 
 
+def limit_local_data(pod: Any) -> None:
+    """With a network home, saved state counts as the pod's ephemeral storage, beyond which it is evicted.
+
+    The kubelet supplies the limit, which may come from a LimitRange. Without one, it supplies the node's.
+    """
+    notebook = pod.spec.containers[0]
+    limit = {"resourceFieldRef": {"resource": "limits.ephemeral-storage", "divisor": "1Mi"}}
+    notebook.env = [{"name": "REITOS_SCRATCH_LIMIT", "valueFrom": limit}, *(notebook.env or [])]
+
+
 async def create_token(spawner: Any, pod: dict[str, Any]) -> None:
     """Creates the Secret that `pod` waits for. Kubernetes deletes it with the pod."""
     volume = next((v for v in pod["spec"].get("volumes", []) if v["name"] == TOKEN_VOLUME), None)
@@ -105,6 +115,7 @@ def configure(config: Any) -> None:
     async def modify_pod(spawner: Any, pod: Any) -> Any:
         pod = await _call_hook(earlier_modify, spawner, pod)
         add_broker(pod)
+        limit_local_data(pod)
         return pod
 
     async def after_pod_created(spawner: Any, pod: dict[str, Any]) -> None:
