@@ -46,6 +46,10 @@ int daemon_check_conf(struct daemon *d, struct err *e)
                        "listen: %s is reachable from other machines; set --tls-cert and --tls-key, "
                        "or --allow-remote if a proxy terminates TLS",
                        c->listen);
+    if (*c->workers && !*c->nodes)
+        return err_set(e, ERR_CONFIG,
+                       "workers is set; use `reitos cluster up --on-demand`, or pass --workers= "
+                       "for a server without them");
     if (*c->python && access(c->python, X_OK) < 0)
         return err_set(e, ERR_CONFIG, "python: %s: %s", c->python, strerror(errno));
     if (timeouts_validate(c->heartbeat_timeout, e) < 0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,8 +24,13 @@ def find_adoption(manager: Any, kernel_id: str) -> Adoption | None:
 
 
 def daemon_id(manager: Any, kernel_id: str) -> str:
-    adoption = find_adoption(manager, kernel_id)
-    return adoption.kernel_id if adoption else kernel_id
+    """A kernel that can use workers has an ID of its own too (src/cli/proxy/identity.h)."""
+    if adoption := find_adoption(manager, kernel_id):
+        return adoption.kernel_id
+    if kernel_id in manager:
+        with contextlib.suppress(FileNotFoundError):
+            return Path(f"{manager.get_kernel(kernel_id).connection_file}.id").read_text()
+    return kernel_id
 
 
 def server_ids(manager: Any) -> dict[str, str]:

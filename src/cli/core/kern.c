@@ -47,6 +47,8 @@ struct kern {
     void *stopped_arg;
 };
 
+static char *relay_folder; /* or NULL */
+
 /* --- programs ------------------------------------------------------------------------------ */
 
 json_t *kern_environ(void)
@@ -61,6 +63,14 @@ json_t *kern_environ(void)
         IGNORE_RESULT(json_object_set_new(o, name, json_string(eq + 1)));
     }
     return o;
+}
+
+bool kern_use_relay(const struct cli *c)
+{
+    autofree char *path = xasprintf("%s/relay/run/shim.sock", c->conf.data);
+    if (!relay_folder && access(path, F_OK) == 0)
+        relay_folder = xasprintf("%s/relay", c->conf.data);
+    return relay_folder != NULL;
 }
 
 int kern_connect(uv_loop_t *loop, const struct cli *c, int start, const struct shimc_ops *ops,
@@ -81,6 +91,10 @@ int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, i
                             .journal_limit_mib = (int)c->conf.journal_limit,
                             .lend = &c->conf,
                             .start = start};
+    if (relay_folder && !runtime) {
+        sc.runtime = relay_folder;
+        sc.start = 0;
+    }
     return shimc_open(loop, &sc, ops, arg, ret, e);
 }
 
@@ -120,6 +134,7 @@ static int read_some(struct kern *k, struct err *e)
         int r = jreader_next(k->reader, &m, NULL, e);
         if (r <= 0)
             return r;
+        k->from = m->seq + 1;
         k->ops.message(k->arg, m);
     }
     return 1;
@@ -178,6 +193,16 @@ static void on_grown(void *arg, const char *kid, uint64_t head)
         pump(k);
 }
 
+/* A relay names the journal's folder, which changes with the kernel's node. */
+static void follow_journal(struct kern *k, const char *dir)
+{
+    if (!dir || !strcmp(dir, k->journal_dir))
+        return;
+    free(k->journal_dir);
+    k->journal_dir = xstrdup(dir);
+    kern_rewind(k, k->from);
+}
+
 static void on_changed(void *arg, const char *kid, json_t *model)
 {
     struct kern *k = arg;
@@ -185,6 +210,7 @@ static void on_changed(void *arg, const char *kid, json_t *model)
         return;
     json_decref(k->model);
     k->model = json_incref(model);
+    follow_journal(k, json_get_str(model, "journal", NULL));
     const char *state = json_get_str(model, "state", "");
     const char *reason = json_get_str(model, "reason", "");
     k->keeps_state = json_get_bool(model, "keeps_state", 0);

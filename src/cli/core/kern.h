@@ -22,6 +22,10 @@ int kern_connect_at(uv_loop_t *loop, const struct cli *c, const char *runtime, i
                     const struct shimc_ops *ops, void *arg, struct shimc **ret,
                     struct err *e) WARN_UNUSED;
 
+/* If an on-demand server uses the data folder, this process connects to its relay in place of the
+ * shim from now on, and so follows kernels to their workers. Returns whether it does. */
+bool kern_use_relay(const struct cli *c);
+
 struct kern_ops {
     void (*up)(void *arg, json_t *model);            /* started; borrowed */
     void (*message)(void *arg, struct jmsg *m);      /* the next one of the journal; borrowed */

@@ -25,6 +25,8 @@ static size_t members_of(const json_t *hosts)
 
 const char *cluster_folder(const struct cli *c)
 {
+    if (cli_given(c, "background"))
+        return c->conf.mirror;
     const char *dir = cli_value(c, "dir");
     return dir ? dir : "reitos-cluster";
 }

@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#include "cli/core/cli.h"
+#include "cli/provision/provider.h"
 
 /* Makes the keys of one more node of the cluster whose folder --dir names, and puts them into `to`,
  * an absolute path: node.pem is its --node-key. *ret_meta: its --meta; heap. */
@@ -20,9 +20,10 @@ bool cluster_has_server(const struct cli *c);
 
 int cluster_run_init(struct cli *c, struct err *e);
 int cluster_run_join(struct cli *c, struct err *e);
-int noderun_run(struct cli *c, struct err *e);   /* node: in the foreground (noderun.c) */
-int slurm_up(struct cli *c, struct err *e);      /* up: submits jobs that do that (slurm.c) */
-int on_demand_run(struct cli *c, struct err *e); /* up --on-demand (on_demand.c) */
-int slurm_down(struct cli *c, struct err *e);    /* down: lets them end */
+int noderun_run(struct cli *c, struct err *e); /* node: in the foreground (noderun.c) */
+int slurm_up(struct cli *c, struct err *e);    /* up: submits jobs that do that (slurm.c) */
+int on_demand_run(struct cli *c, const struct provider_ops *provider,
+                  struct err *e);             /* up --on-demand (on_demand.c) */
+int slurm_down(struct cli *c, struct err *e); /* down: lets them end */
 
 #endif

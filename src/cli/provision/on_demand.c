@@ -1,6 +1,9 @@
 /* reitos cluster up --slurm --on-demand: a personal server in one foreground process. It runs
  * reitosd on free ports, with its data on a local disk and a mirror in the cluster folder, and
- * submits GPU jobs (gpu_jobs.c). Those are workers: they use the server's metadata store. */
+ * submits GPU jobs (gpu_jobs.c). Those are workers: they use the server's metadata store.
+ *
+ * With --background, a kernel proxy has started it. The option `workers` then determines both
+ * folders, and the daemon exits after the last proxy. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -35,6 +38,7 @@
 #define NODE_NAME "server"
 #define POLL_MS 500
 #define WAIT_MS 50
+#define LOCK_US 25000000 /* less than a proxy waits for its daemon */
 #define MIRROR_MS 150000 /* the daemon finishes a copy that makes progress */
 #define DEFAULT_LISTEN "127.0.0.1:8888"
 
@@ -105,6 +109,32 @@ static void stop_process(struct process *p)
 
 /* ---- folders and keys ---- */
 
+static int check_background(const struct cli *c, struct err *e)
+{
+    autofree char *data = NULL;
+    if (*c->conf.mirror && data_folder_scratch(c->conf.scratch, c->conf.mirror, &data, e) < 0)
+        return e->code;
+    if (!*c->conf.workers || !data || strcmp(data, c->conf.data) != 0 || cli_given(c, "dir"))
+        return err_set(e, ERR_CONFIG,
+                       "the option workers must choose the folders; unset data, mirror and --dir");
+    return 0;
+}
+
+static bool daemon_answers(const struct server *s)
+{
+    autojson json_t *nodes = NULL;
+    return api_call(s->cli, "GET", "reitos/api/nodes", NULL, &nodes, NULL) >= 0;
+}
+
+/* Another proxy's server may be starting, or the last one may still be ending its jobs. */
+static void await_other_server(const struct server *s)
+{
+    int64_t deadline = sys.mono_us() + LOCK_US;
+    while (flock(s->lock, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK &&
+           sys.mono_us() < deadline && !daemon_answers(s))
+        poll(NULL, 0, WAIT_MS);
+}
+
 static int open_cluster_folder(struct server *s, struct err *e)
 {
     const char *dir = cluster_folder(s->cli);
@@ -116,6 +146,8 @@ static int open_cluster_folder(struct server *s, struct err *e)
     s->lock = s->dir ? open(lock, O_RDWR | O_CREAT | O_CLOEXEC, 0600) : -1;
     if (s->lock < 0)
         return err_errno(e, errno, "%s", lock);
+    if (cli_given(s->cli, "background"))
+        await_other_server(s);
     if (flock(s->lock, LOCK_EX | LOCK_NB) == 0)
         return 0;
     if (errno == EWOULDBLOCK)
@@ -135,7 +167,8 @@ static int choose_data_folder(struct server *s, struct err *e)
         return err_set(
             e, ERR_INVALID,
             "--on-demand creates its own data folder; set REITOS_SCRATCH to choose the disk");
-    int rc = data_folder_scratch(conf->scratch, s->dir, &data, e);
+    const char *name = cli_given(s->cli, "background") ? conf->mirror : s->dir;
+    int rc = data_folder_scratch(conf->scratch, name, &data, e);
     if (rc < 0)
         return rc;
     free((char *)(uintptr_t)conf->data);
@@ -223,7 +256,7 @@ static int prepare(struct server *s, struct err *e)
         rc = read_secret(s, &secret, e);
     if (rc < 0)
         return rc;
-    s->provider = (struct provider){&slurm_provider, s->cli, s->dir};
+    s->provider.dir = s->dir;
     rc = s->provider.ops->start(&s->provider, e);
     if (rc == 0)
         rc = demand_settings_for_server(s->cli, s->dir, e);
@@ -246,6 +279,7 @@ static int start_daemon(struct server *s, struct err *e)
     autofree char *program = installed_program("reitosd"), *key = xasprintf("%s/node.pem", s->keys);
     autofree char *nodes = xasprintf("%s:%d", s->bind, s->port),
                   *data = shell_word("%s", conf->data);
+    autofree char *private = xasprintf("--listen=unix:%s/run/api.sock", conf->data);
     const char *argv[] = {program,
                           "--data",
                           conf->data,
@@ -265,12 +299,19 @@ static int start_daemon(struct server *s, struct err *e)
                           key,
                           "--heartbeat-timeout",
                           ON_DEMAND_HEARTBEAT_MS,
+                          cli_given(s->cli, "background") ? "--background" : NULL,
+                          private,
+                          "--base-url=/",
+                          "--tls-cert=",
+                          "--tls-key=",
+                          "--no-terminals",
+                          "--cull-idle-timeout=0",
                           NULL};
     sys_default_env("REITOS_KEEP_DEVICE", "on"); /* tensors follow their kernel to the next job */
-    printf("Cells that %s run in Slurm jobs.\n"
+    printf("Cells that %s run in %ss.\n"
            "For other commands on this host: export REITOS_DATA=%s\n",
            cli_given(s->cli, "explicit-requests") ? "start with `%%reitos gpu=1`" : "use a GPU",
-           data);
+           s->provider.ops->noun, data);
     return spawn(argv, &s->daemon, e);
 }
 
@@ -289,8 +330,7 @@ static void check_import(struct server *s)
 /* The daemon may take the seed from the mirror, so it is final only once the daemon answers. */
 static bool share_hash_seed(const struct server *s)
 {
-    autojson json_t *nodes = NULL;
-    if (api_call(s->cli, "GET", "reitos/api/nodes", NULL, &nodes, NULL) < 0)
+    if (!daemon_answers(s))
         return false;
     cluster_copy_hash_seed(s->cli->conf.data, s->dir);
     return true;
@@ -340,9 +380,15 @@ static int run(struct server *s, struct err *e)
     return rc;
 }
 
-int on_demand_run(struct cli *c, struct err *e)
+int on_demand_run(struct cli *c, const struct provider_ops *provider, struct err *e)
 {
-    struct server s = {.cli = c, .lock = -1};
+    if (cli_given(c, "renew") || (c->noperands > 1 && c->operands[1][0] != '-'))
+        return err_set(
+            e, ERR_INVALID,
+            "--on-demand submits jobs as cells need them; omit the number of nodes and --renew");
+    if (cli_given(c, "background") && check_background(c, e) < 0)
+        return e->code;
+    struct server s = {.cli = c, .provider = {provider, c, NULL}, .lock = -1};
     log_setup(LOG_INFO, 0, "reitos");
     int rc = prepare(&s, e);
     if (rc == 0)

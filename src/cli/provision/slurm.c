@@ -186,22 +186,11 @@ static void print_jobs(const struct cli *c, const json_t *jobs)
     cli_print_rows(c, jobs, columns, COUNTOF(columns));
 }
 
-static int up_on_demand(struct cli *c, struct err *e)
-{
-    if (cli_given(c, "renew") || (c->noperands > 1 && c->operands[1][0] != '-'))
-        return err_set(
-            e, ERR_INVALID,
-            "--on-demand submits jobs as cells need them; omit the number of nodes and --renew");
-    return on_demand_run(c, e);
-}
-
 int slurm_up(struct cli *c, struct err *e)
 {
     int64_t n = 0;
     autofree char *dir = NULL;
     autojson json_t *jobs = json_array();
-    if (cli_given(c, "slurm") && cli_given(c, "on-demand"))
-        return up_on_demand(c, e);
     int rc = find_dir(c, &dir, e);
     if (rc < 0)
         return rc;

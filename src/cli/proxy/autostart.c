@@ -5,6 +5,7 @@
 #include <limits.h>
 #include <poll.h>
 #include <string.h>
+#include <wordexp.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
@@ -53,9 +54,29 @@ static char *log_path(const struct conf *conf)
     return xasprintf("%s/run/reitosd.log", conf->data);
 }
 
+/* The option's first word names the provider, as a flag of `reitos cluster up` does. */
+static int spawn_on_demand_server(const struct conf *conf, size_t *ret_log_offset, struct err *e)
+{
+    autofree char *program = installed_program("reitos"), *log = log_path(conf);
+    autofree char *words = xasprintf("--%s", conf->workers);
+    const char *fixed[] = {program, "cluster", "up", "--on-demand", "--background", "--root=/"};
+    wordexp_t options = {0};
+    if (wordexp(words, &options, WRDE_NOCMD) != 0)
+        return err_set(e, ERR_CONFIG, "workers: quote special characters as in a shell");
+    autofree char **argv = xcalloc(COUNTOF(fixed) + options.we_wordc + 1, sizeof *argv);
+    autofree char **envp = daemon_environment();
+    memcpy(argv, fixed, sizeof fixed);
+    memcpy(argv + COUNTOF(fixed), options.we_wordv, options.we_wordc * sizeof *argv);
+    int fd = detach_spawn(argv, envp, log, ret_log_offset, e);
+    wordfree(&options);
+    return fd;
+}
+
 /* Returns the descriptor of detach_spawn(). */
 static int spawn_daemon(const struct conf *conf, size_t *ret_log_offset, struct err *e)
 {
+    if (*conf->workers)
+        return spawn_on_demand_server(conf, ret_log_offset, e);
     if (autostart_is_cluster_node(conf))
         return err_set(e, ERR_CONFIG, "%s belongs to a cluster node; start that node", conf->data);
     autofree char *data = realpath(conf->data, NULL);

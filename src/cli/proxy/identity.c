@@ -41,6 +41,7 @@ void identity_init(struct identity *i, const struct cli *c, const char *kernel_n
 {
     const char *session = sys.env("JPY_SESSION_NAME");
     *i = (struct identity){.cli = c, .session_file = xasprintf("%s.notebook", connection_file)};
+    i->id_file = xasprintf("%s.id", connection_file);
     sys_uuid(i->id);
     client_end_init(&i->end, connection_file);
     i->annotation = json_pack("{s:s,s:s,s:s}", "path", "", "owner", "reitos kernel-proxy",
@@ -55,15 +56,24 @@ bool identity_is_interactive(const struct identity *i)
     return json_get_bool(i->annotation, "interactive", 0);
 }
 
-int identity_claim(struct identity *i, const char *connection_file, struct err *e)
+int identity_claim(struct identity *i, const char *connection_file, bool keeps_id, struct err *e)
 {
     autofree char *id = launch_kernel_id(connection_file);
     autojson json_t *reply = NULL;
     if (!id)
         return 0;
     assert(strlen(id) + 1 == sizeof i->id && !i->marker);
-    memcpy(i->id, id, sizeof i->id);
-    json_t *stop = json_pack("{s:s,s:s,s:s}", "op", "stop", "k", id, "cause", STOP_CRASH);
+    autobuf struct buf previous = BUF_INIT(PATH_MAX);
+    if (fs_read_path(i->id_file, previous.max, &previous, NULL) < 0 || !previous.len)
+        buf_add(&previous, "%s", id);
+    if (!keeps_id) {
+        memcpy(i->id, id, sizeof i->id);
+        IGNORE_RESULT(unlink(i->id_file)); /* most kernels have none */
+    } else if (fs_write_path(i->id_file, i->id, strlen(i->id), 0600, e) < 0) {
+        return e->code;
+    }
+    json_t *stop =
+        json_pack("{s:s,s:s,s:s}", "op", "stop", "k", buf_str(&previous), "cause", STOP_CRASH);
     int rc = ask_shim(i->cli, stop, SHIM_MS, &reply, e);
     if (rc < 0 && rc != ERR_NOT_FOUND && rc != ERR_UNAVAILABLE)
         return err_wrap(e, "cannot stop the previous kernel %s", id);
@@ -71,7 +81,7 @@ int identity_claim(struct identity *i, const char *connection_file, struct err *
     autofd int fd = open(i->marker, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0 && errno != EEXIST)
         return err_errno(e, errno, "%s", i->marker);
-    i->restore = fd < 0;
+    i->restore = fd < 0 && !keeps_id; /* otherwise it resumes its notebook */
     autofree char *restarted = xasprintf("%s" RESTARTED_SUFFIX, i->marker);
     i->is_restart = unlink(restarted) == 0;
     /* Batch tools may name the notebook too, but only a server puts an ID in the file's name. */
@@ -145,8 +155,10 @@ void identity_release(struct identity *i, bool restart)
     autofree char *marker = STEAL(i->marker);
     if (!marker)
         return;
-    if (!restart)
+    if (!restart) {
         IGNORE_RESULT(unlink(i->session_file)); /* most kernels have none */
+        IGNORE_RESULT(unlink(i->id_file));      /* likewise */
+    }
     autofree char *restarted = xasprintf("%s" RESTARTED_SUFFIX, marker);
     if ((restart ? rename(marker, restarted) : unlink(marker)) < 0 && errno != ENOENT)
         log_warn("cannot remove a file", "path", marker, "reason", strerror(errno), NULL);
@@ -169,5 +181,6 @@ void identity_free(struct identity *i)
     json_decref(i->annotation);
     free(i->marker);
     free(i->session_file);
+    free(i->id_file);
     client_end_free(&i->end);
 }

@@ -20,14 +20,17 @@ struct identity {
     bool relaunched; /* identity_bind() has replaced the process, which looks like a crash */
     /* From reitos.jupyter_server: the notebook of a session that took the running kernel. */
     char *session_file;
+    char *id_file;
     struct client_end end;
 };
 
 /* Assigns a random ID, and the notebook that JPY_SESSION_NAME names. */
 void identity_init(struct identity *i, const struct cli *c, const char *kernel_name,
                    const char *connection_file);
-/* Takes the ID from the file's name if it has one, and stops a leftover kernel with that ID. */
-int identity_claim(struct identity *i, const char *connection_file, struct err *e) WARN_UNUSED;
+/* Takes the ID from the file's name if it has one, and stops a leftover kernel with that ID.
+ * With `keeps_id`, the kernel keeps its random ID, and `id_file` names it for the server. */
+int identity_claim(struct identity *i, const char *connection_file, bool keeps_id,
+                   struct err *e) WARN_UNUSED;
 /* Takes the notebook that VS Code's client `session` has named. False if it already has one. */
 bool identity_name(struct identity *i, const char *path, const char *session);
 /* Takes the notebook in `session_file`. False if there is none, or if it already has one. */

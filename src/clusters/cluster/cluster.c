@@ -11,6 +11,7 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "cluster/shim_relay.h"
 #include "cluster/takeover.h"
 #include "gateway/auth/auth.h"
 #include "gateway/kernels/kernels.h"
@@ -36,7 +37,8 @@ struct cluster {
     struct loop_timer *retry;
     struct takeover *takeover;
     struct room *room;
-    bool host_drained; /* as the broker last said */
+    struct shim_relay *relay; /* of an on-demand server; or NULL */
+    bool host_drained;        /* as the broker last said */
     struct copies *copies;
     struct balance *balance;
     struct home *home;            /* NULL: all nodes serve one folder */
@@ -233,7 +235,8 @@ void cluster_listen(struct kernel *k)
     struct cluster *c = k->gw->cluster;
     if (!c || !k->host->name)
         return;
-    if (k->nclients || k->coming || node_holds(c->node, k->id, k->host->name))
+    bool has_proxy = c->relay && json_object_get(k->model, "relaunch");
+    if (k->nclients || has_proxy || k->coming || node_holds(c->node, k->id, k->host->name))
         node_follow(c->node, k->host->name, k->id); /* also when it cannot be reached just now */
     else if (k->host->shim)
         node_unfollow(c->node, k->id);
@@ -846,6 +849,8 @@ int cluster_begin(struct gw *gw, const struct cluster_handlers *handlers, struct
     gw->cluster_ops = &multi_host_ops;
     gw->files_changed = on_files_changed;
     lineages_at(gw->lineages, node_name(c->node));
+    if (nc.serves_meta && shim_relay_open(gw, &c->relay, e) < 0)
+        return e->code;
     return conf->copy_files ? home_open(c->node, gw->root.path, conf->hidden, &c->home, e) : 0;
 }
 
@@ -854,6 +859,7 @@ void cluster_end(struct gw *gw)
     struct cluster *c = gw->cluster;
     if (!c)
         return;
+    shim_relay_close(STEAL(c->relay));
     home_close(c->home);
     c->home = NULL;
     if (c->door)

@@ -7,7 +7,9 @@ cluster_lib = static_library('cluster',
   'demand.c',
   'drain.c',
   'move.c',
+  'relaunch.c',
   'room.c',
+  'shim_relay.c',
   'takeover.c',
   dependencies: cluster_deps)
 cluster = declare_dependency(link_with: cluster_lib, dependencies: cluster_deps)

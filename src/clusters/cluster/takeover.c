@@ -9,6 +9,7 @@
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "cluster/cluster.h"
+#include "cluster/relaunch.h"
 #include "history/lineage.h"
 #include "meta/meta.h"
 #include "node/rules.h"
@@ -93,7 +94,9 @@ static void start(struct begin *b, struct kernel *k)
     if (rename(from, to) < 0)
         log_warn("earlier output of the kernel is not available on this node", "kernel", k->id,
                  NULL);
-    struct kernel_start s = {.user = json_get_str(k->model, "user", ""),
+    autojson json_t *request = relaunch_request(k->model, !*t->gw->conf->meta);
+    struct kernel_start s = {.request = request,
+                             .user = json_get_str(k->model, "user", ""),
                              .name = json_get_str(k->model, "name", NULL),
                              .id = k->id,
                              .path = json_get_str(session, "path", NULL),
@@ -170,7 +173,8 @@ void takeover_begin(struct takeover *t, struct kernel *k, int left, kernel_cb cb
                         .cb = cb,
                         .arg = arg,
                         .from_job = node_is_on_demand(t->n, k->host->name)};
-    const char *notebook = kernel_notebook(k);
+    const char *notebook =
+        json_get_str(json_object_get(k->model, "annotation"), "notebook", kernel_notebook(k));
     k->taken = k->begins = 1;
     k->tried_us = sys.mono_us();
     if (notebook)

@@ -59,6 +59,7 @@ json_t *kernel_model(const struct kernel *k)
     json_object_set_new(model, "user", json_string(json_get_str(k->spec, "user", "")));
     json_object_set_new(model, "epoch", json_integer(kernel_epoch(k)));
     json_object_set_new(model, "last_node", json_string(json_get_str(k->spec, "last_node", "")));
+    json_object_set(model, "relaunch", json_object_get(k->spec, "relaunch")); /* if it has one */
     kernel_record_describe(k, model);
     kernel_loss_describe(k, model);
     kernel_need_describe(k, model);

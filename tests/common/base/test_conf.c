@@ -70,6 +70,13 @@ static void test_defaults(void **state)
     assert_int_equal(conf_load(&c, 1, argv, &used, &e), 0);
     assert_string_equal(c.data, "/x/reitos");
     conf_free(&c);
+    char *limited[] = {"reitosd", "--scratch-limit=100", "--mirror=/shared", "--state-quota=70"};
+    static const int64_t quotas[] = {0, 50, 70};
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(conf_load(&c, i + 2, limited, &used, &e), 0);
+        assert_int_equal(c.state_quota, quotas[i]);
+        conf_free(&c);
+    }
 }
 
 static void test_prices(void **state)

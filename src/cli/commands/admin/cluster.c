@@ -6,6 +6,7 @@
 #include "cli/core/api.h"
 #include "cli/core/cli.h"
 #include "cli/provision/cluster.h"
+#include "cli/provision/provider.h"
 
 static int run_remove(struct cli *c, struct err *e)
 {
@@ -19,13 +20,27 @@ static int run_remove(struct cli *c, struct err *e)
     return rc < 0 ? rc : 0;
 }
 
+/* Each flag is also a first word of the option `workers`. */
+static int run_up(struct cli *c, struct err *e)
+{
+    static const struct {
+        const char *flag;
+        const struct provider_ops *ops;
+    } providers[] = {{"slurm", &slurm_provider}};
+    for (size_t i = 0; i < COUNTOF(providers); i++)
+        if (cli_given(c, "on-demand") && cli_given(c, providers[i].flag))
+            return on_demand_run(c, providers[i].ops, e);
+    return slurm_up(c, e);
+}
+
 static int run_cluster(struct cli *c, struct err *e)
 {
     static const struct {
         const char *name;
         cli_run_fn run;
-    } actions[] = {{"init", cluster_run_init}, {"join", cluster_run_join}, {"remove", run_remove},
-                   {"up", slurm_up},           {"down", slurm_down},       {"node", noderun_run}};
+    } actions[] = {{"init", cluster_run_init}, {"join", cluster_run_join},
+                   {"remove", run_remove},     {"up", run_up},
+                   {"down", slurm_down},       {"node", noderun_run}};
     for (size_t i = 0; i < COUNTOF(actions); i++)
         if (!strcmp(c->operands[0], actions[i].name))
             return actions[i].run(c, e);
@@ -43,6 +58,8 @@ static const struct cli_option options[] = {
     {"on-demand", 0, NULL,
      "up: run a server here, and submit GPU jobs when cells need them; node: be such a job"},
     {"explicit-requests", 0, NULL, "up --on-demand: submit jobs only for cells that request a GPU"},
+    {"background", 0, NULL,
+     "up --on-demand: serve only protected kernels, and exit with them; see the option workers"},
     {"max-jobs", 0, "N", "up --on-demand: jobs that one cell may run in (default: 10)"},
     {"time", 't', "TIME", "up: time limit of each job, in sbatch format"},
     {"partition", 'p', "NAME", "up: Slurm partition"},

@@ -340,9 +340,10 @@ static int start_kernel(struct proxy *p, const struct cli *c, const char *path, 
         return err_errno(e, errno, "the current folder");
     if (c->conf.state && kern_is_python(c, cli_value(c, "kernel")))
         start_daemon(p, c);
+    bool is_relayed = p->has_daemon && kern_use_relay(c);
     /* A cluster never accepts the ID of a stopped kernel again. */
-    if (p->has_daemon && !autostart_is_cluster_node(&c->conf) &&
-        identity_claim(&p->identity, path, e) < 0)
+    if (p->has_daemon && (is_relayed || !autostart_is_cluster_node(&c->conf)) &&
+        identity_claim(&p->identity, path, is_relayed, e) < 0)
         return e->code;
     autojson json_t *env = kern_environ();
     /* jupyter_client watches this process, and this process the kernel */

@@ -461,8 +461,13 @@ static int choose_data(struct conf *c, struct err *e)
 {
     autofree char *usual = NULL, *local = NULL;
     int r = conf_default_data(&usual, e);
-    if (r == 0 && can_mirror(c))
+    if (r == 0 && *c->workers) { /* the folders of an on-demand server */
+        autofree char *parent = usual;
+        usual = xasprintf("%s/workers", parent);
+        r = data_folder_scratch(c->scratch, usual, &local, e);
+    } else if (r == 0 && can_mirror(c)) {
         r = data_folder_choose(c->scratch, usual, strcmp(c->mirror, "none") != 0, &local, e);
+    }
     if (r < 0)
         return r;
     set_str(c, find("data", 4), local ? local : usual);
@@ -519,7 +524,12 @@ static int load_all(struct conf *c, int argc, char **argv, int *ret_used, struct
     if (is_file(c->carbon))
         make_absolute(c, "carbon", c->carbon);
     r = *c->data ? 0 : choose_data(c, e);
-    return r < 0 ? r : resolve_mirror(c, e);
+    if (r >= 0)
+        r = resolve_mirror(c, e);
+    /* The rest is for output, undo logs, garbage collection and the user's temporary files. */
+    if (*c->mirror && !c->state_quota)
+        c->state_quota = c->scratch_limit - c->scratch_limit / 2;
+    return r;
 }
 
 int conf_load(struct conf *c, int argc, char **argv, int *ret_used, struct err *e)

@@ -644,6 +644,8 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
         err_set(&e, ERR_UNAVAILABLE, "this node is shutting down");
     } else if (!gw->shim) {
         err_set(&e, ERR_UNAVAILABLE, "the shim is starting; try again");
+    } else if (s->request) {
+        req = json_incref(s->request);
     } else if (kspec_resolve(&sc, name, &entry, &e) < 0) {
         err_set(&e, ERR_UNSUPPORTED, "No such kernel: %s", name);
     } else if (may_start(gw, s, &e) == 0) {
@@ -662,7 +664,6 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     json_object_set_new(req, "k", json_string(id));
     json_object_set_new(req, "user", json_string(s->user));
     autofree char *cwd = start_cwd(gw, s->path);
-    json_object_set_new(req, "cwd", json_string(cwd));
     json_object_set_new(req, "restart", json_true());
     autojson json_t *env = start_env(s);
     json_t *spec_env = json_object_get(req, "env");
@@ -671,7 +672,9 @@ void kernels_start(struct gw *gw, const struct kernel_start *s, kernel_cb cb, vo
     else
         json_object_set(req, "env", env);
     json_t *sessions = s->sessions ? json_incref(s->sessions) : json_array();
-    json_object_set_new(req, "annotation", session_root_annotation(gw, sessions));
+    json_object_update_missing_new(req,
+                                   json_pack("{s:o*,s:o}", "cwd", json_string(cwd), "annotation",
+                                             session_root_annotation(gw, sessions)));
     if (s->after) {
         json_object_set_new(req, "after",
                             json_pack("{s:s,s:b,s:b,s:b,s:s*}", "node", s->after, "restore",

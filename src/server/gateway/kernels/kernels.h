@@ -108,6 +108,7 @@ json_t *kernel_rest_model(const struct kernel *k); /* Jupyter's kernel model, ne
 typedef void (*kernel_cb)(void *arg, const struct err *e, struct kernel *k);
 struct kernel_start {
     const char *name;  /* kernelspec; NULL: the default */
+    json_t *request;   /* borrowed, and completed: for the shim, in place of that; or NULL */
     const char *id;    /* NULL: a fresh one */
     const char *user;  /* who starts it: cells count as theirs */
     const char *path;  /* notebook path relative to the root: its folder is the cwd; may be NULL */

@@ -17,6 +17,7 @@ static void list_models(struct gw *gw, struct http_req *r, const char *const *p)
     {
         const struct kernel *k = container_of(it, struct kernel, link);
         json_t *m = json_copy(k->model);
+        json_object_del(m, "relaunch"); /* its environment may hold secrets */
         json_object_set_new(m, "head", json_integer((json_int_t)k->head));
         json_object_set_new(m, "connections", json_integer((json_int_t)k->nclients));
         const char *node = k->host->name ? k->host->name : gw->cluster_ops->local_node(gw);
