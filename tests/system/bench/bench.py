@@ -212,7 +212,7 @@ def measure(args):
 
 class Running:
     def __init__(self, **options):
-        self.server = Reitos(**options)
+        self.server = Reitos(env={"REITOS_ZYGOTE_WAIT": "1"}, **options)  # every sample is forked
 
     def __enter__(self):
         return self.server.start()

@@ -94,8 +94,9 @@ def main():
     rounds = parser.parse_args().rounds
     print("| Operation | Time | Baseline | Baseline time | Ratio |\n|---|---|---|---|---|")
     with contextlib.ExitStack() as daemons:
+        options = dict(python=VENV / "bin/python", env={"REITOS_ZYGOTE_WAIT": "1"})
         forking, plain = (
-            daemons.enter_context(contextlib.closing(Daemon(python=VENV / "bin/python", zygote=zygote))).start()
+            daemons.enter_context(contextlib.closing(Daemon(zygote=zygote, **options))).start()
             for zygote in (True, False))
         # The first round warms up the zygote and the page cache.
         pairs = [(measure_life_cycle(forking), measure_life_cycle(plain)) for _ in range(rounds + 1)][1:]

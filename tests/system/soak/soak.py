@@ -67,7 +67,7 @@ class Model:
 class Soak:
     def __init__(self, seed):
         self.random, self.model = random.Random(seed), Model()
-        self.d = Daemon(python=str(VENV / "bin/python"), grace=60).start()
+        self.d = Daemon(python=str(VENV / "bin/python"), grace=60, env={"REITOS_ZYGOTE_WAIT": "1"}).start()
         self.nb = Notebook(self.d)
         self.nb.run(SETUP)
         self.effects = SideEffects(f"{self.d.home}/effects")
