@@ -16,7 +16,7 @@ import weakref
 from reitos import _state
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import cell_sources
-from reitos.state.common.reflection import class_name, find, is_a
+from reitos.state.common.reflection import class_name, find
 
 CALLED, KNOWN, REMEMBERED = "called by ", "known to ", "remembered by "
 LISTS = "input_transformers_cleanup", "input_transformers_post", "ast_transformers"
