@@ -117,7 +117,7 @@ class StatusFile:
 
     def record_capture(self) -> None:
         """Records which variables the last save had to omit."""
-        self._unsaved = _abridge(missing_of(self._changes.report))
+        self._unsaved = _abridge(missing_of(self._changes.missing))
 
     def publish(self) -> None:
         """Writes the current status. Its cost does not depend on the number of variables."""
