@@ -49,11 +49,13 @@ test('the history of the tour in both themes', async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
   await lab.indicator('Nothing to save').click();
   await lab.execute('application:toggle-left-area');
+  await lab.cell(0).click(); // the dialog may have kept the notebook from becoming the current widget
   await waitForKernel(page);
   await lab.recoverFrom(() => lab.execute('notebook:run-all-cells'));
-  await press(lab.cell(5).locator('.reitos-Unfinished'), 'Continue');
-  await lab.output(5, 'epoch 30').waitFor();
-  for (const index of [7, 8, 10, 11, 13, 14]) await lab.run(index);
+  await lab.run(7);
+  await lab.version('import os, signal').first().waitFor();
+  await lab.indicator(/^Saved v\d+$/).waitFor();
+  for (const index of [8, 10, 11, 13, 14]) await lab.run(index);
   await lab.version('train(10)').nth(1).waitFor();
   await lab.version('train(30').click();
   await lab.details.getByRole('row', { name: /^model .* changed/ }).waitFor();
