@@ -352,9 +352,12 @@ static void take_cached_pages(struct put *p)
 {
     uint32_t n = state_image_segs(p->img);
     for (uint32_t first = 0, end = 1; end <= n; end++) {
-        if (end < n && !begins_page(p, end))
+        if (end < n && !begins_page(p, end) && end - first < TREE_PAGE_NAMES)
             continue;
-        p->taken[first] = tree_cache_take(p->cache, p->b, p->img, p->order + first, end - first);
+        /* A page that is written again may fill up earlier, which moves the start of the next. */
+        if (first == 0 || begins_page(p, first) || p->taken[first - TREE_PAGE_NAMES])
+            p->taken[first] =
+                tree_cache_take(p->cache, p->b, p->img, p->order + first, end - first);
         first = end;
     }
 }

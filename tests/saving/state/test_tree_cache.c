@@ -126,6 +126,23 @@ static void test_only_the_changed_page_is_written(void **state)
     assert_int_equal(written, 1);
 }
 
+static void test_pages_that_end_because_they_are_full(void **state)
+{
+    (void)state;
+    uint32_t count = 0;
+    for (size_t page = 0, first = 0; page < f.cache.count; first += f.cache.pages[page++].names)
+        for (size_t i = 1; i < f.cache.pages[page].names; i++) /* all but the one that starts it */
+            f.segs[count++] = f.segs[first + i];
+    f.count = count;
+    assert_int_equal(save(), 0);
+    assert_int_equal(f.cache.count, 2);
+    f.cache.pages[0].text_bytes = f.cache.pages[1].text_bytes = 0;
+    assert_int_equal(save(), 0);
+    assert_int_equal(f.cache.pages[0].text_bytes + f.cache.pages[1].text_bytes, 0);
+    assign(3, false);
+    assert_int_equal(save(), 0);
+}
+
 static void test_variables_change_move_come_and_go(void **state)
 {
     (void)state;
@@ -173,6 +190,8 @@ static void test_damaged_page_is_not_inherited(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_pages_that_end_because_they_are_full, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(test_only_the_changed_page_is_written, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_variables_change_move_come_and_go, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_base_is_not_the_cached_tree, set_up, tear_down),
