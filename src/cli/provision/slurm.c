@@ -139,13 +139,15 @@ static int write_script(const struct cli *c, const char *dir, const char *const 
         add_word(b, c->operands[i]);
     add_option(b, "signal", signal);
     add_option(b, "comment", dir);
+    bool on_demand = cli_given(c, "on-demand");
+    if (on_demand) /* the zygote then imports while the job fetches its first kernel's state */
+        buf_add(b, "\nexport REITOS_ZYGOTE_WAIT=1");
     buf_add(b, "\nexec");
     add_word(b, program);
     buf_add(b, " cluster node");
     add_option(b, "dir", dir);
     add_option(b, "notice", notice);
     add_option(b, "idle", cli_value(c, "idle"));
-    bool on_demand = cli_given(c, "on-demand");
     if (on_demand)
         buf_add(b, " --on-demand%s", cli_given(c, "idle") ? "" : " --idle=" ON_DEMAND_IDLE);
     buf_add(b, "%s --", cli_given(c, "renew") ? " --successor=\"$0\"" : "");
