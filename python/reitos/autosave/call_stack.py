@@ -24,6 +24,7 @@ SUSPENDS = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERA
 # While their code runs, they have state in threads, processes or native code that no savepoint holds.
 OPAQUE_MODULES = ("reitos.", "IPython.", "ipykernel.", "tqdm.", "joblib.", "jax.", "tensorflow.", "torch._",
                   "torch.autograd.", "torch.optim.", "torch.jit.", "torch.fx.", "torch.utils.data.",
+                  "torch.serialization.", "safetensors.", "fsspec.",
                   "wandb.sdk.", "transformers.utils.output_capturing.",  # the latter surrounds a forward pass
                   *lightning_display.EVALUATION_MODULES)
 ADAPTED_LOOP = "reitos.state.adapters.joblib", "call"  # written to be re-entered
