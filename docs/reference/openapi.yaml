@@ -462,7 +462,7 @@ paths:
         - {name: head, in: query, description: "head of that answer; cells is empty if the journal has not grown", schema: {type: integer}}
         - {name: since_us, in: query, description: "omit cells that finished before this time, in microseconds since the epoch", schema: {type: integer}}
       responses:
-        "200": {description: "cells (id, msg_id, outputs, execution_count, done), next, head, idle (no cell is running or queued), truncated (a cell's output was cut at 64 MiB)"}
+        "200": {description: "cells (id, msg_id, outputs, execution_count, done, source_sha256, and previous_sha256 for the source that ran before), next, head, idle (no cell is running or queued), truncated (a cell's output was cut at 64 MiB)"}
         "400": {description: "a parameter is not a whole number"}
         "404": {description: "no such kernel runs on this node"}
   /reitos/api/kernels/{id}/versions:
