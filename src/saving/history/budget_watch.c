@@ -16,6 +16,7 @@
 #define BUSY_POLL_MS 100
 #define MIRROR_POLL_MS 1000
 #define CHECKS_PER_BUDGET 16
+#define COLLECTIONS_PER_STREAM 3 /* an open batch may protect its pieces from the first ones */
 #define CACHES_POLL_US 1000000
 #define GRACE_US ((int64_t)86400 * 1000000)
 #define WARNED_CELLS 2 /* the cell that shows the warning, and the next one */
@@ -34,7 +35,9 @@ struct budget_watch {
     char *warning;         /* that was last sent about exactly those; NULL: none */
     json_t *removed;       /* paths that no kernel has shown yet */
     bool warning_sent;
-    unsigned warned_cells; /* since a notebook was first at risk */
+    unsigned warned_cells;     /* since a notebook was first at risk */
+    unsigned collections_left; /* for a full disk, until the next stream */
+    bool must_collect;
     bool pruning, stopping;
 };
 
@@ -210,11 +213,49 @@ static void on_pruned(void *arg, const struct err *e, const json_t *result)
         log_warn("cannot prune versions to the space budget", "reason", e->msg, NULL);
 }
 
+static void on_collected(void *arg, const struct err *e, const json_t *result)
+{
+    struct budget_watch *w = arg;
+    (void)result;
+    if (e)
+        log_warn("cannot free the data of failed saves", "reason", e->msg, NULL);
+    w->pruning = false;
+    schedule(w, 0);
+}
+
+static void collect_garbage(struct budget_watch *w)
+{
+    struct retention_conf c = {
+        .loop = w->conf.loop, .store = w->conf.store, .lineages = w->conf.lineages, .keep = 1};
+    w->must_collect = false;
+    w->collections_left--;
+    w->pruning = true;
+    retention_run(&c, on_collected, w);
+}
+
+void budget_watch_note_stream(struct budget_watch *w)
+{
+    if (w)
+        w->collections_left = COLLECTIONS_PER_STREAM;
+}
+
+void budget_watch_note_full(struct budget_watch *w)
+{
+    if (!w || !w->collections_left)
+        return;
+    w->must_collect = true;
+    schedule(w, 0);
+}
+
 static void on_timer(void *arg)
 {
     struct budget_watch *w = arg;
     if (!retention_idle()) {
         schedule(w, BUSY_POLL_MS);
+        return;
+    }
+    if (w->must_collect) {
+        collect_garbage(w);
         return;
     }
     budget_watch_measure(w);

@@ -35,6 +35,10 @@ void budget_watch_measure(struct budget_watch *w);
 /* Prunes soon if that is due. `wanted`: the bytes of a save that was refused, or 0. Unless its
  * user `is_warned`, closed notebooks stay, and the warning is sent if they are in the way. */
 void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned);
+/* A stream begins. If it fails or is abandoned beside another save, its pieces stay as garbage. */
+void budget_watch_note_stream(struct budget_watch *w);
+/* The disk or quota refused a save. Collects such garbage soon, and prunes no version. */
+void budget_watch_note_full(struct budget_watch *w);
 /* A kernel works with the lineage, which withdraws the warning about it. */
 void budget_watch_note_opened(struct budget_watch *w, const char *lineage);
 /* A cell has shown this warning about closed notebooks, or follows one that has. */

@@ -27,6 +27,8 @@ static void report_result(struct conn *c, const struct statejob *j, const struct
     const struct statechan_conf *conf = &c->sc->conf;
     free(c->failure);
     c->failure = e ? xstrdup(e->msg) : NULL;
+    if (e && e->code == ERR_FULL && !j->code)
+        budget_watch_note_full(c->sc->budget);
     if (e) {
         log_warn("version not saved", "kernel", c->kernel, "reason", e->msg, NULL);
         statechan_send(c, json_pack("{s:s,s:I,s:s,s:s?}", "op", "failed", "seq", (json_int_t)j->seq,

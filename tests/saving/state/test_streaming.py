@@ -173,10 +173,15 @@ def test_running_cell_reconnects_to_a_new_daemon(daemon_factory):
     assert os.readlink(result) == "1"
 
 
-def test_full_store_is_reported_and_left_as_it_was(daemon_factory):
+@pytest.mark.parametrize("overlaps", [False, True])
+def test_full_store_is_reported_and_left_as_it_was(daemon_factory, overlaps):
     nb = Notebook(daemon_factory(preload="numpy", env=ENV, state_quota=36))
+    if overlaps:  # beside another stream, a failed one cannot simply be cut off
+        _, release = Notebook(nb.d, "other.ipynb").start_blocked(f"{KEEPER}.saver.streaming.begin(1 << 30, 0)")
     nb.run(DATA)
     assert "the quota of 36 MiB is used up" in nb.refused()
+    if overlaps:
+        release()
     nb.run("large = large[:500_000].copy()")
     assert_survives_a_crash(nb)
     assert stored_bytes(nb) < 10 << 20
