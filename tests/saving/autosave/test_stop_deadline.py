@@ -34,7 +34,9 @@ def start_slow_save(daemon, seconds):
     pytest.param(25, True, marks=pytest.mark.extended),
 ])
 def test_slow_save_uses_the_notice_of_a_job(daemon_factory, seconds, signals_all):
-    d = daemon_factory(spares=0, preload="json", env={"SLURM_JOB_END_TIME": str(int(time.time()) + 300)})
+    env = {"SLURM_JOB_END_TIME": str(int(time.time()) + 300),
+           "REITOS_STATE_LOOK": "0.001"}  # the background check is due before the kernel has exited
+    d = daemon_factory(spares=0, preload="json", env=env)
     start_slow_save(d, seconds)
     for pid in d.processes() if signals_all else [d.process.pid]:
         os.kill(pid, signal.SIGTERM)

@@ -56,14 +56,14 @@ class BackgroundCheck:
     def check_now(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._on_timer()
+        self._check()
 
     def check_and_pause(self) -> None:
         """For a kernel in which nothing runs. If this check completes, the next follows restart()."""
         if self._timer is not None:
             self._timer.cancel()
             self._delay = self.first_delay
-            self._on_timer()
+            self._check()
             if self._timer is not None and self._delay != self.first_delay:
                 self._timer.cancel()
 
@@ -90,6 +90,10 @@ class BackgroundCheck:
                 and device_barrier.wait() is Outcome.QUIET)
 
     def _on_timer(self) -> None:
+        if not self._saver.stopping:  # a check would drop the last save's objects that are too slow to repeat
+            self._check()
+
+    def _check(self) -> None:
         self._timer = None
         if not self._link.mine() or self._link.refused or self._saver.off or self._saver.last is None:
             return
