@@ -10,6 +10,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 from daemon import Daemon
 from jupyter_ws import Server
+from live_notebook import Notebook
 
 LIMIT = 800 << 20
 GREEDY = "data = [b'x' * (32 << 20) for _ in range(64)]"
@@ -62,3 +63,18 @@ def test_cause_is_told(limited):
     result = channels.execute("2 + 2")  # in its new process
     assert result.value == "4" and "crashed (out of memory)" in str(result.of("display_data"))
     channels.close()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("mib", "growth_mib"), [(150, 0), (150, 430), (300, 0), (550, 0)])
+def test_saves_cause_no_kill(limited, mib, growth_mib):
+    """The smallest array can be copied, unless the next cell needs that memory. The others cannot."""
+    nb = Notebook(limited)
+    pid = nb.pid()
+    nb.run(f"import reitos, numpy as np; a = np.arange({mib} << 17)")
+    nb.run(f"for _ in range(4):\n    a += 1\n    reitos.savepoint(0)\n    np.ones({growth_mib} << 17)")
+    nb.run("a += 1")
+    nb.calm()
+    assert nb.pid() == pid
+    nb.kill(pid)
+    assert nb.text("print(a.sum() - len(a) * (len(a) - 1) // 2)") == str(5 * mib << 17)
