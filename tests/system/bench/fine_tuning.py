@@ -16,6 +16,7 @@ from figures import format_machine
 from large_model import CHECKSUM, SETUP, STEP, TIMEOUT_S, wait_durable
 from live_notebook import Notebook
 from servers import REPO, Daemon, machine
+from waiting import wait_until
 
 LOOP = """
 import time
@@ -39,7 +40,7 @@ def train(args, condition, state):
         steps, seconds = nb.run(cell, timeout=TIMEOUT_S).text.split()[-2:]
         result = {"steps": int(steps), "seconds": float(seconds)}
         if state:
-            wait_durable(nb, 2)
+            wait_until(lambda: nb.log()["head"] > 1, "the version after the loop", TIMEOUT_S)
             result["savepoints"] = nb.log()["head"] - 2  # they are numbered like the two cells' versions
             nb.kill(nb.pid())
         return {**result, "checksum": nb.run(CHECKSUM, timeout=TIMEOUT_S).text.split()[-1]}
