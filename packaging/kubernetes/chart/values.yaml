@@ -36,10 +36,41 @@ broker:
   socketFolder: /run/reitos-broker
   dataFolder: /var/lib/reitos-broker
 
+# Users' pods without a GPU run their GPU cells in worker pods. Homes must be ReadWriteMany.
+# Restart the Hub after changing `enabled` or `port`.
+workers:
+  enabled: false
+  # A worker ends after this long without GPU work.
+  idle: 15m
+  perUser: 2
+  # A worker's requests, unless its cell states others or its kernel needs more memory
+  default: {cores: 2, memoryMiB: 8192}
+  # The most that a cell can request. Cores and memory are also each worker's limits.
+  max: {gpus: 1, cores: 8, memoryMiB: 32768}
+  # Set it to "" if resourceClaims supply the GPU.
+  gpuResource: nvidia.com/gpu
+  # As in a pod: [{name: gpu, resourceClaimTemplateName: shared-gpu}]
+  resourceClaims: []
+  # These are added to those of the user's pod. For Kueue: {kueue.x-k8s.io/queue-name: notebooks}
+  labels: {}
+  tolerations:
+    - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+  # These replace those of the user's pod.
+  annotations: {}
+  nodeSelector: {}
+  # If these are empty, they are those of the user's pod.
+  priorityClassName: ""
+  runtimeClassName: ""
+  # Of the Hub's service, users' servers and workers
+  port: 8790
+  # Opens that port in Zero to JupyterHub's policies. Turn it off if hub.networkPolicy or
+  # singleuser.networkPolicy is off there: by itself it would block all other traffic of those pods.
+  networkPolicy: true
+
 tokens:
   # The key is generated at installation if this is empty. At least 32 characters.
   key: ""
-  # A pod that is older than this cannot reconnect to its broker.
+  # A pod that is older than this cannot reconnect to its broker, or get workers.
   lifetimeDays: 90
 
 metrics:

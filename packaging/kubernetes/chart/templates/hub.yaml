@@ -8,5 +8,5 @@ metadata:
   labels: {{- include "reitos.labels" "hub" | nindent 4 }}
 data:
   key: {{ coalesce .Values.tokens.key $old (randAlphaNum 64) | b64enc }}
-  reitos_tokens.py: {{ .Files.Get "files/reitos_tokens.py" | b64enc }}
-  settings.json: {{ dict "socket_folder" .Values.broker.socketFolder "lifetime_days" .Values.tokens.lifetimeDays | toJson | b64enc }}
+  {{- (.Files.Glob "files/*.py").AsSecrets | nindent 2 }}
+  settings.json: {{ dict "socket_folder" .Values.broker.socketFolder "lifetime_days" .Values.tokens.lifetimeDays "namespace" .Release.Namespace "workers" (.Values.workers | default (dict "enabled" false)) | toJson | b64enc }}
