@@ -10,6 +10,7 @@ job may run. Nothing here fails a cell.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import os
@@ -45,18 +46,20 @@ def _size(files: Files) -> int:
 
 
 class LocalFiles:
-    """For the main thread. `folder` is the cluster's, `root` the served one, and `data` this node's."""
+    """For the main thread. `folder` and `settings` are the cluster's, and `data` is this node's folder."""
 
-    def __init__(self, folder: str, root: str, data: str, in_job: bool, shell: Any, watch: Watch,
+    def __init__(self, folder: str, settings: dict[str, Any], data: str, in_job: bool, shell: Any, watch: Watch,
                  notices: Notices) -> None:
         self._data, self._in_job = os.path.realpath(data), in_job
         self._shell, self._watch, self._notices = shell, watch, notices
-        self._mounts = Mounts(folder, [root, os.getcwd()])
+        self._mounts = Mounts(folder, [settings.get("root", folder), os.getcwd()])
+        self._owns_disk = settings.get("private_disks", False)  # as a pod does
         self._host = f"{os.uname().nodename}:{data}"
         self._folder = Path(folder, "files", os.environ["REITOS_KERNEL_ID"])
         self._transfer = FileTransfer(str(self._folder), self._host, not in_job)
-        self._since_ns = time.time_ns() - FILE_CLOCK_NS
+        self._since_ns = self._scanned_ns = time.time_ns() - FILE_CLOCK_NS
         self._places: set[str] = set()  # files and folders to search
+        self._unnamed: set[str] = set()  # likewise, but possibly another program's
         self._patterns: dict[str, list[str]] = {}  # by the source of a cell
         self._reported = ""
 
@@ -131,7 +134,30 @@ class LocalFiles:
         paths = [os.readlink("/proc/self/cwd"), *self._written(), *file_search.paths_among(values)]
         self._places = set(filter(os.path.lexists, self._places))
         self._places |= file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted)
-        return file_search.outermost(self._places)
+        if self._in_job or self._owns_disk:
+            self._unnamed = set(filter(os.path.lexists, self._unnamed)) | self._find_unnamed()
+        return file_search.outermost(self._places | self._unnamed)
+
+    def _find_unnamed(self) -> set[str]:
+        """What has appeared since the last call, as after `!cd /tmp && wget URL`."""
+        folders, now_ns = file_search.temporary_folders(), time.time_ns()
+        if self._owns_disk:
+            folders |= {point for point in self._mounts.points() if not file_search.SYSTEM.match(point)}
+        changed = file_search.changed_in(filter(self._is_wanted, folders), self._scanned_ns)
+        found = file_search.existing(changed, (), self._is_wanted) - self._places - self._unnamed
+        self._scanned_ns = now_ns - FILE_CLOCK_NS
+        return found and found - self._of_other_kernels()
+
+    def _of_other_kernels(self) -> set[str]:
+        paths: set[str] = set()
+        for folder in set(self._folder.parent.glob("*")) - {self._folder}:
+            other = FileTransfer(str(folder), self._host, not self._in_job)
+            with contextlib.suppress(OSError, ValueError):  # at worst, both kernels carry a file
+                other.load()
+            hosts = other.left | {path: entry.host for path, entry in other.entries.items()
+                                  if entry.version is not None}
+            paths.update(path for path, host in hosts.items() if host == self._host or not self._in_job)
+        return paths
 
     def _search(self, place: str) -> Files:
         """On the server, an earlier kernel may have downloaded what this one found in place."""
@@ -144,12 +170,14 @@ class LocalFiles:
         """Returns a description of what stays."""
         try:
             chosen, left = self._choose({place: self._search(place) for place in self._find_places()})
+            if not self._owns_disk:  # named once: the data of the user's other jobs must not keep this one
+                self._unnamed.difference_update(left)
             problems = dict.fromkeys(left, TOO_LARGE) | self._transfer.pack(chosen, left)
         except OSError as error:
             self._notices.log_error("cannot pack local files")
             if not self._in_job:
                 raise
-            problems = dict.fromkeys(self._places, str(error))
+            problems = dict.fromkeys(self._places | self._unnamed, str(error))
         return _describe(problems) if problems else ""
 
     @staticmethod

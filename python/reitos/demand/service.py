@@ -30,8 +30,7 @@ class Demand:
         with open(os.path.join(folder, "on-demand.json"), "rb") as file:
             settings = json.load(file)
         self._in_job, self._max_jobs, self._notices = in_job, settings["max_jobs"], notices
-        self._local_files = LocalFiles(folder, settings.get("root", folder), data, in_job, shell, watch,
-                                       notices)
+        self._local_files = LocalFiles(folder, settings, data, in_job, shell, watch, notices)
         self._local_files.unpack()
         self._profile = Profile(folder, settings["job_options"])
         self._output = RepeatedOutput()

@@ -1,5 +1,6 @@
 """Files on a host's own disk follow their kernel. Slurm is a mock, whose jobs each mount a tmpfs."""
 
+import json
 import os
 import runpy
 import shutil
@@ -69,6 +70,19 @@ def test_an_open_file_survives_an_eviction_a_lost_job_and_a_shutdown(facility):
     wait_until(lambda: not server.api("GET", "api/kernels").json(), "the kernel to stop")
     assert server.open().text(f"print(open('{log}').read())") == "last"
     assert not os.listdir(facility.dir / "files")
+
+
+@pytest.mark.extended
+def test_a_file_whose_path_only_a_child_process_knows_leaves_the_job(facility):
+    local = facility.folder("local")
+    (facility.home / "train.sh").write_text("cd $TMPDIR; echo trained >model; truncate -s 2G huge; touch sem.1")
+    job_env = {"TMPDIR": str(local), "REITOS_SIMULATED_DEVICES": "1"}
+    (facility.slurm / "env.json").write_text(json.dumps(job_env))
+    nb = facility.serve("--idle", "2s").open()
+    assert f"Only this job's disk has {local}/huge" in nb.shown(nb.run(GPU + "!sh train.sh", timeout=DEADLINE))
+    wait_until(lambda: not facility.jobs(), "the job to end")
+    nb.run("pass")
+    assert os.listdir(local) == ["model"] and (local / "model").read_text() == "trained\n"
 
 
 def write(path, text, seconds):
