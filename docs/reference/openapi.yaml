@@ -524,7 +524,7 @@ paths:
       requestBody:
         content:
           application/json:
-            schema: {type: object, required: [cell, text], properties: {cell: {type: string}, text: {type: string, maxLength: 2000}, failed: {type: boolean, default: false}}}
+            schema: {type: object, required: [cell, text], properties: {cell: {type: string}, text: {type: string, maxLength: 2000}, failed: {type: boolean, default: false}, continues: {type: boolean, default: false, description: "lets a cell that has left a job migrate to another"}}}
       responses:
         "200": {description: "an empty object"}
         "400": {description: "cell or text is missing or too long"}

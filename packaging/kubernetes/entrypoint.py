@@ -12,10 +12,16 @@ import sys
 from pathlib import Path
 
 
+def is_daemon(process: Path) -> bool:
+    """With worker pods, `reitos cluster up` runs reitosd and exits after it."""
+    name, arguments = (process / "comm").read_text(), (process / "cmdline").read_bytes().split(b"\0")[1:3]
+    return name == "reitosd\n" or (name, arguments) == ("reitos\n", [b"cluster", b"up"])
+
+
 def find_daemons() -> list[int]:
     """They have detached from their parents, which makes them children of this process."""
     children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-    return [int(pid) for pid in children if Path("/proc", pid, "comm").read_text() == "reitosd\n"]
+    return [int(pid) for pid in children if is_daemon(Path("/proc", pid))]
 
 
 def wait_for(pid: int) -> int:

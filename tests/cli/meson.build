@@ -4,6 +4,7 @@ unit_tests += {
   'tests/cli/runner/test_nbresume.c': cli,
 }
 fuzz_targets += {
+  'tests/cli/provision/fuzz_hub_client.c': cli,
   'tests/cli/proxy/fuzz_launch.c': cli,
   'tests/cli/runner/fuzz_run_input.c': cli,
 }

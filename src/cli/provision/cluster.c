@@ -25,7 +25,7 @@ static size_t members_of(const json_t *hosts)
 
 const char *cluster_folder(const struct cli *c)
 {
-    if (cli_given(c, "background"))
+    if (cli_given(c, "background") || cli_given(c, "kubernetes"))
         return c->conf.mirror;
     const char *dir = cli_value(c, "dir");
     return dir ? dir : "reitos-cluster";
@@ -162,6 +162,15 @@ int cluster_is_of(const struct cli *c, const char *authority)
     return fs_read_path(path, own.max, &own, NULL) == 0 &&
            fs_read_path(authority, its.max, &its, NULL) == 0 && own.len == its.len &&
            !memcmp(own.data, its.data, own.len);
+}
+
+int cluster_port(const struct cli *c, int *ret, struct err *e)
+{
+    int64_t port = 0;
+    if (cli_number(c, "port", 0, &port, e) < 0 || port > UINT16_MAX)
+        return err_set(e, ERR_INVALID, "--port must be a number up to 65535");
+    *ret = (int)port;
+    return 0;
 }
 
 bool cluster_has_server(const struct cli *c)

@@ -15,6 +15,7 @@ int cluster_keys(const struct cli *c, const char *name, const char *address, con
 int cluster_is_of(const struct cli *c, const char *authority);
 
 const char *cluster_folder(const struct cli *c); /* --dir, or its default */
+int cluster_port(const struct cli *c, int *ret, struct err *e) WARN_UNUSED; /* --port, or 0 */
 /* Whether the folder is that of an on-demand server, whose nodes are its workers. */
 bool cluster_has_server(const struct cli *c);
 

@@ -37,6 +37,13 @@ static int record_mounts(const char *dir, struct err *e)
     return fs_write_path(path, buf_str(&text), text.len, 0600, e);
 }
 
+static const char *shared_folder(const struct cli *c)
+{
+    if (cli_given(c, "kubernetes") && sys.env("HOME"))
+        return sys.env("HOME");
+    return cli_value(c, "root") ? cli_value(c, "root") : c->conf.root;
+}
+
 int demand_settings_for_server(const struct cli *c, const char *dir, struct err *e)
 {
     int64_t max_jobs = 0;
@@ -47,11 +54,12 @@ int demand_settings_for_server(const struct cli *c, const char *dir, struct err 
         return err_set(e, ERR_INVALID, "--max-jobs must be at least 1");
     if (record_mounts(dir, e) < 0)
         return e->code;
-    autofree char *root =
-        realpath(cli_value(c, "root") ? cli_value(c, "root") : c->conf.root, NULL);
-    autojson json_t *settings = json_pack("{s:I,s:b,s:o?,s:o*}", "max_jobs", (json_int_t)max_jobs,
-                                          "explicit_requests", cli_given(c, "explicit-requests"),
-                                          "job_options", job_options(c), "root", json_string(root));
+    autofree char *root = realpath(shared_folder(c), NULL);
+    bool in_pods = cli_given(c, "kubernetes") && sys.env("KUBERNETES_SERVICE_HOST");
+    autojson json_t *settings =
+        json_pack("{s:I,s:b,s:o?,s:o*,s:b}", "max_jobs", (json_int_t)max_jobs, "explicit_requests",
+                  cli_given(c, "explicit-requests"), "job_options", job_options(c), "root",
+                  json_string(root), "private_disks", in_pods);
     sys_default_env("REITOS_STATE_DEMAND_SERVER", dir);
     return cluster_write_json(dir, "on-demand.json", settings, e);
 }

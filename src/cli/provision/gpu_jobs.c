@@ -14,6 +14,7 @@
 #define PAUSE_MIN_US 1000000
 #define PAUSE_MAX_US 15000000  /* each query is a request to the site's controller */
 #define UNSUITABLE_US 10000000 /* for a node that is up to report its devices */
+#define BROKER_US 180000000    /* ... if they come from a broker, which may start after it */
 #define JOIN_US 300000000      /* for a running job to connect */
 #define SERVER_MIB 1024        /* for the job's daemon and shim */
 #define SMALL_KERNEL_MIB 256   /* any job is assumed to hold this */
@@ -53,8 +54,9 @@ static void report(const struct gpu_jobs *g, const json_t *cell, const char *tex
 {
     struct err e = {0};
     autojson json_t *answer = NULL;
-    autojson json_t *body = json_pack("{s:s,s:o,s:b}", "cell", json_get_str(cell, "cell", ""),
-                                      "text", text_value(text), "failed", failed);
+    autojson json_t *body = json_pack("{s:s,s:o,s:b,s:b}", "cell", json_get_str(cell, "cell", ""),
+                                      "text", text_value(text), "failed", failed, "continues",
+                                      json_get_bool(cell, "continues", 0));
     autofree char *path =
         xasprintf("reitos/api/kernels/%s/demand", json_get_str(cell, "kernel", ""));
     if (api_call(g->cli, "POST", path, body, &answer, &e) < 0 && e.code != ERR_NOT_FOUND)
@@ -78,7 +80,7 @@ static json_t *job_for(const struct gpu_jobs *g, const json_t *cell)
     json_t *job;
     json_object_foreach(g->jobs, id, job)
     {
-        if (covers(job, cell))
+        if (covers(job, cell) && !json_get_bool(job, "evicted", 0))
             return job;
     }
     return NULL;
@@ -139,10 +141,12 @@ static void set_status(json_t *job, char *text, bool failed)
     free(text);
 }
 
-/* Heap. */
-static char *log_path(const struct provider *p, const char *name)
+/* The end of a message. Heap. */
+static char *log_hint(const struct provider *p, const char *name)
 {
-    return xasprintf("%s/%s-%s.log", p->dir, p->ops->node_prefix, name);
+    if (!p->ops->has_logs)
+        return xstrdup("");
+    return xasprintf("; see %s/%s-%s.log", p->dir, p->ops->node_prefix, name);
 }
 
 static void update_status(const struct provider *p, const char *name, json_t *job)
@@ -150,9 +154,13 @@ static void update_status(const struct provider *p, const char *name, json_t *jo
     struct err e = {0};
     struct job_id id = job_id_of(name, job);
     struct job_status s;
-    autofree char *title = xasprintf("%s %s", p->ops->noun, name), *log = log_path(p, name);
+    autofree char *title = xasprintf("%s %s", p->ops->noun, name), *log = log_hint(p, name);
     if (p->ops->poll(p, &id, &s, &e) < 0) {
         set_status(job, xasprintf("Waiting for %s (%s). " CANCEL_HINT, title, e.msg), false);
+        return;
+    }
+    if (s.phase == JOB_EVICTED) {
+        json_object_set_new(job, "evicted", json_true());
         return;
     }
     if (s.phase != JOB_RUNNING)
@@ -160,7 +168,7 @@ static void update_status(const struct provider *p, const char *name, json_t *jo
     bool is_overdue = s.phase == JOB_RUNNING && elapsed_us(job, "running_us") > JOIN_US;
     char *text;
     if (is_overdue)
-        text = xasprintf("%s runs, but has not connected to this server; see %s", title, log);
+        text = xasprintf("%s runs, but has not connected to this server%s", title, log);
     else if (s.phase == JOB_PENDING)
         text = xasprintf("Waiting for %s (%s; %s). " CANCEL_HINT, title,
                          json_get_str(job, "need", ""), s.detail);
@@ -168,9 +176,9 @@ static void update_status(const struct provider *p, const char *name, json_t *jo
         text = xasprintf("%s was cancelled (%s). Run the cell again to submit another.", title,
                          s.detail);
     else if (s.phase == JOB_ENDED)
-        text = xasprintf("%s ended before the cell ran (%s); see %s", title, s.detail, log);
+        text = xasprintf("%s ended before the cell ran (%s)%s", title, s.detail, log);
     else
-        text = xasprintf("%s has started; waiting for its node. " CANCEL_HINT, title);
+        text = xasprintf("Waiting for %s, which has started, to connect. " CANCEL_HINT, title);
     set_status(job, text, is_overdue || s.phase == JOB_CANCELLED || s.phase == JOB_ENDED);
 }
 
@@ -187,16 +195,17 @@ static void query_jobs(struct gpu_jobs *g)
     g->query_us = sys.mono_us() + g->pause_us;
 }
 
-static bool node_is_up(const json_t *nodes, const char *name)
+const json_t *gpu_jobs_find_node(const struct provider *p, const json_t *nodes, const char *job)
 {
+    autofree char *name = xasprintf("%s-%s", p->ops->node_prefix, job);
     size_t i;
     json_t *node;
     json_array_foreach(nodes, i, node)
     {
-        if (!strcmp(json_get_str(node, "name", ""), name))
-            return json_get_bool(node, "up", 0);
+        if (!strcmp(json_get_str(node, "name", ""), name) && json_get_bool(node, "up", 0))
+            return node;
     }
-    return false;
+    return NULL;
 }
 
 /* A job whose node is up has no cells left to wait for it, unless it lacks what they request. */
@@ -210,12 +219,15 @@ static void check_nodes(struct gpu_jobs *g)
     json_object_foreach(g->jobs, id, job)
     {
         const struct provider *p = g->provider;
-        autofree char *log = log_path(p, id), *name = xasprintf("%s-%s", p->ops->node_prefix, id);
-        if (node_is_up(nodes, name) && elapsed_us(job, "up_us") > UNSUITABLE_US)
+        const json_t *node = gpu_jobs_find_node(p, nodes, id);
+        const json_t *has = json_object_get(json_object_get(node, "load"), "has");
+        autofree char *log = log_hint(p, id);
+        if (node &&
+            elapsed_us(job, "up_us") > (json_object_size(has) ? UNSUITABLE_US : BROKER_US) &&
+            !covers(has, job))
             set_status(job,
-                       xasprintf("%s %s does not have %s; check the options of "
-                                 "`reitos cluster up`, and %s",
-                                 p->ops->noun, id, json_get_str(job, "need", ""), log),
+                       xasprintf("%s %s does not have %s; %s%s", p->ops->noun, id,
+                                 json_get_str(job, "need", ""), p->ops->if_unsuitable, log),
                        true);
     }
 }
@@ -242,7 +254,7 @@ static bool is_held_by_last_job(struct gpu_jobs *g, const json_t *cell)
 {
     const struct provider *p = g->provider;
     json_t *job = json_object_get(g->used, json_get_str(cell, "last_node", ""));
-    if (!job || json_get_int(cell, "job_of_cell", 0) < 2)
+    if (!job || !p->ops->users_can_cancel || json_get_int(cell, "job_of_cell", 0) < 2)
         return false;
     int64_t waited_us = elapsed_us(job, "left_us");
     if (waited_us < json_get_int(job, "next_us", 0))
@@ -257,8 +269,10 @@ static bool is_held_by_last_job(struct gpu_jobs *g, const json_t *cell)
         report(g, cell, error, true);
         return true;
     }
-    if (s.phase == JOB_ENDED || waited_us > (s.phase == JOB_ENDING ? ENDING_US : LEAVING_US))
+    if (s.phase == JOB_ENDED || waited_us > (s.phase == JOB_ENDING ? ENDING_US : LEAVING_US)) {
+        json_object_del(g->used, json_get_str(cell, "last_node", ""));
         return false;
+    }
     json_object_set_new(job, "next_us", json_integer(waited_us * 5 / 4));
     autofree char *text =
         xasprintf("Waiting for %s %s to end. " CANCEL_HINT, p->ops->noun, id.name);
@@ -266,23 +280,23 @@ static bool is_held_by_last_job(struct gpu_jobs *g, const json_t *cell)
     return true;
 }
 
-static void serve_cell(struct gpu_jobs *g, const json_t *cell)
+static void serve_cell(struct gpu_jobs *g, json_t *cell)
 {
     const char *node = json_get_str(cell, "node", NULL);
-    if (!json_get_int(cell, "devices", 0))
+    if (!json_get_int(cell, "devices", 0) || is_held_by_last_job(g, cell))
         return;
+    json_object_set_new(cell, "continues", json_true()); /* for report() */
     json_t *job = job_for(g, cell);
     if (node) {
         autofree char *text = xasprintf("Migrating the kernel to %s.", node);
         report(g, cell, text, false);
     } else if (!job && !json_get_bool(cell, "movable", 0)) {
         report(g, cell, "Checking that the kernel can migrate. " CANCEL_HINT, false);
-    } else if (!job && is_held_by_last_job(g, cell)) {
-        return;
     } else if (!job && !count_attempt(g, cell)) {
-        report(g, cell,
-               "several jobs have ended before the kernel was restored in them; raise --time",
-               true);
+        autofree char *error =
+            xasprintf("several jobs have ended before the kernel was restored in them; %s",
+                      g->provider->ops->if_short_lived);
+        report(g, cell, error, true);
     } else if (!job) {
         submit(g, cell);
     } else {
@@ -340,4 +354,6 @@ void gpu_jobs_poll(struct gpu_jobs *g)
         check_nodes(g); /* after the cells, so that a job that has taken one counts as up */
     json_array_foreach(cells, i, cell) serve_cell(g, cell);
     drop_finished_jobs(g);
+    if (g->provider->ops->maintain)
+        g->provider->ops->maintain(g->provider);
 }

@@ -20,5 +20,7 @@ void gpu_jobs_init(struct gpu_jobs *g, const struct provider *provider);
 void gpu_jobs_free(struct gpu_jobs *g);
 /* Call a few times per second. Failures are reported in the waiting cells, or logged. */
 void gpu_jobs_poll(struct gpu_jobs *g);
+/* The job's entry in the daemon's list of nodes, if it is up; borrowed. */
+const json_t *gpu_jobs_find_node(const struct provider *p, const json_t *nodes, const char *job);
 
 #endif

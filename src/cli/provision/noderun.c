@@ -27,6 +27,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "cli/core/api.h"
+#include "cli/core/daemon_environment.h"
 #include "cli/provision/cluster.h"
 #include "cli/provision/cluster_files.h"
 #include "cli/provision/demand_settings.h"
@@ -38,6 +39,7 @@
 #define TELL_US 1500000       /* until all nodes know who leaves */
 #define SHUTDOWN_US 30000000  /* for a reitosd that is told to end */
 #define NOTICE_US 300000000LL /* default of --notice */
+#define POD_IDLE_US 900000000 /* default of --idle: a new GPU node takes minutes to start */
 #define FOLDER_MAX 70         /* sockets below it have at most 107 bytes */
 #define AGAIN_S 5             /* two that want to leave at once try again, not at once */
 /* A worker waits for an unreachable server for --idle, within these bounds. */
@@ -75,15 +77,20 @@ static void on_signal(int signum)
         asked = asked < 2 ? asked + 1 : 2;
 }
 
+static bool is_on_demand(const struct cli *c)
+{
+    return cli_given(c, "on-demand") || cli_given(c, "kubernetes");
+}
+
 /* ---- reitosd ---- */
 
 /* Not in our process group: Ctrl-C asks us, and we ask it. */
-static void become_daemon(char *const *argv, int in, int out)
+static void become_daemon(char *const *argv, char *const *envp, int in, int out)
 {
     setpgid(0, 0);
     if (prctl(PR_SET_PDEATHSIG, SIGTERM) < 0 || dup2(in, 0) < 0 || dup2(out, 1) < 0)
         _exit(127);
-    execv(argv[0], argv);
+    execve(argv[0], argv, envp);
     fprintf(stderr, "reitos cluster: %s: %s\n", argv[0], strerror(errno));
     _exit(127);
 }
@@ -94,39 +101,59 @@ static int spawn(struct noderun *n, char *const *argv, struct err *e)
     autofd int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     if (null < 0)
         return err_errno(e, errno, "/dev/null");
+    autofree char **envp = daemon_environment();
     n->daemon = fork();
     if (n->daemon == 0)
-        become_daemon(argv, null, null);
+        become_daemon(argv, cli_given(n->c, "kubernetes") ? envp : environ, null, null);
     return n->daemon < 0 ? err_errno(e, errno, "reitosd") : 0;
+}
+
+static int listen_address(const struct noderun *n, char **ret, struct err *e)
+{
+    autofree char *bind = NULL;
+    int port = 0, rc = cluster_port(n->c, &port, e);
+    if (rc == 0 && port)
+        rc = cluster_bind_address(n->c, n->address, &bind, e);
+    if (rc == 0)
+        *ret = xasprintf("%s:%d", bind ? bind : "0.0.0.0", port);
+    return rc;
 }
 
 static int start(struct noderun *n, struct err *e)
 {
     const struct cli *c = n->c;
     const char *data = c->conf.data, *address = n->address;
-    autofree char *keys = xasprintf("%s/cluster", data), *meta = NULL;
-    int rc = cluster_keys(c, n->name, address, keys, &meta, e);
+    autofree char *keys = xasprintf("%s/cluster", data), *meta = NULL, *nodes = NULL;
+    int rc = listen_address(n, &nodes, e);
+    if (rc == 0)
+        rc = cluster_keys(c, n->name, address, keys, &meta, e);
     if (rc < 0)
         return rc;
     if (n->is_worker)
         cluster_copy_hash_seed(cluster_folder(c), data);
     autofree char *program = installed_program("reitosd"), *key = xasprintf("%s/node.pem", keys);
     autofree char *door = xasprintf("unix:%s/people.sock", data);
-    const char *fixed[] = {program,     "--data",
-                           data,        "--meta",
-                           meta,        "--nodes",
-                           "0.0.0.0:0", "--node-address",
-                           address,     "--node-key",
-                           key,         "--listen",
-                           door,        n->folder ? "--node-transient" : "--no-node-transient"};
-    autofree char **argv = xcalloc(COUNTOF(fixed) + (size_t)c->noperands + 3, sizeof(char *));
+    const char *fixed[] = {program, "--data",
+                           data,    "--meta",
+                           meta,    "--nodes",
+                           nodes,   "--node-address",
+                           address, "--node-key",
+                           key,     "--listen",
+                           door,    n->folder ? "--node-transient" : "--no-node-transient"};
+    autofree char **argv = xcalloc(COUNTOF(fixed) + (size_t)c->noperands + 5, sizeof(char *));
     size_t words = 0;
     for (; words < COUNTOF(fixed); words++)
         argv[words] = (char *)(uintptr_t)fixed[words];
     argv[words++] = (char *)"--mirror=none"; /* the user's configuration may be for `reitos up` */
     if (sys.env("SLURM_JOB_GPUS"))
         argv[words++] = (char *)"--lend-gpus";
-    if (cli_given(c, "on-demand"))
+    if (cli_given(c, "kubernetes")) {
+        argv[words++] = (char *)"--root=/";
+        argv[words++] = (char *)"--heartbeat-timeout=" ON_DEMAND_HEARTBEAT_MS;
+        sys_default_env("REITOS_KEEP_DEVICE", "on"); /* a Slurm job inherits these */
+        sys_default_env("REITOS_ZYGOTE_WAIT", "1");
+    }
+    if (is_on_demand(c))
         argv[words++] = (char *)"--node-on-demand";
     for (int i = 1; i < c->noperands; i++)
         argv[words++] = c->operands[i];
@@ -240,7 +267,7 @@ static int is_free(const struct view *v)
 /* An on-demand job would otherwise hold its GPUs until its time limit. */
 static bool is_abandoned(const struct noderun *n, const struct view *v)
 {
-    return !v->others && !v->busy && cli_given(n->c, "on-demand");
+    return !v->others && !v->busy && is_on_demand(n->c);
 }
 
 /* A worker can save nothing without its server, and the next server has another address. Its
@@ -474,9 +501,15 @@ static int begin(struct noderun *n, struct err *e)
     for (size_t i = 0; i < COUNTOF(signals); i++)
         sigaction(signals[i], &act, NULL);
     log_setup(LOG_INFO, 0, "reitos");
-    if (cli_given(n->c, "on-demand") && cli_value(n->c, "dir"))
-        demand_settings_for_job(cli_value(n->c, "dir"));
-    int rc = read_time(n->c, "idle", 0, &n->idle_us, e);
+    bool is_pod = cli_given(n->c, "kubernetes");
+    if (is_pod && !n->is_worker)
+        return err_set(e, ERR_CONFIG,
+                       "no server has started in \"%s\"; a worker pod needs the home, "
+                       "XDG_DATA_HOME and REITOS_WORKERS of the user's server",
+                       cluster_folder(n->c));
+    if (is_pod || (is_on_demand(n->c) && cli_value(n->c, "dir")))
+        demand_settings_for_job(cluster_folder(n->c));
+    int rc = read_time(n->c, "idle", is_pod ? POD_IDLE_US : 0, &n->idle_us, e);
     if (rc == 0)
         rc = read_time(n->c, "notice", NOTICE_US, &n->notice_us, e);
     if (rc == 0)

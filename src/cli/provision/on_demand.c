@@ -1,4 +1,4 @@
-/* reitos cluster up --slurm --on-demand: a personal server in one foreground process. It runs
+/* reitos cluster up --on-demand: a personal server in one foreground process. It runs
  * reitosd on free ports, with its data on a local disk and a mirror in the cluster folder, and
  * submits GPU jobs (gpu_jobs.c). Those are workers: they use the server's metadata store.
  *
@@ -213,6 +213,8 @@ static int configure(struct server *s, const char *secret, struct err *e)
     s->address = xstrdup(cli_value(s->cli, "address") ? cli_value(s->cli, "address") : host);
     int rc = cluster_bind_address(s->cli, s->address, &s->bind, e);
     if (rc == 0)
+        rc = cluster_port(s->cli, &s->port, e);
+    if (rc == 0 && !s->port)
         rc = find_free_port(&s->port, e);
     if (rc < 0)
         return rc;
@@ -388,13 +390,14 @@ int on_demand_run(struct cli *c, const struct provider_ops *provider, struct err
             "--on-demand submits jobs as cells need them; omit the number of nodes and --renew");
     if (cli_given(c, "background") && check_background(c, e) < 0)
         return e->code;
-    struct server s = {.cli = c, .provider = {provider, c, NULL}, .lock = -1};
+    struct server s = {.cli = c, .provider = {.ops = provider, .cli = c}, .lock = -1};
     log_setup(LOG_INFO, 0, "reitos");
     int rc = prepare(&s, e);
     if (rc == 0)
         rc = run(&s, e);
     if (s.lock >= 0)
         close(s.lock);
+    free(s.provider.state);
     free(s.dir);
     free(s.keys);
     free(s.address);

@@ -27,7 +27,7 @@ static int cancel_all(const struct provider *p, struct err *e)
     return rc;
 }
 
-static int start(const struct provider *p, struct err *e)
+static int start(struct provider *p, struct err *e)
 {
     autofree char *script = xasprintf(SCRIPT, p->dir);
     int rc = slurm_write_script(p->cli, p->dir, (const char *[]){NULL}, script, e);
@@ -139,6 +139,10 @@ static int stop(const struct provider *p, struct err *e)
 const struct provider_ops slurm_provider = {
     .noun = "Slurm job",
     .node_prefix = "slurm",
+    .if_unsuitable = "check the options of `reitos cluster up`",
+    .if_short_lived = "raise --time",
+    .has_logs = true,
+    .users_can_cancel = true,
     .start = start,
     .submit = submit,
     .poll = poll_job,

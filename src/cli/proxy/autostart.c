@@ -13,6 +13,7 @@
 #include "base/process/daemon_lock.h"
 #include "base/process/detach.h"
 #include "base/sys.h"
+#include "cli/core/daemon_environment.h"
 #include "cli/core/kern.h"
 
 #define START_US 30000000
@@ -33,20 +34,6 @@ static char *choose_root(const char *data)
     if (fs_read_path(path, root.max, &root, NULL) >= 0 && access(buf_str(&root), R_OK) == 0)
         return buf_steal(&root);
     return xstrdup("/");
-}
-
-/* With JupyterHub's variables the daemon would take the port of the user's server. The caller
- * frees the array, but not the strings. */
-static char **daemon_environment(void)
-{
-    size_t count = 0, kept = 0;
-    while (environ[count])
-        count++;
-    char **envp = xcalloc(count + 1, sizeof *envp);
-    for (size_t i = 0; i < count; i++)
-        if (strncmp(environ[i], "JUPYTERHUB_", 11) != 0 && strncmp(environ[i], "JPY_", 4) != 0)
-            envp[kept++] = environ[i];
-    return envp;
 }
 
 static char *log_path(const struct conf *conf)

@@ -113,6 +113,8 @@ const char *room_node_that_has(const struct gw *gw, const json_t *nodes,
                                const struct sched_need *need);
 /* Since this node last leased a GPU or received a kernel. Call it with each heartbeat. */
 int64_t room_gpu_idle_s(struct room *r);
+/* A cell that has left a job stays on the server until this call, in case the user cancelled it. */
+void room_let_continue(const struct kernel *k, const char *cell);
 extern const struct route cluster_routes[], move_routes[], drain_routes[], demand_routes[];
 
 #endif

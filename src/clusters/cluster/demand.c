@@ -71,6 +71,8 @@ static void post_demand(struct gw *gw, struct http_req *r, const char *const *p)
         http_reply_err(r, &e);
         return;
     }
+    if (gw->cluster && json_get_bool(body, "continues", 0))
+        room_let_continue(k, cell);
     shimc_call(gw->shim,
                json_pack("{s:s,s:s,s:s,s:s,s:b,s:b}", "op", "lack", "k", p[0], "cell", cell, "text",
                          text, "failed", json_get_bool(body, "failed", 0), "check",

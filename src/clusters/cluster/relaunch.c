@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/files/fs.h"
 #include "base/sys.h"
 
 static bool describes_host(const char *name)
@@ -17,25 +18,42 @@ static bool describes_host(const char *name)
     return false;
 }
 
-/* Workers inherit this process's environment. New reference. */
-static json_t *clients_variables(json_t *env)
+static bool has_variable(struct buf *environment, const char *name, const char *value)
 {
+    autofree char *entry = xasprintf("%s=%s", name, value);
+    const char *all = buf_str(environment);
+    for (size_t at = 0; at < environment->len; at += strlen(all + at) + 1)
+        if (strcmp(all + at, entry) == 0)
+            return true;
+    return false;
+}
+
+/* A Slurm job inherits this process's environment, but a pod only that of this container, without
+ * what Jupyter or the first kernel's kernelspec has added. New reference. */
+static json_t *clients_variables(json_t *env, bool in_pods)
+{
+    autobuf struct buf container = BUF_INIT(BUF_DEFAULT_MAX);
+    if (in_pods) /* after a failure, all variables travel */
+        IGNORE_RESULT(fs_read_path("/proc/1/environ", container.max, &container, NULL));
     json_t *found = json_object(), *value;
     const char *name;
     json_object_foreach(env, name, value)
     {
         const char *own = sys.env(name), *text = json_string_value(value);
-        if (text && !describes_host(name) && (!own || strcmp(own, text) != 0))
+        if (!text || describes_host(name))
+            continue;
+        if (!own || strcmp(own, text) != 0 || (in_pods && !has_variable(&container, name, text)))
             json_object_set(found, name, value);
     }
     return found;
 }
 
-void relaunch_attach(json_t *request)
+void relaunch_attach(json_t *request, const char *workers)
 {
     static const char *const kept[] = {"name", "argv", "interrupt", "zygote", "need", "cwd"};
+    bool in_pods = strncmp(workers, "kubernetes", strlen("kubernetes")) == 0;
     json_t *relaunch =
-        json_pack("{s:o}", "env", clients_variables(json_object_get(request, "env")));
+        json_pack("{s:o}", "env", clients_variables(json_object_get(request, "env"), in_pods));
     for (size_t i = 0; i < COUNTOF(kept); i++)
         json_object_set(relaunch, kept[i], json_object_get(request, kept[i]));
     json_object_del(request, "env_complete");

@@ -8,8 +8,9 @@
 
 #include "base/formats/json.h"
 
-/* Adds it to a proxy's start request, whose environment then extends the node's. */
-void relaunch_attach(json_t *request);
+/* Adds it to a proxy's start request, whose environment then extends the node's. `workers` is the
+ * option of that name. */
+void relaunch_attach(json_t *request, const char *workers);
 /* A start request, as a new reference; NULL unless `model` is that of a proxy's kernel. On the
  * server, the kernel stops with the daemon, as its proxy does. A worker's fails over instead. */
 json_t *relaunch_request(const json_t *model, bool is_server);

@@ -30,6 +30,7 @@ struct room {
     json_t *has;              /* {devices, cores, memory}: when no cell runs */
     json_t *waits;            /* [{kernel, need}] */
     json_t *attempts;         /* {kernel ID: {cell, count, error}} of such migrations */
+    json_t *continuing;       /* {kernel ID: [cell, number of its next job]} */
     int64_t gpu_used_us;      /* monotonic: when the last GPU lease ended */
     json_t *others;           /* the last report to this node's shim about the other nodes */
 };
@@ -103,6 +104,24 @@ static bool may_attempt(const struct kernel *k)
     return false;
 }
 
+static json_t *next_run(const struct kernel *k, const char *cell)
+{
+    return json_pack("[s,I]", cell, (json_int_t)json_get_int(k->model, "lacks_job", 0));
+}
+
+void room_let_continue(const struct kernel *k, const char *cell)
+{
+    json_object_set_new(cluster_room(k->gw)->continuing, k->id, next_run(k, cell));
+}
+
+static bool may_continue(const struct room *r, const struct kernel *k)
+{
+    bool is_server = !*r->gw->conf->meta;
+    autojson json_t *run = next_run(k, json_get_str(k->model, "lacks_cell", ""));
+    return !is_server || json_get_int(k->model, "lacks_job", 0) < 2 ||
+           json_equal(json_object_get(r->continuing, k->id), run);
+}
+
 /* `lacks`: this machine does not have it at all. */
 static void consider(const struct gw *gw, struct kernel *k, const char *text, int lacks,
                      const json_t *nodes)
@@ -135,13 +154,15 @@ static void on_time(void *arg)
     {
         struct kernel *k = container_of(it, struct kernel, link);
         const char *lacks = k->host->name ? "" : json_get_str(k->model, "lacks", "");
-        if (*lacks)
+        if (*lacks && may_continue(r, k))
             consider(r->gw, k, lacks, 1, nodes);
         bool seeks_gpu = !k->host->name && json_get_bool(k->model, "seeks_gpu", 0);
         if (seeks_gpu)
             consider(r->gw, k, "gpu=1", 0, nodes);
         lacking += *lacks || seeks_gpu;
     }
+    if (!lacking)
+        json_object_clear(r->continuing);
     if (!lacking && !json_array_size(r->waits))
         r->timer = loop_timer_stop(r->timer);
 }
@@ -200,6 +221,7 @@ void room_look(struct room *r)
     shimc_call(r->gw->shim, json_copy(request), 5000, NULL, NULL);
 }
 
+/* With a broker, a cell that is queued or paused there counts too. */
 static bool leases_gpu(const json_t *room)
 {
     const char *user;
@@ -209,7 +231,7 @@ static bool leases_gpu(const json_t *room)
         if (json_integer_value(json_array_get(use, 0)) > 0)
             return true;
     }
-    return false;
+    return json_get_bool(room, "requests_gpu", 0);
 }
 
 /* Such a kernel has come for a GPU, and may take minutes to restore its state. */
@@ -267,6 +289,7 @@ struct room *room_new(struct gw *gw)
     struct room *r = xcalloc(1, sizeof *r);
     r->gw = gw;
     r->attempts = json_object();
+    r->continuing = json_object();
     r->gpu_used_us = sys.mono_us() + ARRIVAL_US;
     return r;
 }
@@ -281,6 +304,7 @@ void room_free(struct room *r)
     json_decref(r->waits);
     json_decref(r->others);
     json_decref(r->attempts);
+    json_decref(r->continuing);
     free(r);
 }
 

@@ -242,7 +242,7 @@ static int run_op(struct proxy *p, json_t *request, struct err *e)
     if (is_op(request, "start")) {
         if (kernels_find(r->gw, kid))
             return err_set(e, ERR_EXISTS, "kernel %.64s exists already", kid);
-        relaunch_attach(request);
+        relaunch_attach(request, r->gw->conf->workers);
         follow(p, kid);
     } else if (json_get_bool(request, "own", 0)) {
         if (!p->owns || strcmp(p->kid, kid) != 0)

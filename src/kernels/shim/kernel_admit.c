@@ -6,6 +6,7 @@
 
 #include "base/alloc.h"
 #include "base/messages.h"
+#include "lease/residency.h"
 #include "shim/kernel_own.h"
 #include "shim/suspended.h"
 
@@ -31,6 +32,7 @@ static int read_request(void *arg, struct jmsg *cell, struct cell_request *ret, 
     int rc = kernel_need(k, cell, ret, e);
     if (rc < 0)
         return rc;
+    struct sched_need requested = ret->need;
     if (suspended_job(cell)) {
         ret->need.devices = MAX(ret->need.devices, 1);
         ret->defer_us = 0;
@@ -40,6 +42,9 @@ static int read_request(void *arg, struct jmsg *cell, struct cell_request *ret, 
     rc = lend_check(k->host->lend, &ret->need, e);
     if (rc == ERR_INVALID && k->host->others)
         return ADMISSION_ELSEWHERE;
+    /* A request would keep other users off the GPU. The gate leases a share at its first use. */
+    if (lend_has_broker(k->host->lend) && residency_is_shared(k->host->lend))
+        ret->need = requested;
     return rc < 0 ? rc : 0;
 }
 

@@ -185,6 +185,11 @@ int64_t lend_page_out(const struct lend *l)
     return l->conf.page_out;
 }
 
+bool lend_has_broker(const struct lend *l)
+{
+    return l->ops->send != NULL;
+}
+
 bool lend_gpus(const struct lend *l)
 {
     return l->conf.gpus && l->is_set;

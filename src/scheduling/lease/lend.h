@@ -50,6 +50,7 @@ struct lend *lend_new(uv_loop_t *loop);
  * there are loans that have not been closed. */
 int lend_set(struct lend *l, const struct lend_conf *conf, struct err *e) WARN_UNUSED;
 bool lend_is_set(const struct lend *l);
+bool lend_has_broker(const struct lend *l);
 void lend_free(struct lend *l); /* all loans have been closed */
 
 /* ERR_INVALID: this machine could never meet the need. */
@@ -101,7 +102,8 @@ int lend_adopt_idle(struct lend *l, struct loan *loan, uint64_t devices) WARN_UN
 
 /* For other nodes. {devices, cores, memory (MiB)}: what is free; has: the same when no cell runs;
  * waits: [{kernel, need}], cells that could start where that is; users: {name: [devices in
- * thousandths, cores, MiB, share, device-us]}, see struct sched_use. Both lists are bounded. */
+ * thousandths, cores, MiB, share, device-us]}, see struct sched_use. Both lists are bounded.
+ * With a broker, users is empty, and requests_gpu is set while a loan has or awaits a GPU. */
 json_t *lend_room(struct lend *l);
 uint64_t lend_changes(const struct lend *l); /* another number when that may be different */
 void lend_elsewhere(struct lend *l, const json_t *users); /* what they have on all other nodes */

@@ -328,6 +328,8 @@ static json_t *room_model(struct lend *l)
     list_foreach(it, &r->loans)
     {
         const struct remote_loan *m = container_of(it, struct remote_loan, link);
+        if (loan_state(m->loan) && m->loan->need.devices)
+            json_object_set_new(room, "requests_gpu", json_true());
         bool queued = m->decision.serial == m->report.serial && !m->decision.limited;
         if (loan_state(m->loan) == LOAN_WAITS && queued && !m->loan->implicit &&
             json_array_size(waits) < WAITS_MAX)

@@ -117,6 +117,24 @@ def test_rejected_and_cancelled_jobs_fail_the_cell(facility):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("cancelled", [True, False], ids=["cancelled", "preempted"])
+def test_a_running_job_takes_over_a_cell_unless_it_was_cancelled(facility, cancelled):
+    server = facility.serve()
+    nb = server.open()
+    nb.run("import time")
+    cell = nb.c.execute_async(f"{GPU}while {JOB} == '1':\n    open('started', 'w').close(); time.sleep(0.05)")
+    wait_until((facility.home / "started").exists, "the loop")
+    facility.run("sh", "-c", f"sbatch --output=2.log --comment={facility.dir} <{facility.dir}/on-demand.sh")
+    wait_until(lambda: sum(node["up"] for node in server.api("GET", "reitos/api/nodes").json()) == 3, "job 2")
+    if cancelled:
+        facility.run("scancel", "1")
+        assert "job 1 was cancelled" in failure(nb, cell)
+    else:
+        facility.run("scancel", "--batch", "--signal=TERM", "1")
+        assert nb.collect(cell).status == "ok" and nb.text(f"print({JOB})") == "2"
+
+
+@pytest.mark.extended
 def test_losing_a_running_job_names_the_job_and_the_remedy(facility):
     nb = facility.serve().open()
     nb.run("n = 1")

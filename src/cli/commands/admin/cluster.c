@@ -26,10 +26,12 @@ static int run_up(struct cli *c, struct err *e)
     static const struct {
         const char *flag;
         const struct provider_ops *ops;
-    } providers[] = {{"slurm", &slurm_provider}};
+    } providers[] = {{"slurm", &slurm_provider}, {"kubernetes", &kubernetes_provider}};
     for (size_t i = 0; i < COUNTOF(providers); i++)
         if (cli_given(c, "on-demand") && cli_given(c, providers[i].flag))
             return on_demand_run(c, providers[i].ops, e);
+    if (cli_given(c, "kubernetes"))
+        return err_set(e, ERR_INVALID, "--kubernetes needs --on-demand");
     return slurm_up(c, e);
 }
 
@@ -55,6 +57,9 @@ static const struct cli_option options[] = {
     {"meta", 0, "URL", "init: use an existing etcd cluster (see reitosd --meta)"},
     {"bind", 0, "IP", "join, up --on-demand: address to listen on (default: the host's address)"},
     {"slurm", 0, NULL, "up, down: run nodes as Slurm jobs"},
+    {"kubernetes", 0, NULL, "up --background: run GPU jobs as worker pods; node: be such a pod"},
+    {"service", 0, "URL", "up --kubernetes: the JupyterHub service that creates the pods"},
+    {"token-file", 0, "FILE", "up --kubernetes: this pod's token for that service"},
     {"on-demand", 0, NULL,
      "up: run a server here, and submit GPU jobs when cells need them; node: be such a job"},
     {"explicit-requests", 0, NULL, "up --on-demand: submit jobs only for cells that request a GPU"},
@@ -66,7 +71,7 @@ static const struct cli_option options[] = {
     {"renew", 0, NULL, "up: submit a replacement when a job reaches its time limit"},
     {"idle", 0, "TIME",
      "up, node: stop a node that has run no cell for this long, such as 30m; with --on-demand, one "
-     "that has leased no GPU (default: 5m)"},
+     "that has leased no GPU (default: 5m; in a pod, 15m)"},
     {"notice", 0, "TIME",
      "up, node: start migrating kernels this long before the job's time limit (default: 5m, or a "
      "quarter of --time if that is less)"},
@@ -75,6 +80,7 @@ static const struct cli_option options[] = {
     {"name", 0, "NAME", "node: node name (default: slurm-JOB, or the host name)"},
     {"address", 0, "HOST",
      "node, up --on-demand: address that other nodes connect to (default: the host name)"},
+    {"port", 0, "N", "node, up --on-demand: port at that address (default: a free one)"},
     {"successor", 0, "SCRIPT",
      "node: script to submit with sbatch when the job reaches its time limit"},
     CLI_OUTPUT,
