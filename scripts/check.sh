@@ -9,7 +9,8 @@ export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in anothe
 light_stages="light-setup style unit light-integration"
 heavy_stages="setup lint docs integration thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-thirdparty extended-e2e extended-pythons extended-oldest extended-aarch64"
+    extended-kubernetes extended-thirdparty extended-e2e extended-pythons extended-oldest
+    extended-aarch64"
 gpu_stages="gpu-detect gpu-setup gpu-integration"
 other_pythons="3.10 3.12 3.14"
 # The tests that read REITOS_STATE_PYTHON, and so are worth repeating with another interpreter.
@@ -183,6 +184,7 @@ stage_extended_setup() {
     scripts/testenv.sh repeat tests/envs/repeat-requirements.txt
     scripts/testenv.sh pool tests/envs/pool-requirements.txt
     scripts/testenv.sh mlflow tests/envs/mlflow-requirements.txt
+    scripts/testenv.sh kubespawner tests/envs/kubespawner-requirements.txt
     for version in $other_pythons; do
         python=$(scripts/find-python.sh "$version")
         requirements=tests/envs/python$version-requirements.txt
@@ -204,11 +206,15 @@ stage_extended_fuzz() {
 }
 
 stage_extended_integration() {
-    run_pytest "$stage" -n "$workers" --dist loadscope -m "extended and not serial"
+    run_pytest "$stage" -n "$workers" --dist loadscope -m "extended and not serial and not kubernetes"
 }
 
 stage_extended_serial() {
     run_pytest "$stage" -m "extended and serial"
+}
+
+stage_extended_kubernetes() {
+    run_pytest "$stage" tests/system/kubernetes
 }
 
 stage_extended_thirdparty() {

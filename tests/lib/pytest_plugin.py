@@ -18,6 +18,7 @@ os.environ.setdefault("REITOS_ZYGOTE_WAIT", "1")  # whether a kernel is forked m
 os.environ["SHELL"] = "/bin/bash"  # terminals must not depend on the login shell of whoever runs the tests
 
 CLUSTER_TESTS = Path(__file__).parents[1] / "clusters"
+KUBERNETES_TESTS = Path(__file__).parents[1] / "system/kubernetes"
 LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlines())
 
 
@@ -45,6 +46,9 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if CLUSTER_TESTS in item.path.parents:
             item.add_marker(pytest.mark.serial)
+        if KUBERNETES_TESTS in item.path.parents:  # the first one also waits for the wheel and the image
+            for marker in pytest.mark.kubernetes, pytest.mark.extended, pytest.mark.timeout(1800):
+                item.add_marker(marker)
         if LIGHT_TESTS & {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]}:
             item.add_marker(pytest.mark.light)
         if TIME_SCALE != 1:

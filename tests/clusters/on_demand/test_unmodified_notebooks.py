@@ -1,13 +1,10 @@
-"""PyTorch notebooks without resource requests under an on-demand server.
+"""PyTorch notebooks without resource requests under an on-demand server."""
 
-The CUDA doubles compute nothing, so each step also mixes its batch into a weight by way of the host.
-"""
-
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cuda_double import ML_PYTHON, CudaDouble
+from gpu_training import FIRST_CELL, RESULT, TRAINING, plain_result
 from hpc import Centre, needs_slurm
 from jupyter_ws import Result
 from on_demand import Facility
@@ -17,53 +14,6 @@ from waiting import scaled, wait_until
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(1500)]
 
 WAIT_S = scaled(400)
-FIRST_CELL = """
-import os, time, torch
-from torch import nn
-device = "cuda" if torch.cuda.is_available() else "cpu"
-torch.manual_seed(0)
-def job(): return os.environ.get("SLURM_JOB_ID")
-order, jobs = [], []
-class Net(nn.Module):
-    def __init__(self):
-        super().__init__()
-        self.layer = nn.Linear(4, 1)
-        self.register_buffer("mixed", torch.randn(4))
-    def forward(self, x, labels):
-        assert x.is_cuda and self.mixed.is_cuda
-        order.append(labels.cpu().tolist())
-        jobs.append(job())
-        self.mixed.copy_(self.mixed.cpu() * 0.9 + x.cpu().sum(0) * torch.rand(4))
-        if os.path.exists("slow") and jobs.count(job()) > 5:
-            open(f"in-job-{job()}", "w").close()
-            time.sleep(1)
-        return {"loss": self.layer(x).sum()}
-data = [{"x": torch.randn(4), "labels": n} for n in range(100)]
-print(device)
-"""
-TRAINING = {
-    "function": """
-def train(epochs):
-    print("training")
-    optimizer = torch.optim.Adam(model.parameters())
-    for epoch in range(epochs):
-        for batch in torch.utils.data.DataLoader(data, 2, shuffle=True):
-            optimizer.zero_grad()
-            model(batch["x"].to(device), batch["labels"])["loss"].backward()
-            optimizer.step()
-model = Net().to(device)
-train(8)
-""",
-    "trainer": """
-from transformers import Trainer, TrainingArguments
-print("training")
-model = Net()
-arguments = TrainingArguments("out", num_train_epochs=8, per_device_train_batch_size=2, save_strategy="no")
-trainer = Trainer(model, arguments, train_dataset=data)
-trainer.train()
-""",
-}
-RESULT = "print(model.mixed.device, model.mixed.cpu().tolist(), len(order), order, torch.rand(1).item())"
 
 
 @pytest.fixture
@@ -79,8 +29,7 @@ def centre():
 @needs_slurm
 @pytest.mark.parametrize("kind", TRAINING)
 def test_training_outlasts_three_time_limits(centre, kind, tmp_path):
-    plain = subprocess.run([ML_PYTHON, "-c", FIRST_CELL + TRAINING[kind] + RESULT], cwd=tmp_path, check=True,
-                           env=CudaDouble(tmp_path).environ(), stdout=subprocess.PIPE, text=True).stdout
+    plain = plain_result(kind, tmp_path)
     home, ended = centre.accounts.home("ada"), set()
 
     def training_job():
@@ -105,7 +54,7 @@ def test_training_outlasts_three_time_limits(centre, kind, tmp_path):
         print(nb.shown(result))
         assert result.status == "ok" and result.text.count("training\n") == 1, result.reply
         wait_until(lambda: not centre.slurm.jobs(), "the last job to end", WAIT_S)
-        assert nb.run(RESULT, timeout=WAIT_S).text.splitlines() == plain.splitlines()[-1:]
+        assert nb.run(RESULT, timeout=WAIT_S).text.splitlines() == [plain]
         assert nb.text("print(job(), len(set(jobs)))") == "None 4" and not centre.slurm.jobs()
 
 
