@@ -41,7 +41,7 @@ class Cluster:
 
     def run(self, *command, stdin=None):
         with self.network():
-            return subprocess.run(command, input=stdin or "", env=environment(self.folder), text=True,
+            return subprocess.run(command, input=stdin or "", env=environment(self.folder), errors="replace",
                                   capture_output=True, timeout=WAIT_S, check=False)
 
     def kubectl(self, *args, stdin=None):

@@ -23,7 +23,8 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "reit
 PACKAGES = [*(f"kubernetes-{part}=1.34.3" for part in ("server", "node", "client")), "kubernetes-helm=4.2.0"]
 NODES = "node1", "node2"
 IMAGE = "localhost/reitos-notebook:test"
-DRIVER, DEVICE = "/usr/local/nvidia/lib64", "/usr/local/nvidia/device"  # in a container
+# Folders in a container. The doubles hide the driver from any runtime that is below a folder named nvidia.
+DRIVER, RUNTIME, DEVICE = "/usr/local/nvidia/lib64", "/opt/gpu/runtime", "/opt/gpu/device"
 
 
 def missing_requirements():
@@ -63,9 +64,10 @@ def _create_gpu(node):
     cuda = CudaDouble(node, memory_mib=256)
     cuda.allow_containers()
     env = [f"CUDA_DOUBLE_STATE={DEVICE}/state", f"NVML_DOUBLE={DEVICE}/nvml",
-           "LD_PRELOAD=" + ":".join(f"{DRIVER}/preload/{name}" for name in PRELOADED)]
+           "LD_PRELOAD=" + ":".join(f"{RUNTIME}/{name}" for name in PRELOADED)]
     mounts = [{"source": str(source), "destination": target, "type": "bind", "options": ["rbind", mode]}
-              for source, target, mode in ((DOUBLES, DRIVER, "ro"), (cuda.folder, DEVICE, "rw"))]
+              for source, target, mode in ((DOUBLES, DRIVER, "ro"), (DOUBLES / "preload", RUNTIME, "ro"),
+                                           (cuda.folder, DEVICE, "rw"))]
     (node / "lib/gpu.json").write_text(json.dumps({"env": env, "mounts": mounts}))
 
 

@@ -18,7 +18,7 @@ GRACE_S = 40
 HOME = "/home/jovyan"
 SYSTEM_PACKAGES = "/usr/local/lib/python3.11/dist-packages"  # the image's own packages take precedence
 INSTALLED = "/opt/venv/lib/python3.11/site-packages/_reitos"
-LOGS = "find /var/tmp /tmp ~/.local/share/reitos -name '*.log' -size +0 | xargs -r tail -v -n 25"
+LOGS = "find /var/tmp /tmp ~/.local/share/reitos -name '[a-z]*.log' -size +0 | xargs -r tail -v -n 25"
 
 
 class SpawnError(Exception):
