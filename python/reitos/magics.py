@@ -166,7 +166,7 @@ class Commands:
         if s["complaint"]:
             print(f"  Later changes are NOT saved: {s['complaint']}")
         if not s["covered"]:
-            print("  Variables that recent cells do not mention have yet to be compared with it.")
+            print("  Variables that recent cells do not mention have yet to be compared with the save.")
         for count, n in s["under_way"]:
             print(f"  [{count}] is being saved: {size(n)}")
         for count, why in s["unsaved"][-5:]:

@@ -80,3 +80,9 @@ def test_long_parts_go_to_the_details():
 def test_a_long_reason_keeps_its_start(reason, shown):
     restored = Restored(3, {"x": ("missing", reason)})
     assert restored.headline().endswith(f"Not restored: x ({shown}).") and reason in restored.details()
+
+
+def test_starting_again_includes_every_lost_cell():
+    restored = Restored(3)
+    restored.lost, restored.offer = (10, 11, "train()"), "Run `%reitos continue`"
+    assert restored.advice().endswith("or start again from cell [10].")

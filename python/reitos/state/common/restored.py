@@ -196,7 +196,7 @@ class Restored:
             return f"Cell [{last}] did not finish, and the variables are from before it. {self.offer}."
         fate = "lost" if self.damaged else "not saved"
         if self.offer:
-            return f"{cells} {fate}. {self.offer}, or start cell [{last}] again."
+            return f"{cells} {fate}. {self.offer}, or start again from cell [{first}]."
         said = f"{cells} {fate}. Run {'them' if first < last else 'it'} again"
         if not source.strip():
             return said + "."
