@@ -115,6 +115,10 @@ class Changes:
         self.whole = True
         _state.forget(self.buffers)
 
+    def forget_slow(self):
+        """The next save calls slow reducers again, and measures them anew."""
+        self.slow.clear()
+
     def load_all(self):
         """Completes a lazy restore, for code that may read any variable."""
         if self.late is not None:

@@ -271,6 +271,8 @@ class Saver:
         omits_gpu = cell.done and self.stranded.must_omit()
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         self._needs_gpu = False
+        if cell.autosave:  # the kernel may not be idle for hours, and the cell's schedule bounds the cost
+            self._changes.forget_slow()
         try:
             variables, process = self.captured()
             cell.names = self._cells.watch.fields(process)
