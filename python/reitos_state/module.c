@@ -400,6 +400,22 @@ static int restore_names(struct dec *d, PyObject *live, PyObject *report, PyObje
     return rc;
 }
 
+/* Makes the names that have failed once more, for as long as `remedy` has something to try. */
+static int retry_names(struct dec *d, PyObject *remedy, PyObject *live, PyObject *report,
+                       PyObject *values)
+{
+    for (;;) {
+        PyObject *answer = PyObject_CallFunctionObjArgs(remedy, report, values, NULL);
+        int again = answer ? PyObject_IsTrue(answer) : -1;
+        Py_XDECREF(answer);
+        if (again <= 0)
+            return again;
+        dec_again(d);
+        if (restore_names(d, live, report, values) < 0)
+            return -1;
+    }
+}
+
 static int decode_options(struct dec *d, PyObject *options, PyObject **ret_info)
 {
     PyObject *known;
@@ -422,7 +438,7 @@ static PyObject *decode_image(struct state_image *img, int fd, PyObject *globals
         return NULL;
     PyObject *report = NULL, *values = PyList_New(0);
     /* functions belong to the live namespace, also where their names are bound elsewhere first */
-    PyObject *live = given(options, "globals");
+    PyObject *live = given(options, "globals"), *remedy = given(options, "remedy");
     uint32_t n = state_image_segs(img);
     d.segs = PyMem_RawCalloc((size_t)n + 1, sizeof *d.segs);
     for (uint32_t i = 0; d.segs && i < n; i++)
@@ -435,6 +451,7 @@ static PyObject *decode_image(struct state_image *img, int fd, PyObject *globals
         report = PyDict_New();
     if (report && (restore_ambient(&d, options) < 0 ||
                    restore_names(&d, live ? live : globals, report, values) < 0 ||
+                   (remedy && retry_names(&d, remedy, live ? live : globals, report, values) < 0) ||
                    (info && dec_info(&d, info) < 0) || bind(globals, values) < 0))
         Py_CLEAR(report);
     dec_clear(&d);
@@ -593,6 +610,7 @@ static PyMethodDef methods[] = {
      "the other files that the image needs. 'buffers' and 'info' learn of this state as they do\n"
      "in encode(), so that the next image can tell differences from it. 'stay': a set of names\n"
      "that are left as they are; none of the others may share objects with them.\n"
+     "'remedy'(report, [(place, name, value)]): whether to try the missing names again.\n"
      "'only': a set of the names to make; 'live' and 'copied' go with it (dec.h)."},
     {"host_buffers", state_host_buffers, METH_O, "host_buffers(buffers): see remap.h"},
     {"remap", state_remap, METH_VARARGS,

@@ -108,6 +108,17 @@ def test_change_before_another_import_is_kept_apart_from_it(round_trip):
                "assert lib.REGISTRY == {'builtin': len, 'obsolete': abs, 'mine': max}")
 
 
+@pytest.mark.parametrize(("addition", "source"), [
+    ("lib.removed = lambda: 7", "from sample_library import removed"),
+    ("lib.removed = lambda: 7", "import sample_library; removed = sample_library.removed"),
+    ("_ih = ['sys.modules']; import sys; sys.modules['gone'] = m = type(sys)('gone'); m.removed = lambda: 7",
+     "from gone import removed")])
+def test_import_that_needs_an_addition_to_another_library(round_trip, tmp_path, addition, source):
+    (tmp_path / "outdated.py").write_text(f"{source}\nclass Model: size = removed()\n")
+    _, loaded = round_trip(f"{addition}; import outdated; model = outdated.Model()", "assert model.size == 7")
+    assert loaded["missing"] == {}
+
+
 def test_unsaveable_state_is_named(round_trip):
     cell = "lib.set_current(n for n in range(3) for _ in range(1)); lib.set_level(2)"
     for result in round_trip(cell, "assert lib.level == 2"):

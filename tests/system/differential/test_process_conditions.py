@@ -123,3 +123,33 @@ def test_forked_kernel_has_the_conditions_of_a_plain_one(server):
             "import uses_shell; assert uses_shell.SHELL is get_ipython()")
         (server.libraries / "optional_part.py").touch()
         run(kernel, "import preloaded; assert preloaded.optional_part")
+
+
+def test_loop_continues_with_a_library_that_needs_a_removed_name(server, kernel):
+    (server.libraries / "outdated.py").write_text("from statistics import average\nclass Model: pass")
+    kernel.run("import statistics; from autosave_cues import kill_if, save_if")
+    assert kernel.run("""statistics.average = statistics.mean
+import outdated
+model, seen = outdated.Model(), []
+for i in range(5):
+    seen.append(i); save_if(i == 1); kill_if(i == 3)""").error
+    assert not kernel.run("%reitos continue").error
+    assert kernel.run("type(model) is outdated.Model, outdated.average(seen)").text() == "(True, 2)\n"
+
+
+def test_one_slow_save_does_not_end_savepoints(server, kernel):
+    """A garbage collection or a busy host can delay any reducer."""
+    (server.libraries / "delayed.py").write_text("""import time
+class Model:
+    delay = 1.1
+    def __getstate__(self):
+        time.sleep(self.delay)
+        self.delay = 0
+        return vars(self)
+""")
+    kernel.run("import delayed; from autosave_cues import kill_if, save_if")
+    assert kernel.run("""model = delayed.Model(); model.steps = []
+for i in range(8):
+    print(i); model.steps.append(i); save_if(i in (1, 4), i); kill_if(i == 6)""").error
+    assert kernel.run("%reitos continue").stdout.split() == ["5", "6", "7"]
+    assert kernel.run("model.steps == [*range(8)]").text() == "True\n"

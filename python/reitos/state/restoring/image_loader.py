@@ -1,12 +1,29 @@
 """Loads an image into a namespace, together with the state of the process."""
 
+import functools
 from collections.abc import Sequence
 from typing import Any
 
 from reitos.state.common.restored import Report
 from reitos.state.objects import displaced, tensors
-from reitos.state.process import ambient, modules, packages, traits
+from reitos.state.process import ambient, library_state, modules, packages, traits
 from reitos.state.restoring import reloaded, starting_values
+
+IMPORT_ERRORS = "ImportError: ", "ModuleNotFoundError: ", "AttributeError: "
+
+
+def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[int, str, Any]]) -> bool:
+    """An import may need what the notebook has added to another library, as with `np.float_ = np.float64`.
+
+    Returns whether there was any such addition. load() places them again, and reports failures then.
+    """
+    if not any(how == "missing" and why.startswith(IMPORT_ERRORS) for how, why in report.values()):
+        return False
+    additions = {name: value for _, name, value in made if name not in tried
+                 and (name.startswith(modules.MADE) or library_state.adds_to_module(name, value))}
+    tried.update(additions)
+    modules.place_all(list(additions), dict(additions), None)
+    return bool(additions)
 
 
 def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, notes: list[str] | None = None,
@@ -29,7 +46,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
             ambient.reset(state)
 
     target = namespace if into is None else into
-    options: dict[str, Any] = {"globals": namespace, "ambient": before, "packs": tuple(packs)}
+    options: dict[str, Any] = {"globals": namespace, "ambient": before, "packs": tuple(packs),
+                               "remedy": functools.partial(_place_additions, set())}
     if stay:
         options["stay"] = set(stay)
         _state.forget(changes.buffers, options["stay"])
