@@ -1,4 +1,13 @@
-"""The manual's examples print what their pages show. docs/internals/testing.md describes the markers."""
+"""The manual's examples print what their pages show.
+
+docs/internals/testing.md describes the common markers. These are the others:
+
+    server, broker  runs the block in the background; a server replaces the previous one
+    lose FILE       stops the server, and deletes a file of its data folder
+    , fails         the cell raises an exception, or the command exits with status 1
+    , polled        the command reports something that happens in the background, so wait for that output
+    , with NAME     on the first marker: calls ManualServer.provide_NAME()
+"""
 
 import doctest
 import re
@@ -9,13 +18,15 @@ from pathlib import Path
 
 import nbformat
 import pytest
-from daemon import BUILD, REPO, VENV, Daemon
+from daemon import REPO
 from live_notebook import Notebook
-from simulated_sleep import ENVIRONMENT, with_simulated_sleep
-from waiting import DEADLINE, wait_until
+from manual_server import ManualServer
+from simulated_sleep import with_simulated_sleep
+from waiting import scaled, wait_until
 
 STEP = re.compile(r"^<!-- example: (.*?) -->\n(?:```\w+\n(.*?)^```\n)?", re.MULTILINE | re.DOTALL)
 OUTPUT = re.compile(r"^```text\n(.*?)^```", re.MULTILINE | re.DOTALL)
+STEP_DEADLINE = scaled(300)
 CLOCK, NUMBER = r"\b\d\d:\d\d\b", r"\b(\w*\d[\w.]*|[a-f]{8})\b( (ms|s|[KMG]?i?B)\b)?"
 
 
@@ -49,13 +60,26 @@ def visible_output(result):
 class Reader:
     """Follows one page, in a folder of its own with the notebook train.ipynb and a copy of examples/."""
 
-    def __init__(self, daemon, name, cells):
-        self.daemon, self.folder, self.name = daemon, Path(daemon.root, name), f"{name}/train.ipynb"
+    def __init__(self, daemon, cells):
+        self.daemon, self.folder, self.notebook = daemon, Path(daemon.root), None
         shutil.copytree(REPO / "examples", self.folder / "examples")
         content = nbformat.v4.new_notebook(cells=[nbformat.v4.new_code_cell(source) for source in cells])
         nbformat.write(content, self.folder / "train.ipynb")
         self.cells = iter(content.cells)
-        self.notebook = Notebook(daemon, self.name, create=False) if cells else None
+
+    def follow(self, marker, source, shown):
+        """Runs one step. Returns how its output differs from the page, or None."""
+        printed = getattr(self, re.match(r"\w+", marker)[0])(marker, source)
+        if not shown:
+            return None
+        shown, printed = map(self.daemon.hide_home, (self.daemon.localize(shown), printed))
+        if matches(shown, printed, "numbers vary" in marker):
+            return None
+        return f"{source}\n--- The page shows:\n{shown}--- It prints:\n{printed}"
+
+    def poll(self, *step):
+        wait_until(lambda: not self.follow(*step), "the page's output", details=lambda: self.follow(*step),
+                   interval=0.3)
 
     def has_recovered(self):
         status = self.notebook.server.api("GET", f"reitos/api/kernels/{self.notebook.kid}/status").json()
@@ -66,23 +90,28 @@ class Reader:
         return "(durable)" in status and "to be compared" not in status
 
     def cell(self, marker, _):
+        if not self.daemon.process:
+            self.daemon.start()
+        self.notebook = self.notebook or Notebook(self.daemon, "train.ipynb", create=False)
         cell = next(self.cells)
         is_killed = "killed" in marker and "continued" not in marker
-        result = self.notebook.run(cell.source, status="error" if is_killed else "ok", cell_id=cell.id)
+        status = "error" if is_killed or "fails" in marker else "ok"
+        result = self.notebook.run(cell.source, status=status, cell_id=cell.id, timeout=STEP_DEADLINE)
+        if "fails" in marker:
+            return "{ename}: {evalue}\n".format_map(result.reply)
         if is_killed:
             assert result.reply["ename"] == "KernelDied"
             wait_until(self.has_recovered, "the recovery")
-        else:
+        elif not cell.source.startswith("%reitos hold"):  # which saves no version
             wait_until(self.is_saved, "the save", interval=0.3)  # a reader is slower than the disk
         return visible_output(result)
 
     def shell(self, marker, source):
-        env = {**self.daemon.env, "REITOS_DATA": self.daemon.data,
-               "PATH": f"{BUILD}:{VENV}/bin:{self.daemon.env['PATH']}"}
-        done = subprocess.run(["bash", "-ec", f"{source}\nexit"], cwd=self.folder, env=env, timeout=DEADLINE,
-                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        assert done.returncode == (137 if "killed" in marker else 0), done.stdout
-        return done.stdout.decode().replace(str(self.folder), "/home/ada")
+        done = subprocess.run(["bash", "-ec", f"{source}\nexit"], cwd=self.folder, env=self.daemon.env,
+                              timeout=STEP_DEADLINE, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT)
+        assert done.returncode == (137 if "killed" in marker else 1 if "fails" in marker else 0), done.stdout
+        return done.stdout.decode()
 
     def file(self, marker, source):
         (self.folder / marker.split()[1].rstrip(",")).write_text(prepare(marker, source) + "\n")
@@ -91,21 +120,33 @@ class Reader:
         self.notebook.kill(self.notebook.model()["pid"])
         wait_until(self.has_recovered, "the recovery")
 
+    def lose(self, marker, _):
+        assert self.daemon.stop() == 0
+        for file in Path(self.daemon.data).glob(marker.split()[1] + "*"):
+            file.unlink()
+
+    def server(self, _, source):
+        self.daemon.command_line = source
+        self.restart("", "")
+
+    def broker(self, _, source):
+        self.daemon.start_broker(source)
+
     def restart(self, marker, _):
         """Followed by any flags for the server."""
-        assert self.daemon.stop() == 0
+        self.close()
+        assert not self.daemon.process or self.daemon.stop() == 0
         self.daemon.options = dict.fromkeys(re.findall(r"--(\S+)", marker), True)
-        self.notebook = Notebook(self.daemon.start(), self.name, create=False)
+        self.daemon.start()
 
     def close(self):
-        if self.daemon.options:
-            self.restart("", "")
         if self.notebook:
             self.notebook.c.close()
-            self.notebook.server.stop_kernel(self.notebook.kid)
+            self.notebook = None
 
 
 def prepare(marker, source):
+    source = re.sub(r'sla="\w+"', 'sla="10m", timeout="20m"', source)  # any machine meets this SLA
     killed = re.search(r"killed after (\d+) s", marker)
     return with_simulated_sleep(source, int(killed[1])) if killed else source
 
@@ -117,24 +158,23 @@ def pages():
             yield pytest.param(page, id=page.stem, marks=marks)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def server():
-    with closing(Daemon(env={**ENVIRONMENT, "REITOS_PRELOAD": "json"})) as daemon:
-        yield daemon.start()
+    with closing(ManualServer()) as daemon:
+        yield daemon
 
 
 @pytest.mark.parametrize("page", list(pages()))
 def test_page(server, page):
-    steps, differences = list(read_steps(page)), []
+    steps = [(marker, server.localize(source), shown) for marker, source, shown in read_steps(page)]
     assert any(shown for _, _, shown in steps), "the page shows no output"
+    for prerequisite in re.findall(r"with (\w+)", steps[0][0]):
+        getattr(server, f"provide_{prerequisite}")()
     cells = [prepare(marker, source) for marker, source, _ in steps if marker.startswith("cell")]
-    with closing(Reader(server, page.stem, cells)) as reader:
-        for marker, source, shown in steps:
-            printed = getattr(reader, re.match(r"\w+", marker)[0])(marker, source)
-            if shown and not matches(shown, printed, "numbers vary" in marker):
-                differences.append(f"{source}\n--- The page shows:\n{shown}--- It prints:\n{printed}")
-    if differences:
-        pytest.fail("\n".join(differences), pytrace=False)
+    with closing(Reader(server, cells)) as reader:
+        differences = [(reader.poll if "polled" in step[0] else reader.follow)(*step) for step in steps]
+    if any(differences):
+        pytest.fail("\n".join(filter(None, differences)), pytrace=False)
 
 
 def test_only_marked_differences_are_accepted():
