@@ -67,7 +67,7 @@ static int unknown(const char *name, struct err *e)
     autobuf struct buf all = BUF_INIT(BUF_DEFAULT_MAX);
     for (size_t i = 0; policies[i]; i++)
         buf_add(&all, "%s%s", i ? ", " : "", policies[i]->name);
-    return err_set(e, ERR_INVALID, "there is no policy \"%.40s\"; there are %s", name,
+    return err_set(e, ERR_INVALID, "there is no policy \"%.40s\"; there are %s, interactive", name,
                    buf_str(&all));
 }
 
