@@ -43,6 +43,10 @@ buildah bud --layers --isolation chroot --pull-never --tag localhost/reitos-note
     --file "$work/context/packaging/kubernetes/Containerfile" "$work/context"
 buildah rmi --prune
 
+id=$(buildah images --quiet localhost/reitos-notebook:test)
+[ ! -e "$cache/containerd/image-$id" ] || exit 0
+# When an import replaces an image, containerd's garbage collector can delete the layers that both share.
+rm -rf "$cache/containerd"
 sed 's/^disabled_plugins = \[/&"io.containerd.grpc.v1.cri", /' tests/lib/kube/containerd.toml >"$work/containerd.toml"
 "$cache/tools/usr/bin/containerd" --config "$work/containerd.toml" --root "$cache/containerd" \
     --state /run/lock/containerd --address /run/lock/containerd.sock --log-level error &
@@ -53,4 +57,5 @@ for name in pause reitos-notebook; do
 done
 kill $!
 wait
+touch "$cache/containerd/image-$id"
 rm -rf "$work"
