@@ -10,7 +10,7 @@ help:
 	@echo "make docs         build the manual as a site with search, in build/site"
 	@echo "make check        run the unit tests and light end-to-end tests"
 	@echo "make check-heavy  run the other tests of CI (ML libraries, clusters, browsers, sanitizers)"
-	@echo "make check-all    run both, and the long variations (Slurm, JAX, other Pythons, fault schedules)"
+	@echo "make check-all    run both, and the long variations (Slurm, Kubernetes, JAX, other Pythons, fault schedules)"
 	@echo "make check-gpu    run the GPU tests on this host's idle NVIDIA GPUs"
 	@echo "make bench        measure side by side with a stock Jupyter server"
 	@echo "make soak         kill kernels and daemons at random moments, for a quarter of an hour"

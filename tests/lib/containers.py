@@ -48,11 +48,10 @@ def _system_mounts():
 
 
 class Container:
-    """Has its own mount, IPC and host name spaces and, without `host_pid`, its own PID namespace. It joins the
-    network namespace at the path `network`, or else shares the host's."""
+    """Has its own mount, IPC and host name spaces and, without `host_pid`, its own PID namespace."""
 
-    def __init__(self, folder, command, *, pod=None, env=None, mounts=(), uid=1000, capabilities=(), cwd="/",
-                 host_pid=False, network=None, memory_mib=None, stdin=subprocess.DEVNULL):
+    def __init__(self, folder, command, *, pod=None, env=None, mounts=(), uid=1000, cwd="/",
+                 host_pid=False, memory_mib=None, stdin=subprocess.DEVNULL):
         self.pod, self.name = pod or str(uuid.uuid4()), uuid.uuid4().hex[:12]
         self.bundle = folder / f"container-{self.name}"
         (self.bundle / "rootfs").mkdir(parents=True)
@@ -65,11 +64,10 @@ class Container:
             "process": {"args": list(map(str, command)), "cwd": str(cwd), "user": {"uid": uid, "gid": uid},
                         "env": [f"{name}={value}" for name, value in env.items() if value is not None],
                         "noNewPrivileges": True,
-                        "capabilities": {kind: [f"CAP_{name}" for name in capabilities]
-                                         for kind in ("bounding", "effective", "permitted")}},
+                        "capabilities": {kind: [] for kind in ("bounding", "effective", "permitted")}},
             "linux": {"cgroupsPath": f"reitos-test-pod{self.pod}-{self.name}",
                       "resources": {"memory": {"limit": memory_mib << 20}} if memory_mib else {},
-                      "namespaces": namespaces + ([{"type": "network", "path": network}] if network else [])}}))
+                      "namespaces": namespaces}}))
         self.runc = ["runc", "--root", self.bundle / "state"]
         with open(self.bundle / "log", "w") as log:
             started = subprocess.run([*self.runc, "run", "--detach", "--bundle", self.bundle, self.name],

@@ -30,6 +30,7 @@ def test_variables_and_packages_outlast_a_crash_and_a_cull(kube, hub):
     book.run(f"%pip install --no-index {write_wheel(ada.home)}")
     book.run("import greeting, os, pathlib\nkept = greeting.Greeting()\n"
              "rows = pathlib.Path('same.csv').read_text() + pathlib.Path('edited.csv').read_text()")
+    book.run("import reitos\nassert reitos.savepoint(wait=120)")
     assert book.start("os.kill(os.getpid(), 9)").finish().status == "error"
     assert book.run("print(kept.text, os.getuid())").text == "hello 1000\n"
 

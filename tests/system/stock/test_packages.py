@@ -18,7 +18,6 @@ from daemon import Daemon
 from old_system import OldSystem
 from stock_jupyter import KERNEL, StockServer, VSCodeNotebook, kill_kernel
 from tour import check_tour
-from user_image import UserImage, needs_buildah
 from waiting import DEADLINE, scaled, wait_until
 
 pytestmark = pytest.mark.timeout(1800)  # a cold compiler cache on a busy machine
@@ -132,28 +131,6 @@ def test_wheel_tag_and_licenses(dist, tmp_path):
     auditwheel = dist / "../venv-dist/bin/auditwheel"
     verdict = re.search(r'platform\s+tag:\s+"manylinux_2_(\d+)_x86_64"', run(auditwheel, "show", wheel))
     assert int(verdict[1]) <= 28
-
-
-# Runs in the image. The default kernel is killed, and still has its variable.
-DEFAULT_KERNEL = """from jupyter_client.manager import start_new_kernel
-manager, client = start_new_kernel(startup_timeout=120)
-for code in ("import os, reitos; x = 42", "assert reitos.savepoint(wait=120)", "os.kill(os.getpid(), 9)",
-             "print('restored', x, os.getuid(), os.environ['LD_LIBRARY_PATH'])"):
-    client.execute_interactive(code, timeout=120, stop_on_error=False)
-print('kernel', manager.kernel_spec.resource_dir)
-manager.shutdown_kernel()"""
-
-
-@pytest.mark.extended
-@needs_buildah
-def test_the_user_image_protects_python3(dist, tmp_path):
-    with closing(UserImage(tmp_path / "image")) as image:
-        image.build(*dist.glob("*manylinux*.whl"))
-        output = image.run("reitos-entrypoint", "python3", "-c", DEFAULT_KERNEL)
-        assert "restored 42 1000 /usr/local/nvidia/lib64" in output
-        assert "kernel /opt/venv/share/jupyter/kernels/python3" in output
-        for program in "etcd", "jupyterhub-singleuser":
-            image.run(program, "--version")
 
 
 def run_lab(user, name):
