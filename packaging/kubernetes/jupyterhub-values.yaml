@@ -21,7 +21,7 @@ hub:
 singleuser:
   image: {name: reitos-notebook, tag: latest}  # built from the Containerfile in this folder
   extraResource:
-    limits: {nvidia.com/gpu: "1"}  # one of the time-sliced replicas
+    limits: {nvidia.com/gpu: "1"}  # one of the time-sliced replicas; omit it to use worker pods
   # A kernel that is swapped out of its GPU keeps that memory here.
   memory: {guarantee: 4G, limit: 24G}
   storage:
