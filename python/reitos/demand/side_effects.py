@@ -10,6 +10,7 @@ import time
 
 from reitos import _state
 from reitos.autosave.files.events import is_output
+from reitos.autosave.files.undo_log import appends, is_log
 from reitos.demand.tcp_activity import sent_segments
 from reitos.state.saving.effects import Watch, effects_of
 
@@ -19,13 +20,13 @@ FILE_CLOCK_S = 0.02  # the resolution of time stamps
 
 
 def _written_bytes() -> int:
-    """By this thread, without wake-ups. It covers native code, which raises no audit events."""
+    """By this thread, without wake-ups and undo logs. It covers native code, which raises no audit events."""
     try:
         with open("/proc/thread-self/io") as file:
             counts = dict(line.split(": ") for line in file)
     except OSError:  # Linux was built without I/O accounting
         return 0
-    return int(counts["wchar"]) - WAKEUP_BYTES * int(counts["syscw"])
+    return int(counts["wchar"]) - appends.size - WAKEUP_BYTES * (int(counts["syscw"]) - appends.calls)
 
 
 def _semaphores() -> set[bytes]:
@@ -68,6 +69,8 @@ class SideEffects:
         """One of them, to follow "it has"."""
         found, cached_bytes = effects_of(dict(self._notes)), 0
         for path in found.get("files", ()):
+            if is_log(path):
+                continue
             if is_output(path) and not self._is_old_folder(path):
                 return f"written {path}"
             with contextlib.suppress(OSError):  # a temporary name

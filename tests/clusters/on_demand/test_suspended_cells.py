@@ -114,6 +114,14 @@ def test_no_job_is_submitted_if_moving_would_repeat_or_lose_something(facility):
     assert nb.text("print(job())") == "1"
 
 
+def test_the_undo_log_is_not_a_side_effect(facility):
+    """A savepoint follows note(), and its undo log records that a folder was listed."""
+    nb = open_notebook(facility)
+    nb.run("def work():\n    os.listdir()\n    use_gpu()\n    return job()")
+    assert nb.run("note('once')\nwork()").value == "'1'"
+    assert (facility.home / "effects").read_text() == "once"
+
+
 def test_a_cell_that_gets_no_job_offers_its_savepoint(facility):
     nb = open_notebook(facility)
     (facility.slurm / "refusal").write_text("Invalid account")

@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import threading
 import time
 from collections.abc import Callable, Iterator
 
@@ -52,9 +53,25 @@ def file_time_barrier() -> int:
     return now
 
 
+class Appends(threading.local):
+    """What the calling thread has written to logs, which must not be taken for a cell's own writes."""
+
+    calls = size = 0
+
+
+appends = Appends()
+_cell_folders: set[str] = set()
+
+
+def is_log(path: str) -> bool:
+    """Whether it is a file in one of this process's logs."""
+    return os.path.dirname(os.path.dirname(path)) in _cell_folders
+
+
 class UndoLog:
     def __init__(self, folder: str) -> None:
         self.folder, self._path = folder, os.path.join(folder, "changes")
+        _cell_folders.add(os.path.dirname(folder))
         self.changes = Changes()
         self.in_use: set[str] = set()
         self._copied_bytes = self._linked_bytes = 0
@@ -103,7 +120,9 @@ class UndoLog:
         for record in changed:
             self.changes.add(record)
         with open(self._path, "a") as file:
-            file.write("".join(map(records.encode, changed)))
+            size = file.write("".join(map(records.encode, changed)))  # ASCII
+        appends.calls += 1
+        appends.size += size
         self.extend_horizon()
 
     def extend_horizon(self) -> None:
