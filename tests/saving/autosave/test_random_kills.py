@@ -72,6 +72,7 @@ class Trial:
 
     def run_and_kill(self, code):
         """Returns the obstacle that the status showed, if the cell took no savepoint."""
+        self.nb.run("pass", timeout=scaled(300))  # a restore imports as much as the set-up did
         pid, earlier = int(self.nb.value("__import__('os').getpid()")), self.savepoints()
         request = self.nb.c.execute_async(code)
         self.follow(1.4 * INTERVAL_S, until=lambda: self.savepoints() - earlier)
