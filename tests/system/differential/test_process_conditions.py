@@ -125,10 +125,11 @@ def test_forked_kernel_has_the_conditions_of_a_plain_one(server):
         run(kernel, "import preloaded; assert preloaded.optional_part")
 
 
-def test_loop_continues_with_a_library_that_needs_a_removed_name(server, kernel):
-    (server.libraries / "outdated.py").write_text("from statistics import average\nclass Model: pass")
-    kernel.run("import statistics; from autosave_cues import kill_if, save_if")
-    assert kernel.run("""statistics.average = statistics.mean
+@pytest.mark.parametrize("module", ["statistics", "uuid"])  # only the first is watched
+def test_loop_continues_with_a_library_that_needs_a_removed_name(server, kernel, module):
+    (server.libraries / "outdated.py").write_text(f"from {module} import average\nclass Model: pass")
+    kernel.run("import statistics, uuid; from autosave_cues import kill_if, save_if")
+    assert kernel.run(f"""{module}.average = statistics.mean
 import outdated
 model, seen = outdated.Model(), []
 for i in range(5):
@@ -153,3 +154,15 @@ for i in range(8):
     print(i); model.steps.append(i); save_if(i in (1, 4), i); kill_if(i == 6)""").error
     assert kernel.run("%reitos continue").stdout.split() == ["5", "6", "7"]
     assert kernel.run("model.steps == [*range(8)]").text() == "True\n"
+
+
+def test_patches_by_cells_that_share_a_save(kernel):
+    kernel.run("import uuid")
+    kernel.run("%reitos off")
+    kernel.run("vars(uuid).setdefault('first', lambda: 1);")
+    kernel.run("import unittest.mock; vars(unittest.mock).setdefault('second', lambda: 2);")
+    kernel.run("%reitos on")
+    kernel.run("pass")
+    kernel.settle()
+    kernel.kill()
+    assert kernel.run("uuid.first(), unittest.mock.second()").text() == "(1, 2)\n"

@@ -344,14 +344,6 @@ def withhold(entries: dict[str, Any], lost: list[str]) -> list[str]:
     return [losses.note(text, losses.LOST, [STATE + path for path in reset])] if reset else []
 
 
-def adds_to_module(name: str, entry: Any) -> bool:
-    """Whether `name` is an entry for an attribute that a loaded module lacks."""
-    if not name.startswith(STATE) or type(entry) is not tuple or entry[1:3] != ("", "set"):
-        return False
-    module = sys.modules.get(entry[0])
-    return module is not None and entry[3] not in vars(module)
-
-
 def initial_items(target: Any) -> Items:
     baseline.poll()
     change = baseline.state.changes.get(id(target))

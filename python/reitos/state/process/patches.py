@@ -251,6 +251,7 @@ def snapshot(at):
 
 def about_to_run(source, namespace):
     """What a cell is going to set is there for the last time."""
+    compare()  # of the previous cell, if it has had no save of its own
     found, names = read(source, namespace)
     for at, where in set_by(found, names):
         note_original(where, value_at(at, where[2]))
@@ -297,9 +298,9 @@ def compare():
                 patch((*where, name), old)
 
 
-def compare_new(source, names):
+def compare_new(source, names, compared):
     """Of modules that the cell itself has loaded, it is not known what was there."""
-    seen = {id(at) for at, _ in start.seen}
+    seen = {id(at) for at, _ in compared}
     for i, at in mentioned(source, names).items():
         where = i not in seen and owner(at)
         if where:
@@ -317,10 +318,11 @@ def patched(namespace):
     """(name to save it under, value)"""
     sources = cell_sources(namespace)
     if isinstance(sources, list):
-        for source in sources[start.cells:]:
-            start.patched.update(where for _, where in set_by(*read(source, namespace)))
-        if start.cells < len(sources) and "import" in sources[-1]:
-            compare_new(sources[-1], read(sources[-1], namespace)[1])
+        for count, source in enumerate(sources[start.cells:], start.cells + 1):
+            found, names = read(source, namespace)
+            start.patched.update(where for _, where in set_by(found, names))
+            if "import" in source:
+                compare_new(source, names, start.seen if count == len(sources) else ())
         start.cells = len(sources)
     compare()
     extended()

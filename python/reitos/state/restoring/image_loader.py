@@ -1,6 +1,7 @@
 """Loads an image into a namespace, together with the state of the process."""
 
 import functools
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,6 +13,13 @@ from reitos.state.restoring import reloaded, starting_values
 IMPORT_ERRORS = "ImportError: ", "ModuleNotFoundError: ", "AttributeError: "
 
 
+def _is_addition(name: str) -> bool:
+    """Whether it is the entry of a module that a cell made, or of an attribute that a loaded module lacks."""
+    path, _, attribute = name.removeprefix(library_state.STATE).rpartition(".")
+    module = sys.modules.get(path)
+    return name.startswith(modules.MADE) or module is not None and attribute not in vars(module)
+
+
 def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[int, str, Any]]) -> bool:
     """An import may need what the notebook has added to another library, as with `np.float_ = np.float64`.
 
@@ -19,8 +27,7 @@ def _place_additions(tried: set[str], report: dict[str, Any], made: list[tuple[i
     """
     if not any(how == "missing" and why.startswith(IMPORT_ERRORS) for how, why in report.values()):
         return False
-    additions = {name: value for _, name, value in made if name not in tried
-                 and (name.startswith(modules.MADE) or library_state.adds_to_module(name, value))}
+    additions = {name: value for _, name, value in made if name not in tried and _is_addition(name)}
     tried.update(additions)
     modules.place_all(list(additions), dict(additions), None)
     return bool(additions)
