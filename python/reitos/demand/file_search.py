@@ -1,6 +1,6 @@
 """Finds what a notebook may have written: Python's audit events name some paths, but `torch.save()` and
-`!wget` raise none, so the paths in the notebook's code and variables count too, and so does whatever
-appears in a temporary folder."""
+`!wget` raise none, so the paths in the notebook's code and variables count too. disk_search.py finds the
+rest."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ TEXTS_MAX, PATH_MAX = 2000, 4096
 FIELD = re.compile(r"\{[^{}'\"\n]*\}|%0?\d*[ds]")  # of a format string
 FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
 USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
-RUNTIME_FILE = re.compile(r"\.|reitos|sem\.|torch_\d|psm_|nccl-|cuda\.|krb5cc|__KMP|nvidia-mps|ray$|dask-")
 SYSTEM = re.compile(r"/(usr|etc|bin|sbin|lib\w*|run|boot|proc|sys|dev(?!/shm/))(/|$)|/(var|home|opt)?$")
 
 
@@ -48,17 +47,6 @@ def paths_among(values: Iterable[object]) -> list[str]:
     texts = (str(value) for value in values if type(value) in (str, pathlib.PosixPath))
     paths = [text for text in texts if text[:1] == "/" and len(text) < PATH_MAX and text.isprintable()]
     return paths[:TEXTS_MAX]
-
-
-def changed_in(folders: Iterable[str], since_ns: int) -> Iterator[str]:
-    """This user's entries, except for those that mean something only to running processes."""
-    for folder in filter(os.path.isdir, folders):
-        for name in os.listdir(folder) if os.access(folder, os.R_OK | os.W_OK | os.X_OK) else ():
-            with contextlib.suppress(FileNotFoundError, PermissionError):
-                status = os.lstat(path := os.path.join(folder, name))
-                if status.st_uid == os.geteuid() and status.st_ctime_ns >= since_ns:
-                    if not RUNTIME_FILE.match(name) and not stat.S_ISLNK(status.st_mode):
-                        yield path
 
 
 def existing(paths: Iterable[str], patterns: Iterable[str], is_wanted: Callable[[str], bool]) -> set[str]:

@@ -21,6 +21,7 @@ from typing import Any
 
 from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
+from reitos.demand.disk_search import DiskSearch, is_of_another_job
 from reitos.demand.file_transfer import FileTransfer
 from reitos.demand.mounts import Mounts, is_below
 from reitos.state.common.messages import message
@@ -62,6 +63,8 @@ class LocalFiles:
         self._unnamed: set[str] = set()  # likewise, but possibly another program's
         self._patterns: dict[str, list[str]] = {}  # by the source of a cell
         self._reported = ""
+        self._unread: set[str] = set()  # folders that are too large to search
+        self._has_named_unread = False
 
     def unpack(self) -> None:
         """Raises OSError or ValueError if the manifest is unusable."""
@@ -112,6 +115,10 @@ class LocalFiles:
         if problem and problem != self._reported and self._in_job:
             self._notices.show(message("job-files-at-risk", files=problem), True)
         self._reported = problem
+        if self._unread and self._in_job and not self._has_named_unread:
+            self._has_named_unread = True
+            folders = abridged(file_search.outermost(self._unread))
+            self._notices.show(message("job-files-not-searched", folders=folders), True)
 
     def before_exit(self) -> list[str]:
         """Between cells. Returns reasons to stay."""
@@ -140,11 +147,12 @@ class LocalFiles:
 
     def _find_unnamed(self) -> set[str]:
         """What has appeared since the last call, as after `!cd /tmp && wget URL`."""
-        folders, now_ns = file_search.temporary_folders(), time.time_ns()
-        if self._owns_disk:
-            folders |= {point for point in self._mounts.points() if not file_search.SYSTEM.match(point)}
-        changed = file_search.changed_in(filter(self._is_wanted, folders), self._scanned_ns)
-        found = file_search.existing(changed, (), self._is_wanted) - self._places - self._unnamed
+        home = os.path.realpath(os.path.expanduser("~"))
+        roots = *file_search.temporary_folders(), *self._mounts.points(), home
+        known, now_ns = self._places | self._unnamed, time.time_ns()
+        changed, unread = DiskSearch(roots, self._is_wanted).changed_since(self._scanned_ns, known)
+        self._unread |= unread
+        found = file_search.existing(changed, (), self._is_wanted) - known
         self._scanned_ns = now_ns - FILE_CLOCK_NS
         return found and found - self._of_other_kernels()
 
@@ -162,7 +170,12 @@ class LocalFiles:
     def _search(self, place: str) -> Files:
         """On the server, an earlier kernel may have downloaded what this one found in place."""
         takes_old = not self._in_job and file_search.is_temporary(place) or place in self._transfer.left
-        user, found = os.geteuid(), itertools.islice(file_search.walk(place, self._is_wanted), SCANNED_MAX)
+        is_named = place in self._places
+        entries = file_search.walk(
+            place, lambda folder: self._is_wanted(folder) and (is_named or not is_of_another_job(folder)))
+        user, found = os.geteuid(), list(itertools.islice(entries, SCANNED_MAX))
+        if next(entries, None) and os.access(place, os.W_OK):
+            self._unread.add(place)
         return {path: status for path, status in found if status.st_uid == user
                 and (takes_old or status.st_ctime_ns >= self._since_ns or path in self._transfer.entries)}
 

@@ -85,6 +85,37 @@ def test_a_file_whose_path_only_a_child_process_knows_leaves_the_job(facility):
     assert os.listdir(local) == ["model"] and (local / "model").read_text() == "trained\n"
 
 
+def test_files_that_a_child_process_writes_to_scratch_space_leave_the_job(facility):
+    """The folders exist before the job, as a site's prolog leaves them, and no cell names them."""
+    local = facility.folder("local")
+    sbatch = facility.slurm / "sbatch"
+    sbatch.write_text(sbatch.read_text().replace(
+        "&& exec", f"&& mkdir -p {local}/ada/runs/a && touch {local}/ada/runs/a/old {local}/ada/log && exec"))
+    (facility.home / "train.sh").write_text(f"cd {local}/ada; echo trained >runs/a/model; echo done >>log")
+    nb = facility.serve("--idle", "2s").open()
+    nb.run(GPU + "!sh train.sh", timeout=DEADLINE)
+    wait_until(lambda: not facility.jobs(), "the job to end")
+    nb.run("pass")
+    files = {str(path.relative_to(local)): path.read_text() for path in local.rglob("*") if path.is_file()}
+    assert files == {"ada/runs/a/model": "trained\n", "ada/log": "done\n"}
+
+
+@pytest.mark.extended
+def test_the_search_skips_other_jobs_and_names_what_it_cannot_read(facility):
+    local = facility.folder("local")
+    sbatch = facility.slurm / "sbatch"
+    sbatch.write_text(sbatch.read_text().replace(
+        "&& exec", f"&& mkdir {local}/images && (cd {local}/images; seq 20001 | xargs touch) && exec"))
+    (facility.home / "train.sh").write_text(
+        f"cd {local}; mkdir job-73001 job-73002; touch job-73001/model job-73002/model")
+    nb = facility.serve("--idle", "2s").open()
+    result = nb.run(GPU + "%env SLURM_JOB_ID=73002\n!sh train.sh", timeout=DEADLINE)
+    assert f"New files in {local}/images may be lost" in nb.shown(result)
+    wait_until(lambda: not facility.jobs(), "the job to end")
+    nb.run("pass")
+    assert list(local.glob("*/*")) == [local / "job-73002/model"]
+
+
 def write(path, text, seconds):
     path.write_text(text)
     os.utime(path, (seconds, seconds))

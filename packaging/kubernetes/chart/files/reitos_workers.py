@@ -145,7 +145,8 @@ class Workers:
             events = await self._api.call("GET", "events",
                                           fieldSelector=f"involvedObject.uid={pod['metadata']['uid']}")
             latest = max(events["items"], key=lambda event: event.get("lastTimestamp") or "", default=None)
-            if latest and tokens.TOKEN_VOLUME not in latest.get("message", ""):  # that follows its pod
+            if (latest and (latest.get("type") != "Normal" or latest.get("reason") == "Pulling")
+                    and tokens.TOKEN_VOLUME not in latest.get("message", "")):  # that follows its pod
                 detail = pods.format_reason(latest)
         return {"phase": pods.phase_of(pod), "detail": detail}
 

@@ -28,6 +28,7 @@ TEXTS = {
     "job-files-conflict": "Files that came with the kernel differ from this host's. The older ones are kept as {files}.",
     "job-files-left": "Not copied from the kernel's previous host: {files}. Keep large files in a shared folder.",
     "job-files-not-placed": "Cannot write on this host: {files}. Copies are in {folder}.",
+    "job-files-not-searched": "New files in {folders} may be lost when this job ends, because there are too many files to search. Write results to a shared folder.",
     "job-gpu-differs": "This job's GPU differs from that of earlier jobs, which earlier cells may have queried: {differences}.",
     "job-needed": "This cell needs a GPU, so the kernel moves to a job.",
     "job-needs-request": "There is no GPU for {what} on the server's host. To run a cell in a GPU job, start it with `%%reitos gpu=1`.",

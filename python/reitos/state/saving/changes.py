@@ -116,7 +116,7 @@ class Changes:
         _state.forget(self.buffers)
 
     def forget_slow(self):
-        """The next save calls slow reducers again, and measures them anew."""
+        """The next save calls and measures slow reducers again."""
         self.slow.clear()
 
     def load_all(self):
