@@ -5,6 +5,7 @@
  * first one on that is not there, all are left out {op: hold, k, root}     {op: held, root[,
  * error]} when the other has fetched from us what it lacked
  */
+#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -25,9 +26,10 @@ struct fetch {
     struct list link; /* in the peer's fetches; the first one is at work */
     struct peer *from;
     struct pull *pull;
-    size_t asked, came; /* chunks */
+    size_t asked, came; /* chunks of the open request, if there is one */
     struct err e;
     int finishing, copy;
+    bool has_lost_link;
     node_fetched_cb cb;
     void *arg;
 };
@@ -78,7 +80,14 @@ static void some_stored(void *arg)
     struct fetch *f = arg;
     struct peer *p = f->from;
     p->storing = 0;
-    if (f->e.code || f->finishing)
+    if (f->asked && f->has_lost_link) {
+        err_set(&f->e, ERR_UNAVAILABLE, "node %s is unreachable", p->name);
+        f->asked = 0;
+    }
+    f->has_lost_link = false;
+    if (f->asked)
+        link_pause(p->chunks, 0); /* on_got() reports any error, once the reply is consumed */
+    else if (f->e.code || f->finishing)
         fetch_end(f, f->e.code ? &f->e : NULL);
     else if (p->chunks)
         fetch_more(f);
@@ -94,26 +103,33 @@ static void store(struct fetch *f)
     loop_work(f->from->n->conf.loop, store_some, some_stored, f);
 }
 
-static void fetch_step(struct fetch *f)
+/* Returns false if no chunk is known to be missing. */
+static bool request_chunks(struct fetch *f)
 {
     struct peer *p = f->from;
     struct chunk_id ids[PULL_ASK];
     char text[CHUNK_ID_TEXT];
     size_t n = pull_next(f->pull, ids);
-    p->fetching = 1;
     f->asked = n;
     f->came = 0;
-    if (!n) {
-        f->finishing = 1;
-        store(f);
-        return;
-    }
+    if (!n)
+        return false;
     json_t *list = json_array();
     for (size_t i = 0; i < n; i++)
         json_array_append_new(list, json_string(chunk_id_text(&ids[i], text)));
     autojson json_t *head = json_pack("{s:s,s:o}", "op", "get", "ids", list);
     IGNORE_RESULT(frame_encode(link_out(p->chunks), head, NULL)); /* small; a lost link ends it */
     link_flush(p->chunks);
+    return true;
+}
+
+static void fetch_step(struct fetch *f)
+{
+    f->from->fetching = 1;
+    if (!request_chunks(f)) {
+        f->finishing = 1;
+        store(f);
+    }
 }
 
 static int on_chunk(struct fetch *f, const struct frame *fr, struct err *e)
@@ -131,15 +147,20 @@ static int on_chunk(struct fetch *f, const struct frame *fr, struct err *e)
     return pull_give(f->pull, &id, &fr->parts[0], &fr->parts[1], e);
 }
 
+/* Unless the rate is limited, the peer reads and encrypts the next chunks while these are stored.
+ * The link is paused meanwhile, because the pull then belongs to the thread pool. */
 static void on_got(struct fetch *f)
 {
-    struct err e = {0};
-    if (f->came == f->asked) {
-        store(f);
+    if (!f->e.code && f->came != f->asked)
+        err_set(&f->e, ERR_NOT_FOUND, "node %s has no complete replica", f->from->name);
+    f->asked = 0;
+    if (f->e.code) {
+        fetch_end(f, &f->e);
         return;
     }
-    err_set(&e, ERR_NOT_FOUND, "node %s has no complete replica", f->from->name);
-    fetch_end(f, &e);
+    if (!(f->copy && f->from->n->conf.copy_rate) && request_chunks(f))
+        link_pause(f->from->chunks, 1);
+    store(f);
 }
 
 void chunks_fetch(struct peer *p, const struct chunk_id *root, int copy, node_fetched_cb cb,
@@ -280,6 +301,8 @@ void chunks_peer_down(struct peer *p)
     err_set(&e, ERR_UNAVAILABLE, "node %s is unreachable", p->name);
     link_close(p->chunks);
     p->chunks = NULL;
+    if (p->storing) /* a new link may be open by the time that ends */
+        container_of(p->fetches.next, struct fetch, link)->has_lost_link = true;
     list_foreach(it, &p->n->spreads) answered(container_of(it, struct spread, link), p, 0);
     while (!list_empty(&p->fetches) && !p->storing)
         fetch_end(container_of(p->fetches.next, struct fetch, link), &e);

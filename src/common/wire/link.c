@@ -206,22 +206,28 @@ static void on_deadline(void *arg)
 
 /* ---- encryption ---- */
 
-static void flush_net(struct link *l)
+static int queue_ciphertext(struct link *l)
 {
     char piece[16384];
     int n;
     while ((n = BIO_read(l->to_net, piece, sizeof piece)) > 0) {
         if (buf_append(&l->net.out, piece, (size_t)n) < 0) {
             lose(l, ERR_TOO_LARGE, "send queue is full; the peer reads too slowly");
-            return;
+            return -1;
         }
     }
-    outq_flush(&l->net);
+    return 0;
+}
+
+static void flush_net(struct link *l)
+{
+    if (queue_ciphertext(l) == 0)
+        outq_flush(&l->net);
 }
 
 void link_flush(struct link *l)
 {
-    size_t done = 0, most = (size_t)1 << 20;
+    size_t done = 0, most = (size_t)1 << 16; /* its copies stay in the processor's cache */
     while (l->open && !l->closed && done < l->out.len) {
         size_t left = l->out.len - done;
         int n = SSL_write(l->ssl, l->out.data + done, (int)(left < most ? left : most));
@@ -230,6 +236,8 @@ void link_flush(struct link *l)
             return;
         }
         done += (size_t)n;
+        if (queue_ciphertext(l) < 0)
+            break;
     }
     if (done)
         buf_consume(&l->out, done);
