@@ -347,8 +347,9 @@ int kern_make_request(const struct cli *c, const struct kern_conf *conf, json_t 
 {
     struct paths p;
     paths_find(&p, &c->conf);
+    const char *python = conf->python && !*c->conf.python ? conf->python : p.python;
     struct kspec_conf kc = {.prefix = p.prefix,
-                            .default_python = p.python,
+                            .default_python = python,
                             .python_is_named = *c->conf.python,
                             .accepts_folder = conf->accepts_folder,
                             .zygote = c->conf.zygote && !conf->no_zygote,

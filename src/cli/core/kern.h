@@ -47,6 +47,7 @@ struct kern_conf {
     int needs_python;       /* refuse kernels of other languages, ERR_UNSUPPORTED */
     int inherit_attributes; /* those of this process (proc/attributes.h), and not the shim's */
     int accepts_folder;     /* as `spec`; see shimc/kspec.h */
+    const char *python;     /* for a kernelspec's plain "python", unless configured; or NULL */
     int no_zygote;          /* start a new interpreter */
     int adopt;              /* take over the running kernel with this id, from its next message */
     int restore;            /* start with the last saved state of an earlier kernel with this id */

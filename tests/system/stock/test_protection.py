@@ -9,7 +9,7 @@ import pytest
 from cli import PYTHON, code
 from daemon import Daemon
 from jupyter_ws import Server
-from stock_jupyter import ServerNotebook, StockServer, install_plain_kernel, kill_kernel
+from stock_jupyter import TEST_PYTHON, ServerNotebook, StockServer, install_plain_kernel, kill_kernel
 from waiting import DEADLINE, wait_until
 
 STREAM = {"output_type": "stream", "name": "stdout", "text": ["mine"]}
@@ -59,6 +59,28 @@ def test_the_setting_outlasts_the_kernelspec(user):
     user("kernelspec", "unprotect")
     with closing(ServerNotebook(server, server.start_session("b.ipynb"))) as plain:
         assert server.api("GET", f"reitos/api/kernels/{plain.kid}/status").json()["unprotected"]
+
+
+def test_plain_python_stays_the_interpreter_of_jupyter(user):
+    """REITOS is in another environment, as under `uv run --with jupyterlab` or from the Debian package."""
+    del user.env["REITOS_PYTHON"]
+    [packages] = PYTHON.parents[1].glob("lib/*/site-packages")  # Jupyter's own lack ipykernel
+    file = install_plain_kernel(user, argv=["python", "-m", "ipykernel_launcher", "-f", "{connection_file}"],
+                                env={"PYTHONPATH": str(packages)})
+    original = file.read_text()
+    server = StockServer(user)
+
+    def describe_kernel(name):
+        user.notebook(name)
+        with closing(ServerNotebook(server, server.start_session(name))) as notebook:
+            return notebook.run("import sys; print(sys.executable, len(sys.argv))")
+
+    plain = describe_kernel("plain.ipynb")
+    assert plain == f"{TEST_PYTHON} 3"
+    user("kernelspec", "protect")
+    assert describe_kernel("by-kernelspec.ipynb") == plain
+    file.write_text(original)
+    assert describe_kernel("by-setting.ipynb") == plain
 
 
 @pytest.mark.parametrize("text", ['{"display_name": null}', '{"argv": [1]}', "[]"])

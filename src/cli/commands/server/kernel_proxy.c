@@ -350,6 +350,7 @@ static int start_kernel(struct proxy *p, const struct cli *c, const char *path, 
     json_object_del(env, "JPY_PARENT_PID");
     struct kern_conf kc = {.spec = cli_value(c, "kernel"),
                            .accepts_folder = 1,
+                           .python = cli_value(c, "python"),
                            .cwd = cwd,
                            .id = p->identity.id,
                            .annotation = p->identity.annotation,
@@ -435,6 +436,7 @@ static int run_proxy(struct cli *c, struct err *e)
 static const struct cli_option options[] = {
     {"file", 'f', "FILE", "connection file, as Jupyter writes it"},
     {"kernel", 'k', "NAME", "kernelspec to run behind the proxy (default: the configured one)"},
+    {"python", 0, "FILE", "interpreter for a kernelspec's plain python, if none is configured"},
     CLI_OPTIONS_END,
 };
 
