@@ -242,6 +242,25 @@ static void test_source_leaves(void **state)
     assert_int_equal(f->b.downs, 1);
 }
 
+/* The request that was sent ahead gets no reply on the new link. Only its fetch may fail. */
+static void test_link_is_replaced(void **state)
+{
+    struct fixture *f = *state;
+    struct peer *a = container_of(f->b.n->peers.next, struct peer, link);
+    struct chunk root;
+    spread_all(f);
+    assert_int_equal(store_get(f->a.store, &f->roots[0], &root, NULL), 0);
+    while (!a->storing || !store_has(f->b.store, NULL, &root.refs[0]))
+        uv_run(&f->loop, UV_RUN_ONCE);
+    chunk_free(&root);
+    chunks_peer_down(a);
+    chunks_dial(a);
+    while (f->spread < KERNELS)
+        uv_run(&f->loop, UV_RUN_ONCE);
+    assert_in_range(f->failed, 0, 1);
+    assert_int_equal(fetches(&f->b), 0);
+}
+
 /* A program here and one there; the nodes end before they do. */
 static void test_sockets_lead_there(void **state)
 {
@@ -398,6 +417,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_source_ends, setup, teardown),
         cmocka_unit_test_setup_teardown(test_holder_ends, setup, teardown),
         cmocka_unit_test_setup_teardown(test_source_leaves, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_link_is_replaced, setup, teardown),
         cmocka_unit_test_setup_teardown(test_sockets_lead_there, setup, teardown),
         cmocka_unit_test_setup_teardown(test_sockets_to_a_silent_node_end, setup, teardown),
         cmocka_unit_test_setup_teardown(test_journals_are_followed, setup, teardown),
