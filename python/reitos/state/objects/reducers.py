@@ -89,7 +89,7 @@ def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
         raise Unsaveable("__reduce__() did not return a callable and its arguments")
     function, args, state, items, pairs, setter = reduced + (None,) * (6 - len(reduced))
     may_call(save, function)
-    extra = setter is not set_and_check and left_out(save, v, state)
+    extra = setter is not set_and_check and left_out(save, v, state, function)
     if setter is None and (dropped := cleared_callbacks(v, state) or dropped_labels(v, args, state)):
         extra = extra or {}
         extra.update(dropped | extra)
@@ -127,7 +127,13 @@ def is_annotation(tp: type, name: object, value: object) -> bool:
     return not is_secret and not any(name in DICT(t) for t in MRO(tp))  # a descriptor has stored its result
 
 
-def left_out(save: Handlers, v: Any, state: Any) -> dict[str, Any] | None:
+def is_set_by(function: Any, name: str, value: object) -> bool:
+    """Whether the function that rebuilds an object also gives it this helper. Data may have changed since."""
+    return (type(function) is types.FunctionType and name in function.__code__.co_names
+            and not round_trip.is_data(value))
+
+
+def left_out(save: Handlers, v: Any, state: Any, function: Any = None) -> dict[str, Any] | None:
     """Attributes that the notebook or another library has given to `v`, and that its reducer does not tell.
 
     Another library's count only for `save.annotated`: a handler or round_trip.py takes care of other classes.
@@ -142,8 +148,8 @@ def left_out(save: Handlers, v: Any, state: Any) -> dict[str, Any] | None:
     names = found.keys() - words - (state.keys() if type(state) is dict else set())
     if not names:
         return None
-    extra = {name: x for name, x in found.items() if name in names
-             and (name in set_names or (is_annotated and is_annotation(tp, name, x)))}
+    extra = {name: x for name, x in found.items() if name in names and (
+        name in set_names or is_annotated and is_annotation(tp, name, x) and not is_set_by(function, name, x))}
     if extra:
         save.placeholders.additions[id(extra)] = extra
     return extra or None
