@@ -243,6 +243,8 @@ class Run:
         record = Cell(self._script.text, keeper.cells.began, None, self._app.shell)
         record.error = None
         try:
+            keeper.link.take_in()  # the run that served the store may have ended since the last save
+            keeper.link.arrive(time.monotonic() + HANDOVER_S)
             keeper.queue.flush(HANDOVER_S)
             record.autosave_names = dict.fromkeys(self._savepoint_names(), False)
             keeper.saver.save_nothing(record)

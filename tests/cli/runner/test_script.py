@@ -218,6 +218,29 @@ def test_one_process_for_each_run_file(cli):
         assert run.communicate("end\n", timeout=DEADLINE) == ("end\n", "")
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_outlives_the_run_that_served_the_store(cli, is_killed):
+    (cli.work / "train.py").write_text(f"""import os, sys, time
+{CUES}, kernel
+for step in range(3):
+    assert kernel.keeper.queue.flush({DEADLINE})  # unlike the cues, it waits for the store's next server
+    print(step, flush=True)
+    while step == 1 and not os.path.exists(sys.argv[1]): time.sleep(0.01)
+    save_if(step == 0 or step == 1 and os.path.exists('crash'), sys.argv[1] + str(step))
+    kill_if(step == 2 and os.path.exists('crash'))""")
+    jobs = {}
+    for name in "first", "second":
+        jobs[name] = cli.start(*RUN, "-o", f"{name}.resume", "--", name)
+        assert [jobs[name].stdout.readline() for _ in range(2)] == ["0\n", "1\n"]
+    for name, job in jobs.items():
+        (cli.work / name).touch()
+        assert job.communicate(timeout=DEADLINE) == ("2\n", "")
+        if is_killed:
+            (cli.work / "crash").touch()
+    if is_killed:
+        assert cli(*RUN, "-o", "second.resume", "--", "second").out == "2\n"
+
+
 def test_partly_read_input_prevents_savepoints(cli):
     (cli.work / "train.py").write_text(
         f"import sys\n{CUES}\nfor line in sys.stdin:\n    print(line[0])\n    kill_if(line[0] == 'b')\n"
