@@ -25,7 +25,10 @@ def check_kernelspec() -> Result:
                           f"run `jupyter kernelspec remove {name}`")
     if not proxies:
         return Result("warning", "other Jupyter clients have no REITOS kernel; run `reitos kernelspec protect`")
-    return Result("ok", ", ".join(sorted(proxies)))
+    text = ", ".join(sorted(proxies))
+    if "python3" not in proxies:
+        text += "; if Jupyter's python3 is not saved, run `reitos kernelspec protect`"
+    return Result("ok", text)
 
 
 def check_jupyterlab() -> Result:

@@ -37,6 +37,11 @@ def test_installation(cli):
     assert alone.returncode == 1 and "cannot find reitosd, reitos-shim" in alone.stdout
 
 
+def test_an_unprotected_default_kernel_is_named(cli):
+    cli("kernelspec", "install")
+    assert "python3 is not saved" in doctor(cli)["kernelspec"]["message"]
+
+
 def test_no_gpu_or_no_driver(cli):
     cuda = attach_gpus(cli, gpus=0)
     assert "CUDA_ERROR_NO_DEVICE" in doctor(cli, "--gpu", rc=1)["driver"]["message"]
