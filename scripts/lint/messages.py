@@ -20,6 +20,7 @@ FOLDER = Path("messages")
 BANNER = "Generated from the folder messages by scripts/lint/messages.py --write. Do not edit."
 SOURCES = {"kernel": "python/*.py", "shim": "src/*.[ch]", "extension": "web/*.ts*"}
 COMPUTED_PREFIX = "ended-"  # a stop cause completes these codes
+FIRST_SECTIONS = "Why a kernel stopped", "Unfinished cells", "Restoring and resuming", "Saving"
 JARGON = re.compile(r"\b(daemon|durable|unverified|shim|zygote|spare|journal|lineage|chunk)s?\b", re.I)
 INTRODUCTION = """# Messages
 
@@ -35,6 +36,8 @@ These lines have no code of their own:
 - [Files returned to the savepoint](../guides/long-cell-files.md) and
   [Files NOT returned](continuing.md#changes-that-cannot-be-reversed), when a cell continues
 - [The kernel cannot sleep](sleep.md#what-prevents-sleep), in `%reitos status`
+- [Stale](../guides/repeat.md#stale-cells-in-a-live-notebook), below a cell
+- [Received SIGTERM and Resuming inside cell](../guides/running-notebooks.md#resuming-a-run), from `reitos run`
 - The texts in [JupyterLab's status bar](../guides/jupyterlab-extension.md#status-item)
 """
 
@@ -109,7 +112,7 @@ def generate_typescript(entries: list[Entry]) -> Iterator[str]:
 
 def generate_page(entries: list[Entry]) -> Iterator[str]:
     yield f"{INTRODUCTION}\n<!-- {BANNER} -->"
-    for title in dict.fromkeys(entry.title for entry in entries):
+    for title in dict.fromkeys([*FIRST_SECTIONS, *(entry.title for entry in entries)]):
         yield f"\n## {title}\n\n| Code and message | Cause | Remedy |\n|---|---|---|"
         for entry in (entry for entry in entries if entry.title == title):
             text = re.sub(r"\{(\w+)\}", lambda m: m[1].upper(), entry.with_fields(r"{\1}")) or entry.example

@@ -17,6 +17,12 @@ theme:
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
+extra_css: [site.css]
+extra_javascript: [site.js]
+plugins:
+  - search:
+      separator: '[^\w]+'
+      fields: {title: {boost: 3}}  # by default, one word in any heading outranks a whole pasted message
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

@@ -51,6 +51,8 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
+    for name in "site.css", "site.js":
+        files.append(File.generated(config, name, abs_src_path=str(Path(__file__).with_name(name))))
     unread = [source_of(file) for file in files.documentation_pages()]
     while unread:
         page = unread.pop()
@@ -92,6 +94,10 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
 
     if source == DOCS / "reference/messages.md":
         markdown = format_messages(markdown)
+        page.meta["search"] = {"boost": 2}
+    elif source.is_relative_to(DOCS / "internals") or not source.is_relative_to(DOCS):
+        page.meta["search"] = {"boost": 0.3}
+    markdown = re.sub(r"(?m)^( *```)text$", r"\1{.text .output .no-copy}", markdown)
     markdown = re.sub(r"(?m)^```python(?=\n%)", "```text", markdown)  # a magic is not Python syntax
     markdown = LIST_ITEM.sub(indent_list_item, markdown)
     return TABS.sub(format_tabs, LINK_TARGET.sub(relocate, markdown))
