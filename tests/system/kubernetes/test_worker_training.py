@@ -72,3 +72,27 @@ print(weights.device, weights[:2].tolist())""") for number, book in enumerate(bo
     usage = json.loads(kube.exec(kube.broker("node2"), "reitos", "usage", "-o", "json"))
     assert {row["user"] for row in usage["rows"]} >= {user.name for user in users}
     assert [book.run("weights[0].item()").value for book in books] == ["1.0", "2.0"]
+
+
+def test_a_drain_also_moves_the_cell_that_waits_for_a_shared_gpu(kube, hub):
+    """Only one of the two fits on the GPU, so the other is paused when its pod is evicted."""
+    users = [hub.add_user(name).start(wait=False) for name in ("ada", "bob")]
+    books = [user.wait_ready().open("share.ipynb") for user in users]
+    kube.cordon("node1")
+    cells = [book.start("""
+import os, time, torch
+weights, count, steps, pods = torch.zeros(40 << 20).cuda(), torch.zeros(1).cuda(), 0, set()
+print("allocated", flush=True)
+while len(pods) < 2:
+    count += 1
+    steps += 1
+    pods.add(os.uname().nodename)
+    time.sleep(0.1)
+print(weights.device, count.item() == steps)""") for book in books]
+    for cell in cells:
+        cell.wait_for("allocated")
+    kube.uncordon("node1")
+    kube.drain("node2")
+    for cell in cells:
+        assert cell.finish().text == "allocated\ncuda:0 True\n", cell.shown
+    kube.wait(lambda: not any(user.workers() for user in users), "the workers to exit")
