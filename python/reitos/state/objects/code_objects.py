@@ -39,6 +39,8 @@ def function(save: Handlers, f: Any) -> How:
     if f.__globals__ is not save.live and (place := class_search.locate_function(f)):
         return AS_GLOBAL, to_stored(place[0]), place[1]
     where, content = globals_of(save, f.__globals__)
+    if type(where) is str and where != f.__globals__.get("__name__") and find(where, f.__qualname__) is f:
+        return AS_GLOBAL, where, f.__qualname__
     closure = f.__closure__
     contents = None
     if closure:
@@ -71,6 +73,9 @@ def globals_of(save: Handlers, g: dict[str, Any]) -> tuple[Any, ...]:
     module = sys.modules.get(name) if isinstance(name, str) else None
     if module is not None and vars(module) is g and vars(module).get("__spec__") is not None:
         return name, None
+    imported_as = getattr(g.get("__spec__"), "name", None)  # _collections_abc changes its __name__
+    if type(imported_as) is str and getattr(sys.modules.get(imported_as), "__dict__", None) is g:
+        return imported_as, None
     if id(g) not in save.globals:
         content = {k: v for k, v in g.items() if k != "__builtins__"}
         made = next((m for m in (module, *save.live.values())  # by types.ModuleType()

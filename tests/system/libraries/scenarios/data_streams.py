@@ -9,6 +9,14 @@ LOOP = """for epoch in range(3):
     for i, batch in enumerate(loader):
         seen.append({})
         save_if((epoch, i) == (1, 3)); kill_if((epoch, i) == (1, 6))"""
+BUILDERS = """import datasets, gzip, os, PIL.Image
+datasets.disable_progress_bars()
+with gzip.open("rows.gz", "wt") as file: file.write('{"a":1}\\n{"a":2}\\n')
+os.makedirs("images/cat"); PIL.Image.new("L", (2, 3)).save("images/cat/1.png")
+def load(**options):
+    files = {"json": "rows.gz", "csv": "rows.gz", "text": "rows.gz", "imagefolder": "images/**"}
+    return [datasets.load_dataset(kind, data_files=name, split="train", cache_dir=".cache", **options)
+            for kind, name in files.items()]"""
 NOISY = """import torch
 from torchdata.stateful_dataloader import StatefulDataLoader
 torch.manual_seed(0)
@@ -36,6 +44,11 @@ def stateful(name, subject, options):
 
 
 SCENARIOS = [
+    Scenario(
+        "datasets-builders", "datasets", "JSON, CSV, text and image files", overlay=None, extended=True,
+        before=[BUILDERS, "loaded = load()\nstreams = load(streaming=True)"],
+        after=["for each in *loaded, *streams, *load(): print([{k: getattr(v, 'size', v) for k, v in "
+               "row.items()} for row in each])"]),
     stream("files", "A shuffled stream of Parquet files",
            "datasets.load_dataset('parquet', data_files='*.parquet', split='train', streaming=True)",
            "loader = stream"),
