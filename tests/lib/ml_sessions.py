@@ -3,7 +3,7 @@
 import json
 
 from daemon import REPO
-from waiting import scaled
+from waiting import scaled, wait_until
 
 REPORTED = {case["name"]: (case["cells"], case["check"])
             for case in json.loads((REPO / "tests/lib/data/ml-training.json").read_text())}
@@ -27,4 +27,10 @@ def sleep(nb):
     status = nb.calm()
     assert "is not saved" not in status, status
     nb.run("%reitos keep off")
-    nb.sleeps()
+
+    def is_asleep():
+        nb.c.ws.pong()  # a slow trial restore outlasts the server's patience with a silent client
+        return nb.state() == "asleep"
+
+    wait_until(is_asleep, "the kernel to sleep", details=nb.model, interval=0.2)
+    assert nb.model()["pid"] == 0

@@ -56,5 +56,7 @@ power_off() {
     rm "node$1/pid"
 }
 
-mkfifo power
-while read -r state node; do "power_$state" "$node"; done <>power
+mkfifo power.new
+exec <>power.new
+mv power.new power # only now: a pipe that nobody has open drops its data
+while read -r state node; do "power_$state" "$node"; done
