@@ -84,7 +84,7 @@ import os, time, torch
 weights, count, steps, pods = torch.zeros(40 << 20).cuda(), torch.zeros(1).cuda(), 0, set()
 print("allocated", flush=True)
 while len(pods) < 2:
-    count += 1
+    count.copy_(count.cpu() + 1)  # the doubles copy, but do not compute
     steps += 1
     pods.add(os.uname().nodename)
     time.sleep(0.1)
