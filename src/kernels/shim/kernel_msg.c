@@ -22,12 +22,18 @@ struct kernel_messages {
     char *heard; /* ID of the last cell that the daemon has sent; or NULL */
 };
 
+/* Clients keep a copy of the model, which has the running request and the queue's length. */
+static void model_changed(struct kernel *k)
+{
+    k->host->changed(k->host->arg, k, 0);
+}
+
 static void set_busy(struct kernel *k, int busy)
 {
     k->active_us = sys.wall_us();
     k->stir_us = sys.mono_us();
     k->busy = busy;
-    k->host->changed(k->host->arg, k, 0);
+    model_changed(k);
 }
 
 /* ---- to the kernel ---- */
@@ -86,7 +92,7 @@ static void on_queue_send(void *arg, struct jmsg *m)
     autojmsg struct jmsg *copy = *h->subshell_id ? NULL : for_kernel(k, m);
     kernel_transmit(k, copy ? copy : m);
     kernel_interrupt_new_cell(k);
-    k->host->changed(k->host->arg, k, 0);
+    model_changed(k);
 }
 
 void kernel_say_aborted(struct kernel *k, struct jmsg *request)
@@ -132,6 +138,7 @@ void kernel_say_failed(struct kernel *k, struct jmsg *request, const char *cause
 static void on_queue_abort(void *arg, struct jmsg *request)
 {
     kernel_say_aborted(arg, request);
+    model_changed(arg);
 }
 
 static void on_queue_fail(void *arg, struct jmsg *request, const char *cause)
@@ -157,12 +164,14 @@ static int on_queue_admit(void *arg, struct jmsg *m)
     kernel_say(k, JCHAN_SHELL, "execute_reply", m,
                error_content("NoDevices", e.msg, k->execution_count));
     kernel_say_status(k, "idle", m);
+    model_changed(k);
     return rc;
 }
 
 static void on_queue_done(void *arg, struct jmsg *m)
 {
     kernel_cell_ended(arg, m);
+    model_changed(arg);
 }
 
 static const struct execq_ops queue_ops = {.send = on_queue_send,
@@ -374,6 +383,8 @@ static int send_queued(struct kernel *k, struct jmsg *m, const struct jhead *h, 
     int rc = execq_push(k->queue, m, &full);
     if (rc == ERR_BUSY)
         return refuse(k, m, h, "QueueFull", full.msg);
+    if (execq_waiting(k->queue))
+        model_changed(k);
     return rc < 0 ? err_set(e, rc, "%s", full.msg) : 0;
 }
 
