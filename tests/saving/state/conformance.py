@@ -211,11 +211,11 @@ class Values(list):
 def made():
     class Dispatch:
         def __reduce__(self): return made, ()
-    d = Dispatch(); d.ref = (i for i in () for _ in range(1)); return d
+    d = Dispatch(); d.ref = (i for i in () for _ in range(1)); d.heard = Values(); return d
 ''')
 sys.path.insert(0, os.path.abspath('site'))
-""", "import plotly.basedatatypes, statsmodels.base.data, bokeh.containers as bc\nlmf = plotly.basedatatypes.BaseFigure(2); lmt = lmf.data[0]; lmd = statsmodels.base.data.PandasData(globals()); lmv = bc.Values([1]); lmv.append(2); lmm = bc.made()",
-      check="lmt.color = 'red'; lmv.append(3); result = [lmf.data[0].color, lmd.design.names is globals(), lmv, lmv.owners, type(lmm).__name__]", alone=True)
+""", "import plotly.basedatatypes, statsmodels.base.data, bokeh.containers as bc\nlmf = plotly.basedatatypes.BaseFigure(2); lmt = lmf.data[0]; lmd = statsmodels.base.data.PandasData(globals()); lmv = bc.Values([1]); lmv.append(2); lmm = bc.made(); lmm.heard.append(4)",
+      check="lmt.color = 'red'; lmv.append(3); result = [lmf.data[0].color, lmd.design.names is globals(), lmv, lmv.owners, type(lmm).__name__, lmm.heard, list(lmm.ref)]", alone=True)
 story("function_of_a_renamed_module", "import os; frm = [os._check_methods]", check="result = frm[0] is os._check_methods", alone=True)
 story("settings_by_name", "from matplotlib import rcParams\nfrom numpy import sqrt, random as nr\nrcParams['lines.linewidth'] = 4.5", check="import matplotlib; result = [rcParams is matplotlib.rcParams, rcParams['lines.linewidth'], float(sqrt(4)), nr.__name__]", alone=True)
 story("magics", "%mkdir -p sub\n%cd -q sub\n%env MINE=1\n%load_ext autoreload\n%autoreload 2\n%alias greet echo hello %s\n%matplotlib inline\nfrom IPython.core.magic import register_line_magic\n@register_line_magic\ndef twice(line): return line * 2\ndel twice\n%alias_magic often timeit",

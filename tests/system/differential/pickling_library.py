@@ -122,3 +122,13 @@ class Sampler:
 
     def __setstate__(self, state):
         vars(self).update(state, generator=random.Random(os.getpid()))
+
+
+def make_dispatcher():
+    class Dispatcher:
+        def __reduce__(self):
+            return make_dispatcher, ()
+
+    dispatcher = Dispatcher()
+    dispatcher.generator, dispatcher.names = random.Random(1), (name for name in "ab")
+    return dispatcher

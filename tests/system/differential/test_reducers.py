@@ -22,6 +22,8 @@ EXACT = {
     "data beside a credential": ("client, lexer = lib.Client('hunter2'), lib.Lexer()",
                                  "client.host, client.retries, lexer.token, lexer.rules"),
     "data beside a replaced object": ("sampler = lib.Sampler()", "sampler.seen"),
+    "helpers that a reducer sets": ("dispatcher = lib.make_dispatcher(); dispatcher.generator.random()",
+                                    "dispatcher.generator.random(), list(dispatcher.names)"),
     "cycles": ("""class Node:
     def get(self): return 7
 method = Node().get; method.__self__.last = method

@@ -19,7 +19,7 @@ import functools
 import re
 import sys
 import types
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 from reitos import adapters
@@ -91,6 +91,8 @@ class Planner:
         self.cuts: dict[int, tuple[object, str]] = {}
         self.additions: dict[int, object] = {}  # by id(): dicts of attributes that are set after a reducer
         self.must_repeat = False
+        self._optional: dict[int, tuple[object, Hashable]] = {}  # by id(): the arguments of may_omit()
+        self._unsaveable_kinds: set[Hashable] = set()
         self._count = self._repeats = self._cuts_before = 0
 
     def begin(self, is_repeated: bool) -> None:
@@ -100,6 +102,14 @@ class Planner:
             self._repeats = self._cuts_before = 0
         self._repeats += len(self.cuts) > self._cuts_before
         self._count, self._cuts_before, self.must_repeat = 0, len(self.cuts), False
+
+    def may_omit(self, v: object, kind: Hashable) -> bool:
+        """For a part that a restore can recreate: whether one of its `kind` has failed to save.
+
+        The first such failure repeats the variable.
+        """
+        self._optional[id(v)] = v, kind
+        return kind in self._unsaveable_kinds
 
     def _merely_holds(self, owner: Any) -> bool:
         tp = type(owner)
@@ -148,6 +158,10 @@ class Planner:
         if any(str(class_name(type(owner))[0]).startswith(SAVING_PACKAGES) for owner in owners):
             return None
         v = trail[-1]
+        if id(v) in self._optional and (kind := self._optional[id(v)][1]) not in self._unsaveable_kinds:
+            self._unsaveable_kinds.add(kind)
+            self.must_repeat = True
+            return None
         if is_cut := id(v) in self.cuts:
             why = f"{class_name(type(v))[1]} {UNCOPYABLE} ({self.cuts[id(v)][1]})"
         if any(map(substitutes.is_closed, owners)) and (is_resource or not is_a(error, Unsaveable)):

@@ -127,10 +127,10 @@ def is_annotation(tp: type, name: object, value: object) -> bool:
     return not is_secret and not any(name in DICT(t) for t in MRO(tp))  # a descriptor has stored its result
 
 
-def is_set_by(function: Any, name: str, value: object) -> bool:
-    """Whether the function that rebuilds an object also gives it this helper. Data may have changed since."""
+def is_recreated(save: Handlers, function: Any, name: str, value: object) -> bool:
+    """Whether an attribute cannot be saved, and the function that rebuilds its object sets it again."""
     return (type(function) is types.FunctionType and name in function.__code__.co_names
-            and not round_trip.is_data(value))
+            and save.placeholders.may_omit(value, (function, name, type(value))))
 
 
 def left_out(save: Handlers, v: Any, state: Any, function: Any = None) -> dict[str, Any] | None:
@@ -149,7 +149,8 @@ def left_out(save: Handlers, v: Any, state: Any, function: Any = None) -> dict[s
     if not names:
         return None
     extra = {name: x for name, x in found.items() if name in names and (
-        name in set_names or is_annotated and is_annotation(tp, name, x) and not is_set_by(function, name, x))}
+        name in set_names
+        or is_annotated and is_annotation(tp, name, x) and not is_recreated(save, function, name, x))}
     if extra:
         save.placeholders.additions[id(extra)] = extra
     return extra or None
