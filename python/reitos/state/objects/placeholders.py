@@ -19,7 +19,7 @@ import functools
 import re
 import sys
 import types
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from reitos import adapters
@@ -91,8 +91,8 @@ class Planner:
         self.cuts: dict[int, tuple[object, str]] = {}
         self.additions: dict[int, object] = {}  # by id(): dicts of attributes that are set after a reducer
         self.must_repeat = False
-        self._optional: dict[int, tuple[object, Hashable]] = {}  # by id(): the arguments of may_omit()
-        self._unsaveable_kinds: set[Hashable] = set()
+        self._optional: dict[int, tuple[object, object]] = {}  # by id(): the arguments of may_omit()
+        self._unsaveable_kinds: set[object] = set()
         self._count = self._repeats = self._cuts_before = 0
 
     def begin(self, is_repeated: bool) -> None:
@@ -103,7 +103,7 @@ class Planner:
         self._repeats += len(self.cuts) > self._cuts_before
         self._count, self._cuts_before, self.must_repeat = 0, len(self.cuts), False
 
-    def may_omit(self, v: object, kind: Hashable) -> bool:
+    def may_omit(self, v: object, kind: object) -> bool:
         """For a part that a restore can recreate: whether one of its `kind` has failed to save.
 
         The first such failure repeats the variable.
