@@ -20,6 +20,7 @@ def nvrtc_folder():
 def environment(cuda, *folders):
     return {
         "CUDA_DOUBLE_STATE": cuda.env["CUDA_DOUBLE_STATE"],
+        "LD_PRELOAD": cuda.env["LD_PRELOAD"],  # hides the double from NVRTC
         "LD_LIBRARY_PATH": ":".join(map(str, [cuda.folder, *folders])),
     }
 
