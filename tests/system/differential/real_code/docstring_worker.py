@@ -26,6 +26,7 @@ from IPython.core.interactiveshell import InteractiveShell
 from traitlets.config import Config
 
 CPU_LIMIT_S, TIMEOUT_S = 10, 240
+STEP_CPU_LIMIT_S = 3 * CPU_LIMIT_S  # a statement that barely fits a plain run is also restored and saved
 ONLY_IMPORTS = re.compile(r"pass|(import|from) [^;]*")
 OUTSIDE = {"socket.connect", "socket.bind", "socket.sendto", "socket.getaddrinfo", "socket.gethostbyname",
            "webbrowser.open"}
@@ -48,13 +49,13 @@ def refuse_network(event, _):
         raise PermissionError("examples run without a network")
 
 
-def in_child(function, *args):
+def in_child(function, *args, cpu_limit_s=CPU_LIMIT_S):
     """The JSON result of a call in a forked process. Raises ChildProcessError if that fails."""
     reader, writer = os.pipe()
     if (pid := os.fork()) == 0:
         try:
             signal.alarm(TIMEOUT_S)
-            signal.setitimer(signal.ITIMER_PROF, CPU_LIMIT_S)
+            signal.setitimer(signal.ITIMER_PROF, cpu_limit_s)
             try:
                 reply = {"result": function(*args)}
             except Exception:
@@ -79,13 +80,25 @@ def captured():
         yield output
 
 
+@contextlib.contextmanager
+def repeatable_entropy(seed):
+    """NumPy's unseeded generators would differ between runs, and masks cannot cover every such difference."""
+    if module := sys.modules.get("numpy.random.bit_generator"):
+        original, module.randbits = module.randbits, random.Random(seed).getrandbits
+    try:
+        yield
+    finally:
+        if module:
+            module.randbits = original
+
+
 def run_statement(shell, run, source):
     if not run["outputs"]:
         random.seed(0)
         for module, seed in ("numpy.random", "seed"), ("torch", "manual_seed"):
             if module in sys.modules:
                 getattr(sys.modules[module], seed)(0)
-    with captured() as output:
+    with captured() as output, repeatable_entropy(len(run["outputs"])):
         result = shell.run_cell(source, store_history=True)
         if not result.success:
             error = result.error_before_exec or result.error_in_exec
@@ -143,7 +156,8 @@ def run_with_restores(shell, statements):
         for sources in [*grouped(statements), []]:
             image = os.memfd_create("image")
             images.callback(os.close, image)
-            run, previous = in_child(step, shell, run, sources, previous, image), image
+            run = in_child(step, shell, run, sources, previous, image, cpu_limit_s=STEP_CPU_LIMIT_S)
+            previous = image
     return run
 
 
