@@ -56,6 +56,8 @@ static void take_first(struct last *l, const struct jmsg *m, const struct jhead 
     autojson json_t *request = NULL;
     int of_cell = !strcmp(h->parent_type, "execute_request");
     l->begun = of_cell || !strcmp(h->msg_type, "execute_request");
+    if (of_cell)
+        delivery_record(&l->k->delivery, h->parent_id);
     if (of_cell && !ends_cell(m, h) && jmsg_json(m, JPART_PARENT, &request, NULL) == 0)
         l->request = jmsg_from_json(JCHAN_SHELL, request, NULL, NULL, NULL);
 }

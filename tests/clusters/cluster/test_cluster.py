@@ -385,6 +385,21 @@ def test_cell_at_a_node_that_stood_still(cluster, rounds):
 
 
 @pytest.mark.extended
+def test_cell_that_began_in_the_superseded_process_is_answered(cluster):
+    """The stalled node resumes its kernel while the other one is still starting its own."""
+    c = cluster(3)
+    a = c.nodes[0]
+    nb = notebook_at(c, a, a, "superseded")
+    pid = nb.text("import os, time; n = 0; print(os.getpid())")
+    nb.calm()
+    with a.halted():
+        request = nb.c.execute_async(f"n += 1\nwhile os.getpid() == {pid}: time.sleep(0.01)")
+        wait_until(lambda: any(nb.kid in runs_at(d) for d in c.nodes[1:]), "failover")
+    status = nb.collect(request).status
+    assert nb.text("print(n)").endswith("1" if status == "ok" else "0")
+
+
+@pytest.mark.extended
 def test_kernel_without_versions_is_taken_over_once(cluster):
     """No cell has run. The first of those that may have it is slow to start it, so that the second one's turn
     comes, too."""

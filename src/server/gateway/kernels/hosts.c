@@ -43,14 +43,15 @@ static void forget(struct kernel *k, struct sent *s)
 
 void kernel_drop_sent(struct kernel *k)
 {
+    k->unanswered = jmsg_unref(k->unanswered);
     while (!list_empty(&k->unbegun))
         forget(k, container_of(k->unbegun.next, struct sent, link));
 }
 
-static int is_cell(const struct sent *s, const char *id)
+static int is_cell(struct jmsg *m, const char *id)
 {
     const struct jhead *h;
-    return jmsg_head(s->m, &h, NULL) == 0 && !strcmp(h->msg_id, id);
+    return jmsg_head(m, &h, NULL) == 0 && !strcmp(h->msg_id, id);
 }
 
 /* What has been sent, up to `last`. */
@@ -69,10 +70,12 @@ static void forget_sent(struct kernel *k, const struct sent *last)
 
 void kernel_forget_heard(struct kernel *k, const char *heard)
 {
+    if (k->unanswered && is_cell(k->unanswered, heard))
+        k->unanswered = jmsg_unref(k->unanswered);
     list_foreach(it, &k->unbegun)
     {
         const struct sent *s = container_of(it, struct sent, link);
-        if (s->sent && is_cell(s, heard)) {
+        if (s->sent && is_cell(s->m, heard)) {
             forget_sent(k, s);
             return;
         }
@@ -157,18 +160,25 @@ void kernel_send_later(struct kernel *k, struct jmsg *m)
 void kernel_begun(struct kernel *k, struct jmsg *m)
 {
     const struct jhead *said;
-    if (list_empty(&k->unbegun) || jmsg_head(m, &said, NULL) < 0)
+    if ((list_empty(&k->unbegun) && !k->unanswered) || jmsg_head(m, &said, NULL) < 0)
         return;
     int answers = !strcmp(said->msg_type, "execute_reply"); /* all that is said of an aborted one */
     const char *id = answers ? said->parent_id : said->msg_id;
     if (!answers && strcmp(said->msg_type, "execute_request") != 0)
         return;
+    if (answers && k->unanswered && is_cell(k->unanswered, id))
+        k->unanswered = jmsg_unref(k->unanswered);
     list_foreach(it, &k->unbegun)
     {
         struct sent *s = container_of(it, struct sent, link);
         int waited = s->returned && !s->sent; /* for devices: that is in the journal, too */
-        if (!waited && is_cell(s, id))
-            forget(k, s);
+        if (waited || !is_cell(s->m, id))
+            continue;
+        if (!answers && !k->host->name && !*said->subshell_id) {
+            jmsg_unref(k->unanswered);
+            k->unanswered = jmsg_ref(s->m);
+        }
+        forget(k, s);
     }
 }
 
@@ -242,8 +252,21 @@ void kernel_found(struct kernel *k)
     send_anew(k);
 }
 
+/* A cell that began here after the failover is unknown to the new node, and the stopped process
+ * does not answer it. Resent without an epoch, it gets an error and never runs. */
+static void resend_unanswered(struct kernel *k)
+{
+    struct sent *s = xcalloc(1, sizeof *s);
+    *s = (struct sent){.m = jmsg_ref(k->unanswered), .again = 1, .epoch = EPOCH_UNKNOWN};
+    list_append(k->unbegun.next, &s->link); /* first */
+    k->nunbegun++;
+}
+
 static void leave_here(struct kernel *k)
 {
+    if (k->moves_to && k->unanswered)
+        resend_unanswered(k);
+    k->unanswered = jmsg_unref(k->unanswered);
     if (!k->moves_to) /* else it was ended here, and has given nothing back */
         forget_sent(k, NULL);
     merge_kernel_gone(k->gw, k->id);

@@ -48,6 +48,7 @@ struct kernel {
     struct resume *resume; /* what each client session has received; NULL until first needed */
     struct list unbegun;   /* struct sent: for a kernel of another node, in case that is lost */
     size_t nunbegun;
+    struct jmsg *unanswered;    /* the cell that has begun on this node; or NULL */
     int64_t epoch;              /* shim/delivery.h; negative until a new host has reported it */
     int64_t lost_us;            /* monotonic: its node tells nothing of it since then; 0: it does */
     struct host *claimed;       /* says that it runs it, too; the records are asked */
