@@ -2,6 +2,7 @@
 
 import os
 import random
+import select
 import socket
 import types
 
@@ -131,4 +132,5 @@ def make_dispatcher():
 
     dispatcher = Dispatcher()
     dispatcher.generator, dispatcher.names = random.Random(1), (name for name in "ab")
+    dispatcher.poller = select.poll()
     return dispatcher

@@ -165,6 +165,7 @@ def test_only_the_differences_are_named(resumed):
     assert sorted(line for line in resumed[2].splitlines() if "Not " in line) == [
         "Not restored exactly: client (Client does not pickle its password, session).",
         "Not restored exactly: connected (Connected does not pickle its socket).",
+        "Not restored exactly: dispatcher (Dispatcher does not pickle its poller).",
         "Not restored exactly: mapped (an array is now a copy, not shared with other processes or a file).",
         "Not restored exactly: sampler (Sampler does not pickle its generator).",
         "Not restored exactly: scratch (a temporary folder had been deleted, and is now empty)."], resumed[2]
@@ -175,6 +176,14 @@ def test_every_variable_that_leads_to_an_inexact_object_is_named(kernel):
     kernel.kill()
     kernel.run("pass")
     assert kernel.notices[-1].variables == {"inexact": ["con", "table"]}
+
+
+def test_helper_that_is_recreated_instead_of_saved_is_named(kernel):
+    run_and_save(kernel, "import pickling_library as lib; used = lib.make_dispatcher()",
+                 "used.poller.register(1); next(used.names); holder, other = [used], [1]")
+    kernel.kill()
+    assert kernel.run("print(used.poller.poll(0), list(used.names))").stdout == "[] ['b']\n"
+    assert kernel.notices[-1].variables == {"inexact": ["holder", "used"]}
 
 
 def test_reducers_leave_live_objects_unchanged(kernel):

@@ -89,10 +89,14 @@ def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
         raise Unsaveable("__reduce__() did not return a callable and its arguments")
     function, args, state, items, pairs, setter = reduced + (None,) * (6 - len(reduced))
     may_call(save, function)
-    extra = setter is not set_and_check and left_out(save, v, state, function)
+    extra = setter is not set_and_check and left_out(save, v, state)
     if setter is None and (dropped := cleared_callbacks(v, state) or dropped_labels(v, args, state)):
         extra = extra or {}
         extra.update(dropped | extra)
+    if extra and (omitted := [name for name, x in extra.items() if is_recreated(save, function, name, x)]):
+        for name in omitted:
+            del extra[name]
+        state, setter = (state, setter, save.variable, type(v).__name__, omitted), set_and_note_omitted
     if extra:
         state, setter = (state, setter, extra), set_with_attributes
     if kind := save.unverified.get(id(type(v))):
@@ -130,10 +134,10 @@ def is_annotation(tp: type, name: object, value: object) -> bool:
 def is_recreated(save: Handlers, function: Any, name: str, value: object) -> bool:
     """Whether an attribute cannot be saved, and the function that rebuilds its object sets it again."""
     return (type(function) is types.FunctionType and name in function.__code__.co_names
-            and save.placeholders.may_omit(value, (function, name, type(value))))
+            and name not in set_names and save.placeholders.may_omit(value, (function, name, type(value))))
 
 
-def left_out(save: Handlers, v: Any, state: Any, function: Any = None) -> dict[str, Any] | None:
+def left_out(save: Handlers, v: Any, state: Any) -> dict[str, Any] | None:
     """Attributes that the notebook or another library has given to `v`, and that its reducer does not tell.
 
     Another library's count only for `save.annotated`: a handler or round_trip.py takes care of other classes.
@@ -149,8 +153,7 @@ def left_out(save: Handlers, v: Any, state: Any, function: Any = None) -> dict[s
     if not names:
         return None
     extra = {name: x for name, x in found.items() if name in names and (
-        name in set_names
-        or is_annotated and is_annotation(tp, name, x) and not is_recreated(save, function, name, x))}
+        name in set_names or is_annotated and is_annotation(tp, name, x))}
     if extra:
         save.placeholders.additions[id(extra)] = extra
     return extra or None
@@ -216,6 +219,13 @@ def set_with_attributes(v: Any, state: Any) -> None:
     elif inner is not None:
         set_state(v, inner)
     object.__getattribute__(v, "__dict__").update(attributes)
+
+
+def set_and_note_omitted(v: Any, state: Any) -> None:
+    """Gives a restored object its state, and reports the attributes that were recreated instead of saved."""
+    inner, setter, variable, kind, omitted = state
+    set_with_attributes(v, (inner, setter, ()))
+    round_trip.note_omitted(v, variable, kind, omitted)
 
 
 def set_and_check(v: Any, state: Any) -> None:

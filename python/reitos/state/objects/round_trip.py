@@ -232,10 +232,15 @@ def complete(v: object, variable: str, kind: str, recorded: Record, assigned: Co
             lost.append(name)
     _report(v, [name for name in lost if name in data])  # the save has judged the others
     if lost:
-        cause = f"{kind} does not pickle its {abridged(sorted(lost))}"
-        note_loss(variable, cause)
-        if variable.isidentifier():
-            _incomplete[id(v)] = v, cause
+        note_omitted(v, variable, kind, lost)
+
+
+def note_omitted(v: object, variable: str, kind: str, names: list[str]) -> None:
+    """`v`, of the class named `kind`, was restored without the earlier values of the attributes `names`."""
+    cause = f"{kind} does not pickle its {abridged(sorted(names))}"
+    note_loss(variable, cause)
+    if variable.isidentifier():
+        _incomplete[id(v)] = v, cause
 
 
 def note_loss(variable: str, cause: str) -> None:
