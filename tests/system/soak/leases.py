@@ -123,8 +123,12 @@ class Watcher:
         self.pinned(loans)
 
     def pinned(self, loans):
-        """Processes follow in a moment, so only those that stray for long count."""
-        pids = {k["id"]: k["pid"] for k in self.get("reitos/api/kernels")["kernels"]}
+        """Processes follow in a moment, so only those that stray for long count.
+
+        A process is pinned when its cell starts. A cell that has its lease may still wait for a new process.
+        """
+        pids = {k["id"]: k["pid"] for k in self.get("reitos/api/kernels")["kernels"]
+                if k["running"] or not k["waiting"]}
         now = set()
         for loan in loans:
             pid = pids.get(loan["kernel"])
