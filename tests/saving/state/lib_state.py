@@ -5,6 +5,8 @@ import os
 import subprocess
 from pathlib import Path
 
+from waiting import scaled
+
 REPO = Path(__file__).resolve().parents[3]
 BUILD = Path(os.environ.get("REITOS_BUILD", REPO / "build")).resolve()
 HERE = Path(__file__).parent
@@ -16,7 +18,7 @@ def python(*args, check=True, cwd=None, hashseed="7", interpreter=PYTHON, **vari
     env = dict(os.environ, PYTHONPATH=str(BUILD / "python"), PYTHONHASHSEED=hashseed,
                OPENBLAS_NUM_THREADS="1", **variables)
     done = subprocess.run([interpreter, *map(str, args)], capture_output=True,
-                          text=True, env=env, cwd=cwd, timeout=120)
+                          text=True, env=env, cwd=cwd, timeout=scaled(120))
     if check and done.returncode != 0:
         raise AssertionError(f"exit {done.returncode}: {done.stdout[-2000:]}{done.stderr[-4000:]}")
     return done
