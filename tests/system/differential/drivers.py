@@ -118,6 +118,14 @@ class PlainKernel(Kernel):
             self.close()
             raise
 
+    def run(self, code, history=True):
+        """Also waits for the reply: ipykernel 7.3 can overlook a request that arrives while it sends one."""
+        request = self.send(code, history)
+        output = self.collect(request)
+        while self._client.get_shell_msg(timeout=TIMEOUT_S)["parent_header"]["msg_id"] != request:
+            pass
+        return output
+
     def send(self, code, history):
         return self._client.execute(code, store_history=history, allow_stdin=False, stop_on_error=False)
 
