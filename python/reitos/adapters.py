@@ -59,7 +59,8 @@ class Rule(NamedTuple):
 _adapters: list[Adapter] = []
 _rules: dict[str, Rule] = {}  # by qualified class name; the latest registration wins
 _vouched: set[str] = set()
-_process_state: list[str] = []  # glob patterns
+# Glob patterns. Python 3.14 sets ast._Unparser on the first ast.unparse(), which the kernel itself calls.
+_process_state: list[str] = ["ast._Unparser"]
 
 
 class Adapter:
