@@ -52,7 +52,8 @@ for _ in range(500):
 
 def test_lines_that_a_cell_runs_do_not_grow_with_the_variables():
     check("""
-import os, sys, types
+import sys, types
+from reitos.state.daemon.channel import memory_file
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.effects import Watch
 from reitos.state.saving.image_writer import collect
@@ -66,7 +67,7 @@ def count_lines(variables):
         watch.begin(types.SimpleNamespace(raw_cell=source, transformed_cell=source, store_history=True))
         exec(code, namespace)
         assert watch.fields()["writes"] == ["x"]
-        changes.save(collect(namespace), {}, os.memfd_create("image"), code)
+        changes.save(collect(namespace), {}, memory_file("image"), code)
         sys.settrace(None)
     return len(lines)
 

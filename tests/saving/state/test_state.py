@@ -901,3 +901,14 @@ def test_python_without_extension(daemon_factory, tmp_path, monkeypatch):
     compiler.chmod(0o700)
     n.server.api("POST", f"api/kernels/{n.kid}/restart", expect=200)
     assert "This kernel has saved no variables yet" in n.text("%reitos status")
+
+
+def test_trusted_certificates_are_restored(nb):
+    """The restore needs a file in memory, and some of the other interpreters lack os.memfd_create()."""
+    nb.run("import ssl; context = ssl.create_default_context(cafile='/etc/ssl/certs/ca-certificates.crt')")
+    before = nb.text("print(len(context.get_ca_certs()))")
+    pid = nb.pid()
+    nb.settle(3)
+    nb.kill(pid)
+    nb.run("pass")
+    assert int(nb.text("print(len(context.get_ca_certs()))")) == int(before) > 0

@@ -20,6 +20,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
+from reitos import _state
 from reitos.adapters import Unsaveable
 from reitos.state.objects import findings
 from reitos.state.objects.built_in import BuiltIn
@@ -111,7 +112,7 @@ def restore_dataset(cls: type, exported: bytes | None, params: dict[str, Any], f
     dataset._handle, dataset.version = None, 0
     if exported is None:
         return dataset
-    with _quiet() as basic, open(os.memfd_create("lightgbm"), "wb") as file:
+    with _quiet() as basic, open(_state.memory_file("lightgbm"), "wb") as file:
         file.write(exported)
         file.flush()
         path, handle = basic._c_str(f"/proc/self/fd/{file.fileno()}"), ctypes.c_void_p()

@@ -19,6 +19,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
+from reitos import _state
 from reitos.adapters import Adapter, Unsaveable
 
 adapter = Adapter("ssl")
@@ -166,7 +167,7 @@ def reduce_context(context: Any) -> tuple[Any, ...]:
 
 def _trust(context: Any, blocks: bytes) -> None:
     """The argument `cadata` would ignore revocation lists."""
-    with open(os.memfd_create("certificates"), "wb") as file:
+    with open(_state.memory_file("certificates"), "wb") as file:
         file.write(blocks)
         file.flush()
         NATIVE.load_verify_locations(context, f"/proc/self/fd/{file.fileno()}")

@@ -9,11 +9,11 @@ import functools
 import importlib
 import inspect
 import json
-import os
 import weakref
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from reitos import _state
 from reitos.adapters import Unsaveable
 from reitos.state.adapters._replay import ARRAY_PACKAGES, Checksum
 from reitos.state.objects import findings
@@ -119,13 +119,13 @@ def _attributes(matrix: Any) -> dict[str, Any]:
 
 @adapter.exact_reducer("xgboost.core.DMatrix")
 def _reduce_matrix(matrix: Any) -> tuple[Any, ...]:
-    with open(os.memfd_create("xgboost"), "rb") as file:
+    with open(_state.memory_file("xgboost"), "rb") as file:
         matrix.save_binary(f"/proc/self/fd/{file.fileno()}")
         return restore_matrix, (file.read(), matrix.nthread), _attributes(matrix)
 
 
 def restore_matrix(exported: bytes, threads: int) -> Any:
-    with open(os.memfd_create("xgboost"), "wb") as file:
+    with open(_state.memory_file("xgboost"), "wb") as file:
         file.write(exported)
         file.flush()
         path = f"/proc/self/fd/{file.fileno()}"
