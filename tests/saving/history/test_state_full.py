@@ -9,6 +9,7 @@ import time
 import pytest
 from daemon import VENV
 from live_notebook import Notebook
+from waiting import wait_until
 
 PYTHON = str(VENV / "bin/python")
 SIZE = 100  # MiB of the data folder's disk
@@ -60,7 +61,8 @@ def test_full_disk(small):
     before = room(folder)
     nb.run("huge = np.random.rand(15_000_000)")
     refused(nb, "the disk is full")
-    assert room(folder) > before - 5
+    # The kernel repeats the save at growing intervals, and each attempt fills the disk until it is refused.
+    wait_until(lambda: room(folder) > before - 5, "the space of the refused save", details=lambda: room(folder))
     for cell in EDITS:
         nb.run(cell)
     refused(nb, "the disk is full")
