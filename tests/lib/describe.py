@@ -68,9 +68,11 @@ def memory_of(array):
 
 
 class Walk:
-    """`layout`: also how arrays lie in memory, which copies of them need not keep."""
+    """`layout`: also how arrays lie in memory, which copies of them need not keep.
+    `alike`: names of types whose instances all get the same description."""
 
-    def __init__(self, layout=True):
+    def __init__(self, layout=True, alike=()):
+        self.alike = alike
         self.numbers, self.keep, self.memory, self.at, self.layout = {}, [], [], None, layout
 
     def name(self, name, value):
@@ -86,6 +88,8 @@ class Walk:
         return [digest.hexdigest()[:16], lines]
 
     def node(self, v):
+        if self.alike and type(v).__name__ in self.alike:
+            return " or ".join(self.alike), []
         if isinstance(v, float) and type(v) is float:
             return v.hex(), []
         if type(v) is int and ADDRESS < v < 1 << 47:
@@ -270,8 +274,8 @@ def draws():
     return found
 
 
-def describe(namespace, skip=(), layout=True):
-    walk = Walk(layout)
+def describe(namespace, skip=(), layout=True, alike=()):
+    walk = Walk(layout, alike)
     found = [(str(n), v) for n, v in list(namespace.items())]
     names = {n: walk.name(n, v) for n, v in found if n not in skip and not OWN_NAMES.fullmatch(n)}
     return {"names": names, "memory": walk.shared(), "process": process(), "random": draws()}

@@ -4,8 +4,10 @@ import re
 
 from daemon import REPO
 
-DESCRIBE = ("print(__import__('json').dumps((lambda d: [d['names'], d['memory']])(__import__('runpy').run_path("
-            f"{str(REPO / 'tests/lib/describe.py')!r})['describe'](globals(), skip=%r))))")
+DESCRIBE_WITH = (
+    "print(__import__('json').dumps((lambda d: [d['names'], d['memory']])(__import__('runpy').run_path("
+    f"{str(REPO / 'tests/lib/describe.py')!r})['describe'](globals(), %s))))")
+DESCRIBE = DESCRIBE_WITH % "skip=%r"
 NOT_SAVED = re.compile(r"^  (\S.*?) is not saved: (.*)$", re.M)
 
 
