@@ -122,9 +122,11 @@ class Slurm:
     def kill(self, job):
         """All its processes at once, as when its host is lost or has no memory left."""
         while found := self.processes_of(job):  # some may just have begun
-            for pid in sorted(found, reverse=True):  # a daemon whose parent has ended would end in order
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            # A running daemon would replace its dead shim, and processes_of() misses a process during exec.
+            for number in signal.SIGSTOP, signal.SIGKILL:
+                for pid in sorted(found, reverse=True):  # a daemon whose parent has ended would end in order
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, number)
 
     def processes_of(self, job):
         """Other tests' clusters use the same job numbers."""

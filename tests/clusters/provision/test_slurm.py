@@ -66,8 +66,10 @@ class Site:
         finally:
             for log in sorted(Path(self.cluster.home).glob("slurm-*.log")):
                 print(log.read_text())  # shown when the test has failed
-            self.cluster.close()
-            self.slurm.close()
+            try:
+                self.cluster.close()
+            finally:
+                self.slurm.close()
 
 
 @pytest.fixture
