@@ -3,8 +3,10 @@
 A manager listens on every interface, hence the namespace. It has no name, so it reports to no catalog.
 """
 
+import contextlib
 import fcntl
 import os
+import signal
 import socket
 import struct
 import subprocess
@@ -32,14 +34,23 @@ def run_with_worker(cli, *arguments, timeout=scaled(170)):
     return done.stderr
 
 
+def kill_worker(leader):
+    """Kills its tasks too. On a busy host a library can miss getting its own process group, and a worker
+    that is asked to stop then signals that group and waits forever."""
+    for pid in leader, *map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with contextlib.suppress(ProcessLookupError):
+            if os.getsid(pid) == leader:
+                os.kill(pid, signal.SIGKILL)
+
+
 def main():
     with socket.socket() as control:
         fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
     command = ["vine_worker", "--cores=1", "--memory=500", "--disk=200", "--parent-death", "--max-backoff=1",
                "--workspace", os.path.expanduser(f"~/worker-{os.getpid()}"), "127.0.0.1", str(PORT)]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as worker:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, start_new_session=True) as worker:
         status = subprocess.call(sys.argv[1:])
-        worker.terminate()
+        kill_worker(worker.pid)
     return status
 
 
