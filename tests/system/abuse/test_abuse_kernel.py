@@ -202,7 +202,8 @@ for i in range(50_000):
 
 
 @pytest.fixture(scope="module")
-def fake(daemon):
+def other_kernel(daemon):
+    """Installs the fake kernelspec, and starts a real kernel."""
     folder = Path(daemon.jupyter_data, "kernels", "fake")
     folder.mkdir(parents=True)
     (folder / "fake.py").write_text(FAKE)
@@ -212,11 +213,18 @@ def fake(daemon):
         "display_name": "Fake", "language": "none"}))
     server = Server(daemon.url, daemon.token)
     good = server.start_kernel(name="python3")
+    yield server, good
+    server.stop_kernel(good)
+
+
+@pytest.fixture
+def fake(other_kernel):
+    """A new connection for each test: one that nobody reads answers no ping, and the daemon closes it."""
+    server, good = other_kernel
     client = server.connect(good)
     client.execute("1")
     yield client
-    client.close()
-    server.stop_kernel(good)
+    client.drop()
 
 
 def shim_pid(d):
