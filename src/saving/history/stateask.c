@@ -627,7 +627,8 @@ static int list_missing(struct ask *a, int fd, json_t *missing)
     struct state_image *img = NULL;
     if (fstat(fd, &st) < 0)
         return err_errno(&a->e, errno, "state of a kernel");
-    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    /* Before 6.7, Linux refuses even a read-only MAP_SHARED of a write-sealed file. */
+    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
     if (p == MAP_FAILED)
         return err_errno(&a->e, errno, "mapping the state of a kernel");
     int rc = state_image_open(p, (size_t)st.st_size, &img, &a->e);

@@ -70,7 +70,8 @@ static int map_sealed(int fd, size_t max, struct mapped *ret, struct err *e)
     if (st.st_size <= 0 || (uint64_t)st.st_size > max)
         return err_set(e, ERR_TOO_LARGE, "the kernel sent %lld bytes, the limit is %zu",
                        (long long)st.st_size, max);
-    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    /* Before 6.7, Linux refuses even a read-only MAP_SHARED of a write-sealed file. */
+    void *p = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
     if (p == MAP_FAILED)
         return err_errno(e, errno, "mapping the state of a kernel");
     *ret = (struct mapped){p, (size_t)st.st_size};

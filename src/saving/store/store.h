@@ -74,8 +74,8 @@ int store_put(struct store_batch *b, const struct chunk_id *refs, size_t nrefs, 
 int store_put_pieces(struct store_batch *b, const void *data, size_t len, struct chunk_id *ids,
                      struct err *e) WARN_UNUSED;
 size_t store_pieces(size_t len);
-/* Declares that the batch's input lies in a MAP_SHARED file mapping. Puts then release the pages
- * they have read, so about 40 MiB stay resident. Call it with NULL and 0 before munmap(). */
+/* Declares that the batch's input lies in a shared or read-only file mapping. Puts then release the
+ * pages they have read, so about 40 MiB stay resident. Call it with NULL and 0 before munmap(). */
 void store_stream_from(struct store_batch *b, void *mapping, size_t len);
 /* Reports bytes that the caller read itself. Addresses outside the mapping are ignored. */
 void store_stream_consumed(struct store_batch *b, const void *data, size_t len);
