@@ -63,7 +63,8 @@ lint:
 	@scripts/check.sh setup style lint
 
 format:
-	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format-14 -i
+	@scripts/testenv.sh format scripts/lint/format-requirements.txt
+	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs build/venv-format/bin/clang-format -i
 
 clean:
 	@if [ -f build/build.ninja ]; then ninja -C build -t clean; fi

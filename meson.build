@@ -3,7 +3,7 @@ project('reitos', 'c',
     check: true).stdout().strip(),
   license: 'Apache-2.0',
   meson_version: '>=1.0.0',
-  default_options: ['c_std=gnu11', 'warning_level=2', 'werror=true', 'buildtype=debugoptimized'])
+  default_options: ['c_std=gnu11', 'warning_level=2', 'buildtype=debugoptimized'])
 
 cc = meson.get_compiler('c')
 add_project_arguments(
@@ -34,7 +34,7 @@ if package == 'wheel'
   private_dir = wheel_prefix / 'lib/reitos'
   share_dir = wheel_prefix / 'share/reitos'
 else
-  py = import('python').find_installation('/usr/bin/python3')
+  py = import('python').find_installation(get_option('interpreter'))
   bin_dir = get_option('bindir')
   private_dir = 'lib/reitos'
   share_dir = get_option('datadir') / 'reitos'

@@ -11,7 +11,7 @@ command -v apt-get >/dev/null 2>&1 || exit 0
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if (cd "$work" && apt-get download -qq librust-blake3-dev && dpkg-deb -x ./*.deb tree) >"$work/log" 2>&1 &&
-    source=$(dirname "$(find "$work/tree" -path '*/c/blake3.h')") && [ -f "$source/blake3.c" ]; then
+    source=$(dirname "$(find "$work/tree" -path '*/c/blake3.h')") && [ -f "$source/blake3_sse2_x86-64_unix.S" ]; then
     mkdir -p build/blake3
     cp -r "$source" build/blake3/c
     echo "setup: BLAKE3's sources into build/blake3"

@@ -3,6 +3,7 @@
 # shellcheck disable=SC2086  # lists of words
 set -eu
 cd "$(dirname "$0")/.."
+. scripts/toolchain.sh
 export REITOS_BROKER=none # tests must not join the host's own broker
 export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in another folder
 
@@ -60,7 +61,7 @@ configure_sanitizer_tree() {
     ! grep -qs '^build tests/fuzz_' build-asan/build.ninja || return 0
     rm -rf build-asan
     CC="ccache clang" meson setup build-asan -Dfuzz=true -Db_sanitize=address,undefined \
-        -Db_lundef=false -Doptimization=1 -Ddebug=false \
+        -Dwerror="$werror" -Db_lundef=false -Doptimization=1 -Ddebug=false \
         -Dc_args="-gline-tables-only -fdebug-prefix-map=$PWD/build-asan=. -fsanitize=fuzzer-no-link" \
         >"$results/configure.txt" || { cat "$results/configure.txt" && return 1; }
 }
@@ -91,12 +92,15 @@ run_fuzzers() {
 
 stage_light_setup() {
     scripts/setup.sh build check
+    scripts/setup.sh optional
+    . scripts/toolchain.sh
     scripts/build.sh
     # cmocka may have been installed after the first `meson setup`.
     if ! ninja -C build -t targets all 2>/dev/null | grep -q '^tests/test_'; then
         meson setup --reconfigure build >/dev/null
     fi
     scripts/testenv.sh test tests/envs/requirements.txt
+    scripts/testenv.sh format scripts/lint/format-requirements.txt
 }
 
 stage_setup() {

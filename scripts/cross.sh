@@ -3,7 +3,8 @@
 # Debian's arm64 libraries are unpacked into the user's cache directory, not installed.
 set -eu
 cd "$(dirname "$0")/.."
-packages="libcmocka-dev libpython3-dev $(grep '^lib.*-dev$' scripts/packages-build.txt)"
+. scripts/toolchain.sh
+packages="libcmocka-dev libpython3-dev $(grep -o '^lib[^ ]*-dev' scripts/packages-build.txt)"
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/reitos
 sysroot=$cache/arm64-$(echo "$packages" | sha256sum | cut -c1-12)
 
@@ -50,7 +51,6 @@ fi
 
 if [ ! -f build-aarch64/build.ninja ] || ! grep -qF "$sysroot" build-aarch64/build.ninja; then
     rm -rf build-aarch64
-    meson setup build-aarch64 --cross-file "$sysroot/meson.ini" -Doptimization=1 -Ddebug=false >/dev/null ||
-        { tail -n 20 build-aarch64/meson-logs/meson-log.txt >&2 && exit 1; }
 fi
+scripts/configure.sh build-aarch64 --cross-file "$sysroot/meson.ini" -Doptimization=1 -Ddebug=false
 ninja -C build-aarch64 --quiet

@@ -3,13 +3,11 @@
 # `make wheel` passes "wheel", which leaves out the Debian package.
 set -eu
 cd "$(dirname "$0")/.."
-if [ -n "${CONDA_PREFIX:-}" ]; then # conda's compiler does not find Debian's libraries
-    export PATH="/usr/bin:/bin:$PATH"
-    unset CC CPPFLAGS CFLAGS LDFLAGS AR
-fi
-scripts/setup.sh build dist
+scripts/setup.sh build
+. scripts/toolchain.sh
 export CCACHE_NOHASHDIR=1 # the Debian package has the compiler arguments of build/
 if [ "${1:-}" != wheel ]; then
+    scripts/setup.sh dist
     echo "dist: building the Debian package"
     packaging/deb/build.sh dist
 fi

@@ -6,7 +6,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 dir=$1 requirements=$2 project=${3:-}
-python=${PYTHON:-/usr/bin/python3}
+. scripts/toolchain.sh
+python=${PYTHON:-$base_python}
 
 hash_of() { cat "$@" | sha256sum | cut -d' ' -f1; }
 say() { echo "setup: $*"; }
@@ -21,6 +22,14 @@ pip() {
         exit 1
     fi
 }
+
+# An environment cannot change its version of Python. The user may have installed packages into it.
+version=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+if [ -f "$dir/.requirements" ] && [ ! -d "$dir/lib/python$version" ]; then
+    old=$(mktemp -d "${dir%/}.old.XXXXXX")
+    say "$dir is not for Python $version; moving it to $old"
+    mv -T "$dir" "$old"
+fi
 
 want=$("$python" -V 2>&1 | hash_of - "$requirements")
 if [ "$(cat "$dir/.requirements" 2>/dev/null || true)" != "$want" ]; then

@@ -6,7 +6,8 @@ set -eu
 cd "$(dirname "$0")/.."
 name=$1 requirements=$2
 link=build/venv-$name
-python=${PYTHON:-/usr/bin/python3}
+. scripts/toolchain.sh
+python=${PYTHON:-$base_python}
 
 # A real directory belongs to this clone: update it in place.
 if [ -d "$link" ] && [ ! -L "$link" ]; then

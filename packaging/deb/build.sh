@@ -4,12 +4,18 @@
 set -eu
 umask 022
 out=$1
+. scripts/toolchain.sh
+if [ -n "$toolchain" ]; then
+    echo "dist: a Debian package needs Debian's libraries, but this clone uses conda-forge's; run \`make wheel\`" >&2
+    exit 1
+fi
 # At the same depth as build/, so that ccache sees the same compiler arguments.
 work=$(mktemp -d "$PWD/build-deb.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 root=$work/debian/reitos
 
-{ meson setup "$work" --prefix /usr -Dpackage=deb && meson install -C "$work" --strip --destdir "$root"; } \
+{ meson setup "$work" --prefix /usr -Dpackage=deb -Dwerror="$werror" &&
+    meson install -C "$work" --strip --destdir "$root"; } \
     >"$work/log" 2>&1 || { tail -n 40 "$work/log" >&2 && exit 1; }
 find "$root/usr/share/man" -type f -exec gzip -9n {} +
 install -D -m 644 LICENSE "$root/usr/share/doc/reitos/copyright"

@@ -11,13 +11,21 @@ requirements = {
   'sqlite3': ['libsqlite3-dev', 'sqlite-devel', 'libsqlite'],
   'yaml-0.1': ['libyaml-dev', 'libyaml-devel', 'yaml'],
 }
+minimum_versions = {'jansson': '2.14', 'libssl': '3.0', 'libuv': '1.43', 'libxxhash': '0.8', 'sqlite3': '3.35'}
+too_old = []
 missing = []
 if not find_program('pkg-config', required: false).found()
   missing += [['pkg-config', 'pkgconf-pkg-config', 'pkg-config']]
 endif
 foreach module, packages : requirements
-  if not dependency(module, method: 'pkg-config', required: false).found()
+  installed = dependency(module, method: 'pkg-config', required: false)
+  minimum = minimum_versions.get(module, '0')
+  if not installed.found()
     missing += [packages]
+  elif installed.version().version_compare('<' + minimum)
+    missing += [packages]
+    too_old += '@0@ @1@ is too old. If your system lacks @2@ or later, use conda.'.format(
+      module, installed.version(), minimum)
   endif
 endforeach
 if not import('fs').exists(py.get_variable('INCLUDEPY') / 'Python.h')
@@ -40,7 +48,7 @@ if missing.length() > 0
   error('\n'.join(['REITOS needs packages that are not installed. Run one of these commands:', '',
     'Debian, Ubuntu:', '    ' + ' '.join(apt),
     'Fedora, or RHEL and Rocky with the CRB and EPEL repositories:', '    ' + ' '.join(dnf),
-    'Without root, in the active conda environment:', '    ' + ' '.join(conda), '']))
+    'Without root, in the active conda environment:', '    ' + ' '.join(conda), ''] + too_old))
 endif
 
 # `make build` runs this script itself.

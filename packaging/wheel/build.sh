@@ -4,12 +4,17 @@
 # Run it from the top of the source tree. build-wheel/ is kept, so that the next build is incremental.
 set -eu
 out=$1
-tag=manylinux_2_28_x86_64
+. scripts/toolchain.sh
+machine=$(uname -m)
+tag=manylinux_2_28_$machine
 other_pythons="3.11.17 3.12.15 3.13.16 3.14.8"
-[ "$(uname -m)" = x86_64 ] || { echo "dist: the portable wheel is for x86-64; use pip install ." >&2 && exit 1; }
 
-# shellcheck disable=SC2046  # a list of words
-tools=$(scripts/conda-env.sh toolchain $(grep -v '^#' packaging/wheel/conda-packages.txt))
+packages=$(grep -v '^#' packaging/wheel/conda-packages.txt)
+if [ "$machine" != x86_64 ]; then # the same versions, in this architecture's builds
+    packages=$(echo "$packages" | cut -d= -f1,2 | sed 's/linux-64/@PLATFORM@/')
+fi
+# shellcheck disable=SC2086  # a list of words
+tools=$(scripts/conda-env.sh toolchain $packages)
 headers=
 for version in $other_pythons; do
     abi=cpython # later versions also have free-threaded builds
@@ -19,12 +24,12 @@ for version in $other_pythons; do
 done
 scripts/blake3.sh
 if [ ! -f build/blake3/c/blake3.h ]; then
-    echo "dist: unpack the sources of BLAKE3 so that build/blake3/c/blake3.h exists" >&2
-    exit 1
+    echo "dist: the wheel will hash with SHA-256. For BLAKE3, unpack its sources in build/blake3." >&2
 fi
 PYTHON=$tools/bin/python scripts/testenv.sh dist packaging/wheel/requirements.txt
 
-prefix=$tools/bin/x86_64-conda-linux-gnu
+compiler=$(echo "$tools"/bin/*-conda-linux-gnu-gcc)
+prefix=${compiler%-gcc}
 unset CPPFLAGS CFLAGS LDFLAGS MESON PKG_CONFIG_PATH
 export CC="$(command -v ccache) $prefix-gcc" AR="$prefix-ar" STRIP="$prefix-strip" CCACHE_NOHASHDIR=1
 export PKG_CONFIG="$tools/bin/pkg-config" PKG_CONFIG_LIBDIR="$tools/lib/pkgconfig"
@@ -40,14 +45,14 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" \
     --config-settings=build-dir=build-wheel --config-settings=setup-args="-Dpython_headers=$headers" \
-    --config-settings=setup-args=-Dwerror=true --config-settings=setup-args=-Ddebug=false .
+    --config-settings=setup-args=-Dwerror="$werror" --config-settings=setup-args=-Ddebug=false .
 
 wheel unpack --dest "$work/tree" "$work"/*.whl >/dev/null
 python packaging/wheel/bundle.py "$work"/tree/* "$tools" "py3-none-$tag"
 mkdir -p "$work/packed" "$out"
 wheel pack --dest-dir "$work/packed" "$work"/tree/* >/dev/null
 auditwheel show "$work"/packed/*.whl >"$work/audit"
-if ! tr '\n' ' ' <"$work/audit" | grep -qE 'platform +tag: +"manylinux_2_(1[0-9]|2[0-8])_x86_64"'; then
+if ! tr '\n' ' ' <"$work/audit" | grep -qE 'platform +tag: +"manylinux_2_(1[0-9]|2[0-8])_'"$machine"; then
     cat "$work/audit" >&2
     echo "dist: the wheel does not satisfy $tag" >&2
     exit 1

@@ -82,7 +82,8 @@ def find_license_files(package: dict[str, Any], toolchain: Path) -> list[Path]:
     files = [path for path in folder.rglob("*") if path.is_file()]
     files += [toolchain / name for name in package["files"] if name.startswith("share/licenses/")]
     if "GPL-3.0" in package["license"]:  # the LGPL and the runtime exception only add to this text
-        files.append(Path("/usr/share/common-licenses/GPL-3"))
+        (record,) = toolchain.glob("conda-meta/readline-*.json")  # a package that has the plain GPL 3
+        files.append(Path(json.loads(record.read_text())["extracted_package_dir"], "info/licenses/COPYING"))
     if not files and package["license"] != "blessing":  # SQLite is in the public domain
         sys.exit(f"dist: the package cache lacks the licence of {package['name']}; delete {toolchain}")
     return files

@@ -3,8 +3,8 @@
 set -eu
 cd "$(dirname "$0")/../.."
 . scripts/lint/files.sh
-command -v clang-format-14 >/dev/null || { echo "lint: clang-format-14 is missing" >&2; exit 1; }
+scripts/testenv.sh format scripts/lint/format-requirements.txt
 # not through /dev/stderr: opening that would empty a log file it is redirected to
-bad=$(c_files | xargs -r clang-format-14 --dry-run --Werror 2>&1 | grep 'error:' | cut -d: -f1 |
+bad=$(c_files | xargs -r build/venv-format/bin/clang-format --dry-run --Werror 2>&1 | grep 'error:' | cut -d: -f1 |
     sort -u | sed 's/$/: not formatted; run "make format"/')
 [ -z "$bad" ] || { echo "$bad" >&2; exit 1; }

@@ -1,12 +1,13 @@
 #!/bin/sh
-# Python files compile under the system's Python and have no plain mistakes (ruff, if it is there).
+# Python files compile under the build's Python and have no plain mistakes (ruff, if it is there).
 set -eu
 cd "$(dirname "$0")/../.."
+. scripts/toolchain.sh
 files=$(git ls-files -co --exclude-standard -- '*.py' | while read -r f; do
     if [ -f "$f" ]; then echo "$f"; fi; done)
 [ -n "$files" ] || exit 0
 # shellcheck disable=SC2086  # a list of paths without spaces
-/usr/bin/python3 - $files <<'PY'
+"$base_python" - $files <<'PY'
 import sys
 bad = 0
 for path in sys.argv[1:]:

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Functions of at most 80 lines and cyclomatic complexity 20, files of at most 1,000 lines (tests:
 1,500), and every header begins with a comment that says what it is."""
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -26,6 +27,9 @@ def main():
         if path.suffix == ".h" and not text.startswith("/*"):
             bad.append(f"{path}: does not begin with a comment that says what it is")
     sources = [str(p) for p in files if p.suffix == ".c"]
+    if not shutil.which("pmccabe"):  # `make lint` and `make check-heavy` require it
+        print("lint: skipped the limits on C functions, because pmccabe is not installed")
+        sources, excused = [], set()
     report = subprocess.run(["pmccabe", *sources], capture_output=True, text=True,
                             check=True).stdout if sources else ""
     for line in report.splitlines():

@@ -2,7 +2,7 @@
 project('reitos-les', 'c',
   license: 'Apache-2.0',
   meson_version: '>=1.0.0',
-  default_options: ['c_std=gnu11', 'warning_level=2', 'werror=true', 'optimization=2', 'debug=false'])
+  default_options: ['c_std=gnu11', 'warning_level=2', 'optimization=2', 'debug=false'])
 
 # Fused multiply-add rounds differently, so results would depend on the processor.
 add_project_arguments('-ffp-contract=off', '-fno-math-errno', '-D_GNU_SOURCE', '-Wshadow', '-Wvla',

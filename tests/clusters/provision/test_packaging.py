@@ -148,20 +148,3 @@ def test_units(unit, tmp_path):
     assert p.returncode == 0 and not said, p.stderr
     flags = set(re.findall(r"--[a-z-]+", " ".join(re.findall(r"^Exec.*reitosd (.*)$", text, re.MULTILINE))))
     assert flags and flags <= flags_of("reitosd", "--help")
-
-
-def test_build_in_an_active_conda_environment(tmp_path):
-    """Its compiler, which finds no library of Debian's, is left alone."""
-    for script in "setup.sh", "blake3.sh", "pyenv.sh", "web.sh", "../conda/bin/cc":
-        path = tmp_path / "scripts" / script
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text("#!/bin/sh\n")
-        path.chmod(0o700)
-    shutil.copy(REPO / "scripts/build.sh", tmp_path / "scripts")
-    (tmp_path / "build/meson-logs").mkdir(parents=True)
-    (tmp_path / "build/build.ninja").write_text(
-        "rule look\n  command = command -v cc >$out; echo CC=$$CC >>$out\nbuild found: look\n")
-    conda = tmp_path / "conda"
-    env = dict(os.environ, CONDA_PREFIX=str(conda), CC=f"{conda}/bin/cc", PATH=f"{conda}/bin:{os.defpath}")
-    subprocess.run([tmp_path / "scripts/build.sh"], env=env, check=True)
-    assert (tmp_path / "build/found").read_text() == "/usr/bin/cc\nCC=\n"

@@ -27,7 +27,8 @@ ln -sfn "$site/nvidia/cu13/include" include
 ln -sfn "$site/nvidia/cudnn/include" cudnn
 set -- cc -D_GNU_SOURCE -I"$here" -isystem . -isystem include -isystem cudnn
 python3 "$here/generate.py" "$@"
-set -- "$@" -Wall -Werror -Wno-deprecated-declarations -fPIC -pthread -c
+[ "${WERROR:-}" != 1 ] || set -- "$@" -Werror
+set -- "$@" -Wall -Wno-deprecated-declarations -fPIC -pthread -c
 "$@" -O2 "$here"/*.c
 "$@" -O0 ./*_generated.c
 

@@ -36,7 +36,7 @@ class RealGpu:
         self._log, library = Path(folder, "checkpoints.log"), Path(folder, "checkpoint_log.so")
         self._log.touch()
         self._log.chmod(0o666)  # some tests run daemons as other users
-        subprocess.run(["cc", "-D_GNU_SOURCE", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library,
+        subprocess.run(["cc", "-D_GNU_SOURCE", "-Wall", "-shared", "-fPIC", "-o", library,
                         Path(__file__).with_name("checkpoint_log.c")], check=True)
         self.env = {"CUDA_VISIBLE_DEVICES": ",".join(card.uuid for card in self._cards),
                     "REITOS_GPU_IGNORE_PROCESSES": BALLAST_NAME, "LD_PRELOAD": os.environ.get("LD_PRELOAD", ""),

@@ -28,6 +28,7 @@ def tree(tmp_path):
     write(tmp_path, "docs/reference/openapi.yaml", "info:\n  version: 1.0\n")
     write(tmp_path, "web/labextension/package.json", '{\n  "version": "1.0"\n}\n')
     write(tmp_path, "CHANGELOG.md", "## 1.0\n")
+    write(tmp_path, ".gitignore", "/build\n")
     write(tmp_path, "tests/clean.py", "print(1)\n")
     subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
     return tmp_path
@@ -39,7 +40,7 @@ def write(tree, name, text, fmt=True):
     path.write_text(text)
     if fmt and path.suffix in (".c", ".h"):
         shutil.copy(REPO / ".clang-format", path.parent.parent.parent)
-        subprocess.run(["clang-format-14", "-i", str(path)], check=True)
+        subprocess.run([REPO / "build/venv-format/bin/clang-format", "-i", str(path)], check=True)
 
 
 def gate(tree, name):
@@ -206,31 +207,11 @@ def test_log_file_is_kept(tree):
     assert log.read_text().startswith("first\nsrc/common/base/ugly.c: not formatted")
 
 
-def test_no_formatter(tree, tmp_path_factory):
-    bare = tmp_path_factory.mktemp("bin")
-    (bare / "dirname").symlink_to(shutil.which("dirname"))
-    done = subprocess.run(["/bin/sh", "scripts/lint/format.sh"], cwd=tree, env={"PATH": str(bare)},
-                          capture_output=True, text=True)
-    assert done.returncode == 1 and "clang-format-14 is missing" in done.stderr
-
-
 @pytest.mark.extended
 def test_all_names_the_gate(tree):
     write(tree, "src/common/base/up.c", '#include "sim/x.h"\n')
     status, output = gate(tree, "all.sh")
     assert status == 1 and "lint: failed: layers.py" in output
-
-
-def test_setup_says_what_cannot_be_had(tree):
-    write(tree, "scripts/packages-build.txt", "no-such-package-at-all\n")
-    path = tree / "bin"
-    path.mkdir()
-    for tool in ("sh", "grep", "dirname", "dpkg-query", "id", "cat", "env", "mktemp", "tail", "rm"):
-        (path / tool).symlink_to(shutil.which(tool))
-    done = subprocess.run(["/bin/sh", str(tree / "scripts/setup.sh"), "build"], cwd=tree,
-                          env={"PATH": str(path)}, capture_output=True, text=True)
-    assert done.returncode == 1
-    assert "no-such-package-at-all" in done.stderr
 
 
 @pytest.mark.parametrize("path,old,new,message", [
