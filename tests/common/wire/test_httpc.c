@@ -80,7 +80,7 @@ static void start(struct server *s, const char *answer, int local)
     assert_int_equal(pthread_create(&s->thread, NULL, serve, s), 0);
 }
 
-static void stop(struct server *s)
+static void stop_server(struct server *s)
 {
     pthread_join(s->thread, NULL);
     close(s->fd);
@@ -99,7 +99,7 @@ static void test_get(void **state)
     struct httpc_response r;
     struct httpc_request q = {.url = s.url, .headers = headers};
     assert_int_equal(httpc_call(&q, &r, NULL), 0);
-    stop(&s);
+    stop_server(&s);
     assert_int_equal(r.status, 201);
     assert_string_equal(r.body.data, "hello");
     assert_non_null(strstr(s.request, "GET /x?token=secret HTTP/1.1\r\n"));
@@ -116,7 +116,7 @@ static void test_post_unix(void **state)
     struct httpc_request q = {
         .method = "PUT", .url = s.url, .body = "a\0b!", .body_len = 4, .unix_socket = s.path};
     assert_int_equal(httpc_call(&q, &r, NULL), 0);
-    stop(&s);
+    stop_server(&s);
     assert_int_equal(r.status, 201);
     assert_non_null(strstr(s.request, "PUT /x"));
     assert_memory_equal(strstr(s.request, "\r\n\r\n") + 4, "a\0b!", 4);
@@ -131,7 +131,7 @@ static void test_no_redirect(void **state)
     struct httpc_response r;
     struct httpc_request q = {.url = s.url};
     assert_int_equal(httpc_call(&q, &r, NULL), 0);
-    stop(&s);
+    stop_server(&s);
     assert_int_equal(r.status, 302);
     assert_int_equal(r.body.len, 0);
     buf_free(&r.body);
@@ -147,14 +147,14 @@ static void test_failures(void **state)
     struct httpc_request q = {.url = s.url, .max_body = 4};
     assert_int_equal(httpc_call(&q, &r, &e), ERR_TOO_LARGE);
     assert_null(strstr(e.msg, "secret"));
-    stop(&s);
+    stop_server(&s);
     q.max_body = 0;
     assert_int_equal(httpc_call(&q, &r, &e), ERR_UNAVAILABLE); /* nobody listens any more */
     start(&s, NULL, 0);
     q.url = s.url;
     q.timeout_ms = 100;
     assert_int_equal(httpc_call(&q, &r, &e), ERR_TIMEOUT);
-    stop(&s);
+    stop_server(&s);
     q.url = "file:///etc/passwd";
     assert_int_equal(httpc_call(&q, &r, &e), ERR_INVALID);
     q.url = "";
