@@ -24,7 +24,7 @@ is_met() {
     case $2 in
     '') [ "$(dpkg-query -W -f='${db:Status-Status}\n' "$1" | grep -cx installed)" != 0 ] || return 1 ;;
     *.h) echo "#include <$2>" | gcc -E - >/dev/null || return 1 ;;
-    *.pc) found=$(pkg-config --modversion "${2%.pc}") || return 1 ;;
+    *.pc) found=$("${PKG_CONFIG:-pkg-config}" --modversion "${2%.pc}") || return 1 ;;
     Python)
         found=$(python_version "$base_python") || return 1
         at_least "$newest_python" "$found" || return 1

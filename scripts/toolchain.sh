@@ -9,8 +9,9 @@ if [ -d build/toolchain ]; then
     toolchain=$(readlink build/toolchain)
     base_python=$toolchain/bin/python3
     export PATH="$toolchain/bin:$PATH" PKG_CONFIG_LIBDIR="$toolchain/lib/pkgconfig"
+    export PKG_CONFIG="$toolchain/bin/pkg-config.bin" # its wrapper also searches /usr/lib64
     # Environment modules set these, and would mix their libraries in.
-    unset CC CPPFLAGS CFLAGS LDFLAGS AR CPATH C_INCLUDE_PATH LIBRARY_PATH PKG_CONFIG PKG_CONFIG_PATH
+    unset CC CPPFLAGS CFLAGS LDFLAGS AR CPATH C_INCLUDE_PATH LIBRARY_PATH PKG_CONFIG_PATH
 else
     if [ -f build/interpreter ]; then
         base_python=$(cat build/interpreter)

@@ -32,7 +32,7 @@ compiler=$(echo "$tools"/bin/*-conda-linux-gnu-gcc)
 prefix=${compiler%-gcc}
 unset CPPFLAGS CFLAGS LDFLAGS MESON PKG_CONFIG_PATH
 export CC="$(command -v ccache) $prefix-gcc" AR="$prefix-ar" STRIP="$prefix-strip" CCACHE_NOHASHDIR=1
-export PKG_CONFIG="$tools/bin/pkg-config" PKG_CONFIG_LIBDIR="$tools/lib/pkgconfig"
+export PKG_CONFIG="$tools/bin/pkg-config.bin" PKG_CONFIG_LIBDIR="$tools/lib/pkgconfig"
 PATH=$(realpath build/venv-dist)/bin:$PATH
 
 # Meson keeps the compiler and the libraries that it first found.

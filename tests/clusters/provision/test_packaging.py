@@ -3,7 +3,6 @@ for our programs."""
 
 import copy
 import json
-import os
 import re
 import shutil
 import signal

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 REPO = Path(__file__).resolve().parents[3]
-UTILITIES = """sh cat cp cut dirname env flock grep head ln mkdir paste readlink rm sed seq sha256sum sort tail touch
-    uname uniq""".split()
+UTILITIES = """sh cat cp cut dirname env flock grep head ln mkdir paste readlink rm sed seq sha256sum sort
+    tail touch uname uniq""".split()
 
 
 class Host:
@@ -38,11 +38,13 @@ class Host:
 
     def install(self, folder, node, libuv):
         self.program(f"{folder}/node", f"echo v{node}")
-        self.program(f"{folder}/pkg-config", f"echo {libuv}")
+        for name in "pkg-config", "pkg-config.bin":
+            self.program(f"{folder}/{name}", f"echo {libuv}")
 
     def add_apt(self, candidate, privilege):
         self.program("bin/apt-cache", f"[ ! -f ~/index ] || echo '  Candidate: {candidate}'")
-        self.program("bin/apt-get", '[ "$1" = install ] || exec touch ~/index\necho apt >>~/calls; cp ~/new/* ~/bin')
+        self.program("bin/apt-get",
+                     '[ "$1" = install ] || exec touch ~/index\necho apt >>~/calls; cp ~/new/* ~/bin')
         if privilege == "root":
             self.program("bin/id", "echo 0")
         elif privilege == "sudo":
