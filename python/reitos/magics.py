@@ -364,7 +364,7 @@ class Commands:
     # ---- what could not be saved ----
 
     def do_recompute(self, *words):
-        from reitos.state.restoring import recompute
+        from reitos.state.restoring import recompute, recompute_risks
         yes, names = options(words, "--yes", False)
         if not names:
             raise UsageError("%reitos recompute NAME...; %reitos status lists what is missing")
@@ -374,15 +374,17 @@ class Commands:
             plan = recompute.plan(names, self.ask, partial)
             if yes:
                 k = self.keeper
+                if risks := recompute_risks.describe(plan):
+                    print(f"Running the cells of {', '.join(plan.names)} again.", *risks, sep="\n")
                 verdicts = recompute.run(plan, k.shell, k.cells.source, k.ask, k.checkout)
                 k.recovery.on_recomputed(plan.names, [c.count for c in plan.cells], verdicts)
                 self.recomputed(plan, verdicts)
             else:
-                self.tell_plan(plan)
+                self.tell_plan(plan, recompute_risks.describe(plan))
         except recompute.NoPlan as e:
             raise UsageError(f"{', '.join(names)} cannot be recomputed: {e}") from None
 
-    def tell_plan(self, plan):
+    def tell_plan(self, plan, risks):
         print(f"To recompute {', '.join(plan.names)}, {plural(len(plan.cells), 'cell')} would run"
               + (f", starting from version {plan.base}:" if plan.base else ":"))
         for c in plan.cells:
@@ -392,10 +394,10 @@ class Commands:
         for gap in plan.gaps:
             print(f"Omitted because no version records it: {gap}")
         print(f"Predicted time: {plan.seconds:.3f} s.")
-        said = {"files": "wrote, created or removed", "programs": "started", "network": "connected to"}
-        for kind, whats in plan.effects.items():
-            print(f"They {said.get(kind, kind)}: " + ", ".join(whats))
-        if not plan.effects:
+        if risks:
+            print(*risks, "Running them again can overwrite data or give another result. Copy the files that "
+                  "you need first.", sep="\n")
+        else:
             print("No side effects were seen: no file written, no program started, no connection made.")
         if "network" in plan.effects:
             from reitos.state.restoring import creating_statement

@@ -7,8 +7,10 @@
 #include "base/err.h"
 
 #define NOTES_MAX 1000
+#define READS_MAX 200 /* notes on files that were read, in addition to NOTES_MAX */
 
 static PyObject *notes;         /* dict, or NULL while nothing is noted */
+static Py_ssize_t read_count;   /* how many of them are reads */
 static PyObject *gate;          /* function, or NULL */
 static PyObject *write_watcher; /* function, or NULL */
 
@@ -59,6 +61,24 @@ static void add(const char *event, PyObject *what)
     Py_XDECREF(key);
     Py_XDECREF(kept);
     PyErr_Restore(type, value, trace); /* also drops an error of ours */
+}
+
+static void note_read(PyObject *args)
+{
+    if (read_count >= READS_MAX || PyTuple_GET_SIZE(args) != 3 ||
+        !PyUnicode_CheckExact(PyTuple_GET_ITEM(args, 0)))
+        return;
+    const char *path = PyUnicode_AsUTF8(PyTuple_GET_ITEM(args, 0));
+    if (!path) {
+        PyErr_Clear(); /* a record holds only UTF-8 */
+        return;
+    }
+    /* One import would use up the limit. */
+    if (strstr(path, "/__pycache__/") || strstr(path, "-packages/") || !strncmp(path, "/proc/", 6))
+        return;
+    Py_ssize_t before = PyDict_GET_SIZE(notes);
+    add("read", PyTuple_GET_ITEM(args, 0));
+    read_count += notes && PyDict_GET_SIZE(notes) > before;
 }
 
 static int pass(const char *event, PyObject *args)
@@ -115,8 +135,9 @@ static int hook(const char *event, PyObject *args, void *arg)
         if (strcmp(event, known[i].event) != 0)
             continue;
         int n = known[i].argument;
-        if (PyDict_GET_SIZE(notes) < NOTES_MAX && (i > 0 || writes(args)) &&
-            n < PyTuple_GET_SIZE(args))
+        if (i == 0 && !writes(args))
+            note_read(args);
+        else if (PyDict_GET_SIZE(notes) < NOTES_MAX + read_count && n < PyTuple_GET_SIZE(args))
             add(event, n < 0 ? Py_None : PyTuple_GET_ITEM(args, n));
         break;
     }
@@ -143,6 +164,7 @@ PyObject *state_effects(PyObject *self, PyObject *into)
         PyErr_SetString(PyExc_TypeError, "a dict is wanted, or None");
         return NULL;
     }
+    read_count = 0;
     return put(&notes, into) < 0 ? NULL : Py_NewRef(Py_None);
 }
 

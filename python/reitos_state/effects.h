@@ -1,6 +1,6 @@
 /* What a cell does outside its process, as far as Python is asked for it: an audit hook that notes
- * files opened for writing, programs started and connections made. Code in C that opens files by
- * itself is not seen. GIL held. */
+ * files opened for writing, programs started and connections made, and as the event "read" files
+ * opened for reading. Code in C that opens files by itself is not seen. GIL held. */
 #ifndef REITOS_STATE_EFFECTS_H
 #define REITOS_STATE_EFFECTS_H
 

@@ -16,6 +16,7 @@ from reitos import resource_requests
 from reitos.autosave import NotResumable, before_pause, cell_code, continuation
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
+from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.position import Resumption
 from reitos.autosave.run_magic import RunMagic, SavedScript
@@ -83,6 +84,7 @@ class Autosaver:
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
         files = WrittenFiles(link.path, app.iopub_thread, notices, shell.user_ns)
+        self._file_recorder = cells.watch.files = FileRecorder(shell, files.data)
         self.savepoints = Savepoints(link, cells, saver, files)
         self.info: Any = None  # IPython's, of the running cell
         self._armed: Autosave | None = None  # the next cell continues from it
@@ -134,6 +136,7 @@ class Autosaver:
             return  # a cell that another one runs, or a subshell's
         armed = self._armed if self._armed and self._armed.source == info.raw_cell else None
         self._armed = None
+        self._file_recorder.is_continued = armed is not None
         can_observe = info.shell_futures and self._shell.compile is self._compiler
         is_wanted = self.observer or self.interval and not self._saver.off
         if not armed and not (is_wanted and info.store_history and can_observe):

@@ -9,24 +9,14 @@ import sys
 import time
 
 from reitos import _state
+from reitos.autosave.files import write_counter
 from reitos.autosave.files.events import is_output
-from reitos.autosave.files.undo_log import appends, is_log
+from reitos.autosave.files.undo_log import is_log
 from reitos.demand.tcp_activity import sent_segments
 from reitos.state.saving.effects import Watch, effects_of
 
-WAKEUP_BYTES = 8  # ZeroMQ writes so many to an eventfd when the cell prints
 SEMAPHORE_BYTES = 32  # sem_open() writes a sem_t, as for the lock of the first tqdm bar
 FILE_CLOCK_S = 0.02  # the resolution of time stamps
-
-
-def _written_bytes() -> int:
-    """By this thread, without wake-ups and undo logs. It covers native code, which raises no audit events."""
-    try:
-        with open("/proc/thread-self/io") as file:
-            counts = dict(line.split(": ") for line in file)
-    except OSError:  # Linux was built without I/O accounting
-        return 0
-    return int(counts["wchar"]) - appends.size - WAKEUP_BYTES * (int(counts["syscw"]) - appends.calls)
 
 
 def _semaphores() -> set[bytes]:
@@ -62,7 +52,7 @@ class SideEffects:
     def restart(self) -> None:
         self.flush()
         _state.effects(self._notes)
-        self._since, self._written, self.has_read_input = time.time(), _written_bytes(), False
+        self._since, self._written, self.has_read_input = time.time(), write_counter.of_thread(), False
         self._semaphores, self._sent = _semaphores(), sent_segments()
 
     def describe(self) -> str | None:
@@ -85,9 +75,9 @@ class SideEffects:
             return f"possibly written the memory-mapped file {min(mapped)}"
         if self.has_read_input:
             return "asked for input"
-        written = _written_bytes() - self._written
+        written = write_counter.of_thread() - self._written
         if written:
-            written -= len(_semaphores() - self._semaphores) * (SEMAPHORE_BYTES - WAKEUP_BYTES)
+            written -= len(_semaphores() - self._semaphores) * (SEMAPHORE_BYTES - write_counter.WAKEUP_BYTES)
         if written > cached_bytes or written and not cached_bytes:
             return "written to a file"
         return None

@@ -106,6 +106,8 @@ class StatusFile:
             self._outcome = {"id": self._process, "version": restored.version, "cause": restored.cause,
                              "error": restored.error and restored.error[:MAX_CHARACTERS],
                              "lost_cells": restored.lost and restored.lost[:2]}
+            if self._recovery.advisor and (names := self._recovery.advisor.safe_names()):
+                self._outcome["recomputable"] = names[:MAX_VARIABLES]
             if was_announced and (restored.error or self._unrestored):  # clients show each ID once
                 self._outcome["id"] += "-loaded"
 

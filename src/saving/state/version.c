@@ -33,7 +33,7 @@ int version_check(const json_t *record, struct err *e)
         {"kind", JSON_STRING, 1},     {"started", JSON_STRING, 1}, {"seconds", JSON_REAL, 1},
         {"notes", JSON_ARRAY, 0},     {"reads", JSON_ARRAY, 0},    {"writes", JSON_ARRAY, 0},
         {"effects", JSON_OBJECT, 0},  {"includes", JSON_ARRAY, 0}, {"coalesced", JSON_TRUE, 0},
-        {"settings", JSON_OBJECT, 0}, {"cell_id", JSON_STRING, 0}};
+        {"settings", JSON_OBJECT, 0}, {"cell_id", JSON_STRING, 0}, {"files", JSON_OBJECT, 0}};
     static const struct field cell[] = {{"source", JSON_STRING, 1},
                                         {"status", JSON_STRING, 1},
                                         {"execution_count", JSON_INTEGER, 0},

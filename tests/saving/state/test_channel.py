@@ -395,8 +395,7 @@ def test_crash_and_restore(daemon, start, kind):
     seen, reply = k.messages("print(c.double(), b.base is a, int(b[0]))")
     (kind_of, notice), output = said(seen)
     assert kind_of == "warning" and output == ("stdout", "42 True 5\n")
-    assert notice == ("The kernel crashed and was restored with 6 variables. Not restored: g (generator).\n"
-                      "Run `%reitos recompute g` to rebuild it.")
+    assert notice == "The kernel crashed and was restored with 6 variables. Not restored: g (generator)."
     assert reply["execution_count"] == 3
     assert k.run("import random; r = random.random(); random.seed(3)\n"
                  "print(r == random.random(), _2)") == "True 5\n"

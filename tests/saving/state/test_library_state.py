@@ -250,7 +250,7 @@ def test_resource_does_not_take_its_owner(round_trip):
         """)
     assert saved["missing"] == {"stream": "generator", "model.part": "generator"}
     assert loaded["notes"] == ["Restored without model.part (generator); using that part raises an error. "
-                               "It is also part of both. Replace it, or run `%reitos recompute model`."]
+                               "It is also part of both."]
 
 
 def test_closed_handles_block_nothing(round_trip):

@@ -60,7 +60,7 @@ def test_metadata_lists_every_affected_variable():
 def test_only_variables_are_offered_for_recomputing():
     report = {"library state pool._shared": ("missing", "socket")}
     assert Restored(3, report).advice() == ""
-    assert "`%reitos recompute conn`" in Restored(3, {**report, "conn": ("missing", "socket")}).advice()
+    assert Restored(3, {**report, "conn": ("missing", "socket")}).rebuildable() == ["conn"]
 
 
 def test_long_parts_go_to_the_details():

@@ -125,7 +125,7 @@ def test_a_leaf_does_not_take_its_container(session):
         assert restored["partial"] == ["agent", "model", "queue", "run", "table", "team"]
         assert restored["notes"][0] == (
             "Restored without model.part, part of queue (Native object, which cannot be copied); using that "
-            "part raises an error. Replace it, or run `%reitos recompute model queue`.")
+            "part raises an error.")
 
 
 def test_an_object_that_depends_on_the_leaf_is_replaced_whole(session):

@@ -39,6 +39,7 @@ def test_status_follows_a_crash_and_a_recompute(daemon):
     nb.kill(pid)
     report = wait_for_report(nb, lambda r: r["recovery"])
     assert report["unrestored"] == ["g"] and report["recovery"]["lost_cells"] == [2, 2]
+    assert report["recovery"]["recomputable"] == ["g"]
     nb.run("%reitos recompute g --yes", store_history=False)
     wait_for_report(nb, lambda r: not r["unrestored"])
     assert "Not restored" not in nb.shown(nb.run("next(g)"))

@@ -19,6 +19,7 @@ export interface Recovery {
   error: string | null;
   /** Execution counts of the first and last cell that were not saved. */
   lost_cells: [number, number] | null;
+  recomputable?: string[];
 }
 
 /** A savepoint inside the cell that a crash interrupted. */

@@ -26,14 +26,15 @@ function showsCrash({ content }: NotebookPanel, count: number): boolean {
 export function announceRecovery({ kernel, panel, status }: StatusMonitor): void {
   const report = status?.report;
   if (!kernel || !panel || !report?.recovery || !isNew(kernel.id, report.recovery.id)) return;
-  const { autosave, unrestored, recovery: { cause, error, lost_cells } } = report;
+  const { autosave, unrestored, recovery: { cause, error, lost_cells, recomputable = [] } } = report;
   const event = { notebook: panel.title.label, cause: describeCause(cause) };
   if (error) {
     Notification.error(message('alert-restore-failed', { ...event, why: error }), { autoClose: false });
   } else if (unrestored.length) {
-    const callback = () => void reportFailure('Cannot recompute', recompute(kernel, unrestored));
+    const callback = () => void reportFailure('Cannot recompute', recompute(kernel, recomputable));
     const text = message('alert-variables-missing', { ...event, names: unrestored.join(', ') });
-    Notification.warning(text, { autoClose: false, actions: [{ label: 'Recompute', callback }] });
+    const actions = recomputable.length ? [{ label: 'Recompute', callback }] : [];
+    Notification.warning(text, { autoClose: false, actions });
   } else if (lost_cells) {
     const [first, last] = lost_cells;
     if (first === last && ((autosave && !autosave.earlier_run) || showsCrash(panel, last))) return;

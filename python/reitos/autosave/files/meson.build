@@ -1,9 +1,11 @@
 autosave_files = files(
   '__init__.py',
+  'cell_record.py',
   'databases.py',
   'events.py',
   'format_1.py',
   'kept_copies.py',
+  'named_files.py',
   'nodes.py',
   'other_writers.py',
   'plan.py',
@@ -14,6 +16,7 @@ autosave_files = files(
   'undo_log.py',
   'unseen_changes.py',
   'without_log.py',
+  'write_counter.py',
   'written_files.py',
 )
 foreach f : autosave_files

@@ -82,6 +82,18 @@ def contents(path: str, known: Collection[str]) -> list[tuple[str, list[str]]]:
             if len(entries) < PER_FOLDER_MAX and folder not in known]
 
 
+def changed_between(start_ns: int, end_ns: int, folders: Iterable[str], limit: int) -> Iterator[str]:
+    """Yields the files that last changed in this period, below the working directory and `folders`."""
+    for _, entries in _walk({os.getcwd(), *map(_folder_of, folders)}, limit):
+        for entry in entries:
+            try:
+                has_changed = entry.is_file() and start_ns <= entry.stat().st_ctime_ns <= end_ns
+            except OSError:  # just removed
+                continue
+            if has_changed and not is_incidental(entry.path):
+                yield entry.path
+
+
 class Search:
     """mentioned: paths in the cell's code and variables. ours: a folder to leave out."""
 

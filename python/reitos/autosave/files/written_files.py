@@ -53,8 +53,8 @@ class WrittenFiles:
 
     def __init__(self, state_socket: str, output_thread: Any, notices: Notices,
                  namespace: dict[str, Any]) -> None:
-        self._data = os.path.realpath(os.path.dirname(os.path.dirname(state_socket)))
-        self._root = os.path.join(self._data, "undo")
+        self.data = os.path.realpath(os.path.dirname(os.path.dirname(state_socket)))
+        self._root = os.path.join(self.data, "undo")
         self._thread, self._log_error, self._namespace = output_thread, notices.log_error, namespace
         self.lineage = ""
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
@@ -346,7 +346,7 @@ class WrittenFiles:
         shared = other_writers.held_by_others(changes.names)
         obstacles = dict.fromkeys(shared, OTHER_WRITER)
         if self.may_have_run_on:
-            obstacles.update(unseen_changes.Search(changes, self._mentioned_paths(), self._data).run())
+            obstacles.update(unseen_changes.Search(changes, self._mentioned_paths(), self.data).run())
         obstacles = {path: why for path, why in obstacles.items()
                      if path in changes.names or path not in self.ignored}
         return Planner(changes, folder, obstacles,

@@ -57,7 +57,7 @@ TEXTS = {
     "variable-in-other-history": "{name} is in {history}: run `%reitos checkout {version}` to restore that state.",
     "variable-in-other-run": "{name} is in version {version} of this notebook, from another run of its kernel: run `%reitos checkout {version}` to restore that state.",
     "variable-late": "{name} had not been loaded yet and is available now: run the cell again.",
-    "variable-missing": "{name} is missing: {why}. Run `%reitos recompute {name}` to rebuild it.",
+    "variable-missing": "{name} is missing: {why}.",
     "variable-not-in-version": "Cannot restore {name} from version {version}: {why}. No variable was replaced.",
     "variable-restored": "Restored {names} from version {version}.",
 }

@@ -72,6 +72,7 @@ class Notices:
         self._kernel, self._log_fd = kernel, log_fd
         self.pending: list[Notice] = []
         self.rounds = 0  # how often pending notices have been shown
+        self.round_due: Event[[]] = Event()  # they can still be updated
         self.round_shown: Event[[]] = Event()
         self.last: Notice | None = None
 
@@ -84,6 +85,7 @@ class Notices:
         self.pending[:] = [notice for notice in self.pending if notice.code not in codes]
 
     def show_pending(self) -> None:
+        self.round_due.emit()
         self.rounds += 1
         pending, self.pending = self.pending, []
         for notice in pending:

@@ -132,6 +132,7 @@ class Restored:
         self.savepoint_cell = None  # the cell that was running when the version was saved
         self.offer = None  # a sentence on `%reitos continue`, if the last lost cell has an autosave
         self.statements = {}  # missing connection -> the statement that created it
+        self.remedy = ""  # for the other variables; see recompute_risks.Advisor
         self.mapped = False  # large arrays have not been compared with their digests yet
         self.cause = "crash"  # see describe_cause()
         self.cause_detail = None  # such as "out of memory"
@@ -206,16 +207,15 @@ class Restored:
         """A note is more specific, unless it is about placeholders in other variables."""
         return any(losses.PARTIAL not in losses.variables_of(note) for note in self.notes)
 
-    def recompute_advice(self):
+    def rebuildable(self):
         # A secret has its own advice, and no cell recomputes an entry such as "library state ...".
-        missing = [n for n, why in self.missing().items() if SECRET_MISSING not in why and " " not in n]
-        if not missing:
-            return ""
-        if self.statements:
-            listed = abridged([f"`{statement}`" for statement in self.statements.values()])
-            return f"To reconnect, run {listed} again. `%reitos recompute NAME` also repeats its uses."
-        name, which = (next(iter(missing)), "it") if len(missing) == 1 else ("NAME", "one")
-        return f"Run `%reitos recompute {name}` to rebuild {which}."
+        return [n for n, why in self.missing().items() if SECRET_MISSING not in why and counted(n)]
+
+    def recompute_advice(self):
+        if not self.statements:
+            return self.remedy
+        listed = abridged([f"`{statement}`" for statement in self.statements.values()])
+        return f"To reconnect, run {listed} again. {self.remedy}".rstrip()
 
     def summary(self):
         """Two lines at most, and then one for each way in which the restore was not exact."""

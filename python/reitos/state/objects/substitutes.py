@@ -31,7 +31,7 @@ from reitos.state.common.reflection import (
     python_class,
     solid_base,
 )
-from reitos.state.common.restored import SHOWN_MAX, abridged, shortened, shortened_path, shown, variable_of
+from reitos.state.common.restored import abridged, shortened, shortened_path, shown, variable_of
 from reitos.state.objects import built_in, progress_bars, reach
 from reitos.state.objects.attributes import instance_dict
 
@@ -138,8 +138,6 @@ def _describe_parts(reason: str, paths: set[str], reaching: set[str]) -> str:
     text = f"Restored without {abridged(sorted(paths))} ({reason}); using that part raises an error."
     if others := reaching.difference(map(variable_of, paths)):
         text += f" It is also part of {abridged(sorted(others))}."
-    if names := sorted(holders & reaching or reaching):
-        text += f" Replace it, or run `%reitos recompute {' '.join(names[:SHOWN_MAX])}`."
     return losses.note(text, losses.PARTIAL, holders | reaching)
 
 

@@ -1,8 +1,11 @@
 """%reitos recompute: makes anew what could not be saved, by running the cells that made it.
 
 plan() chooses cells from the versions' records: those that bound a name last, those that used or changed
-it since, and what these needed. run() puts the notebook's names aside, takes the state before the first
-of those cells, runs them, and puts everything back but the names that were asked for. The dict of the
+it since, and what these needed. Other unsaved variables of those cells may be parts of the same native object,
+like a document and its page, so they join the plan.
+
+run() puts the notebook's names aside, takes the state before the first
+of those cells, runs them, and puts everything back but the plan's names. The dict of the
 notebook's names stays the same one all along, so that functions and generators made meanwhile see it.
 """
 
@@ -51,6 +54,7 @@ class Cell:
         reads = set(v.get("reads") or ())
         self.reads = reads - {ANYTHING} | self.words() if ANYTHING in reads or "writes" not in v else reads
         self.effects, self.notes = v.get("effects") or {}, v.get("notes") or ()
+        self.files = v.get("files")  # None if they were not recorded, as by earlier releases
         self.coalesced = bool(v.get("coalesced"))
         self.shares_save = self.coalesced or bool(v.get("includes"))
         self.own = bool(OWN.fullmatch(self.source))
@@ -90,11 +94,11 @@ def cells_of(versions):
 class Plan:
     """Names, the Cells to run in order, and the version whose state they begin with (None: none). `touched`:
     names that are not as they were then; `settled`: names that these cells were the last to change;
-    `gaps`: sentences on cells in between that are in no version."""
+    `gaps`: sentences on cells in between that are in no version; `related`: the unsaved ones of the names."""
 
-    def __init__(self, names, cells, base, touched, settled, gaps):
+    def __init__(self, names, cells, base, touched, settled, gaps, related=()):
         self.names, self.cells, self.base, self.gaps = names, cells, base, gaps
-        self.touched, self.settled = touched, settled
+        self.touched, self.settled, self.related = touched, settled, related
         self.seconds = sum(c.seconds for c in cells)
         self.effects = {}
         for c in cells:
@@ -133,6 +137,7 @@ class Planner:
         size = 0
         while size != len(chosen):
             size = len(chosen)
+            self.add_uses_of_handles(chosen, names, first)
             objects = names.union(*(self.cells[i].reads for i in chosen))
             later = set()
             for i in reversed(range(first, len(self.cells))):
@@ -142,6 +147,21 @@ class Planner:
                     chosen.add(i)
                 if i in chosen:
                     later.update(*(self.cells[j].reads for j in chosen if j <= i))
+
+    def add_uses_of_handles(self, chosen, names, first):
+        """Adds the cells that used an unsaved object of a chosen cell, which may have changed the others.
+        Returns the variables that were last known to hold such objects."""
+        handles, makers = set(), {n: self.maker(n, len(self.cells)) for n in names}
+        for i in range(first, len(self.cells)):
+            c = self.cells[i]
+            if c.own or any(i > makers[n] for n in names & c.writes):  # it deleted what is asked for
+                continue
+            if any(c.leaves(n) or n in c.writes for n in c.reads & handles):
+                chosen.add(i)
+            handles -= c.writes | (c.changed - c.missing)
+            if i in chosen:
+                handles |= (c.reads | c.writes) & c.missing
+        return handles
 
     def lacking(self, chosen, first):
         """Names that the chosen cells use before they bind them, and that no state has."""
@@ -171,7 +191,8 @@ class Planner:
         last = {n: i for i in range(first, len(self.cells)) for n in self.cells[i].changed}
         settled = {n for n, i in last.items() if i in chosen}
         gaps = [n for c in self.cells[first:] for n in c.notes if GAP_MARK in n]
-        return Plan(sorted(names), cells, self.cells[first].parent, touched, settled, gaps)
+        related = self.add_uses_of_handles(chosen, names, first)
+        return Plan(sorted(names | related), cells, self.cells[first].parent, touched, settled, gaps, related)
 
 
 def partial_variables(shell, changes):
@@ -301,7 +322,7 @@ def run(plan, shell, source, ask, checkout):
         raise NoPlan(f"the cells ran but did not create {', '.join(lost)}; nothing has changed")
     verdicts = compared(plan, there, kept, ns, sizes)
     for name in plan.names:
-        if verdicts.setdefault(name, "unknown") != "equal":
+        if verdicts.setdefault(name, "unknown") != "equal" or name in plan.related:
             ns[name] = there[name]
     return verdicts
 

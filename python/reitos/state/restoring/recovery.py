@@ -32,6 +32,7 @@ from reitos.state.restoring import (
     image_loader,
     other_histories,
     placement,
+    recompute_risks,
     reloaded,
     starting_values,
 )
@@ -109,6 +110,8 @@ class Recovery:
         self.unloaded = Unloaded(shell, link, queue, changes, notices, saver, self.mirror)
         saver.capture_extras = self.capture
         self.imports = ImportWatch()
+        self.advisor: recompute_risks.Advisor | None = None  # until the notice is shown
+        notices.round_due.subscribe(self._finish_advice)
 
     def capture(self) -> dict[str, Any]:
         """Additions to the ambient state, with which the next restore detects what changed on disk."""
@@ -265,6 +268,24 @@ class Recovery:
         elif missing := restored.missing():
             self._queue.notes.append("missing since the process was restored: " + ", ".join(sorted(missing)))
         self._report_damage()
+        self._plan_advice(restored)
+
+    def _plan_advice(self, restored: Any) -> None:
+        lost = [name for name in restored.rebuildable() if name not in restored.statements]
+        partial = losses.variables_of(self._notice).get(losses.PARTIAL, [])
+        if restored.left:  # a variable that is not loaded yet may belong to the plan
+            return
+        try:
+            self.advisor = recompute_risks.Advisor(lost, partial, self._link.ask, self._shell)
+        except Exception:
+            self._notices.log_error("cannot tell whether the missing variables can be recomputed")
+
+    def _finish_advice(self) -> None:
+        """Input files are compared when the notice is shown, which may be long after the restore."""
+        advisor, self.advisor = self.advisor, None
+        if advisor and (advice := advisor.advice()):
+            self.restored.remedy = advice
+            self._update_notice(loud=False)
 
     def _set_cause(self, restored: Any) -> None:
         run = self.last_run
@@ -339,10 +360,13 @@ class Recovery:
     def add_warning(self, line: str) -> None:
         """To the notice of the restore, before it is shown."""
         self.restored.notes.insert(0, line)
+        self._update_notice(loud=True)
+
+    def _update_notice(self, loud: bool) -> None:
         before, self._notice = self._notice, self.restored.summary()
         for n, notice in enumerate(self._notices.pending):
             if notice.text == before:
-                self._notices.pending[n] = Notice(self._notice, True, self.restored.details())
+                self._notices.pending[n] = Notice(self._notice, loud or notice.loud, self.restored.details())
 
     def withdraw_notice(self) -> None:
         """The state that it describes is about to be replaced."""

@@ -1,4 +1,4 @@
-"""What a cell used, bound and did: the fields `reads`, `writes` and `effects` of its version.
+"""What a cell used, bound and did: the fields `reads`, `writes`, `effects` and `files` of its version.
 
     watch.begin(info)    # before its code runs; info: IPython's, of pre_run_cell
     watch.end(result)    # after it
@@ -31,6 +31,7 @@ TEXT_MAX = 500
 ANYTHING = "*"        # in `reads`: the cell may have looked at any name
 HISTORY = re.compile(r"_(i?\d*|ii|iii|_|__)|In|Out")
 FILES = {"open", "os.mkdir", "os.remove", "os.rename", "os.rmdir", "os.truncate", "sqlite3.connect"}
+READ = "read"         # a note on a file that was opened for reading
 NO_FILE = re.compile(r"/dev/|/proc/|/sys/|:memory:|$")
 STORES = {dis.opmap[n] for n in ("STORE_NAME", "STORE_GLOBAL", "DELETE_NAME", "DELETE_GLOBAL")}
 LOAD_NAME, LOAD_GLOBAL, EXTENDED = (dis.opmap[n] for n in ("LOAD_NAME", "LOAD_GLOBAL", "EXTENDED_ARG"))
@@ -175,6 +176,8 @@ def effects_of(notes):
     """{files, programs, network} of what the audit hook has noted; only those that there are."""
     found = {"files": {}, "programs": {}, "network": {}}
     for event, what in notes:
+        if event == READ:
+            continue
         try:
             if event in FILES:
                 if not NO_FILE.match(text(what)):
@@ -195,6 +198,7 @@ class Watch:
 
     def __init__(self, shell):
         self.shell, self.info, self.before, self.notes, self.active = shell, None, {}, {}, False
+        self.files = None  # the kernel's FileRecorder (reitos.autosave.files.cell_record)
         tempfile.gettempdir()  # writes a file when it is asked first: ipykernel would do it in a cell
 
     def begin(self, info):
@@ -206,6 +210,8 @@ class Watch:
             self.before.pop(name, None)
         self.info, self.notes = info, {}
         self.active, self.settings = True, setting_changes.capture()
+        if self.files:
+            self.files.begin()
         _state.effects(self.notes)
 
     def restored(self, name, value):
@@ -217,6 +223,8 @@ class Watch:
         if result is None or result.info is self.info:
             self.active = False
             _state.effects(None)
+            if self.files:
+                self.files.end()
 
     def transformed(self, source):
         """The source of a cell as Python; of the last one IPython knows it."""
@@ -229,6 +237,15 @@ class Watch:
         source = self.transformed(self.info.raw_cell)
         return compiled(source) if len(source) <= SOURCE_MAX else None
 
+    def file_fields(self, code, names, written):
+        """The field `files`. Without it, as after an error, the cell counts as having written anything."""
+        if self.files and not self.active:
+            with contextlib.suppress(Exception):
+                read = [os.path.abspath(text(what)) for event, what in self.notes if event == READ]
+                values = map(self.shell.user_ns.get, listed(names))
+                return {"files": self.files.record([code, *values], written, read)}
+        return {}
+
     def fields(self, ambient=None):
         """An error here costs the fields, and not the version. `ambient`: a capture that is at hand."""
         with contextlib.suppress(Exception):
@@ -240,5 +257,6 @@ class Watch:
             optional = {"effects": done, "settings": setting_changes.changes_since(self.settings, ambient),
                         "cell_id": text(str(getattr(self.info, "cell_id", None) or ""))}
             optional = {name: value for name, value in optional.items() if value}
+            optional.update(self.file_fields(code, reads | writes, done.get("files", [])))
             return {"reads": listed(reads), "writes": listed(writes), **optional}
         return {}

@@ -1,0 +1,48 @@
+"""Detects writes of native code, which raise no audit events, from Linux's I/O accounting.
+
+The counts include pipes and memory files, so they show only that something may have been written.
+"""
+
+from __future__ import annotations
+
+import os
+
+from reitos.autosave.files.undo_log import appends
+
+WAKEUP_BYTES = 8  # ZeroMQ writes so many to an eventfd when the cell prints
+ATTEMPTS_MAX = 20
+
+
+def _read(task: str) -> int | None:
+    """Returns the bytes that /proc/`task` has written, less WAKEUP_BYTES for each call; None if unknown."""
+    try:
+        fd = os.open(f"/proc/{task}/io", os.O_RDONLY)
+        try:
+            words = os.read(fd, 512).split()
+        finally:
+            os.close(fd)
+    except OSError:  # Linux was built without I/O accounting, or the thread has ended
+        return None
+    return int(words[words.index(b"wchar:") + 1]) - WAKEUP_BYTES * int(words[words.index(b"syscw:") + 1])
+
+
+def _without_undo_logs(count: int) -> int:
+    return count - appends.size + WAKEUP_BYTES * appends.calls
+
+
+def of_thread() -> int:
+    """Returns a count that changes when this thread writes, or 0 if Linux keeps none."""
+    count = _read("thread-self")
+    return 0 if count is None else _without_undo_logs(count)
+
+
+def of_process(ignored_thread: int | None) -> int | None:
+    """Returns a count that changes when any other thread or a reaped child writes; None if unknown."""
+    task = f"self/task/{ignored_thread}"
+    for _ in range(ATTEMPTS_MAX):
+        ignored, total = _read(task), _read("self")
+        if not total:  # every kernel has written something, so 0 is from a sandbox that does not count
+            return None
+        if ignored == _read(task):
+            return _without_undo_logs(total - (ignored or 0))
+    return None
