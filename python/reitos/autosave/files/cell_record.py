@@ -69,8 +69,12 @@ class FileRecorder:
             return False
         return events.is_output(path)
 
+    def _is_old(self, path: str) -> bool:
+        """Whether it is a folder that was there already, which os.makedirs() also tries to create."""
+        return os.path.isdir(path) and os.stat(path).st_ctime_ns < self._started_ns - FILE_CLOCK_NS
+
     def _changed_while_open(self) -> set[str]:
-        statuses = _statuses(path for path in events.open_for_writing() - self._own if path.startswith("/"))
+        statuses = _statuses(events.open_for_writing() - self._own)
         before, self._held = self._held, {path: (s.st_size, s.st_ctime_ns) for path, s in statuses.items()}
         return {path for path, now in self._held.items() if before.get(path) != now}
 
@@ -86,9 +90,9 @@ class FileRecorder:
         since_ns = self._started_ns - (FILE_CLOCK_NS if counted else 0)
         named, folders = named_files.find(roots)
         used = _statuses(path for path in named | read | self._held.keys() if self._is_users(path))
-        written.update(path for path, status in used.items() if since_ns <= status.st_ctime_ns <= self._ended_ns)
+        written.update(path for path in used if since_ns <= used[path].st_ctime_ns <= self._ended_ns)
         written.update(filter(self._is_users, self._changed_while_open()), named_files.writable_maps(roots))
-        written = {path for path in written if not path.startswith(self._data) and not os.path.isdir(path)}
+        written = {path for path in written if not path.startswith(self._data) and not self._is_old(path)}
         if counted > _size(written):
             found = unseen_changes.changed_between(since_ns, self._ended_ns, folders, SEARCHED_MAX)
             written.update(filter(self._is_users, found))

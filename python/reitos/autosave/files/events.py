@@ -9,6 +9,7 @@ import io
 import linecache
 import os
 import re
+import stat
 import sys
 import types
 import urllib.parse
@@ -159,8 +160,11 @@ def precedes_exit(caller: types.FrameType | None) -> bool:
 
 
 def writable_descriptors() -> Iterator[tuple[int, str]]:
+    """Of regular files. Most descriptors are sockets, and reading their links after each cell is slow."""
     for fd in map(int, os.listdir("/proc/self/fd")):
         try:
+            if not stat.S_ISREG(os.fstat(fd).st_mode):
+                continue
             if fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
                 yield fd, _absolute(fd)
         except OSError:  # it has been closed

@@ -41,9 +41,10 @@ def describe(plan: recompute.Plan, listed: Callable[[list[str]], str] = ", ".joi
         if files.get("incomplete"):
             unknown.append(f"[{cell.count}]")
     effects = {**plan.effects, "files": sorted(written)}
-    risks = [f"They {verb}: {listed(list(effects[kind]))}" for kind, verb in EFFECTS.items() if effects.get(kind)]
-    if changed - written:
-        risks.insert(bool(written), f"They used files that have changed since: {listed(sorted(changed - written))}")
+    risks = [f"They {verb}: {listed(list(effects[kind]))}"
+             for kind, verb in EFFECTS.items() if effects.get(kind)]
+    if inputs := sorted(changed - written):
+        risks.insert(bool(written), f"They used files that have changed since: {listed(inputs)}")
     if unknown:
         risks.append(f"They may have written or read files that were not recorded, in {listed(unknown)}")
     return risks
