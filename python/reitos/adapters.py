@@ -33,6 +33,7 @@ __all__ = ["Adapter", "Unsaveable"]
 
 BUILT_IN = "reitos.state.adapters"
 ENTRY_POINTS = "reitos.adapters"
+NAMESPACE_MEMBERS = {"google": "google.auth"}  # the import of a namespace package calls no hook
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
@@ -186,7 +187,8 @@ def _load_after_import(package: str, module: object) -> None:
 def install() -> None:
     """From now on, loads each library's adapter when the library is imported."""
     for package in _built_in_packages():
-        import_hooks.when_imported(package, functools.partial(_load_after_import, package))
+        module = NAMESPACE_MEMBERS.get(package, package)
+        import_hooks.when_imported(module, functools.partial(_load_after_import, package))
     import_hooks.before_search(_on_search)
 
 

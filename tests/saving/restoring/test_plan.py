@@ -9,6 +9,7 @@ from lib_state import BUILD
 sys.path.insert(0, str(BUILD / "python"))
 
 from reitos.state.restoring.recompute import Earlier, NoPlan, Planner, plan  # noqa: E402
+from reitos.state.restoring.recompute_risks import describe  # noqa: E402
 
 
 def cell(n, source="", reads="", writes="", changed=None, missing="", removed="", **more):
@@ -96,3 +97,18 @@ def test_reads_no_more_than_it_needs():
     assert asked[1:] == [399, 299, 199, 99]
     with pytest.raises(Earlier):
         Planner([], False).plan(["g"])
+
+
+def test_uses_of_a_derived_handle_are_repeated_until_its_variable_is_reused():
+    cells = (DATA, MADE, cell(3, reads="g", writes="page", missing="g page"),
+             cell(4, reads="page", writes="page", changed="", removed="page", missing="g"),
+             cell(5, writes="page", missing="g"), cell(6, reads="page", missing="g"))
+    assert chosen("g", *cells) == ([2, 3, 4], 1)
+
+
+def test_cell_of_an_earlier_release_may_have_written_anything():
+    def risks(made):
+        return describe(plan(["g"], lambda what, version, limit: {"versions": [made, DATA]}))
+
+    assert risks(MADE) == ["They may have written or read files that were not recorded, in [2]"]
+    assert risks({**MADE, "files": {}}) == []

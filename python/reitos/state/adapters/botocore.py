@@ -12,10 +12,9 @@ import json
 import weakref
 from typing import Any
 
-from reitos.adapters import Adapter, Unsaveable
+from reitos.adapters import Unsaveable
+from reitos.state.adapters._aws_credentials import adapter
 from reitos.state.objects.column_memory import Call
-
-adapter = Adapter("botocore", tested="1.45")
 
 _texts: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()  # by the description's owner
 

@@ -21,6 +21,7 @@ state_files = files(
   'patches.py',
   'plain_data.py',
   'registries.py',
+  'secret_files.py',
   'secret_values.py',
   'setting_changes.py',
   'settings.py',

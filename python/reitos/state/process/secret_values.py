@@ -1,8 +1,8 @@
-"""Keeps secrets out of saved state: answers to getpass(), and the values of secret environment variables.
+"""Keeps secrets out of saved state: answers to getpass(), secret environment variables and key files.
 
 The encoder hands over each string that contains one, and saves a call of reveal() in its place. The secret
-itself goes to the shim's memory (vault.py). If that is gone at a restore, the environment may still have the
-same value. Otherwise the variable is not restored: no other value ever takes a secret's place.
+itself goes to the shim's memory (vault.py). If that is gone at a restore, the environment or file may still
+have the same value. Otherwise the variable is not restored: no other value ever takes a secret's place.
 
 A secret's key is `LABEL=CHECKSUM`. An answer to getpass() has an empty checksum, so nothing derived from it is
 stored. Keys in older images have only the label.
@@ -21,7 +21,7 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.common.messages import message
 from reitos.state.common.names import cell_sources
 from reitos.state.common.restored import SECRET_MISSING, abridged, shown
-from reitos.state.process import credentials, vault
+from reitos.state.process import credentials, secret_files, vault
 from reitos.state.process.vault import Secret
 
 JSON_STRING = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
@@ -33,6 +33,7 @@ _held: dict[str, Secret] = {}  # by key: those that the vault has
 _holders: dict[str, set[str]] = {}  # variable -> keys of the secrets in its saved value
 _scanned: dict[Any, Any] = {}  # the environment at the last scan
 _inherited: dict[str, str] = {}
+_read_from_files: dict[str, str] = {}  # value -> label, until the next save
 _announced: set[str] = set()  # keys and environment variables that a notice has covered
 _environment_values: dict[str, str] = {}  # by key, for a checkout; the vault may be full or absent
 _withheld_environment: set[str] = set()
@@ -86,6 +87,19 @@ def _add(value: str, variable: str) -> Secret:
     return _by_value[value]
 
 
+def add_from_file(value: object, path: str) -> None:
+    """Withholds a credential that a library has read from `path`. Any thread may call it."""
+    if type(value) is str and value not in _by_value and _is_distinctive(value):
+        _read_from_files.setdefault(value, secret_files.label_of(path))
+
+
+def _adopt_file_secrets(namespace: dict[str, Any]) -> None:
+    while _read_from_files:
+        value, label = _read_from_files.popitem()
+        if value not in _by_value and not _is_in_source(value, namespace):
+            _by_value[value] = Secret(f"{label}={credentials.checksum(value, label)}", value, "")
+
+
 def _matches(key: str, value: str) -> bool:
     label, _, checksum = key.partition("=")
     return bool(checksum) and credentials.checksum(value, label) == checksum
@@ -107,6 +121,11 @@ def contains_secret(text: str) -> bool:
 
 
 # ---- the environment ----
+
+
+def inherited_environment() -> dict[str, str]:
+    """Returns the environment as it was before the notebook or a restore changed it."""
+    return dict(_inherited or os.environ)
 
 
 def is_secret_variable(name: str, value: str) -> bool:
@@ -173,6 +192,7 @@ def _secrets_in(text: str, is_variable: bool) -> Iterator[Secret]:
 def masked_json(value: object, namespace: dict[str, Any]) -> str:
     """JSON with asterisks in place of secrets, for text that is only shown."""
     _scan_environment(namespace)
+    _adopt_file_secrets(namespace)
     text = json.dumps(value)
     found = [secret for secret in _by_value if _is_distinctive(secret) and json.dumps(secret)[1:-1] in text]
     if not found:
@@ -186,6 +206,7 @@ class Concealer:
 
     def __init__(self, namespace: dict[str, Any]) -> None:
         _scan_environment(namespace)
+        _adopt_file_secrets(namespace)
         self._is_literal = functools.cache(lambda value: _is_in_source(value, namespace))
         self._holders: dict[str, set[str]] = {}
 
@@ -241,14 +262,14 @@ def take_warning() -> str | None:
 def obstacles(variables: Iterable[str], environment: dict[str, str], leaves_host: bool) -> Iterator[str]:
     """Why a new process would lack a secret. `environment`: the keys of variables that the notebook set."""
     def is_lost(key: str) -> bool:
-        return not key.startswith(INHERITED) and (leaves_host or key not in _held)
+        return not key.startswith((INHERITED, secret_files.LABEL)) and (leaves_host or key not in _held)
 
     why = "a secret, which stays on this host" if leaves_host else "a secret, which cannot be kept in memory"
     for name in sorted(_holders.keys() & set(variables)):
         if any(map(is_lost, _holders[name])):
             yield f"{name} holds {why}; `%reitos include {name}` saves it"
     for name, key in environment.items():
-        if is_lost(key):
+        if is_lost(key.removeprefix(secret_files.LABEL)):  # restore_variable() reads no file
             yield f"environment variable {name} is not saved: it looks like a secret"
 
 
@@ -271,6 +292,8 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
     secret, current = _held.get(key), os.environ.get(variable, "")
     if secret is None and _matches(key, current):
         secret = _add(current, variable)
+    if secret is None and key.startswith(secret_files.LABEL):
+        secret = _recall_from_file(key, size)
     if secret is not None:
         _holders.setdefault(name, set()).add(secret.key)
         _announced.add(secret.key)
@@ -280,6 +303,14 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
     if variable and not is_variable:  # unlike SECRET_MISSING, this reason keeps the variable for a later load
         raise Unsaveable(f"it contains the secret {variable}, which is now unset or different")
     raise Unsaveable(f"{SECRET_MISSING}; set it again")
+
+
+def _recall_from_file(key: str, size: int) -> Secret:
+    path = secret_files.path_of(key)
+    for value in secret_files.candidates(path, size):
+        if _matches(key, value):
+            return _by_value.setdefault(value, Secret(key, value, ""))
+    raise Unsaveable(f"it contains a secret that is no longer in {path}")
 
 
 def _recall_without_checksum(name: str, variable: str, size: int) -> str:

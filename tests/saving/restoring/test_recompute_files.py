@@ -1,0 +1,85 @@
+"""`%reitos recompute` names the files that native code wrote or read, and is advised only if it is harmless."""
+
+import pytest
+from daemon import VENV, Daemon
+from live_notebook import Notebook
+
+# The C library's own calls raise no audit events.
+NATIVE = """import ctypes, threading
+def native(path, mode, text=b'', close=True):
+    c = ctypes.CDLL(None)
+    c.fopen.restype = ctypes.c_void_p
+    file = ctypes.c_void_p(c.fopen(str(path).encode(), mode.encode()))
+    c.fputs(text, file) if text else c.fgetc(file)
+    if close: c.fclose(file)
+"""
+LOST = "(i for i in range(3) for _ in range(1))"
+COMPUTED = "'tuptuo'[::-1]"
+
+
+@pytest.fixture(scope="module")
+def shared():
+    d = Daemon(python=str(VENV / "bin/python"))
+    try:
+        yield d.start()
+    finally:
+        d.close()
+
+
+@pytest.fixture
+def nb(shared, tmp_path):
+    n = Notebook(shared, tmp_path.name + ".ipynb")
+    (tmp_path / "work/models").mkdir(parents=True)
+    (tmp_path / "work/models/net_3.bin").write_text("old")
+    n.process = int(n.text(f"import os\nos.chdir('{tmp_path}/work')\n{NATIVE}print(os.getpid())"))
+    yield n
+    n.server.stop_kernel(n.kid)
+
+
+def crash_after(nb, *cells):
+    for cell in cells:
+        nb.run(cell)
+    nb.settle(1 + len(cells))
+    nb.kill(nb.process)
+
+
+@pytest.mark.parametrize("code", [
+    "native('output', 'w', b'8 bytes.')",
+    f"native({COMPUTED}, 'w', b'buffered', close=False)",
+    f"t = threading.Thread(target=native, args=({COMPUTED}, 'a', b'row')); t.start(); t.join(); del t",
+    "os.system('echo row >> out$(echo put)')",
+], ids=["closed", "open", "thread", "child"])
+def test_native_writes_are_named_and_not_advised(nb, tmp_path, code):
+    crash_after(nb, f"g = {LOST}\n{code}", f"harmless = {LOST}\nprint('text')")
+    notice = nb.shown(nb.run("pass"))
+    assert "`%reitos recompute harmless`" in notice and notice.count("%reitos recompute") == 1
+    for said in notice, nb.text("%reitos recompute g"), nb.text("%reitos recompute g --yes"):
+        assert f"They wrote, created or removed: {tmp_path}/work/output" in said
+
+
+def test_write_to_an_unknown_place_is_not_called_harmless(nb):
+    crash_after(nb, f"g = {LOST}\nnative(os.path.join(os.pardir, {COMPUTED}), 'w', b'row')")
+    assert "%reitos recompute" not in nb.shown(nb.run("pass"))
+    assert "files that were not recorded, in [2]" in nb.text("%reitos recompute g")
+
+
+@pytest.mark.parametrize("code", [
+    "where = {'top': 'models'}; native(f'{where[\"top\"]}/net_{1 + 2}.bin', 'r')",
+    "open('nib.3_ten/sledom'[::-1]).close()",
+], ids=["native", "python"])
+def test_changed_input_is_named_and_not_advised(nb, tmp_path, code):
+    nb.run(f"g = {LOST}\n{code}")
+    nb.settle(2)
+    assert "No side effects were seen" in nb.text("%reitos recompute g")
+    nb.kill(nb.process)
+    (tmp_path / "work/models/net_3.bin").write_text("newer")
+    assert "%reitos recompute" not in nb.shown(nb.run("pass"))
+    assert f"changed since: {tmp_path}/work/models/net_3.bin" in nb.text("%reitos recompute g")
+
+
+def test_related_variables_are_rebuilt_together(nb):
+    crash_after(nb, f"g = {LOST}", "view = (i for i in g for _ in range(1))", "next(view)")
+    assert "`%reitos recompute g view`" in nb.shown(nb.run("pass"))
+    for name in "g", "view":
+        nb.run(f"%reitos recompute {name} --yes")
+    assert nb.text("print(next(g), next(view))") == "1 2"
