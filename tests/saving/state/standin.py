@@ -109,9 +109,6 @@ class Daemon:
         if self.damaged:  # a check may be done before the kernel has looked at its state
             self.send(sock, {"op": "checked", "damaged": self.damaged})
 
-    def on_ask(self, sock, message, files):
-        self.send(sock, {"op": "answer", "id": message["id"], "ok": False, "reason": "the mock has no history"})
-
     def on_save(self, sock, message, files):
         save = {"seq": message["seq"], "process": self.peers[sock], "at": time.monotonic(), "sock": sock}
         if len(files) != 2 or any(fcntl.fcntl(fd, fcntl.F_GET_SEALS) != ALL_SEALS for fd in files):

@@ -7,7 +7,7 @@ import re
 import urllib.parse
 
 LABEL = "file "  # prefix of the keys of such secrets (secret_values.py)
-BYTES_MAX = 1 << 20
+LENGTH_MAX = 1 << 20  # characters
 
 
 def portable(path: str | os.PathLike[str]) -> str:
@@ -27,9 +27,9 @@ def path_of(key: str) -> str:
 def candidates(path: str, size: int) -> set[str]:
     """Returns the values of `size` bytes in a plain, INI or JSON file; none if it cannot be read."""
     try:
-        with open(os.path.expanduser(path), "rb") as file:
-            words = re.findall(rb"""[^\s"']+""", file.read(BYTES_MAX))
+        with open(os.path.expanduser(path), encoding="utf-8", errors="replace") as file:
+            words = re.findall(r"""[^\s"']+""", file.read(LENGTH_MAX))
     except OSError:
         return set()
-    values = {*words, *(re.split(rb"[=:]", word, maxsplit=1)[-1] for word in words)}
-    return {value.decode("utf-8", "replace") for value in values if len(value) == size}
+    values = {*words, *(re.split(r"[=:]", word, maxsplit=1)[-1] for word in words)}
+    return {value for value in values if len(value.encode()) == size}
