@@ -137,8 +137,10 @@ static int on_hello(struct conn *c, const json_t *m)
 static void on_upload_ended(void *arg, const struct err *failed)
 {
     struct conn *c = arg;
-    if (failed && failed->code == ERR_FULL && c->upload && !upload_is_over_budget(c->upload))
+    if (failed && failed->code == ERR_FULL && c->upload && !upload_is_over_budget(c->upload)) {
+        c->was_full = true;
         budget_watch_note_full(c->sc->budget);
+    }
     if (failed) /* also tells a kernel that gave up waiting that the daemon is back */
         statechan_send(c, json_pack("{s:s,s:s}", "op", "stream_failed", "reason", failed->msg));
     statechan_next_job(c);
@@ -153,7 +155,7 @@ static int on_stream(struct conn *c, const json_t *m, int *fds, size_t nfds)
     budget_watch_note_stream(c->sc->budget);
     upload_free(c->upload);
     c->upload = upload_start(c->sc->conf.loop, c->sc->conf.store, STEAL_FD(fds[0]),
-                             STEAL_FD(fds[1]), (uint64_t)json_get_int(m, "bytes", 0),
+                             STEAL_FD(fds[1]), (uint64_t)json_get_int(m, "bytes", 0), c->was_full,
                              json_get_bool(m, "codes", 0), on_upload_ended, c);
     return 0;
 }

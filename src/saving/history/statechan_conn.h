@@ -48,6 +48,7 @@ struct conn {
     struct upload *upload; /* for the next save; NULL: none */
     int flushing;          /* it has been asked to capture that save */
     bool wants_space;      /* the budget has refused one of its saves */
+    bool was_full;         /* the disk or the quota has refused one, and none has succeeded since */
     bool is_local;         /* its last save needs nothing from the mirror */
     bool is_fetched;       /* a copy of what it needs from there has been started */
     json_t *mirror;        /* the status that it was last sent; NULL: none */

@@ -27,13 +27,16 @@ static void report_result(struct conn *c, const struct statejob *j, const struct
     const struct statechan_conf *conf = &c->sc->conf;
     free(c->failure);
     c->failure = e ? xstrdup(e->msg) : NULL;
-    if (e && e->code == ERR_FULL && !j->code)
+    if (e && e->code == ERR_FULL && !j->code) {
+        c->was_full = true;
         budget_watch_note_full(c->sc->budget);
+    }
     if (e) {
         log_warn("version not saved", "kernel", c->kernel, "reason", e->msg, NULL);
         statechan_send(c, json_pack("{s:s,s:I,s:s,s:s?}", "op", "failed", "seq", (json_int_t)j->seq,
                                     "reason", e->msg, "code", j->code));
     } else {
+        c->was_full = false;
         c->sc->saved_bytes += j->bytes;
         statechan_mark_run(c);
         statechan_send(c, json_pack("{s:s,s:I,s:I,s:b}", "op", "saved", "seq", (json_int_t)j->seq,

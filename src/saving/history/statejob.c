@@ -141,7 +141,7 @@ static int put_state(struct statejob *j, const struct chunk_id *base,
     return rc;
 }
 
-/* Fails, having written nothing, if the image exceeds the space budget. Its size does not tell:
+/* Fails, having written nothing, if the image exceeds the free space. Its size does not tell:
  * parts may be stored already, compress well, or be in model files. */
 static int check_space(struct statejob *j, const struct chunk_id *base, json_t *offer,
                        struct err *e)

@@ -124,7 +124,8 @@ static void on_turn_done(void *arg)
 }
 
 struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
-                            uint64_t bytes, bool sends_code, upload_ended_fn ended, void *arg)
+                            uint64_t bytes, bool was_full, bool sends_code, upload_ended_fn ended,
+                            void *arg)
 {
     struct upload *u = xmalloc(sizeof *u);
     *u = (struct upload){.loop = loop,
@@ -138,7 +139,7 @@ struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int of
                          .received_us = sys.mono_us()};
     uint64_t room = store_room(store);
     if (bytes > room)
-        store_dry_run_begin(u->batch, room / UNMEASURED_SHARE);
+        store_dry_run_begin(u->batch, was_full ? 0 : room / UNMEASURED_SHARE);
     u->stream = state_stream_new(u->batch);
     loop_work(loop, take_turn, on_turn_done, u);
     return u;

@@ -16,12 +16,14 @@ struct upload;
 
 /* Takes ownership of `fd`, and of the file with an offer (state/matcher.h) unless `offer_fd` is -1.
  * `ended` is called once, from the loop, unless the upload is freed
- * first; `failed` is NULL on success. If `bytes`, the size of the save or 0, may not fit the space
- * budget, the batch is in a dry run (store/ceiling.h). `sends_code`: the kernel expects a code
- * (history/statecodes.h, or an empty one) and a NUL byte before the reason. */
+ * first; `failed` is NULL on success. If `bytes`, the size of the save or 0, may not fit, the
+ * batch is in a dry run (store/ceiling.h), which writes nothing if the disk `was_full`.
+ * `sends_code`: the kernel expects a code (history/statecodes.h, or an empty one) and a NUL byte
+ * before the reason. */
 typedef void (*upload_ended_fn)(void *arg, const struct err *failed);
 struct upload *upload_start(uv_loop_t *loop, struct store *store, int fd, int offer_fd,
-                            uint64_t bytes, bool sends_code, upload_ended_fn ended, void *arg);
+                            uint64_t bytes, bool was_full, bool sends_code, upload_ended_fn ended,
+                            void *arg);
 /* NULL-safe. Cancels a running upload; loop_drain() waits for that. */
 void upload_free(struct upload *u);
 

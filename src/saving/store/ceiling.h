@@ -1,5 +1,5 @@
-/* The store's side of the space budget (base/files/space.h). Any thread. Not part of
- * libreitos-store's interface. */
+/* Whether a batch fits the space budget (base/files/space.h), the quota and the disk. Any thread.
+ * Not part of libreitos-store's interface. */
 #ifndef REITOS_STORE_CEILING_H
 #define REITOS_STORE_CEILING_H
 
@@ -12,7 +12,7 @@
 void store_set_ceiling(struct store *s, const struct allowance *a);
 /* Whether the ceiling, as opposed to a quota or a full disk, has failed a put. NULL-safe. */
 bool store_is_over_ceiling(const struct store_batch *b);
-/* The bytes that a batch can add below the ceiling; SPACE_UNLIMITED without one. */
+/* The bytes that a batch can add within the ceiling, the quota and the disk. */
 uint64_t store_room(struct store *s);
 /* Starts a dry run, in which a batch that does not fit fails without having filled the disk: new
  * chunks beyond the batch's first `written` bytes are only counted. */

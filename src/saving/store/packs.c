@@ -368,6 +368,7 @@ static int write_record(struct store *s, const struct slice *parts, size_t n, ui
     int r = pack_pwrite(s->fd, parts, n, offset, e);
     if (r == 0)
         return 0;
+    s->was_full |= r == ERR_FULL;
     if (fdatasync(s->fd) == 0) {
         s->durable = s->written;
         close_pack(s);

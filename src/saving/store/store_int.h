@@ -21,6 +21,10 @@ struct stream { /* see store_stream_from() */
     size_t from, to, consumed; /* range and number of the bytes read since the last release */
 };
 
+struct capacity { /* bytes that packs can still grow by */
+    uint64_t disk, quota;
+};
+
 struct store_batch {
     struct store *store;
     uint32_t generation;
@@ -38,6 +42,8 @@ struct store_batch {
         uint64_t after; /* admitted bytes */
         struct index skipped;
         uint64_t skipped_bytes;
+        uint64_t file_bytes;      /* that its new chunks take in packs, whether skipped or not */
+        struct capacity capacity; /* when it began */
     } dry;
     struct stream stream;
     struct store_batch *next, **link;
@@ -64,6 +70,7 @@ struct store {
     uint64_t written, durable; /* counts of appends */
     uint64_t losses;           /* times that appended records may not have reached the disk */
     int syncing;
+    bool was_full;                   /* the file system has refused a write for lack of space */
     struct timespec listed;          /* when packs/ had changed last, as packs_look() found it */
     uint64_t room;                   /* bytes that the disk has for sure */
     int exempt;                      /* what is written now lets a collection free more */
@@ -139,6 +146,11 @@ int remote_read(struct store *s, const struct chunk_id *id, struct entry *ret, s
 int remote_locate(struct store *s, const struct entry *n, struct store_place *ret, int *ret_fd,
                   struct err *e) WARN_UNUSED;
 
+/* Takes the lock itself. */
+struct capacity ceiling_capacity(struct store *s);
+/* ERR_FULL, naming the limit, unless `bytes` fit. */
+int ceiling_require(const struct store *s, const struct capacity *c, uint64_t bytes,
+                    struct err *e) WARN_UNUSED;
 /* ceiling.c, with the lock held. Returns 1 if these new chunks are to be written, 0 if a dry run
  * skips them, or ERR_FULL. */
 int ceiling_admit(struct store_batch *b, const struct entry *entries, size_t n,

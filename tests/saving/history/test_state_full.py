@@ -2,9 +2,11 @@
 
 import contextlib
 import os
+import re
 import resource
 import sqlite3
 import time
+from pathlib import Path
 
 import pytest
 from daemon import VENV
@@ -28,6 +30,11 @@ HELD = "[750000.0, 1.0, True, {'k': [0, 1, 2]}, True, 1999999, 98]"
 def room(folder):
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize >> 20
+
+
+def written_mib(daemon):
+    """All that it has written so far, even if it was deleted at once."""
+    return int(re.search(r"wchar: (\d+)", Path(f"/proc/{daemon.pid}/io").read_text())[1]) >> 20
 
 
 @pytest.fixture
@@ -61,11 +68,12 @@ def test_full_disk(small):
     before = room(folder)
     nb.run("huge = np.random.rand(15_000_000)")
     refused(nb, "the disk is full")
-    # The kernel repeats the save at growing intervals, and each attempt fills the disk until it is refused.
     wait_until(lambda: room(folder) > before - 5, "the space of the refused save", details=lambda: room(folder))
+    written = written_mib(nb.d)
     for cell in EDITS:
         nb.run(cell)
     refused(nb, "the disk is full")
+    assert written_mib(nb.d) - written < 5 and room(folder) > before - 5
     pid = nb.pid()
     nb.kill(pid)
     r = nb.run("print(float(x.sum()), d, 'late' in globals())")
@@ -80,6 +88,25 @@ def test_full_disk(small):
     nb.kill(nb.pid())
     r = nb.run(CHECK)
     assert r.text.strip() == HELD
+
+
+@pytest.mark.parametrize("mib", [50, 70], ids=["image", "stream"])
+def test_saving_resumes_once_there_is_space(small, mib):
+    nb, folder = small
+    pid, other = nb.pid(), Path(folder, "other")
+    other.write_bytes(bytes(60 << 20))
+    nb.run(f"data = os.urandom({mib} << 20)")
+    refused(nb, "the disk is full")
+    written = written_mib(nb.d)
+    for step in range(2):
+        nb.run(f"step = {step}")
+        refused(nb, "the disk is full")
+    assert written_mib(nb.d) - written < 5
+    head = nb.log()["head"]
+    other.unlink()
+    nb.settle(head + 1)  # without a request to the kernel
+    nb.kill(pid)
+    assert nb.text("print(len(data) >> 20, step)") == f"{mib} 1"
 
 
 @pytest.mark.extended

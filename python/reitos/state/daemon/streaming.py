@@ -77,11 +77,11 @@ class Streaming:
         return Stream(self.size, self.snapshot is not None) if self.streamed else None
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
-        if code == codes.OVER_BUDGET:
-            self._fitting_size = 0
-        elif code == codes.MEASURED:
+        if code == codes.MEASURED:
             self._fitting_size = None
             self._queue.can_retry.emit()
+        else:
+            self._fitting_size = 0
 
     def _size_to_check(self) -> int:
         """If this exceeds the free space, the daemon first measures how much of the stream is new."""
