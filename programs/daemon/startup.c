@@ -10,6 +10,7 @@
 #include "base/alloc.h"
 #include "base/config/data_folder.h"
 #include "base/files/disk_reserve.h"
+#include "base/files/store_problem.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "base/sys.h"
@@ -113,6 +114,10 @@ static int start_modules(struct daemon *d, struct err *e)
     if (rc < 0)
         return rc;
     state_begin(gw);
+    if (d->temporary_data)
+        store_problem_set(
+            gw->data,
+            "the disk was full when the server started; delete files, then restart the server");
     gw->metrics = metrics_new();
     gw->events = events_new(gw);
     gw->kspecs = kspecs_new(gw);

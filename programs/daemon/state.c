@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/config/private_shim.h"
 #include "base/files/disk_reserve.h"
+#include "base/files/store_problem.h"
 #include "base/io/loop.h"
 #include "base/log.h"
 #include "cluster/cluster.h"
@@ -499,11 +500,14 @@ static void begin(struct gw *gw, int waiting)
     s->retry = loop_timer_stop(s->retry);
     if (rc == ERR_BUSY)
         s->retry = loop_timer_start(gw->loop, RETRY_MS, 0, retry, gw);
-    if (rc < 0 && !(waiting && rc == ERR_BUSY))
+    if (rc < 0 && !(waiting && rc == ERR_BUSY)) {
         log_error("the state of kernels is not kept", "reason", e.msg, NULL);
+        store_problem_set(gw->data, e.msg);
+    }
     if (rc < 0)
         return;
     if (waiting) {
+        store_problem_set(gw->data, NULL);
         lineages_refresh(gw->lineages);
         if (cluster_node(gw))
             node_use_store(cluster_node(gw), gw->store);
@@ -533,7 +537,8 @@ void state_begin(struct gw *gw)
     gw->lineages = lineages_new(gw->meta);
     lineages_watch(gw->lineages, &lineages_ops, gw);
     gw->state->mirror = mirror_api_start(gw);
-    if (gw->conf->state) /* first, because it imports the mirror's records */
+    store_problem_set(gw->data, NULL); /* that of an earlier daemon */
+    if (gw->conf->state)               /* first, because it imports the mirror's records */
         begin(gw, 0);
     /* Each node of a cluster has its own replica of a file, so only the path identifies it. */
     if (!*gw->conf->nodes && strncmp(gw->conf->meta, "etcd:", 5) != 0)
@@ -550,6 +555,7 @@ void state_stop(struct gw *gw)
     mirror_api_stop(STEAL(gw->state->mirror));
     statechan_free(gw->statechan);
     gw->statechan = NULL;
+    store_problem_set(gw->data, NULL);
     while (gw->following || last_run_is_writing(gw->lineages, NULL))
         uv_run(gw->loop, UV_RUN_ONCE);
     while (!retention_idle() || !forget_idle() || !histories_idle() || gw->state->flushing)

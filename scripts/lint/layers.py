@@ -155,7 +155,7 @@ PYTHON_ALLOWED = {
     "trace/startup": "modules trace",
     "doctor": "modules state autosave kernel",
     "missed_output": "modules",
-    "protection": "modules",
+    "protection": "modules doctor",
 }
 # released name of a module that has moved -> the layer that it stands for
 PYTHON_ALIASES = {"state/kernel": "kernel", "state/resume": "kernel"}

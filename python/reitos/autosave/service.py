@@ -229,6 +229,7 @@ class Autosaver:
             return
         self._timer_is_set = True
         self._set_timer()
+        self._saver.health.poll()
         if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
         cell.review_pause_delay()

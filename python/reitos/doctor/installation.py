@@ -12,17 +12,34 @@ from jupyter_client.kernelspec import KernelSpecManager
 from jupyter_core.paths import jupyter_path
 
 from .child import ProbeError, unwind_with_parent
+from .kernel_trial import require_known_command
 from .server import Server
 from .session import Result, require
 
+# More than 64 MiB, so that the save is streamed. Both types are restored by mapping the store's files, and
+# NumPy's array stays mapped.
+VARIABLES = """\
+import importlib.util, os, zlib
+x, large = 'saved', bytearray(os.urandom(4 << 20)) * 17
+if importlib.util.find_spec('numpy'):
+    import numpy
+    large = numpy.array(large)"""
+CHANGE = "large[100_000] ^= 1"  # the array then lies in several extents, which need not start at a page
+CHECKSUM = "zlib.crc32(large)"
+
 
 def check_kernelspec() -> Result:
-    commands = {name: found["spec"]["argv"] for name, found in KernelSpecManager().get_all_specs().items()}
-    proxies = {name: argv[0] for name, argv in commands.items() if "kernel-proxy" in argv}
+    specs = {name: found["spec"] for name, found in KernelSpecManager().get_all_specs().items()}
+    proxies = {name: spec["argv"][0] for name, spec in specs.items() if "kernel-proxy" in spec["argv"]}
     for name, program in proxies.items():
         if program != "python" and not shutil.which(program):
             return Result("failed", f"{name} runs {program}, which does not exist; "
                           f"run `jupyter kernelspec remove {name}`")
+        if protection := specs[name]["metadata"].get("reitos_protection"):
+            try:
+                require_known_command(protection["original"]["argv"])
+            except ProbeError as error:
+                return Result("failed", f"{name} is protected, but its state cannot be saved: {error}")
     if not proxies:
         return Result("warning", "other Jupyter clients have no REITOS kernel; run `reitos kernelspec protect`")
     text = ", ".join(sorted(proxies))
@@ -45,17 +62,20 @@ def check_jupyterlab() -> Result:
 
 
 def check_recovery(timeout: int) -> Result:
-    value, status = os.urandom(8).hex(), ""
     try:
         with ExitStack() as cleanup:
             notebook = Server(cleanup, timeout).open_notebook()
-            status = notebook.run("%reitos status", "read the kernel's status")
-            notebook.run(f"import os, reitos; x = {value!r}; reitos.savepoint({timeout})", "save a variable")
-            status = ""  # it explains only a failed save
-            notebook.run_until_killed("x = None; os.kill(os.getpid(), 9)", "kill the kernel")
-            require(notebook.evaluate("x", "restore a variable") == value, "a variable was not restored")
+            notebook.run(VARIABLES, "save variables")
+            notebook.save()
+            notebook.run(CHANGE, "change a large array")
+            expected = notebook.evaluate(CHECKSUM, "read a large array")
+            notebook.save()
+            notebook.run_until_killed("x = large = None; os.kill(os.getpid(), 9)", "kill the kernel")
+            require(notebook.evaluate("x", "restore a variable") == "saved", "a variable was not restored")
+            require(notebook.evaluate(CHECKSUM, "restore a large array") == expected,
+                    "a large array was restored with other contents")
     except (ProbeError, OSError) as error:
-        return Result("failed", f"{error} {status}".strip())
+        return Result("failed", str(error))
     return Result("ok", "a test kernel was killed, and restored with its variables")
 
 

@@ -18,6 +18,17 @@ from .child import CallError, CallTimeout, ProbeError
 from .session import Skipped, require
 
 LOG_LINES = 20
+NO_DAEMON = "REITOS is not saving this kernel's state: "  # from src/cli/commands/server/kernel_proxy.c
+
+
+def find_obstacle(output: dict[str, Any]) -> str | None:
+    """If this output of a cell says that nothing can be saved, returns the cause without the advice."""
+    if output.get("metadata", {}).get("reitos", {}).get("code") == "cannot-save":
+        return str(output["data"]["text/plain"]).partition(": ")[2].rpartition(". ")[0]
+    text: str = output.get("text", "")
+    if text.startswith(NO_DAEMON):
+        return text.removeprefix(NO_DAEMON).splitlines()[0]
+    return None
 
 
 class Notebook:
@@ -36,6 +47,9 @@ class Notebook:
         except (TimeoutError, queue.Empty):
             raise CallTimeout(f"cannot {purpose} within {self._timeout} s; raise --timeout if the machine is "
                               "slow") from None
+        for message in seen:
+            if obstacle := find_obstacle(message["content"]):
+                raise ProbeError(f"cannot {purpose}: {obstacle}")
         self._notices += [m["content"]["data"].get("text/plain", "") for m in seen
                           if m["msg_type"] == "display_data"]
         if reply["status"] != "ok":
@@ -72,8 +86,6 @@ class Server:
         folder = tempfile.TemporaryDirectory(prefix="reitos-doctor-", dir="/tmp", ignore_cleanup_errors=True)
         self.home = home = Path(cleanup.enter_context(folder))
         (home / "test").mkdir()
-        argv = [find_program("reitos"), "kernel-proxy", "-f", "{connection_file}", "--kernel", "@python"]
-        (home / "test/kernel.json").write_text(json.dumps({"argv": argv, "display_name": "test"}))
         self._env = {key: text for key, text in os.environ.items() if not key.startswith(("REITOS_", "JPY_"))}
         self._env |= {"REITOS_DATA": str(home / "data"), "REITOS_PYTHON": sys.executable, "REITOS_PRELOAD": "",
                       "REITOS_MIRROR": "none", "REITOS_BROKER": "none", "REITOS_LEND_GPUS": "off",
@@ -81,17 +93,23 @@ class Server:
                       "PYDEVD_DISABLE_FILE_VALIDATION": "1", **env}
         cleanup.callback(self._stop)
 
-    def open_notebook(self) -> Notebook:
+    def open_notebook(self, kernel: str = "@python", env: dict[str, str] | None = None,
+                      cwd: str | None = None) -> Notebook:
+        """`kernel` is the name or the folder of a kernelspec, and `env` that kernelspec's variables."""
         try:
             from jupyter_client import KernelManager
             from jupyter_client.kernelspec import KernelSpecManager
         except ImportError:
             raise Skipped("needs ipykernel") from None
         self._notebooks += 1
+        argv = [find_program("reitos"), "kernel-proxy", "-f", "{connection_file}", "--kernel", kernel]
+        env = {key: text for key, text in (env or {}).items() if not key.startswith("REITOS_")}
+        spec = {"argv": argv, "display_name": "test", "env": env}
+        (self.home / "test/kernel.json").write_text(json.dumps(spec))
         specs = KernelSpecManager(kernel_dirs=[str(self.home)])
         manager = KernelManager(kernel_name="test", kernel_spec_manager=specs, transport="ipc",
                                 ip=str(self.home / f"kernel{self._notebooks}"))
-        manager.start_kernel(env=self._env, cwd=self.home, stdout=subprocess.DEVNULL)
+        manager.start_kernel(env=self._env, cwd=cwd or self.home, stdout=subprocess.DEVNULL)
         self._cleanup.callback(manager.shutdown_kernel, now=True)
         client = manager.client()
         client.start_channels()

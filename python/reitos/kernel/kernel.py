@@ -128,6 +128,7 @@ class Keeper:
         KernelHooks(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
                     self.saver, self.background, self.recovery, self.idle, self.autosave, self.final_save,
                     self.events, self.first_request).install()
+        self.saver.health.start()
         self.status_file.record_restore()
         self.status_file.publish()
 
@@ -149,6 +150,9 @@ class Keeper:
             self.autosave.savepoints.files.lineage = self.lineage or "unnamed"
             self.recovery.on_welcome(message, files)
             self.queue.on_welcome(message)
+            self.saver.health.on_welcome(message)
+        elif op == "probed":
+            self.saver.health.on_probed(message.get("reason"))
         elif op == "refused":
             self.queue.on_refused()
         elif op == "saved" and seq in self.queue.waiting:
@@ -191,7 +195,7 @@ def prepare_demand(made):
 
 
 def attach(app, path, restore, log_fd):
-    """Called once, before an initialised kernel serves. True when state is kept from now on."""
+    """Called once, before an initialised kernel serves. Returns why its state cannot be saved, or None."""
     global keeper
     from tornado.ioloop import IOLoop
     made = Keeper(app, IOLoop.current().asyncio_loop, path, restore, log_fd)
@@ -214,4 +218,4 @@ def attach(app, path, restore, log_fd):
     if demand and keeper:
         demand.start(app.shell, keeper.autosave, keeper.idle)
     magics.register(app.shell, keeper, made.link.refused or "", os.path.dirname(os.path.dirname(path)))
-    return keeper is not None
+    return made.link.refused

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import contextlib
 import importlib.util
 import os
 import sys
@@ -13,6 +14,7 @@ from typing import Any
 
 FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 SCRIPT = os.path.join(FOLDER, "zygote.py")
+OLDEST_PYTHON = 3, 10
 
 
 class State:
@@ -20,10 +22,13 @@ class State:
 
     def __init__(self) -> None:
         self.modules: dict[str, ModuleType] = {}
-        self.attach: Callable[[Any, str, bool, int], bool] | None = None
+        self.attach: Callable[[Any, str, bool, int], str | None] | None = None
         self.why = ""  # it could not be loaded
 
     def load(self) -> None:
+        if sys.version_info < OLDEST_PYTHON:
+            self.why = f"REITOS needs Python 3.10 or later, and this is {sys.version.split()[0]}"
+            return
         before = set(sys.modules)
         try:
             self.attach = self.load_package().attach
@@ -52,22 +57,37 @@ class State:
         """`log`: descriptor of the kernel's log, taken. What the kernel starts is not to know of this."""
         path = os.environ.pop("REITOS_STATE", "")
         restore = os.environ.pop("REITOS_RESTORE", "") == "1"
-        if not path or not self.join(app, path, restore, log):
-            os.close(log)
+        mark = os.environ.get("REITOS_BEGAN")
+        if path:
+            obstacle = self.join(app, path, restore, log)
+            if obstacle is None:
+                return
+            if mark:
+                report_obstacle(mark, obstacle)
+        os.close(log)
 
-    def join(self, app: Any, path: str, restore: bool, log: int) -> bool:
+    def join(self, app: Any, path: str, restore: bool, log: int) -> str | None:
+        """Returns why the kernel cannot save its state, or None."""
         why = self.why
         if self.attach is not None:
             sys.modules.update(self.modules)
             expose_shell(app.shell)
             try:
                 return self.attach(app, path, restore, log)
-            except Exception:
-                why = traceback.format_exc()
+            except Exception as error:
+                why = f"{type(error).__name__}: {error}"
+                os.write(log, traceback.format_exc().encode("utf-8", "backslashreplace"))
         os.write(log, f"reitos: state is not saved: {why}\n".encode("utf-8", "backslashreplace"))
         app.shell.register_magic_function(
             lambda line: print(f"State is not saved in this kernel: {why}"), magic_name="reitos")
-        return False
+        return why
+
+
+def report_obstacle(mark: str, obstacle: str) -> None:
+    """Leaves the cause for the shim, which shows it in the first cell (src/kernels/shim/kernel_loss.c)."""
+    # On a full disk the kernel must still start. Its log and `%reitos` have the cause too.
+    with contextlib.suppress(OSError), open(mark + ".obstacle", "wb") as file:
+        file.write(obstacle.rstrip(".").encode("utf-8", "backslashreplace"))
 
 
 def expose_shell(shell: Any) -> None:

@@ -15,6 +15,8 @@ from typing import Any
 from jupyter_client.kernelspec import KernelSpec, KernelSpecManager, NoSuchKernel
 from traitlets import TraitError
 
+from reitos.doctor import kernel_trial
+from reitos.doctor.child import ProbeError, unwind_with_parent
 from reitos.programs import find_program
 from reitos.protection import launcher, setting
 
@@ -28,6 +30,7 @@ New {name} kernels save their state:
   - in every JupyterLab or Jupyter Server of yours that has REITOS installed
 Not covered: running kernels, and the {name} of another environment in any other client.
 Under `uv run --with jupyterlab`, that Jupyter needs REITOS too: add its wheel to the project."""
+UNCHECKED = "New {name} kernels run under REITOS ({folder}). Whether they can save was not checked."
 UNCOVERED = """\
 New {name} kernels do not save their state ({folder}).
 If you ran `protect` in another environment, run `unprotect` there too."""
@@ -160,17 +163,33 @@ def require_original(folder: Path, spec: Spec) -> None:
                               f"command; set argv to that command, such as {plain}")
 
 
-def protect(manager: KernelSpecManager, name: str) -> Path:
+def require_saving(name: str, folder: Path, spec: Spec) -> None:
+    """Runs a kernel of an unwrapped kernelspec, and raises ProtectionError unless it saves its state."""
+    argv = spec["argv"]
+    try:
+        if "kernel-proxy" not in argv:
+            kernel_trial.try_spec(spec, folder)
+        elif "--kernel" in argv[:-1]:
+            kernel_trial.try_name(argv[argv.index("--kernel") + 1])
+        else:
+            kernel_trial.try_name("python3")
+    except ProbeError as error:
+        raise ProtectionError(f"the state of {name} cannot be saved, so nothing was changed: {error}") from None
+
+
+def protect(manager: KernelSpecManager, name: str, checks: bool = True) -> Path:
     """Returns the kernelspec's folder. Raises ProtectionError or OSError, as unprotect() does."""
     source, spec = find(manager, name)
     require_original(source, spec)
     folder, is_copy = source, False
     if FIELD in spec.get("metadata", {}):  # REITOS may have moved since
         spec, is_copy = unwrap(spec), is_unedited_copy(folder, spec)
-    elif "kernel-proxy" in spec.get("argv", ()):
-        return folder
     if spec.get("language", "").lower() != "python" or not spec.get("argv"):
         raise ProtectionError(f"{name} is not a Python kernel, so its variables cannot be saved")
+    if checks:
+        require_saving(name, folder, spec)
+    if "kernel-proxy" in spec["argv"]:
+        return folder
     if not (folder / "kernel.json").exists():
         spec["argv"][0] = "python"  # the copy serves all of the user's environments
     # Also if it is writable: a group's kernelspec is not one member's to change.
@@ -201,10 +220,14 @@ def unprotect(manager: KernelSpecManager, name: str) -> Path:
 
 
 def main() -> None:
-    action, name = sys.argv[1:]
+    action, name, checks = sys.argv[1:]
+    unwind_with_parent()
     protects = action == "protect"
     try:
-        folder = (protect if protects else unprotect)(KernelSpecManager(), name)
+        if protects:
+            folder = protect(KernelSpecManager(), name, bool(checks))
+        else:
+            folder = unprotect(KernelSpecManager(), name)
     except (ProtectionError, OSError) as error:
         sys.exit(f"reitos kernelspec: {error}")
     try:
@@ -212,7 +235,8 @@ def main() -> None:
     except OSError as error:
         if not protects:
             sys.exit(f"reitos kernelspec: Jupyter Server still protects {name}: {error}")
-        print(f"New {name} kernels of {folder} save their state. Those of other environments do not, because "
+        print(f"New {name} kernels of {folder} run under REITOS. Those of other environments do not, because "
               f"your setting cannot be written: {error}")
     else:
-        print((COVERED if protects else UNCOVERED).format(name=name, folder=folder))
+        text = COVERED if checks else UNCHECKED
+        print((text if protects else UNCOVERED).format(name=name, folder=folder))

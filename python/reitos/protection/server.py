@@ -1,6 +1,7 @@
 """Under Jupyter Server: protects kernel names, and keeps notices out of saved notebooks."""
 
 import asyncio
+import contextvars
 from typing import Any
 
 from jupyter_server.auth.decorator import authorized
@@ -46,7 +47,8 @@ class ProtectHandler(APIHandler):
     @authorized
     async def post(self, name: str) -> None:
         try:
-            folder = await asyncio.to_thread(protect, self.kernel_spec_manager, name)
+            # An empty context, because jupyter_client would find this thread's event loop in a copy.
+            folder = await asyncio.to_thread(contextvars.Context().run, protect, self.kernel_spec_manager, name)
             setting.store(name, True)
         except (ProtectionError, OSError) as error:
             self.set_status(409)

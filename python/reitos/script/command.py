@@ -21,6 +21,10 @@ def _provide_extension() -> None:
         if built.returncode:
             raise Refused(f"cannot take savepoints in {sys.executable}: {built.stderr.strip()}")
         reitos.__path__.append(built.stdout.strip())
+    try:
+        importlib.import_module("reitos._state")
+    except ImportError as error:
+        raise Refused(f"cannot take savepoints in {sys.executable}: {error}") from error
 
 
 def _modules_of_python() -> set[str]:

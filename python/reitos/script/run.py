@@ -129,6 +129,8 @@ class Run:
             found = self._find_savepoint()
         except (Refusal, Closed) as error:
             raise Refused(f"cannot read the run's savepoints: {error}. {self._file.start_over}") from error
+        keeper.saver.health.start()
+        keeper.saver.health.await_probe()
         if found:
             keeper.autosave.arm(found)
         else:

@@ -309,7 +309,7 @@ static int not_python(const json_t *entry, struct err *e)
 {
     const json_t *spec = json_object_get(entry, "spec");
     const char *language = json_get_str(spec, "language", "");
-    if (!strcmp(language, "python") || !*language)
+    if (!strcasecmp(language, "python") || !*language)
         return 0;
     return err_set(e, ERR_UNSUPPORTED,
                    "repeat, parameters and --resume need a Python kernel; %s is for %s",

@@ -6,6 +6,8 @@
 /* clang-format off */
 #define INTERNAL_VARIABLES "^(_[0-9]*|___?|_exit_code|__vsc_ipynb_file__|(.*[.])?__warningregistry__|__reitos_running_cell__|library cache .*)$"
 
+#define MSG_CANNOT_SAVE "cannot-save"
+#define MSG_CANNOT_SAVE_TEXT "State cannot be saved: %s. A crash would lose this work; see `reitos doctor`."
 #define MSG_CELL_CAN_CONTINUE "cell-can-continue"
 #define MSG_CELL_CAN_CONTINUE_TEXT "They are as before this cell, which did not finish. To continue it from %s, run: %s"
 #define MSG_CELL_DEFERRED "cell-deferred"

@@ -1,18 +1,21 @@
-/* A kernel that does not keep its state has lost it with its process. The next process must not
- * look as if nothing had happened: the first cell that it runs says so. */
+/* Notices for a kernel that does not save its state. If it is a Python kernel and was meant to, its
+ * first cell says why it cannot. After a crash, the next cell says that the variables are gone. */
 #include <string.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/files/store_problem.h"
 #include "base/messages.h"
 #include "journal/cellrun.h"
 #include "shim/kernel_own.h"
 #include "wire/notice.h"
 
 struct kernel_loss {
-    int ran;        /* this process has run cells */
-    char *cause;    /* of a loss that no cell has reported yet; or NULL */
-    char *notice;   /* what the daemon adds to that report; or NULL */
-    uint64_t reset; /* position of the journal at the last requested restart */
+    int ran;           /* this process has run cells */
+    bool is_explained; /* a cell has said why nothing is saved, or none needs to */
+    char *cause;       /* of a loss that no cell has reported yet; or NULL */
+    char *notice;      /* what the daemon adds to that report; or NULL */
+    uint64_t reset;    /* position of the journal at the last requested restart */
 };
 
 void kernel_notice(struct kernel *k, const char *text)
@@ -30,6 +33,55 @@ static void tell(struct kernel *k, const struct jmsg *request)
                notice_with_code(MSG_VARIABLES_GONE, notice_content(NOTICE_WARNING, text, NULL)));
 }
 
+/* Not for other languages, nor for a batch run without --resume. */
+static bool is_meant_to_save(const struct kernel *k)
+{
+    const char *language = json_get_str(json_object_get(k->info, "language_info"), "name", "");
+    if (strcmp(language, "python") != 0)
+        return false;
+    return json_get_bool(k->spec, "restart", 0) ||
+           json_object_get(json_object_get(k->spec, "env"), "REITOS_STATE_EXPECTED");
+}
+
+/* Heap; NULL if saving is disabled, or the kernel is still connecting to the daemon. */
+static char *find_obstacle(const struct kernel *k)
+{
+    char *reason = store_problem_get(k->host->data);
+    if (reason)
+        return reason;
+    autofree char *channel = xasprintf("%s/run/state.sock", k->host->data);
+    if (access(channel, F_OK) < 0)
+        return NULL;
+    reason = kfiles_obstacle(&k->files);
+    if (reason)
+        return reason;
+    autofree char *mark = kfiles_mark(&k->files);
+    if (*mark)
+        return NULL;
+    return xstrdup("its kernelspec does not run `python -m ipykernel_launcher`, either directly "
+                   "or through uv or conda");
+}
+
+static bool is_visible(const struct jmsg *request)
+{
+    autojson json_t *content = NULL;
+    return jmsg_json(request, JPART_CONTENT, &content, NULL) == 0 &&
+           json_get_bool(content, "store_history", 1);
+}
+
+static void explain(struct kernel *k, const struct jmsg *request)
+{
+    if (k->loss->is_explained || !is_meant_to_save(k) || !is_visible(request))
+        return;
+    k->loss->is_explained = true;
+    autofree char *obstacle = find_obstacle(k);
+    if (!obstacle)
+        return;
+    autofree char *text = xasprintf(MSG_CANNOT_SAVE_TEXT, obstacle);
+    kernel_say(k, JCHAN_IOPUB, "display_data", request,
+               notice_with_code(MSG_CANNOT_SAVE, notice_content(NOTICE_WARNING, text, NULL)));
+}
+
 void kernel_loss_ran(struct kernel *k, struct jmsg *m)
 {
     const struct jhead *h;
@@ -37,6 +89,7 @@ void kernel_loss_ran(struct kernel *k, struct jmsg *m)
         return; /* what is silent is no cell */
     k->loss->ran = 1;
     struct jmsg *request = execq_running(k->queue);
+    explain(k, request);
     if (!k->loss->cause || jmsg_head(request, &h, NULL) < 0)
         return;
     if (strcmp(h->session, CELLRUN_REPLAY_SESSION) != 0) {
@@ -65,6 +118,7 @@ void kernel_loss_reset(struct kernel *k)
     free(k->loss->cause);
     k->loss->cause = NULL;
     k->loss->ran = 0;
+    k->loss->is_explained = false;
     k->loss->reset = journal_head(k->journal);
 }
 

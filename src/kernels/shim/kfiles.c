@@ -128,6 +128,8 @@ char *kfiles_mark_new(const struct kfiles *f)
 {
     autofree char *path = xasprintf("%s/began", f->dir);
     autofree char *old = xasprintf("%s.old", path);
+    autofree char *obstacle = xasprintf("%s.obstacle", path);
+    IGNORE_RESULT(unlink(obstacle)); /* it is usually absent */
     /* A launch that failed early leaves an empty mark, and the old one still names the lost cells.
      */
     autofree char *last = kfiles_mark(f);
@@ -146,6 +148,15 @@ char *kfiles_mark(const struct kfiles *f)
     if (fd < 0 || read(fd, text, sizeof text) != sizeof text || !memchr(text, 0, sizeof text))
         return xstrdup("");
     return xstrdup(text);
+}
+
+char *kfiles_obstacle(const struct kfiles *f)
+{
+    autofree char *path = xasprintf("%s/began.obstacle", f->dir);
+    autobuf struct buf text = BUF_INIT(KFILES_MARK_FILE);
+    if (fs_read_path(path, text.max, &text, NULL) < 0)
+        return NULL;
+    return buf_steal(&text);
 }
 
 int64_t kfiles_mark_last_cell(const struct kfiles *f)

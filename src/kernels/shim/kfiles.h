@@ -45,6 +45,8 @@ void kfiles_remove_sockets(const char *ip); /* and the files of a spare */
 #define KFILES_MARK_FILE 65536
 char *kfiles_mark_new(const struct kfiles *f);
 char *kfiles_mark(const struct kfiles *f); /* "" when there is none. Heap. */
+/* Why the process cannot save, from python/reitos/launch/package.py. Heap; NULL if it gave none. */
+char *kfiles_obstacle(const struct kfiles *f);
 /* The execution count of the last cell that may have changed the state; 0 if it is unknown. */
 int64_t kfiles_mark_last_cell(const struct kfiles *f);
 /* The process has ended and will not be missed: its sockets go, and its log becomes

@@ -182,6 +182,16 @@ static int on_save(struct conn *c, json_t *m, int *fds, size_t nfds)
     return 0;
 }
 
+static int on_probe(struct conn *c, int *fds, size_t nfds)
+{
+    if (!c->kernel || nfds != 1)
+        return -1;
+    struct statejob *j = statejob_new(c->sc->conf.store, c, STATEJOB_PROBE);
+    j->record_fd = STEAL_FD(fds[0]);
+    statechan_push_job(c, j);
+    return 0;
+}
+
 /* {op: ask, id, what, ...}, {op: at, version}, {op: covered, seq}: in order with saves. */
 static int on_request(struct conn *c, json_t *m, enum statejob_kind kind, const char *number)
 {
@@ -218,6 +228,8 @@ static int on_packet(struct conn *c, const char *text, size_t len, int *fds, siz
         return on_save(c, m, fds, nfds);
     if (!strcmp(op, "stream"))
         return on_stream(c, m, fds, nfds);
+    if (!strcmp(op, "probe"))
+        return on_probe(c, fds, nfds);
     if (!strcmp(op, "ask"))
         return on_request(c, m, STATEJOB_ASK, "id");
     if (!strcmp(op, "at"))

@@ -59,6 +59,7 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
         "{s:s,s:s,s:o,s:I,s:s?,s:b,s:b,s:b}", "op", "welcome", "lineage", head_lineage(c->head),
         "head", at ? json_integer((json_int_t)at) : json_null(), "seq", (json_int_t)seq, "failed",
         failed, "covered", head_is_covered(c->head), "coalesce", c->sc->conf.coalesce, "stream", 1);
+    json_object_set_new(m, "probe", json_true());
     json_object_set_new(m, "autosave_interval", json_integer(c->sc->conf.autosave_interval_s));
     json_object_set_new(m, "model_files", model_file_settings(c->sc->conf.options));
     if (c->run)

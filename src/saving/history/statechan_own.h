@@ -10,7 +10,14 @@
 
 #define STATECHAN_PACKET_MAX ((size_t)64 << 10)
 
-enum statejob_kind { STATEJOB_HELLO, STATEJOB_SAVE, STATEJOB_ASK, STATEJOB_MOVE, STATEJOB_COVERED };
+enum statejob_kind {
+    STATEJOB_HELLO,
+    STATEJOB_SAVE,
+    STATEJOB_ASK,
+    STATEJOB_MOVE,
+    STATEJOB_COVERED,
+    STATEJOB_PROBE
+};
 
 struct statejob {
     struct list link;
@@ -48,5 +55,6 @@ int statejob_text_file(const json_t *v, struct err *e) WARN_UNUSED;
 /* On the thread pool; `arg` is the job. */
 void statejob_save(void *arg);
 void statejob_restore(void *arg);
+void statejob_probe(void *arg); /* makes the system calls of a save, and stores nothing */
 
 #endif

@@ -1,4 +1,4 @@
-/* The order of a kernel's jobs: hellos, saves, questions and checkouts.
+/* The order of a kernel's jobs: hellos, probes, saves, questions and checkouts.
  *
  * Each connection runs one job at a time, in the order of arrival. A job waits for its upload, and
  * for the jobs that an earlier process of the same kernel has left. Whether it succeeds or fails,
@@ -7,6 +7,7 @@
 #include <assert.h>
 #include <string.h>
 
+#include "base/io/loop.h"
 #include "history/head_own.h"
 #include "history/last_run.h"
 #include "history/statechan_conn.h"
@@ -54,6 +55,14 @@ void statechan_check_out(struct statejob *j, uint64_t version, uint64_t seq)
     head_move(c->head, version);
     last_run_claim(c->head);
     head_checkout(c->head, version, seq, on_written, j);
+}
+
+static void on_probed(void *arg)
+{
+    struct statejob *j = arg;
+    const char *reason = j->e.code < 0 ? j->e.msg : NULL;
+    statechan_send(j->owner, json_pack("{s:s,s:s?}", "op", "probed", "reason", reason));
+    statechan_end_job(j->owner, j);
 }
 
 /* Its hello was refused. */
@@ -109,7 +118,9 @@ void statechan_next_job(struct conn *c)
     if (j->upload && !upload_has_ended(j->upload))
         return;
     c->working = 1;
-    if (j->kind != STATEJOB_HELLO && !c->head)
+    if (j->kind == STATEJOB_PROBE)
+        loop_work(c->sc->conf.loop, statejob_probe, on_probed, j);
+    else if (j->kind != STATEJOB_HELLO && !c->head)
         without_head(c, j);
     else
         head_open(c->sc->conf.lineages, c->kernel,

@@ -15,6 +15,7 @@
 #include "state/tree.h"
 #include "state/version.h"
 #include "store/ceiling.h"
+#include "store/probe.h"
 #include "store/remote.h"
 
 #define SEALS (F_SEAL_WRITE | F_SEAL_GROW | F_SEAL_SHRINK)
@@ -241,6 +242,19 @@ int statejob_text_file(const json_t *v, struct err *e)
         return err_errno(e, errno, "answering a kernel");
     int rc = fs_write_all(fd, text, strlen(text), e);
     return rc < 0 ? rc : STEAL_FD(fd);
+}
+
+void statejob_probe(void *arg)
+{
+    struct statejob *j = arg;
+    struct mapped record = {0};
+    if (map_sealed(j->record_fd, VERSION_RECORD_MAX, &record, &j->e) < 0)
+        return;
+    unmap(&record);
+    autojson json_t *empty = json_object();
+    autofd int answer = statejob_text_file(empty, &j->e); /* a restore needs such a file */
+    if (answer >= 0 && store_probe(j->store, &j->e) == 0)
+        j->e.code = 0;
 }
 
 static int restore(struct statejob *j, struct err *e)

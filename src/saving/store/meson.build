@@ -22,7 +22,7 @@ elif import('fs').is_dir(blake3_folder / 'c')
 endif
 store_lib = static_library('store', 'attached.c', 'blake3_plain.c', 'ceiling.c', 'closure.c', 'gc.c',
   'hash.c', 'identity.c', 'index.c', 'pack.c', 'pack_scan.c', 'packs.c', 'piece_checker.c', 'piece_writer.c',
-  'remote.c', 'remote_copy.c', 'scrub.c', 'store.c', 'stream.c', 'tally.c', 'tops.c', 'verify.c',
+  'probe.c', 'remote.c', 'remote_copy.c', 'scrub.c', 'store.c', 'stream.c', 'tally.c', 'tops.c', 'verify.c',
   c_args: blake3_args, dependencies: [base, zstd, blake3])
 store = declare_dependency(link_with: store_lib, dependencies: [base, zstd, blake3])
 

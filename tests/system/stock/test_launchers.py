@@ -44,7 +44,7 @@ def test_named_interpreter_beats_a_shared_kernelspec(daemon_factory, tmp_path):
 @pytest.mark.extended
 @pytest.mark.timeout(900)  # may download conda
 @pytest.mark.parametrize("launcher", ["uv run python", "uv run", "conda run", "conda run --no-capture-output"])
-def test_state_is_saved_under_a_launcher(daemon_factory, tmp_path, launcher):
+def test_state_is_saved_under_a_launcher(daemon_factory, user, tmp_path, launcher):
     program, *arguments = launcher.split()
     daemon = daemon_factory(start=False, spares=0, env={"UV_OFFLINE": "1"})
     if program == "uv":
@@ -55,6 +55,8 @@ def test_state_is_saved_under_a_launcher(daemon_factory, tmp_path, launcher):
         link_packages(prefix / "bin/python")
         arguments += ["--prefix", prefix, "python"]
     install_kernelspec(daemon, "python3", conda_tools() / program, *arguments, *KERNEL)
+    user.env |= {"JUPYTER_PATH": str(daemon.jupyter_data), "UV_OFFLINE": "1"}
+    assert "save their state" in user("kernelspec", "protect").out
     notebook = Notebook(daemon.start())
     assert notebook.text("import sys, reitos; x = {'answer': 42}; print(sys.prefix)") == str(prefix)
     crash = "import os; reitos.savepoint(); os.kill(os.getpid(), 9)"

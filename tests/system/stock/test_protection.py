@@ -26,7 +26,7 @@ def save(server, user):
 
 def test_jupyter_server_protects_python3(user):
     user.env["STEPS"] = "a"
-    install_plain_kernel(user, env={"STEPS": "${STEPS}b"})
+    install_plain_kernel(user, env={"STEPS": "${STEPS}b"}, language="Python")
     user.notebook("a.ipynb")
     server = StockServer(user)
     with closing(ServerNotebook(server, server.start_session("a.ipynb"))) as plain:
@@ -97,7 +97,7 @@ def test_unprotect_restores_the_kernelspec(user):
     original, other_environment = file.read_text(), user.home / "linked.json"
     os.link(file, other_environment)
     for _ in range(2):
-        user("kernelspec", "protect")
+        user("kernelspec", "protect", "--no-check")
     assert "kernel-proxy" in file.read_text() and other_environment.read_text() == original
     user("kernelspec", "unprotect")
     assert file.read_text() == original and os.listdir(file.parent) == ["kernel.json"]
@@ -116,22 +116,22 @@ def customize(spec):
     spec["argv"] = ["/other/bin/python", *spec["argv"][1:], "--debug"]
 
 
-@pytest.mark.parametrize("actions", [["unprotect"], ["protect", "unprotect"]], ids="-".join)
+@pytest.mark.parametrize("actions", [["unprotect"], ["protect --no-check", "unprotect"]], ids="-".join)
 def test_edits_of_a_protected_kernelspec_are_kept(user, actions):
     file = install_plain_kernel(user, interrupt_mode="signal", metadata={"supported_encryption": "curve"})
     expected = json.loads(file.read_text())
     customize(expected)
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     edit(file, customize)
     for action in actions:
-        user("kernelspec", action)
+        user("kernelspec", *action.split())
     assert json.loads(file.read_text()) == expected
 
 
 @pytest.mark.parametrize("action", ["protect", "unprotect"])
 def test_a_lost_original_command_is_reported(user, action):
     file = install_plain_kernel(user)
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     edit(file, lambda spec: spec.update(metadata={"debugger": False}))
     edited = file.read_text()
     message = user("kernelspec", action, rc=1).err
@@ -142,7 +142,7 @@ def test_a_lost_original_command_is_reported(user, action):
 def test_reitosd_follows_edits_of_a_protected_kernelspec(user):
     file = install_plain_kernel(user)
     argv = json.loads(file.read_text())["argv"]
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     edit(file, lambda spec: spec["env"].update(DATA_ROOT="datasets"))
     env = {"JUPYTER_PATH": str(file.parents[2])}
     with closing(Daemon(root=str(user.work), zygote=False, env=env)) as daemon:
@@ -153,16 +153,16 @@ def test_reitosd_follows_edits_of_a_protected_kernelspec(user):
 @pytest.mark.parametrize("added", [None, "field", "file"])
 def test_a_protected_copy_is_removed_only_if_unedited(user, added):
     file = install_plain_kernel(user)
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     edit(file, lambda spec: spec["metadata"]["reitos_protection"].update(copy=True))
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     if added == "field":
         edit(file, lambda spec: spec.update(display_name="Thesis"))
     elif added == "file":
         script, made_ns = file.with_name("setup.sh"), file.stat().st_ctime_ns
         wait_until(lambda: script.write_text("ml cuda") and script.stat().st_ctime_ns > made_ns, "a later time")
-    for action in "protect", "unprotect":
-        user("kernelspec", action)
+    for action in "protect --no-check", "unprotect":
+        user("kernelspec", *action.split())
     assert file.exists() == bool(added)
     assert not added or "kernel-proxy" not in file.read_text()
 
@@ -171,13 +171,13 @@ def test_a_protected_copy_is_removed_only_if_unedited(user, added):
 def test_the_kernelspec_of_another_user_is_left_alone(user):
     file = install_plain_kernel(user)
     os.chown(file.parent, 65534, 65534)
-    assert "Jupyter prefers it" in user("kernelspec", "protect", rc=1).err
+    assert "Jupyter prefers it" in user("kernelspec", "protect", "--no-check", rc=1).err
     assert "kernel-proxy" not in file.read_text() and not (user.home / "jupyter/kernels/python3").exists()
 
 
 def test_the_kernel_starts_after_reitos_is_uninstalled(user):
     file = install_plain_kernel(user, argv=["echo", "plain", "{connection_file}"])
-    user("kernelspec", "protect")
+    user("kernelspec", "protect", "--no-check")
     spec = json.loads(file.read_text())
     spec["metadata"]["reitos_protection"]["program"] = str(user.home / "uninstalled")
     file.write_text(json.dumps(spec))

@@ -16,7 +16,7 @@ export async function protectKernel({ sessionContext }: NotebookPanel, name: str
     ]
   });
   if (!button.accept) return;
-  await request(`protect/${encodeURIComponent(name)}`, { method: 'POST' });
+  await request(`protect/${encodeURIComponent(name)}`, { method: 'POST', slow: true });
   // A restart would reuse the old command.
   if (button.actions.includes('replace')) await sessionContext.changeKernel({ name });
 }

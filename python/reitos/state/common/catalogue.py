@@ -5,6 +5,7 @@ INTERNAL_VARIABLES = "^(_[0-9]*|___?|_exit_code|__vsc_ipynb_file__|(.*[.])?__war
 
 TEXTS = {
     "already-started": "This kernel is not waiting to resume. To load saved variables, run `%reitos checkout VERSION`; for an empty kernel, restart it.",
+    "cannot-save": "State cannot be saved: {why}. A crash would lose this work; see `reitos doctor`.",
     "cell-continued-automatically": "The kernel crashed {when}: {reason}. This cell continued automatically from {saved}.",
     "continuing": "Continuing cell [{count}] at {savepoint}.",
     "ended-administrator": "An administrator stopped the kernel",

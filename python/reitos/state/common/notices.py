@@ -98,6 +98,11 @@ class Notices:
         for notice in pending:
             self._kernel.session.send(self._kernel.iopub_socket, "display_data", notice.content(), request)
 
+    def warn_in(self, request: dict[str, Any], text: str) -> None:
+        """Adds a warning to the output of a request, which may have finished. From any thread."""
+        content = Notice(text, loud=True).content()
+        self._kernel.session.send(self._kernel.iopub_socket, "display_data", content, request)
+
     def show(self, text: str, loud: bool, details: str = "") -> None:
         """Shows a notice in the current cell."""
         notice = Notice(text, loud, details)

@@ -4,6 +4,7 @@ Nothing here waits without a deadline, and nothing trusts a descriptor's number:
 may have closed it and opened something else.
 """
 
+import contextlib
 import errno
 import fcntl
 import json
@@ -15,6 +16,8 @@ import time
 PACKET_MAX = 65536
 FILES_MAX = 253  # in one packet, as Linux has it
 SEND_S = 5     # for a daemon that reads slowly
+PEEKED_MAX = 64  # packets
+SO_PEEK_OFF = 42
 
 
 class Closed(Exception):
@@ -125,6 +128,18 @@ class Channel:
                     raise Closed("the daemon does not read") from None
             except (BrokenPipeError, ConnectionError) as e:
                 raise Closed(str(e)) from None
+
+    def peek(self):
+        """The messages that receive() has yet to return, as far as they can be seen. From any thread."""
+        messages = []
+        # The last packet ends this with BlockingIOError. receive() reports any other problem.
+        with contextlib.suppress(OSError, ValueError, Closed):
+            self.check()
+            with contextlib.suppress(OSError):  # without this option, only the first packet is seen
+                self.socket.setsockopt(socket.SOL_SOCKET, SO_PEEK_OFF, 0)
+            while len(messages) < PEEKED_MAX:
+                messages.append(json.loads(self.socket.recv(PACKET_MAX, socket.MSG_PEEK | socket.MSG_DONTWAIT)))
+        return messages
 
     def receive(self):
         """(message, descriptors) without waiting; None when there is nothing now."""

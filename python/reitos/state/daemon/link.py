@@ -2,9 +2,11 @@
 
 See docs/internals/protocol.md."""
 
+import errno
 import os
 import time
 
+from reitos.state.common.event import Event
 from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Channel, Closed, close_all, read_json
 
@@ -13,6 +15,7 @@ ASK_S = 10
 FORGET_S = 600     # the disk is cleaned meanwhile
 RETRY_S = 1
 PAUSE_S = 0.05     # between attempts that a kernel's start waits for
+DENIALS = errno.EPERM, errno.EACCES, errno.ENOSYS, errno.EOPNOTSUPP, errno.ESOCKTNOSUPPORT
 
 
 class Refusal(Exception):
@@ -33,7 +36,8 @@ class Link:
         self.channel, self.welcomed = None, False
         self.refused = None    # why the daemon wants nothing from us; it is not tried again
         self.accepted = False  # a daemon has accepted a connection; its welcome may come later
-        self.outage = False    # it has been noted that the daemon is away
+        self.outage = None     # while the daemon is away: (since which monotonic time, why)
+        self.denied = Event()  # (OSError): the system forbids the connection, so waiting is of no use
         self.timer = None      # of the next attempt
         self.stalled = False   # the daemon did not keep up: not waited for again until it says something
         self.asked, self.answer = 0, None
@@ -57,7 +61,7 @@ class Link:
             except but:
                 raise
             except (OSError, Closed) as e:
-                self.lose(str(e))
+                self.lose(e)
         return self.channel is not None
 
     def arrive(self, deadline):
@@ -82,13 +86,15 @@ class Link:
         self.channel, self.welcomed = None, False
 
     def lose(self, why):
-        """The connection is of no use; another one is tried for by and by."""
+        """The connection is of no use; another one is tried for by and by. `why`: a text or an exception."""
         self.disconnect()
         if self.refused:
             return
         if not self.outage:
             self.log(f"no connection to the daemon: {why}")
-        self.outage = True
+            self.outage = time.monotonic(), str(why)
+        if isinstance(why, OSError) and why.errno in DENIALS:
+            self.denied.emit(why)
         self.retry_later()
 
     def retry_later(self):
@@ -116,7 +122,7 @@ class Link:
                 self.stalled = False
                 self.handle(*received)
         except (Closed, OSError) as e:
-            self.lose(str(e))
+            self.lose(e)
 
     def handle(self, message, files):
         op = message.get("op")
@@ -126,7 +132,7 @@ class Link:
         if op == "welcome":
             if self.outage:
                 self.log("connected to the daemon")
-            self.welcomed, self.outage = True, False
+            self.welcomed, self.outage = True, None
         elif op == "refused":
             self.refused = message.get("reason") or "the daemon keeps no state for this kernel"
             self.log(f"no state is kept: {self.refused}")

@@ -118,7 +118,7 @@ class SaveQueue:
             try:
                 self._link.channel.send(message, files or ())
             except (Closed, OSError) as error:
-                self._link.lose(str(error))
+                self._link.lose(error)
 
     def move_to(self, version: int) -> None:
         """After a checkout: the next save is a delta of `version`."""

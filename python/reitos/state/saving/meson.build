@@ -6,6 +6,7 @@ state_files = files(
   'coalesce.py',
   'effects.py',
   'flushing.py',
+  'health.py',
   'held.py',
   'image_writer.py',
   'model_catalog.py',

@@ -18,7 +18,6 @@ from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on, wakeup_fd
 from reitos.state.common.mark import Mark
 from reitos.state.common.mentions import MAY_LOOK, Looks
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import memory_file, seal
@@ -34,6 +33,7 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.coalesce import Coalescer
 from reitos.state.saving.effects import compiled
 from reitos.state.saving.flushing import flush_libraries
+from reitos.state.saving.health import Health
 from reitos.state.saving.held import Held
 from reitos.state.saving.image_writer import collect
 from reitos.state.saving.model_files import ModelFiles
@@ -70,6 +70,7 @@ class Saver:
         self.streaming.make_offer = self.model_files.make_offer
         self.unsaved = UnsavedNotice(shell, changes, notices)
         self.oversized = Oversized(queue, changes, self.streaming, notices, self.model_files.referenced)
+        self.health = Health(link, queue, cells, notices, self.oversized.explain, self._ipython is None)
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
@@ -136,9 +137,6 @@ class Saver:
 
     def _on_failure(self, count: int, why: str, code: str | None) -> None:
         self.state.on_failure()
-        if self._queue.complaint != why:
-            text = message("save-failed", count=count, why=why, advice=self.oversized.explain(code))
-            self._notices.tell(text, True, code=code)
 
     def _on_durable(self, seq: int, count: int) -> None:
         self._cells.on_durable(count)
@@ -149,7 +147,9 @@ class Saver:
         device_memory.reset_limits()
         if self.due is not None:
             self.save_due(self._coalesce if can_share_save else None)
-        self.unsaved.on_request(self._app.kernel.get_parent("shell"))
+        request = self._app.kernel.get_parent("shell")
+        self.unsaved.on_request(request)
+        self.health.on_request(request)
         self.stranded.before_cell(all_captured=not self.deferred)
 
     # ---- capturing ----
@@ -364,6 +364,7 @@ class Saver:
         if not in_main_thread or self.off or self._link.refused:
             return False
         self._queue.catch_up()
+        self.health.check_connection()
         if len(self._queue.waiting) > waiting_max:
             return False
         is_ready = self._link.welcomed and not self._link.stalled and not self.stranded.exists()

@@ -1,12 +1,11 @@
 /* `reitos doctor`: installation checks. The GPU checks are in python/reitos/doctor. */
-#include <errno.h>
-#include <libgen.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
+#include "cli/commands/data_check.h"
 #include "cli/commands/table.h"
 #include "cli/core/kern.h"
 #include "cli/core/python_module.h"
@@ -16,7 +15,7 @@
 #define OUTPUT_MAX (1 << 20)
 #define TIMEOUT_MAX_S 3600
 #define GPU_CALLS_MAX 400 /* each has its own deadline; together they bound the whole run */
-#define RECOVERY_STEPS 8
+#define RECOVERY_STEPS 12
 #define MESSAGE_COLUMN 22
 #define GPU_REPORT "reitos-gpu-report.json"
 
@@ -147,15 +146,11 @@ static void check_files(struct doctor *d)
 static void check_data_folder(struct doctor *d)
 {
     const char *data = d->cli->conf.data;
-    autofree char *copy = xstrdup(data);
-    char *folder = copy;
-    while (access(folder, F_OK) < 0 && errno == ENOENT && strcmp(folder, ".") != 0)
-        folder = dirname(folder);
-    autofree char *inside = xasprintf("%s/.", folder);
-    if (access(inside, W_OK | X_OK) < 0)
+    autofree char *folder = data_check_existing_folder(data);
+    struct err e = {0};
+    if (data_check_writable(&d->cli->conf, &e) < 0)
         add_result(d, "data", false,
-                   xasprintf("cannot write to %s: %s; select another folder with --data", folder,
-                             strerror(errno)));
+                   xasprintf("%s; fix that, or select another folder with --data", e.msg));
     else if (fs_network_type(folder))
         add_result(d, "data", false,
                    xasprintf("%s is on a network file system (%s); set data to a local folder in "

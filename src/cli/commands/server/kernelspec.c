@@ -9,6 +9,7 @@
 #include "base/config/default_python.h"
 #include "base/files/fs.h"
 #include "base/sys.h"
+#include "cli/commands/data_check.h"
 #include "cli/core/kern.h"
 #include "cli/core/python_module.h"
 #include "shimc/kspec.h"
@@ -141,11 +142,17 @@ static int change_protection(const struct cli *c, const char *action, struct err
     const char *kernel = cli_value(c, "kernel");
     if (!kernel)
         kernel = c->conf.default_kernel;
+    bool checks = !strcmp(action, "protect") && !cli_given(c, "no-check");
+    if (checks && !c->conf.state)
+        return err_set(e, ERR_CONFIG, "saving is disabled; remove the setting `state`");
+    if (checks && data_check_writable(&c->conf, e) < 0)
+        return err_wrap(e, "the state of %s cannot be saved", kernel);
     struct paths paths;
     paths_find(&paths, &c->conf);
-    struct python_module module = {.python = paths.python,
-                                   .name = "reitos.protection.kernelspecs",
-                                   .args = (const char *[]){action, kernel, NULL}};
+    struct python_module module = {
+        .python = paths.python,
+        .name = "reitos.protection.kernelspecs",
+        .args = (const char *[]){action, kernel, checks ? "check" : "", NULL}};
     int rc = python_module_exec(&module, e);
     paths_free(&paths);
     return rc;
@@ -154,6 +161,8 @@ static int change_protection(const struct cli *c, const char *action, struct err
 static int run_kernelspec(struct cli *c, struct err *e)
 {
     const char *action = c->operands[0];
+    if (cli_given(c, "no-check") && strcmp(action, "protect") != 0)
+        return err_set(e, ERR_INVALID, "--no-check applies only to protect");
     if (!strcmp(action, "install"))
         return install(c, e);
     if (!strcmp(action, "protect") || !strcmp(action, "unprotect"))
@@ -169,6 +178,7 @@ static const struct cli_option options[] = {
     {"kernel", 'k', "NAME", "kernelspec to run behind the proxy (default: the configured one)"},
     {"display-name", 0, "TEXT",
      "name shown in Jupyter (default: the kernel's display name followed by REITOS)"},
+    {"no-check", 0, NULL, "protect without testing that the kernel saves, as in an image build"},
     CLI_OPTIONS_END,
 };
 
@@ -179,7 +189,8 @@ const struct cli_command cli_kernelspec = {
     .description =
         "protect: makes an existing kernel name, such as python3, run under REITOS in every "
         "Jupyter client, so that notebooks need no change. In your other environments, this holds "
-        "under a Jupyter Server that has REITOS.\n"
+        "under a Jupyter Server that has REITOS. It first starts the kernel, and fails unless that "
+        "saves its state.\n"
         "unprotect: undoes that.\n"
         "install: adds a separate kernelspec that runs reitos kernel-proxy, and prints its folder.",
     .examples = "reitos kernelspec protect\n"

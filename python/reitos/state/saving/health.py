@@ -1,0 +1,166 @@
+"""Reports that saving does not work, with the cause, as early as it can be known.
+
+A process starts with a *probe*: it and the daemon make the system calls of a save, and store nothing. A failed
+probe, a failed save or a lasting loss of the connection becomes a notice:
+
+- In a running cell or script, at once. Its thread reads the daemon's answers only at a savepoint, so the
+  timer's thread peeks at them in between.
+- Otherwise in the next cell. A notebook's last cell also gets it as late output, since no other may follow.
+
+A refusal by the space budget always waits for the next cell, because pruning usually resolves it.
+If this package cannot be loaded or has no daemon, the shim reports that (src/kernels/shim/kernel_loss.c).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Callable
+from typing import Any
+
+from reitos.state.common.messages import message
+from reitos.state.common.notices import Notices
+from reitos.state.common.visibility import cell_id_of, is_hidden
+from reitos.state.daemon import codes
+from reitos.state.daemon.channel import Closed, sealed_json
+from reitos.state.daemon.link import Link
+from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.saving.cell_tracker import CellTracker
+
+OUTAGE_S = 60  # a restart of the daemon takes less, and saves wait for it
+PROBE_S = 10
+
+
+class Health:
+    """For the main thread, except poll(). advise(code) returns sentences to follow a failure's reason."""
+
+    def __init__(self, link: Link, queue: SaveQueue, cells: CellTracker, notices: Notices,
+                 advise: Callable[[str | None], str], is_script: bool) -> None:
+        self._link, self._queue, self._cells, self._notices = link, queue, cells, notices
+        self._advise, self._is_script = advise, is_script
+        self._request: dict[str, Any] = {}  # of the last visible cell
+        self._is_visible = False  # the latest request is that cell
+        self._has_warned_cell = False
+        self._obstacles: set[str] = set()  # that were reported since the last successful save
+        self._peeked: str | None = None  # the reason of an unread failure that poll() has reported
+        self._wants_probe = self._can_probe = self._awaits_probe = False
+        queue.failed.subscribe(self._on_failure)
+        queue.became_durable.subscribe(lambda seq, count: self._obstacles.clear())
+        link.denied.subscribe(self._on_denied)
+
+    # ---- the probe ----
+
+    def start(self) -> None:
+        """Sends the probe, now or once the daemon is connected. Call it after a restore, not to delay that."""
+        self._wants_probe = True
+        self._send_probe()
+
+    def on_welcome(self, welcome: dict[str, Any]) -> None:
+        self._can_probe = welcome.get("probe", False)
+        self._send_probe()
+
+    def _send_probe(self) -> None:
+        if not (self._wants_probe and self._can_probe):
+            return
+        try:
+            record = sealed_json({})
+        except OSError as error:
+            self.on_probed(f"cannot create a sealed memory file (memfd_create, fcntl): {error.strerror}")
+            return
+        self._awaits_probe = True
+        self._queue.send({"op": "probe"}, [record])
+        os.close(record)
+
+    def on_probed(self, reason: str | None) -> None:
+        self._wants_probe = self._awaits_probe = False
+        if reason:
+            self._report_obstacle(reason)
+
+    def await_probe(self) -> None:
+        """Waits for the result, in a process without an event loop. poll() reports one that comes too late."""
+        link, deadline = self._link, time.monotonic() + PROBE_S
+        with contextlib.suppress(Closed):  # the next connection repeats the probe
+            while self._awaits_probe and link.channel and link.channel.wait(deadline - time.monotonic()):
+                link.take_in()
+
+    # ---- later failures ----
+
+    def on_request(self, request: dict[str, Any]) -> None:
+        """Call before an execute request runs, once the previous cell has been saved or coalesced."""
+        self._is_visible = not is_hidden(request)
+        if self._is_visible:
+            self._request, self._has_warned_cell = request, False
+            if self._awaits_probe:
+                self.poll()
+            self.check_connection()
+
+    def _on_denied(self, error: OSError) -> None:
+        self._report_obstacle(f"cannot use {self._link.path}: {error.strerror}")
+
+    def check_connection(self) -> None:
+        """Reports a long outage. Call it only while the link is trying to reconnect."""
+        if self._link.outage is None:
+            return
+        since, why = self._link.outage
+        if time.monotonic() - since > OUTAGE_S:
+            self._report_obstacle(f"the server has been unreachable for over {OUTAGE_S} s ({why})")
+
+    def poll(self) -> None:
+        """From any thread: reports a failure that the main thread has not read yet."""
+        channel = self._link.channel
+        if channel is None or not (self._awaits_probe or self._queue.waiting):
+            return
+        for answer in channel.peek():
+            if answer.get("op") == "probed" and answer.get("reason"):
+                self._report_obstacle(answer["reason"])
+            elif answer.get("op") == "failed":
+                self._on_unread_failure(answer)
+                return  # later saves fail because of this one
+
+    def _on_unread_failure(self, answer: dict[str, Any]) -> None:
+        save, why = self._queue.waiting.get(answer["seq"]), answer["reason"]
+        if save is None or codes.of_message(answer, "reason") or not self._is_running():
+            return
+        if why not in (self._queue.complaint, self._peeked):
+            self._peeked = why
+            self._report(message("save-failed", count=save.cell.count, why=why, advice=""))
+
+    def _on_failure(self, count: int, why: str, code: str | None) -> None:
+        peeked, self._peeked = self._peeked, None
+        if why in (self._queue.complaint, peeked):
+            return
+        text = message("save-failed", count=count, why=why, advice=self._advise(code))
+        if code is None:
+            self._report(text)
+        else:
+            self._notices.tell(text, True, code=code)
+
+    # ---- notices ----
+
+    def _is_running(self) -> bool:
+        """Whether the user's code is running, and its output is shown."""
+        if self._is_script:
+            return True
+        return self._is_visible and self._cells.busy and not self._cells.silent
+
+    def _report_obstacle(self, why: str) -> None:
+        if why not in self._obstacles:
+            self._obstacles.add(why)
+            self._report(message("cannot-save", why=why))
+
+    def _report(self, text: str) -> None:
+        if self._is_script:
+            self._notices.log(text)
+            self._notices.show(text, True)
+        elif self._is_running():
+            self._notices.log(text)
+            self._warn_cell(text)
+        else:
+            self._notices.tell(text, True)
+            if cell_id_of(self._request) and not self._has_warned_cell and not self._cells.busy:
+                self._warn_cell(text)
+
+    def _warn_cell(self, text: str) -> None:
+        self._has_warned_cell = True
+        self._notices.warn_in(self._request, text)
