@@ -46,6 +46,7 @@ workers:
   # A worker's requests, unless its cell states others or its kernel needs more memory
   default: {cores: 2, memoryMiB: 8192}
   # The most that a cell can request. Cores and memory are also each worker's limits.
+  # Lower limits of the user's pod apply instead.
   max: {gpus: 1, cores: 8, memoryMiB: 32768}
   # Set it to "" if resourceClaims supply the GPU.
   gpuResource: nvidia.com/gpu
@@ -55,9 +56,12 @@ workers:
   labels: {}
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
-  # These replace those of the user's pod.
+  # These are added too, and replace what the user's pod has for the same key.
   annotations: {}
   nodeSelector: {}
+  # Keys in the node selector or node affinity of users' pods that do not bind workers, such as
+  # node.kubernetes.io/instance-type if it keeps those pods on nodes without a GPU
+  ignoredNodeLabels: []
   # If these are empty, they are those of the user's pod.
   priorityClassName: ""
   runtimeClassName: ""

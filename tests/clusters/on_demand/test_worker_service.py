@@ -3,6 +3,8 @@
 import asyncio
 import importlib
 import json
+import subprocess
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -29,7 +31,7 @@ def user_pod(name):
         "containers": [{"name": "notebook", "image": "lab:1", "livenessProbe": {},
                         "env": [{"name": "NVIDIA_VISIBLE_DEVICES", "value": "none"},
                                 {"name": "A", "value": "1"}],
-                        "resources": {"limits": {"memory": "1Gi", "ephemeral-storage": "5Gi"}},
+                        "resources": {"limits": {"memory": "64Gi", "ephemeral-storage": "5Gi"}},
                         "volumeMounts": [{"name": "home", "mountPath": "/home/jovyan"}]}, {"name": "sidecar"}]}}
 
 
@@ -100,8 +102,8 @@ def test_a_worker_is_its_users_pod_with_a_gpu(hub):
     for field in ("automountServiceAccountToken", "securityContext", "initContainers",
                   "terminationGracePeriodSeconds"):
         assert pod["spec"][field] == original["spec"][field]
-    for text in ("nodeName", "pool", "affinity", "priority", "Probe", "calico", "kueue", "servername",
-                 "the-servers-token", "$(A)", "none"):
+    for text in ("nodeName", "affinity", "priority", "Probe", "calico", "kueue", "servername",
+                 "the-servers-token", "$(A)", "NVIDIA_VISIBLE_DEVICES"):
         assert text not in json.dumps(pod)
     [container] = pod["spec"]["containers"]
     assert container["image"] == "lab:1" and {"name": "A", "value": "1"} in container["env"]
@@ -110,6 +112,56 @@ def test_a_worker_is_its_users_pod_with_a_gpu(hub):
     assert container["resources"] == {
         "requests": {"cpu": "3", "memory": "9000Mi", "nvidia.com/gpu": "1"}, "claims": [],
         "limits": {"cpu": "8", "memory": "32768Mi", "nvidia.com/gpu": "1", "ephemeral-storage": "5Gi"}}
+
+
+def test_a_worker_stays_within_its_profiles_limits(hub):
+    resources = hub.objects["pods/ada"]["spec"]["containers"][0]["resources"]
+    resources.update(limits={"cpu": "1500m", "memory": "4G"}, requests={"memory": "1Gi"})
+    assert "profile allows 1.5 cores" in hub.call("PUT", body='{"cores": 2}', status=400)
+    assert "profile allows 3814 MiB" in hub.call("PUT", body='{"memory_mib": 4096}', status=400)
+    for worker_id, body, memory in (FIRST, '{"memory_mib": 1}', "1024Mi"), (SECOND, "{}", "3814Mi"):
+        hub.call("PUT", worker_id, body)
+        granted = hub.workers()[worker_id]["spec"]["containers"][0]["resources"]
+        assert granted["limits"] == {"cpu": "1.5", "memory": "3814Mi", "nvidia.com/gpu": "1"}
+        assert granted["requests"] == granted["limits"] | {"memory": memory}
+    resources["limits"]["nvidia.com/gpu"] = "0"
+    assert "profile allows 0 GPUs" in hub.call("PUT", THIRD, status=400)
+
+
+def test_a_worker_stays_on_its_profiles_nodes_except_as_the_operator_says(hub):
+    def affinity(*keys):
+        terms = [{"matchExpressions": [{"key": key, "operator": "Exists"} for key in keys]}]
+        return {"nodeAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+
+    hub.values.update(nodeSelector={"pool": "gpu"}, ignoredNodeLabels=["type"])
+    for worker_id, keys, expected in (FIRST, ("zone", "pool"), affinity("zone")), (SECOND, ("type",), None):
+        hub.objects["pods/ada"]["spec"].update(nodeSelector={"pool": "cpu", "team": "a", "type": "small"},
+                                               affinity=affinity(*keys))
+        hub.call("PUT", worker_id)
+        spec = hub.workers()[worker_id]["spec"]
+        assert spec["nodeSelector"] == {"pool": "gpu", "team": "a"} and spec.get("affinity") == expected
+
+
+@pytest.mark.extended
+def test_a_worker_follows_a_profile_of_the_real_kubespawner(hub):
+    terms = [{"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}]
+    profile = {"cpu_limit": 1, "mem_limit": "4G", "mem_guarantee": "2G", "node_selector": {"team": "a"},
+               "node_affinity_required": terms, "environment": {"NVIDIA_VISIBLE_DEVICES": "2"},
+               "extra_annotations": {"karpenter.sh/do-not-disrupt": "true"},
+               "extra_labels": {"kueue.x-k8s.io/queue-name": "class"}}
+    command = [REPO / "build/venv-kubespawner/bin/python", "-B",
+               Path(__file__).with_name("spawn_with_profile.py"), json.dumps(hub.values), json.dumps(profile)]
+    pod = json.loads(subprocess.check_output(command, env={"PYTHONPATH": CHART / "files"}, timeout=DEADLINE))
+    [container] = pod["spec"]["containers"]
+    assert container["resources"]["limits"] == {"cpu": "1", "memory": "4096Mi", "nvidia.com/gpu": "1"}
+    assert container["resources"]["requests"]["memory"] == "2048Mi"
+    assert [each["value"] for each in container["env"] if each["name"] == "NVIDIA_VISIBLE_DEVICES"] == ["2"]
+    assert pod["spec"]["nodeSelector"] == {"team": "a"}
+    assert list(pod["spec"]["affinity"]["nodeAffinity"].values()) == [{"nodeSelectorTerms": terms}]
+    assert pod["metadata"]["labels"]["kueue.x-k8s.io/queue-name"] == "class"
+    assert pod["metadata"]["annotations"]["karpenter.sh/do-not-disrupt"] == "true"
+    assert "network.example/address" not in pod["metadata"]["annotations"]
 
 
 def test_a_queue_and_resource_claims_pass_through(hub):

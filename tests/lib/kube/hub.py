@@ -18,7 +18,8 @@ __all__ = ["CHART", "VALUES", "Hub", "SpawnError"]
 CHART = REPO / "packaging/kubernetes/chart"
 VALUES = {"image": IMAGE,
           "workers": {"enabled": True, "idle": "20s", "default": {"cores": 0.2, "memoryMiB": 256},
-                      "max": {"gpus": 1, "cores": 64, "memoryMiB": 4096}}}
+                      "max": {"gpus": 1, "cores": 64, "memoryMiB": 4096},
+                      "ignoredNodeLabels": ["kubernetes.io/hostname"]}}
 CONFIG = f"""
 c.JupyterHub.spawner_class = "kubespawner.KubeSpawner"
 c.JupyterHub.authenticator_class = "null"

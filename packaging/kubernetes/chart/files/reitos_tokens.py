@@ -30,9 +30,9 @@ DEFAULT_HOME = "/home/jovyan"
 BROKER_ENVIRONMENT = {
     "REITOS_BROKER": f"{SOCKET_FOLDER}/broker.sock",
     "REITOS_BROKER_TOKEN_FILE": f"{TOKEN_FOLDER}/token",
-    # Where the runtime accepts this, the pod can lease any GPU of the node, not only that of its replica.
-    "NVIDIA_VISIBLE_DEVICES": "all",
 }
+VISIBLE_DEVICES = "NVIDIA_VISIBLE_DEVICES"
+PROFILE_ANNOTATIONS = "reitos/profile-annotations"  # the names of those that the pod had before its creation
 
 
 def _encode(data: bytes) -> str:
@@ -99,8 +99,10 @@ def _extend(pod: Any, volumes: list[Any], mounts: list[Any], env: list[Any]) -> 
 
 def add_broker(pod: Any) -> None:
     """Changes a V1Pod that has a GPU. Any other may run on a node without a broker."""
+    # Where the runtime accepts this, the pod can lease any GPU of the node, not only that of its replica.
+    variables = BROKER_ENVIRONMENT | {VISIBLE_DEVICES: "all"}
     _extend(pod, [socket_volume(read_settings()["socket_folder"]), token_volume()], [SOCKET_MOUNT, TOKEN_MOUNT],
-            [{"name": name, "value": value} for name, value in BROKER_ENVIRONMENT.items()])
+            [{"name": name, "value": value} for name, value in variables.items()])
 
 
 def _variables(spec: dict[str, Any]) -> dict[str, str]:
@@ -140,6 +142,8 @@ async def add_workers(spawner: Any, pod: Any) -> None:
         raise ValueError(f"GPU workers need users' pods in the namespace {settings['namespace']}. "
                          "Ask the administrator to turn off REITOS's workers for this profile.")
     await check_volumes(spawner, spec)
+    annotations = pod.metadata.annotations or {}
+    pod.metadata.annotations = annotations | {PROFILE_ANNOTATIONS: " ".join(annotations)}
     port = settings["workers"]["port"]
     option = (f"kubernetes --service=http://reitos-workers:{port} --token-file={TOKEN_FOLDER}/token "
               f"--address=$(REITOS_POD_IP) --port={port}")

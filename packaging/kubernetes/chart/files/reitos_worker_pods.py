@@ -1,7 +1,8 @@
 """The specification of a worker pod, and what its status means. Pure functions of Kubernetes' JSON.
 
 A worker is a copy of its user's pod with a GPU. Only a checked ID and three bounded numbers come from the
-request; the rest is from that pod and from `settings`, the chart's `workers` values.
+request; the rest is from that pod and from `settings`, the chart's `workers` values. It gets no more than
+either of them allows.
 """
 
 from __future__ import annotations
@@ -9,11 +10,10 @@ from __future__ import annotations
 import hashlib
 import re
 from dataclasses import dataclass
-from typing import Any
 
+import reitos_profiles as profiles
+from reitos_profiles import Json
 from reitos_tokens import BROKER_ENVIRONMENT, SOCKET_MOUNT, TOKEN_VOLUME, socket_volume, token_volume
-
-Json = dict[str, Any]
 
 ID_PATTERN = "[0-9a-f]{12}"
 COMPONENT_LABEL, COMPONENT = "app.kubernetes.io/component", "reitos-worker"
@@ -22,6 +22,7 @@ REQUEST_FIELDS = ("gpus", "cores", "memory_mib", "least_memory_mib")
 # Other labels stay, so that the network policies of users' pods cover their workers. KubeSpawner finds its
 # pods by name, and its Services also select by the server's name.
 DROPPED_LABELS = ("hub.jupyter.org/servername", "kueue.x-k8s.io/", "topology.kubernetes.io/")
+QUEUE_LABEL = "kueue.x-k8s.io/queue-name"  # stays, so that the profile's quota counts the worker
 # These placed the user's pod, or were computed for it. Init containers stay: one may block cloud metadata.
 DROPPED_POD_FIELDS = ("nodeName", "affinity", "topologySpreadConstraints", "priority", "preemptionPolicy",
                       "overhead", "resources", "hostname", "subdomain", "readinessGates", "ephemeralContainers")
@@ -40,21 +41,36 @@ class Size:
     memory_mib: int
 
 
-def read_size(request: object, settings: Json) -> Size:
+def _limits(owner: Json, settings: Json) -> Json:
+    """Returns `workers.max`, lowered to the limits of the user's profile."""
+    most = dict(settings["max"])
+    for key, resource in (("gpus", settings["gpuResource"]), ("cores", "cpu"), ("memoryMiB", "memory")):
+        limit = profiles.amount(owner, "limits", resource)
+        if limit or (limit == 0 and key == "gpus"):  # for cores and memory, 0 means no limit
+            most[key] = min(most[key], limit)
+    return most
+
+
+def read_size(request: object, settings: Json, owner: Json) -> Size:
     """Raises ValueError, with a message for the user. 0 stands for the default."""
     if not isinstance(request, dict) or not request.keys() <= set(REQUEST_FIELDS):
         raise ValueError(f"a request for a worker can set only {', '.join(REQUEST_FIELDS)}")
     for name, value in request.items():
         if type(value) is not int or value < 0:
             raise ValueError(f"{name} must be a whole number, at least 0")
-    default, most = settings["default"], settings["max"]
+    default, most = settings["default"], _limits(owner, settings)
     estimate = min(max(default["memoryMiB"], request.get("least_memory_mib", 0)), most["memoryMiB"])
     size = Size(request.get("gpus") or 1, request.get("cores") or min(default["cores"], most["cores"]),
                 request.get("memory_mib") or estimate)
-    for key, wanted in (("gpus", size.gpus), ("cores", size.cores), ("memoryMiB", size.memory_mib)):
-        if wanted > most[key]:
-            raise ValueError(f"this Hub's workers.max.{key} is {most[key]}, and the worker needs {wanted}; "
-                             "request less, or ask the administrator to raise it")
+    for key, unit, wanted in (("gpus", "GPUs", size.gpus), ("cores", "cores", size.cores),
+                              ("memoryMiB", "MiB of memory", size.memory_mib)):
+        if wanted <= most[key]:
+            continue
+        if most[key] < settings["max"][key]:
+            raise ValueError(f"your server's profile allows {most[key]:.12g} {unit}, and the worker needs "
+                             f"{wanted}; request less, or start a server with a larger profile")
+        raise ValueError(f"this Hub's workers.max.{key} is {most[key]}, and the worker needs {wanted}; "
+                         "request less, or ask the administrator to raise it")
     return size
 
 
@@ -76,24 +92,28 @@ def _without(fields: Json, dropped: tuple[str, ...]) -> Json:
     return {name: value for name, value in fields.items() if name not in dropped}
 
 
-def _make_resources(original: Json, size: Size, settings: Json) -> Json:
+def _make_resources(owner: Json, size: Size, settings: Json) -> Json:
+    original, most = profiles.notebook_of(owner).get("resources", {}), _limits(owner, settings)
     gpus = {settings["gpuResource"]: str(size.gpus)} if settings["gpuResource"] else {}
-    requests = {"cpu": str(size.cores), "memory": f"{size.memory_mib}Mi"}
-    limits = {"cpu": str(settings["max"]["cores"]), "memory": f"{settings['max']['memoryMiB']}Mi"}
+    # Quotas count requests, so a worker with the profile's limits also requests the profile's guarantees.
+    cores = max(size.cores, profiles.amount(owner, "requests", "cpu") or 0)
+    memory_mib = max(size.memory_mib, profiles.amount(owner, "requests", "memory") or 0)
+    requests = {"cpu": f"{min(cores, most['cores']):g}", "memory": f"{min(memory_mib, most['memoryMiB'])}Mi"}
+    limits = {"cpu": f"{most['cores']:g}", "memory": f"{most['memoryMiB']}Mi"}
     return {"requests": original.get("requests", {}) | requests | gpus,
             "limits": original.get("limits", {}) | limits | gpus,
             "claims": [{"name": claim["name"]} for claim in settings["resourceClaims"]]}
 
 
-def _make_container(notebook: Json, worker_id: str, size: Size, settings: Json) -> Json:
-    # Sites hide the GPUs from pods that request none, so the user's NVIDIA_VISIBLE_DEVICES does not apply.
-    env = [entry for entry in notebook["env"] if entry["name"] not in BROKER_ENVIRONMENT]
+def _make_container(owner: Json, worker_id: str, size: Size, settings: Json) -> Json:
+    notebook = profiles.notebook_of(owner)
+    env = [entry for entry in profiles.variables(owner, settings) if entry["name"] not in BROKER_ENVIRONMENT]
     return _without(notebook, DROPPED_CONTAINER_FIELDS) | {
         "args": ["reitos", "cluster", "node", "--kubernetes", f"--name=pod-{worker_id}",
                  "--address=$(REITOS_POD_IP)", f"--port={settings['port']}", f"--idle={settings['idle']}"],
         "env": env + [{"name": name, "value": value} for name, value in BROKER_ENVIRONMENT.items()],
         "ports": [{"name": "reitos", "containerPort": settings["port"]}],
-        "resources": _make_resources(notebook.get("resources", {}), size, settings),
+        "resources": _make_resources(owner, size, settings),
         "volumeMounts": [*notebook["volumeMounts"], SOCKET_MOUNT],
         "terminationMessagePolicy": "FallbackToLogsOnError",  # the Hub's role cannot read logs
     }
@@ -106,23 +126,23 @@ def _make_tolerations(original: list[Json], settings: Json) -> list[Json]:
 
 
 def make_worker(owner: Json, user: str, worker_id: str, size: Size, settings: Json, socket_folder: str) -> Json:
-    """`owner` is the user's live pod. Its annotations are not copied: network plugins keep addresses there."""
+    """`owner` is the user's live pod."""
     metadata, original = owner["metadata"], owner["spec"]
-    notebook = next(each for each in original["containers"] if each["name"] == "notebook")
     spec = _without(original, DROPPED_POD_FIELDS) | {
-        "containers": [_make_container(notebook, worker_id, size, settings)],  # another would never exit
+        "containers": [_make_container(owner, worker_id, size, settings)],  # another would never exit
         "volumes": [*(each for each in original["volumes"] if each["name"] != TOKEN_VOLUME),
                     token_volume(), socket_volume(socket_folder)],
         "restartPolicy": "Never",
-        "nodeSelector": settings["nodeSelector"],
+        **profiles.placement(owner, settings),
         "tolerations": _make_tolerations(original.get("tolerations", []), settings),
         "resourceClaims": settings["resourceClaims"],
     } | {name: settings[name] for name in ("priorityClassName", "runtimeClassName") if settings[name]}
-    labels = {name: value for name, value in metadata["labels"].items() if not name.startswith(DROPPED_LABELS)}
+    labels = {name: value for name, value in metadata["labels"].items()
+              if name == QUEUE_LABEL or not name.startswith(DROPPED_LABELS)}
     return {"apiVersion": "v1", "kind": "Pod", "spec": spec, "metadata": {
         "name": worker_name(worker_id),
         "labels": labels | settings["labels"] | {COMPONENT_LABEL: COMPONENT, USER_LABEL: user_label(user)},
-        "annotations": settings["annotations"],
+        "annotations": profiles.annotations(owner) | settings["annotations"],
         "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": metadata["name"],
                              "uid": metadata["uid"]}]}}
 

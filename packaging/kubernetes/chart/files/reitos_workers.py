@@ -120,7 +120,7 @@ class Workers:
     async def create(self, claims: Json, owner: Json, worker_id: str, request: bytes) -> Json:
         settings = tokens.read_settings()
         try:
-            size = pods.read_size(json.loads(request), settings["workers"])
+            size = pods.read_size(json.loads(request), settings["workers"], owner)
         except (ValueError, RecursionError) as error:
             raise RequestError(HTTPStatus.BAD_REQUEST, str(error)) from error
         if "deletionTimestamp" in owner["metadata"]:
