@@ -6,10 +6,14 @@ after each cell. The next process unpacks them before it restores variables, whi
 A file or folder that exceeds the limit, or cannot be copied, stays as a whole. The next host names it. In a
 job, which may take its disk with it, it is also named at once, and keeps the kernel there for as long as the
 job may run. Nothing here fails a cell.
+
+Linux does not record which process wrote a file. A change counts as the kernel's own if it happened during a
+cell, at or below a path that the notebook refers to. Other changes travel too, but may be another job's.
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import itertools
 import json
@@ -34,6 +38,8 @@ TOO_LARGE = "over the limit of 1 GiB in 10,000 files"
 SERVER = "server"  # its node's name
 SCANNED_MAX = 50_000  # of one folder
 FILE_CLOCK_NS = 20_000_000  # the resolution of time stamps
+CLOCK_REALTIME_COARSE = 5  # no file gets an earlier time stamp than this clock shows
+CELLS_MAX = 1000
 
 Files = dict[str, os.stat_result]
 
@@ -65,6 +71,8 @@ class LocalFiles:
         self._reported = ""
         self._unread: set[str] = set()  # folders that are too large to search
         self._has_named_unread = False
+        self._cell_start_ns: int | None = None  # None between cells
+        self._cell_times: collections.deque[range] = collections.deque(maxlen=CELLS_MAX)  # in ns
 
     def unpack(self) -> None:
         """Raises OSError or ValueError if the manifest is unusable."""
@@ -84,7 +92,8 @@ class LocalFiles:
     def _unpack(self, transfer: FileTransfer) -> bool:
         conflicts, failures = transfer.unpack(self._mounts.server_sees)
         if conflicts:
-            self._notices.tell(message("job-files-conflict", files=abridged(conflicts)), True)
+            text = message("job-files-conflict", files=abridged(conflicts), folder=transfer.copies)
+            self._notices.tell(text, True)
         if failures:
             text = message("job-files-not-placed", files=_describe(failures), folder=transfer.copies)
             self._notices.tell(text, True)
@@ -104,11 +113,18 @@ class LocalFiles:
             if self._unpack(transfer) and not any(path.is_file() for path in Path(transfer.copies).rglob("*")):
                 shutil.rmtree(claimed)
 
+    def on_cell_start(self, info: object = None) -> None:
+        if self._cell_start_ns is None:  # cells can nest
+            self._cell_start_ns = time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
+
     def on_cell_end(self, result: object = None) -> None:
+        if self._cell_start_ns is not None:
+            self._cell_times.appendleft(range(self._cell_start_ns, time.time_ns()))
+            self._cell_start_ns = None
         if self._in_job:
             self.pack_and_report()
         else:
-            self._places.update(file_search.existing(self._written(), (), self._is_wanted))
+            self._add_named(file_search.existing(self._written(), (), self._is_wanted))
 
     def pack_and_report(self) -> None:
         problem = self._pack()
@@ -132,6 +148,20 @@ class LocalFiles:
     def _written(self) -> list[str]:
         return list(effects_of(dict(self._watch.notes)).get("files", ()))
 
+    def _add_named(self, paths: set[str]) -> None:
+        self._places |= paths
+        self._transfer.named |= paths
+
+    def _is_own(self, path: str) -> bool:
+        """Whether the last change at `path`, which may be its removal, counts as the kernel's."""
+        upwards = [path, *map(str, Path(path).parents)]
+        if not self._owns_disk and self._transfer.named.isdisjoint(upwards):
+            return False
+        changed_ns = os.lstat(next(filter(os.path.lexists, upwards))).st_ctime_ns
+        if self._cell_start_ns is not None and changed_ns >= self._cell_start_ns:
+            return True
+        return any(changed_ns in times for times in self._cell_times)
+
     def _find_places(self) -> list[str]:
         namespace = dict(self._shell.user_ns)
         sources = [*self._shell.history_manager.input_hist_raw, getattr(self._watch.info, "raw_cell", "")]
@@ -140,7 +170,8 @@ class LocalFiles:
         values = (value for name, value in namespace.items() if not str(name).startswith("_"))
         paths = [os.readlink("/proc/self/cwd"), *self._written(), *file_search.paths_among(values)]
         self._places = set(filter(os.path.lexists, self._places))
-        self._places |= file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted)
+        self._transfer.named &= {*self._places, *self._transfer.entries}
+        self._add_named(file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted))
         if self._in_job or self._owns_disk:
             self._unnamed = set(filter(os.path.lexists, self._unnamed)) | self._find_unnamed()
         return file_search.outermost(self._places | self._unnamed)
@@ -185,7 +216,7 @@ class LocalFiles:
             chosen, left = self._choose({place: self._search(place) for place in self._find_places()})
             if not self._owns_disk:  # named once: the data of the user's other jobs must not keep this one
                 self._unnamed.difference_update(left)
-            problems = dict.fromkeys(left, TOO_LARGE) | self._transfer.pack(chosen, left)
+            problems = dict.fromkeys(left, TOO_LARGE) | self._transfer.pack(chosen, left, self._is_own)
         except OSError as error:
             self._notices.log_error("cannot pack local files")
             if not self._in_job:

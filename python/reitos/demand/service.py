@@ -41,6 +41,7 @@ class Demand:
     def start(self, shell: Any, autosave: Autosaver, idle: Idle) -> None:
         """Once the kernel's state is restored."""
         suspension = Suspension(shell.kernel, idle, autosave.savepoints.files, self._local_files)
+        shell.events.register("pre_run_cell", self._local_files.on_cell_start)
         shell.events.register("post_run_cell", self._local_files.on_cell_end)
         idle.before_exit.append(self._local_files.before_exit)
         self._output.watch_displays(shell.display_pub)

@@ -6,6 +6,7 @@ import runpy
 import shutil
 import subprocess
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from cli import REPO
@@ -116,6 +117,38 @@ def test_the_search_skips_other_jobs_and_names_what_it_cannot_read(facility):
     assert list(local.glob("*/*")) == [local / "job-73002/model"]
 
 
+@pytest.mark.extended
+def test_other_jobs_keep_their_files_even_in_a_folder_that_the_notebook_names(facility):
+    local = facility.folder("local")
+    nb = facility.serve("--idle", "2s").open()
+    nb.run("import os")
+    (local / "runs").mkdir()
+    names = "unnamed", "runs/changed", "runs/removed"
+    for name in names:
+        (local / name).write_text("fold 1")
+    # The large file keeps the job.
+    pid = nb.run(f"{GPU}os.system('cd {local}/runs; echo 1 >own; truncate -s 2G {local}/huge')\n"
+                 "print(os.getpid())", timeout=DEADLINE).text.strip()
+    on_node = Path(f"/proc/{pid}/root{local}")
+    for name in names[:2]:
+        (on_node / name).write_text("fold 2")
+    (on_node / names[2]).unlink()
+    wait_for_notice(nb, "cannot end.*huge")
+    nb.run(f"os.remove('{local}/huge')")
+    wait_until(lambda: not facility.jobs(), "the job to end")
+    assert "Not replaced" in nb.shown(nb.run("pass"))
+    files = {str(path.relative_to(local)): path.read_text() for path in local.rglob("*") if path.is_file()}
+    assert files == dict.fromkeys(names, "fold 1") | {"runs/own": "1\n"}
+
+
+def own(path):
+    return True
+
+
+def unknown(path):
+    return False
+
+
 def write(path, text, seconds):
     path.write_text(text)
     os.utime(path, (seconds, seconds))
@@ -127,24 +160,56 @@ def on_host(tmp_path, host):
     return transfer
 
 
-@pytest.mark.parametrize(("seconds", "texts"), [(1, ["job", "other"]), (3, ["other", "job"])])
-def test_a_conflict_keeps_both_files(tmp_path, seconds, texts):
-    path, older = tmp_path / "model", tmp_path / "model.conflict-1"
-    write(path, "job", 2)
-    on_host(tmp_path, "job").pack({str(path): path.stat()}, [])
+@pytest.mark.parametrize("seconds", [1, 3])
+@pytest.mark.parametrize(("source", "target"), [("job", "server"), ("server", "job")])
+def test_a_file_in_the_way_stays_and_the_kernels_travels_on(tmp_path, seconds, source, target):
+    path = tmp_path / "model"
+    write(path, "kernel", 2)
+    on_host(tmp_path, source).pack({str(path): path.stat()}, [], own)
     write(path, "other", seconds)
-    assert on_host(tmp_path, "server").unpack(lambda _: True) == ([str(older)], {})
-    assert [path.read_text(), older.read_text()] == texts
+    transfer = on_host(tmp_path, target)
+    assert transfer.unpack(lambda _: target == "server") == ([str(path)], {})
+    assert path.read_text() == "other" and sorted(os.listdir(tmp_path)) == ["model", "shared"]
+    transfer.pack({str(path): path.stat()}, [], own)
+    path.unlink()
+    on_host(tmp_path, "next").unpack(lambda _: False)
+    assert path.read_text() == "kernel"
+
+
+def test_equal_contents_are_no_conflict(tmp_path):
+    path = tmp_path / "data"
+    write(path, "same", 2)
+    on_host(tmp_path, "server").pack({str(path): path.stat()}, [], own)
+    write(path, "same", 1)
+    assert on_host(tmp_path, "job").unpack(lambda _: False) == ([], {})
+
+
+@pytest.mark.parametrize(("hosts", "authors", "text"), [
+    (("server", "gpu:1", "server"), (unknown, unknown), "first"),
+    (("gpu:1", "server", "gpu:2"), (unknown, own), "first"),
+    (("server", "gpu:1", "server"), (unknown, own), "second"),
+    (("gpu:1", "server", "gpu:2"), (own, unknown), "second")])
+def test_having_carried_a_file_is_no_reason_to_replace_it(tmp_path, hosts, authors, text):
+    path = tmp_path / "model"
+    write(path, "first", 1)
+    on_host(tmp_path, hosts[0]).pack({str(path): path.stat()}, [], authors[0])
+    away = on_host(tmp_path, hosts[1])
+    away.unpack(lambda _: False)
+    write(path, "second", 2)
+    away.pack({str(path): path.stat()}, [], authors[1])
+    write(path, "first", 1)
+    on_host(tmp_path, hosts[2]).unpack(lambda _: False)
+    assert path.read_text() == text
 
 
 def test_a_deletion_spares_a_file_that_changed_meanwhile(tmp_path):
     path = tmp_path / "data"
     write(path, "first", 1)
-    on_host(tmp_path, "server").pack({str(path): path.stat()}, [])
+    on_host(tmp_path, "server").pack({str(path): path.stat()}, [], own)
     job = on_host(tmp_path, "job")
     job.unpack(lambda _: False)
     path.unlink()
-    job.pack({}, [])
+    job.pack({}, [], own)
     write(path, "edited", 2)
     on_host(tmp_path, "server").unpack(lambda _: True)
     assert path.read_text() == "edited"
@@ -154,12 +219,12 @@ def test_a_file_that_cannot_be_placed_waits_for_the_next_host(tmp_path):
     path = tmp_path / "out/model"
     path.parent.mkdir()
     write(path, "trained", 1)
-    on_host(tmp_path, "job").pack({str(path): path.stat()}, [])
+    on_host(tmp_path, "job").pack({str(path): path.stat()}, [], own)
     shutil.rmtree(path.parent)
     path.parent.touch()
     server = on_host(tmp_path, "server")
     assert server.unpack(lambda _: True) == ([], {str(path): "Not a directory"})
-    server.pack({}, [])
+    server.pack({}, [], own)
     path.parent.unlink()
     on_host(tmp_path, "next").unpack(lambda _: False)
     assert path.read_text() == "trained"

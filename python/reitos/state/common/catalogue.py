@@ -26,7 +26,7 @@ TEXTS = {
     "gpu-hidden": "cuda:{visible} is hidden and not counted, because this host's GPUs are shared. To use all {installed}, run the cell again with `%%reitos gpu={installed}` as its first line.",
     "job-detection-off": "Only cells with a request get a GPU job: {why}. Restart the server.",
     "job-files-at-risk": "Only this job's disk has {files}. Move what you need to a shared folder before the job ends, and delete the rest.",
-    "job-files-conflict": "Files that came with the kernel differ from this host's. The older ones are kept as {files}.",
+    "job-files-conflict": "Not replaced, because another job may use them: {files}. Cells here read this host's files at those paths. The ones from the kernel's previous host are in {folder}.",
     "job-files-left": "Not copied from the kernel's previous host: {files}. Keep large files in a shared folder.",
     "job-files-not-placed": "Cannot write on this host: {files}. Copies are in {folder}.",
     "job-files-not-searched": "New files in {folders} may be lost when this job ends, because there are too many files to search. Write results to a shared folder.",
