@@ -8,11 +8,14 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/files/fs.h"
 
 #define HEX "0123456789abcdef"
+#define FUSE_MAGIC 0x65735546
 #define STAMP_LEN 16
 #define STAMP_MAX ((uint64_t)1 << 62)
 
@@ -114,6 +117,14 @@ const struct file *listing_find(const struct listing *l, const char *name)
     if (!l->n || !file_parse(name, &key))
         return NULL;
     return bsearch(&key, l->files, l->n, sizeof key, by_name);
+}
+
+bool folder_may_upload_late(const char *folder)
+{
+    struct statfs fs;
+    if (statfs(folder, &fs) < 0)
+        return true; /* the answer that removes nothing */
+    return fs.f_type == FUSE_MAGIC && !fs_is_local(folder);
 }
 
 static int move(const char *folder, const char *from, const char *to, struct err *e)

@@ -39,6 +39,10 @@ void listing_free(struct listing *l);
 const struct file *listing_find(const struct listing *l, const char *name);
 #define autolisting __attribute__((cleanup(listing_free)))
 
+/* Whether it is on a FUSE mount that is not known to be local, where fsync() may promise nothing.
+ */
+bool folder_may_upload_late(const char *folder);
+
 /* Returns a descriptor. A pack that a collector has moved to the trash is moved back. */
 int folder_open(const char *folder, const char *name, struct err *e) WARN_UNUSED;
 /* Creates the temporary file that will become `f`, and returns its descriptor. */

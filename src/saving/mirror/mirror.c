@@ -43,6 +43,8 @@ struct mirror {
     struct err error;         /* of the last round */
     _Atomic bool unreachable; /* the last attempt could not list the folder */
     json_t *marks, *behind;   /* copies of the thread's */
+    int64_t orphan_us;        /* the stamp of sync.orphan */
+    bool found_no_versions;
     int64_t budget;
     struct space space;
     char notice[ERR_MSG_MAX];
@@ -71,6 +73,8 @@ static void copy_marks(struct mirror *m)
 {
     json_decref(m->marks);
     m->marks = json_deep_copy(m->sync.marks);
+    m->orphan_us = m->sync.orphan.stamp;
+    m->found_no_versions = m->sync.found_no_versions;
 }
 
 static void report_pulled(struct mirror *m)
@@ -91,6 +95,9 @@ static void update_status(struct mirror *m)
     json_decref(m->behind);
     m->behind = json_deep_copy(m->sync.copied.behind);
     m->space = m->sync.space;
+    /* No version is pruned for the sake of a fallback. */
+    m->space.used = space_left(m->space.used, m->sync.fallback_bytes);
+    m->space.free += m->sync.fallback_bytes;
     m->bytes = m->packs = 0;
     for (size_t i = 0; i < n; i++) {
         bool listed = json_object_get(m->sync.view.listed, packs[i].file.name);
@@ -99,6 +106,11 @@ static void update_status(struct mirror *m)
     }
     memcpy(notice, m->sync.notice, sizeof notice);
     size_t len = strlen(notice);
+    if (m->orphan_us)
+        snprintf(notice + len, sizeof notice - len,
+                 "%sThe pack %s has no manifest, so another machine's last versions are missing.",
+                 len ? " " : "", m->sync.orphan.name);
+    len = strlen(notice);
     if (m->sync.copied.damaged.n)
         snprintf(notice + len, sizeof notice - len, "%sVersions with missing data: %zu.",
                  len ? " " : "", m->sync.copied.damaged.n);
@@ -519,8 +531,9 @@ json_t *mirror_notebook_status(struct store *s, const char *lineage)
     if (!m)
         return NULL;
     pthread_mutex_lock(&m->lock);
-    json_t *status = json_pack("{s:o?,s:I}", "problem", describe_problem(m, lineage), "behind",
-                               (json_int_t)json_get_int(m->marks, lineage, 0));
+    json_t *status = json_pack("{s:o?,s:I,s:I,s:b}", "problem", describe_problem(m, lineage),
+                               "behind", (json_int_t)json_get_int(m->marks, lineage, 0), "orphan",
+                               (json_int_t)m->orphan_us, "empty", m->found_no_versions);
     pthread_mutex_unlock(&m->lock);
     return status;
 }

@@ -9,6 +9,7 @@
 #include "base/files/fs.h"
 #include "mirror/backlog.h"
 #include "mirror/legacy.h"
+#include "mirror/rollback.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"
 
@@ -122,8 +123,35 @@ static int update_replica(struct sync *y, struct err *e)
     return rc;
 }
 
-static int merge(struct sync *y, const json_t *theirs, struct err *e)
+/* Gives `theirs` records of its own, in which notebooks that are not whole have their state from
+ * the newest manifest where they are. Returns how many those are. */
+static int roll_back(const struct sync *y, json_t *theirs, const struct merge_context *context,
+                     struct err *e)
 {
+    json_t *records = json_copy(json_object_get(theirs, "records"));
+    json_object_set_new(theirs, "records", records);
+    size_t count = 0;
+    for (size_t i = y->view.listing.n; i-- > 0;) {
+        const struct file *f = &y->view.listing.files[i];
+        autojson json_t *earlier = NULL;
+        if (f->kind != FILE_MANIFEST || f->stamp > manifest_seen(theirs, f->writer))
+            continue;
+        int rc = view_read(&y->view, f, &earlier, e);
+        if (rc == ERR_NOT_FOUND)
+            return err_set(e, ERR_CONFLICT, "a manifest was removed during the merge");
+        if (rc < 0)
+            return rc;
+        source_progress(y->source);
+        count += rollback_notebooks(records, earlier, y->replica.state, context);
+        if (!json_get_bool(earlier, "damaged", 0) && view_is_intact(&y->view, earlier))
+            break;
+    }
+    return (int)count;
+}
+
+static int merge(struct sync *y, json_t *published, struct err *e)
+{
+    autojson json_t *theirs = json_copy(published);
     struct source *s = y->source;
     struct checker checker = {
         .source = s, .walk = copier_new(s, true), .is_intact = view_is_intact(&y->view, theirs)};
@@ -136,6 +164,11 @@ static int merge(struct sync *y, const json_t *theirs, struct err *e)
                                         json_object_size(live) && !replica_has_shim(&y->replica),
                                     .is_whole = suspect ? is_whole : NULL,
                                     .arg = &checker};
+    int rolled_back = checker.is_intact ? 0 : roll_back(y, theirs, &context, e);
+    if (rolled_back < 0) {
+        copier_free(checker.walk);
+        return rolled_back;
+    }
     size_t fallbacks;
     int64_t start_us = thread_cpu_us();
     autojson json_t *merged = merge_manifests(y->replica.state, theirs, &context, &fallbacks);
@@ -148,7 +181,7 @@ static int merge(struct sync *y, const json_t *theirs, struct err *e)
         return rc;
     rc = replica_apply(&y->replica, merged, theirs, e);
     source_leave(s);
-    if (rc == 0 && fallbacks && !checker.is_intact)
+    if (rc == 0 && (fallbacks || rolled_back) && !checker.is_intact)
         snprintf(y->notice, sizeof y->notice,
                  "A pack is truncated or missing; notebooks resume from their last whole version.");
     return rc < 0 ? rc : update_replica(y, e);
@@ -198,6 +231,27 @@ static void mark_all_notebooks(struct sync *y)
     }
 }
 
+/* A pack without a manifest is from a machine that was lost during a copy or an upload, or is still
+ * at it. Only the first pull searches, because the second cause is the usual one afterwards. */
+static void update_orphan(struct sync *y)
+{
+    if (y->has_pulled) {
+        if (view_is_published(&y->view, &y->orphan))
+            y->orphan = (struct file){0};
+        return;
+    }
+    y->has_pulled = true;
+    y->found_no_versions = !replica_has_versions(&y->replica);
+    const json_t *ended = json_object_get(y->replica.state, "ended"); /* their versions are here */
+    for (size_t i = 0; i < y->view.listing.n; i++) {
+        const struct file *f = &y->view.listing.files[i];
+        if (f->kind != FILE_PACK || json_object_get(ended, f->writer))
+            continue;
+        if (!view_is_published(&y->view, f))
+            y->orphan = *f;
+    }
+}
+
 int sync_pull(struct sync *y, struct err *e)
 {
     int rc = update_replica(y, e);
@@ -219,5 +273,9 @@ int sync_pull(struct sync *y, struct err *e)
             rc = err_set(e, ERR_CONFLICT, "the metadata store was replaced");
         }
     }
-    return rc < 0 ? rc : merge_legacy(y, e);
+    if (rc == 0)
+        rc = merge_legacy(y, e);
+    if (rc == 0)
+        update_orphan(y);
+    return rc;
 }

@@ -6,6 +6,7 @@
 #include "base/files/cache_space.h"
 #include "base/sys.h"
 #include "mirror/backlog.h"
+#include "mirror/expiry.h"
 #include "mirror/sweep.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"
@@ -52,6 +53,7 @@ static uint64_t measure_room(struct sync *y)
     if (used < y->space.used || retries)
         y->refused_bytes = 0;
     y->space = space_measure(y->source->folder, used);
+    y->fallback_bytes = expiry_fallback_bytes(&y->view, y->replica.state);
     y->space.caches = cache_space_used(y->source->home);
     uint64_t usable = copier_usable_bytes(&y->space);
     if (y->refused_bytes) {
@@ -214,6 +216,27 @@ static json_t *list_packs(const struct sync *y)
     return names;
 }
 
+/* Lists the packs that may hold erased data, so that no writer keeps them for a fallback. With
+ * `adds`, which needs an exact compaction first, those are all that are not needed. */
+static void update_erased(struct sync *y, bool adds)
+{
+    size_t i, n;
+    autofree struct pack_info *packs = catalog_packs(y->source->catalog, &n);
+    json_t *names = json_array(), *name;
+    if (adds) {
+        for (i = 0; i < n; i++)
+            if (!copier_needs(y->copier, packs[i].number))
+                json_array_append_new(names, json_string(packs[i].file.name));
+    } else {
+        json_array_foreach(json_object_get(y->replica.state, "erased"), i, name)
+        {
+            if (json_is_string(name) && json_object_get(y->view.listed, json_string_value(name)))
+                json_array_append(names, name);
+        }
+    }
+    json_object_set_new(y->replica.state, "erased", names);
+}
+
 static bool is_closed(const struct sync *y, bool closing)
 {
     return closing && !json_array_size(json_object_get(y->replica.state, "mapped"));
@@ -231,6 +254,7 @@ static int publish(struct sync *y, bool closing, struct err *e)
     size_t incomplete = y->copied.damaged.n + y->copied.omitted;
     manifest_see(state, s->writer, f.stamp);
     json_object_set_new(state, "packs", list_packs(y));
+    update_erased(y, false);
     json_object_set_new(state, "incomplete", json_integer((json_int_t)incomplete));
     json_object_set_new(state, "closed", json_boolean(is_closed(y, closing)));
     int rc = source_enter(s, e);
@@ -274,11 +298,35 @@ static int publish_small_first(struct sync *y, bool closing, struct err *e)
     return rc;
 }
 
+/* Whether more would be copied if the fallbacks gave up their space. */
+static bool needs_fallback_space(struct sync *y)
+{
+    if (!y->copied.omitted)
+        return false;
+    uint64_t room = measure_room(y);
+    if (!y->fallback_bytes)
+        return false;
+    return y->refused_bytes || y->copied.retry_room <= room + y->fallback_bytes;
+}
+
+/* Returns whether it has removed anything. `is_full`: not even a manifest could be written. */
+static bool free_space(struct sync *y, bool is_full)
+{
+    struct err ignored = {0}; /* that the mirror is full remains the error to report */
+    if (!is_full && !needs_fallback_space(y))
+        return false;
+    const json_t *latest = view_latest(&y->view, y->source->writer, 0);
+    if (view_is_intact(&y->view, latest) && sweep(&y->view, y->replica.state, 0, &ignored) > 0)
+        return true;
+    if (!is_full || y->compaction == COMPACT_SMALL)
+        return false;
+    return sweep_deleted(&y->view, y->replica.state, &ignored) > 0;
+}
+
 int sync_push(struct sync *y, bool closing, struct err *e)
 {
     struct source *s = y->source;
     const json_t *latest = view_latest(&y->view, s->writer, 0);
-    const json_t *state = y->replica.state;
     update_mappings(y);
     if (y->replica.made_garbage && y->compaction == COMPACT_SMALL)
         y->compaction = COMPACT_SPARSE;
@@ -300,10 +348,10 @@ int sync_push(struct sync *y, bool closing, struct err *e)
     if (!y->unpublished)
         return 0;
     int rc = publish_small_first(y, closing, e);
-    struct err ignored = {0}; /* that the mirror is full remains the error to report */
-    if (rc == ERR_FULL && y->compaction != COMPACT_SMALL &&
-        sweep_deleted(&y->view, state, &ignored) > 0)
+    if ((rc == 0 || rc == ERR_FULL) && free_space(y, rc == ERR_FULL)) {
+        y->unpublished = true;
         return err_set(e, ERR_CONFLICT, "space was freed for another attempt");
+    }
     return rc;
 }
 
@@ -316,6 +364,7 @@ static int compact(struct sync *y, bool closing, struct err *e)
     int rc = upload(y, y->compaction, SPACE_UNLIMITED, e);
     if (rc < 0)
         return rc;
+    update_erased(y, y->compaction == COMPACT_EXACT);
     autojson json_t *packs = list_packs(y);
     if (json_equal(packs, json_object_get(y->replica.state, "packs")))
         y->unpublished = false;
@@ -332,8 +381,12 @@ int sync_collect(struct sync *y, bool closing, struct err *e)
 {
     int rc = y->compaction == COMPACT_SMALL ? 0 : compact(y, closing, e);
     const json_t *ended = json_object_get(y->replica.state, "ended");
-    /* Two manifests are kept, so it takes two to replace what they list or fail to cover. */
+    /* Two manifests are current, so it takes two to replace what they list or fail to cover. */
     for (int i = 0; i < 2 && rc == 0 && sweep_wants_manifest(&y->view, ended); i++)
         rc = publish(y, closing, e);
-    return rc < 0 ? rc : sweep(&y->view, ended, e);
+    if (rc < 0)
+        return rc;
+    uint64_t budget = needs_fallback_space(y) ? 0 : space_allowance(&y->space, y->budget).budget;
+    rc = sweep(&y->view, y->replica.state, budget, e);
+    return rc < 0 ? rc : 0;
 }

@@ -250,11 +250,11 @@ static int write_records(struct replica *r, json_t *records, struct err *e)
     return rc < 0 ? (int)rc : 0;
 }
 
-static bool has_versions(const json_t *manifest)
+bool replica_has_versions(const struct replica *r)
 {
     const char *key;
     json_t *record;
-    json_object_foreach(json_object_get(manifest, "records"), key, record)
+    json_object_foreach(json_object_get(r->state, "records"), key, record)
     {
         if (!strncmp(key, "version/", 8))
             return true;
@@ -265,7 +265,7 @@ static bool has_versions(const json_t *manifest)
 int replica_apply(struct replica *r, json_t *merged, const json_t *theirs, struct err *e)
 {
     json_t *records = json_object_get(merged, "records");
-    int rc = settings_adopt(r->source->data, merged, theirs, !has_versions(r->state), e);
+    int rc = settings_adopt(r->source->data, merged, theirs, !replica_has_versions(r), e);
     if (rc == 0)
         rc = write_records(r, records, e);
     if (rc < 0)

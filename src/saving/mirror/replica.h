@@ -34,6 +34,7 @@ int replica_apply(struct replica *r, json_t *merged, const json_t *theirs,
 int replica_save(struct replica *r, struct buf *text, struct err *e) WARN_UNUSED;
 /* The set of IDs of the kernels that exist on this machine. New reference. */
 json_t *replica_kernels(const struct replica *r);
+bool replica_has_versions(const struct replica *r);
 bool replica_has_shim(const struct replica *r);
 
 #endif

@@ -1,42 +1,9 @@
 #include "mirror/sweep.h"
 
-#include <string.h>
-
 #include "base/alloc.h"
-#include "base/sys.h"
 #include "mirror/copier.h"
+#include "mirror/expiry.h"
 #include "mirror/merge_own.h"
-
-static bool is_own(const struct view *v, const struct file *f)
-{
-    return !strcmp(f->writer, v->source->writer);
-}
-
-static bool is_abandoned(const struct file *f, const json_t *ended)
-{
-    return f->stamp < sys.wall_us() - LEASE_US || f->stamp < json_get_int(ended, f->writer, 0);
-}
-
-/* A writer that runs may still read the packs that its manifests list. */
-static bool has_stopped(const struct view *v, const struct file *f, const json_t *ended)
-{
-    const json_t *latest = view_latest(v, f->writer, 0);
-    struct file newest = *f;
-    if (manifest_seen(latest, f->writer) > f->stamp)
-        newest.stamp = manifest_seen(latest, f->writer);
-    return json_get_bool(latest, "closed", 0) || is_abandoned(&newest, ended);
-}
-
-/* Both of our manifests must cover it, so that one damaged file loses nothing. */
-static bool is_obsolete_manifest(const struct view *v, const struct file *f, const json_t *ended)
-{
-    const json_t *previous = view_latest(v, v->source->writer, 1);
-    if (json_get_bool(view_manifest(v, f), "damaged", 0))
-        return previous && (is_own(v, f) || has_stopped(v, f, ended));
-    if (is_own(v, f))
-        return f->stamp < manifest_seen(previous, f->writer);
-    return f->stamp <= manifest_seen(previous, f->writer) && has_stopped(v, f, ended);
-}
 
 static bool has_member(const json_t *array, const json_t *wanted)
 {
@@ -63,8 +30,8 @@ bool sweep_wants_manifest(const struct view *v, const json_t *ended)
     }
     for (i = 0; i < v->listing.n; i++) {
         const struct file *f = &v->listing.files[i];
-        if (f->kind == FILE_MANIFEST && !is_own(v, f) && has_stopped(v, f, ended) &&
-            !is_obsolete_manifest(v, f, ended))
+        if (f->kind == FILE_MANIFEST && !view_is_own(v, f) && expiry_has_stopped(v, f, ended) &&
+            !expiry_is_replaced(v, f, ended))
             return true;
     }
     return false;
@@ -77,18 +44,18 @@ static bool is_garbage(const struct view *v, const struct file *f, const json_t 
     if (f->kind == FILE_MANIFEST || json_object_get(v->listed, f->name))
         return false;
     const json_t *latest = view_latest(v, v->source->writer, 0);
-    return f->kind == FILE_TRASH || is_abandoned(f, ended) ||
+    return f->kind == FILE_TRASH || expiry_is_abandoned(f, ended) ||
            f->stamp < manifest_seen(latest, f->writer) ||
            f->stamp < manifest_seen(view_latest(v, f->writer, 0), f->writer);
 }
 
 /* Returns how many were removed. */
-static int remove_manifests(const struct view *v, const json_t *ended, struct err *e)
+static int remove_manifests(const struct view *v, const json_t *names, struct err *e)
 {
     int removed = 0;
     for (size_t i = 0; i < v->listing.n; i++) {
         const struct file *f = &v->listing.files[i];
-        if (f->kind != FILE_MANIFEST || !is_obsolete_manifest(v, f, ended))
+        if (!json_object_get(names, f->name))
             continue;
         int rc = folder_remove(v->source->folder, f->name, e);
         if (rc < 0)
@@ -142,12 +109,14 @@ static int remove_packs(struct view *v, const json_t *ended, struct err *e)
     return rc < 0 ? rc : empty_trash(v, &trash, e);
 }
 
-int sweep(struct view *v, const json_t *ended, struct err *e)
+int sweep(struct view *v, const json_t *state, uint64_t budget, struct err *e)
 {
-    int rc = remove_manifests(v, ended, e);
-    if (rc > 0)
-        rc = view_scan(v, e);
-    return rc < 0 ? rc : remove_packs(v, ended, e);
+    autojson json_t *expired = expiry_choose(v, state, budget);
+    int removed = remove_manifests(v, expired, e);
+    int rc = removed > 0 ? view_scan(v, e) : removed;
+    if (rc == 0)
+        rc = remove_packs(v, json_object_get(state, "ended"), e);
+    return rc < 0 ? rc : removed;
 }
 
 /* ---- a full mirror ---- */
@@ -212,7 +181,7 @@ int sweep_deleted(struct view *v, const json_t *state, struct err *e)
     for (size_t i = 0; i < v->listing.n && rc == 0; i++) {
         const struct file *f = &v->listing.files[i];
         bool replaced = f->kind == FILE_MANIFEST && f->stamp <= manifest_seen(state, f->writer) &&
-                        (is_own(v, f) || has_stopped(v, f, ended));
+                        (view_is_own(v, f) || expiry_has_stopped(v, f, ended));
         if (replaced)
             unlisted += unlist_unneeded(v, view_manifest(v, f), walk);
     }

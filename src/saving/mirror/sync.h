@@ -23,6 +23,10 @@ struct sync {
     json_t *marks;              /* see mirror/backlog.h */
     int64_t budget;             /* a setting of base/files/space.h; the caller's */
     struct space space;         /* as last measured */
+    uint64_t fallback_bytes;    /* the part of `space.used` that yields to new versions */
+    /* The newest pack that had no manifest at the first pull, and still has none. Stamp 0: none. */
+    struct file orphan;
+    bool has_pulled, found_no_versions; /* the latter at the first pull */
     /* A quota that the file system does not report has refused this many bytes; 0: none has. */
     uint64_t refused_bytes;
     int64_t refused_us;       /* monotonic */

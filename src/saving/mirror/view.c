@@ -37,6 +37,23 @@ json_t *view_latest(const struct view *v, const char *writer, int age)
     return NULL;
 }
 
+bool view_is_own(const struct view *v, const struct file *f)
+{
+    return !strcmp(f->writer, v->source->writer);
+}
+
+bool view_is_published(const struct view *v, const struct file *f)
+{
+    const char *name;
+    json_t *manifest;
+    json_object_foreach(v->manifests, name, manifest)
+    {
+        if (f->stamp < manifest_seen(manifest, f->writer))
+            return true;
+    }
+    return false;
+}
+
 /* ---- manifests ---- */
 
 static int64_t file_bytes(const struct view *v, const char *name, struct err *e)

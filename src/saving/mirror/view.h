@@ -35,6 +35,10 @@ int view_read(const struct view *v, const struct file *f, json_t **ret, struct e
 json_t *view_manifest(const struct view *v, const struct file *f);
 /* The writer's newest intact manifest (`age` 0), or the one before it (1). NULL if absent. */
 json_t *view_latest(const struct view *v, const char *writer, int age);
+/* Whether this process wrote the file. */
+bool view_is_own(const struct view *v, const struct file *f);
+/* Whether a manifest of the file's writer, or one that reflects it, is later than the file. */
+bool view_is_published(const struct view *v, const struct file *f);
 /* Whether all packs of a manifest are present and intact. */
 bool view_is_intact(const struct view *v, const json_t *manifest);
 

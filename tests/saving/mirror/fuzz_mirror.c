@@ -11,6 +11,7 @@
 #include "mirror/folder.h"
 #include "mirror/merge.h"
 #include "mirror/mpack.h"
+#include "mirror/rollback.h"
 
 #define PACK_HEADER 24
 
@@ -70,6 +71,8 @@ static void as_bodies(const char *text, size_t size)
     if (manifest_write(merged, &file, NULL) < 0 ||
         manifest_parse(file.data, file.len, &again, NULL) < 0)
         abort();
+    autojson json_t *empty = manifest_new();
+    rollback_notebooks(json_object_get(theirs, "records"), ours, empty, &context);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

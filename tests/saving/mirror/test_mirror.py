@@ -231,7 +231,6 @@ def test_forget_erases_the_value_from_the_mirror(home):
     flush(daemon)
     assert daemon.stop() == 0
     assert not is_stored()
-    assert len(home.listed(".manifest")) == 2
 
 
 # ---- a home folder on a network file system ----

@@ -58,7 +58,8 @@ static struct err why;
 /* ---- faults ---- */
 
 static _Atomic int calls_left; /* 0: no kill */
-static int64_t skew_us, (*true_wall_us)(void);
+static _Atomic int64_t skew_us;
+static int64_t (*true_wall_us)(void);
 
 static int64_t skewed_wall_us(void)
 {
@@ -310,6 +311,11 @@ static void run_successor(const char *data, unsigned seed)
     struct machine m = open_machine(data, false);
     collect(&m, true);
     REQUIRE(flush(&m));
+    for (int i = 0; i < 2; i++) { /* the fallbacks expire */
+        skew_us += HOUR_US;
+        REQUIRE(flush(&m));
+    }
+    skew_us += HOUR_US;
     store_close(m.store);
 }
 
@@ -354,7 +360,7 @@ static void assert_tidy(void)
     assert_int_equal(folder_list(folder, &l, NULL), 0);
     for (size_t i = 0; i < l.n; i++)
         counts[l.files[i].kind]++;
-    assert_int_equal(counts[FILE_MANIFEST], 2);
+    assert_in_range(counts[FILE_MANIFEST], 2, 3); /* a heartbeat may precede the last one */
     assert_int_equal(counts[FILE_TEMPORARY] + counts[FILE_TRASH], 0);
     assert_in_range(counts[FILE_PACK], 1, 16);
 }

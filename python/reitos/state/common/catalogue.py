@@ -37,6 +37,7 @@ TEXTS = {
     "job-renewed": "The job is about to end. The cell continues in another ({number} of at most {limit}).",
     "mirror-failing": "This notebook is not mirrored: {why}. Its latest changes are saved on this machine only; see `reitos status`.",
     "mirror-recovered": "This notebook is mirrored again.",
+    "mirror-unfinished": "No earlier work can be restored: a copy to the mirror at {time} did not finish. To get that work, run REITOS on the machine that saved it.",
     "model-overwritten": "A file of the model {model} was overwritten. Restored weights are mapped from it and may have changed: load the model again.",
     "not-clean": "The first cell runs with the restored variables, modules and working directory. For a clean run, restart the kernel first.",
     "nothing-to-continue": "Nothing to continue: no unfinished cell has a savepoint. {why}",

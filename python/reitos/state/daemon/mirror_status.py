@@ -19,12 +19,16 @@ class MirrorStatus:
         self.is_used = False
         self.problem: str | None = None
         self._behind_us = 0  # the time of a change that is not, or not wholly, in the mirror
+        self._orphan_us = 0  # the time of data, of any notebook, whose manifest is not in the mirror
         self._warning = ""
 
-    def on_welcome(self, message: dict[str, Any]) -> None:
-        status = message.get("mirror", {})
+    def on_welcome(self, welcome: dict[str, Any]) -> None:
+        status = welcome.get("mirror", {})
         self.is_used, self._behind_us = bool(status), status.get("behind", 0)
         self.on_problem(status.get("problem"))
+        known_us, self._orphan_us = self._orphan_us, status.get("orphan", 0)
+        if self._orphan_us > known_us and status.get("empty") and not welcome.get("last_run"):
+            self._notices.tell(message("mirror-unfinished", time=describe_time(self._orphan_us / 1e6)), True)
 
     def on_problem(self, problem: str | None) -> None:
         before, self.problem = self.problem, problem
@@ -71,4 +75,7 @@ class MirrorStatus:
             return "These may be older values: the mirror is failing, so work on other machines may be missing."
         if not run.get("ended"):
             return "These may be older values: the last kernel's end was not recorded in the mirror."
+        if self._orphan_us > run.get("time", 0):
+            when = describe_time(self._orphan_us / 1e6)
+            return f"These may be older values: a copy to the mirror at {when} did not finish."
         return ""
