@@ -5,6 +5,7 @@ import os
 import runpy
 import shutil
 import subprocess
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -117,11 +118,17 @@ def test_the_search_skips_other_jobs_and_names_what_it_cannot_read(facility):
     assert list(local.glob("*/*")) == [local / "job-73002/model"]
 
 
+def wait_for_later_time_stamps(folder):
+    now_ns = time.time_ns()
+    wait_until(lambda: folder.touch() or folder.stat().st_ctime_ns > now_ns, "the file system's clock")
+
+
 @pytest.mark.extended
 def test_other_jobs_keep_their_files_even_in_a_folder_that_the_notebook_names(facility):
     local = facility.folder("local")
     nb = facility.serve("--idle", "2s").open()
-    nb.run("import os")
+    nb.run(f"import os; runs = '{local}/runs'")
+    wait_for_later_time_stamps(facility.home)
     (local / "runs").mkdir()
     names = "unnamed", "runs/changed", "runs/removed"
     for name in names:
@@ -129,6 +136,7 @@ def test_other_jobs_keep_their_files_even_in_a_folder_that_the_notebook_names(fa
     # The large file keeps the job.
     pid = nb.run(f"{GPU}os.system('cd {local}/runs; echo 1 >own; truncate -s 2G {local}/huge')\n"
                  "print(os.getpid())", timeout=DEADLINE).text.strip()
+    wait_for_later_time_stamps(facility.home)
     on_node = Path(f"/proc/{pid}/root{local}")
     for name in names[:2]:
         (on_node / name).write_text("fold 2")

@@ -11,7 +11,6 @@ from live_notebook import Notebook
 from long_cells import LongCellNotebook, install_cues
 from mirrored_home import MIB, Home, Opened, api, attempt, flush, save, size
 from variations import quick_and_extended
-from version_history import collect_garbage
 from waiting import wait_until
 
 FUSE = {"NETWORK_FS_TYPE": "0x65735546"}
@@ -85,8 +84,8 @@ def test_a_pruned_savepoint_returns_if_its_successor_was_not_uploaded(home, tmp_
     clock.later(3600)
     nb.run_until_killed("%reitos continue")
     nb.calm()
-    collect_garbage(nb)
-    assert savepoints and savepoints[0]["id"] not in [each["id"] for each in nb.autosaves()]
+    wait_until(lambda: nb.server.api("POST", "reitos/api/store/gc", {}).ok, "garbage collection")
+    assert savepoints and savepoints[0]["version"] not in [each["version"] for each in nb.autosaves()]
     flush(first)
     lose(home, first, uploaded, lambda path: path.suffix == ".pack")
 
