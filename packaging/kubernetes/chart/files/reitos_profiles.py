@@ -77,7 +77,7 @@ def placement(owner: Json, settings: Json) -> Json:
     return fields
 
 
-def annotations(owner: Json) -> Json:
+def annotations_of(owner: Json) -> Json:
     """Returns those of the profile. Network plugins and controllers add others to a live pod."""
     present = owner["metadata"].get("annotations", {})
     names = set(present)

@@ -142,7 +142,7 @@ def make_worker(owner: Json, user: str, worker_id: str, size: Size, settings: Js
     return {"apiVersion": "v1", "kind": "Pod", "spec": spec, "metadata": {
         "name": worker_name(worker_id),
         "labels": labels | settings["labels"] | {COMPONENT_LABEL: COMPONENT, USER_LABEL: user_label(user)},
-        "annotations": profiles.annotations(owner) | settings["annotations"],
+        "annotations": profiles.annotations_of(owner) | settings["annotations"],
         "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": metadata["name"],
                              "uid": metadata["uid"]}]}}
 
