@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -45,6 +46,11 @@ def test_killed_cells_continue(daemon, machine):
     for name in names:
         notebook = Notebook(daemon, f"{name}/a.ipynb", create=False)
         assert notebook.text("print(done, np.array_equal(array, np.arange(300_000.0) % 256))") == "[] True"
+        if name == "function" and sys.version_info[:2] != (3, 11):  # the savepoint holds that version's code
+            refused = notebook.run("%reitos continue", "error")
+            assert "compiled for cpython-311" in str([message["content"] for message in refused.messages])
+            assert notebook.text("print(done)") == "[]"
+            continue
         continued = notebook.run("%reitos continue")
         assert "Continuing cell" in notebook.shown(continued)
         if name == "function":  # its rows are local, so only the output shows that it did not restart

@@ -156,3 +156,12 @@ def test_warnings_are_errors_only_in_ci(host):
     assert werror() is False
     host.run(".ci/run")
     assert werror() is True
+
+
+def test_new_toolchain_reconfigures_and_keeps_the_environment(host):
+    (host.home / "meson.build").write_text("project('empty')\n")
+    host.env["PATH"] += ":" + os.environ["PATH"]
+    host.run("scripts/configure.sh build && mkdir build/venv && ln -s ~/new build/toolchain")
+    assert host.run("scripts/configure.sh build") == "setup: configuring build/\n"
+    assert host.run("scripts/configure.sh build") == ""
+    assert (host.home / "build/build.ninja").exists() and (host.home / "build/venv").exists()
