@@ -14,6 +14,9 @@ add_project_arguments(
     '-Wconversion', '-Wno-sign-conversion', '-fstack-protector-strong'),
   language: 'c')
 if get_option('b_sanitize') == 'none'
+  if cc.get_define('_FORTIFY_SOURCE', args: '-O2') != '' # Ubuntu's compiler sets its own level
+    add_project_arguments('-U_FORTIFY_SOURCE', language: 'c')
+  endif
   add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
 endif
 
