@@ -73,15 +73,15 @@ static void mark(void *arg, const char *from, const char *to)
     memset(b->changed + first, 1, last - first + 1);
 }
 
-/* What lies on pages that it shares with others. */
+/* What lies on pages that it shares with others. A page may be larger than a piece. */
 static void compare_edges(struct buffer *b, bool tell)
 {
     uintptr_t from = (uintptr_t)b->p, to = from + b->len;
     size_t head = (PAGES_SIZE - from % PAGES_SIZE) % PAGES_SIZE, tail = to % PAGES_SIZE;
-    if (differ(&b->head, b->p, head) && tell)
-        b->changed[0] = 1;
-    if (differ(&b->tail, b->p + b->len - tail, tail) && tell)
-        b->changed[b->pieces - 1] = b->changed[(b->len - tail) / STATE_PIECE] = 1;
+    if (head && differ(&b->head, b->p, head) && tell)
+        mark(b, b->p, b->p + head);
+    if (tail && differ(&b->tail, b->p + b->len - tail, tail) && tell)
+        mark(b, b->p + b->len - tail, b->p + b->len);
 }
 
 /* Pinning memory for writing faults its pages in as a write does. So of a watched buffer, only the

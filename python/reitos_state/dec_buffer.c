@@ -40,9 +40,12 @@ static int map_extents(struct dec *d, PyObject *m, struct slice extents)
 
 static PyObject *map(struct dec *d, const struct state_buffer *b)
 {
-    PyObject *m = mapping_new((size_t)b->len);
-    if (m && (b->extents.data ? map_extents(d, m, b->extents)
-                              : mapping_put(m, 0, d->fd, b->offset, (size_t)b->len)) < 0)
+    struct slice extents = b->extents;
+    struct state_extent first;
+    if (!extents.data || state_extent_next(&extents, &first) <= 0)
+        return mapping_private((size_t)b->len, d->fd, b->offset);
+    PyObject *m = mapping_new((size_t)b->len, first.offset);
+    if (m && map_extents(d, m, b->extents) < 0)
         Py_CLEAR(m);
     return m;
 }

@@ -49,11 +49,13 @@ int mapping_setup(void)
     return mapping_type ? 0 : -1;
 }
 
-PyObject *mapping_new(size_t len)
+PyObject *mapping_new(size_t len, uint64_t offset)
 {
     struct mapping *m = (struct mapping *)mapping_type->tp_alloc(mapping_type, 0);
     if (!m)
         return NULL;
+    m->skipped = offset % (size_t)getpagesize();
+    len += m->skipped;
     void *p = mmap(NULL, len, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (p == MAP_FAILED) {
         PyErr_SetFromErrno(PyExc_OSError);
@@ -71,13 +73,9 @@ PyObject *mapping_new(size_t len)
 
 PyObject *mapping_private(size_t len, int fd, uint64_t offset)
 {
-    size_t skipped = offset % (size_t)getpagesize();
-    PyObject *m = mapping_new(skipped + len);
-    if (!m || mapping_put(m, 0, fd, offset - skipped, skipped + len) < 0) {
-        Py_XDECREF(m);
-        return NULL;
-    }
-    ((struct mapping *)m)->skipped = skipped;
+    PyObject *m = mapping_new(len, offset);
+    if (m && mapping_put(m, 0, fd, offset, len) < 0)
+        Py_CLEAR(m);
     return m;
 }
 
@@ -107,16 +105,56 @@ bool mapping_foreign(PyObject *v)
     return !mapping_check(v) || ((struct mapping *)v)->foreign;
 }
 
-int mapping_put(PyObject *v, size_t at, int fd, uint64_t offset, size_t len)
+/* Here and below, `start` and `end` count from m->p, and `offset` belongs to `start`. */
+static int map_range(struct mapping *m, size_t start, size_t end, int fd, uint64_t offset)
 {
-    struct mapping *m = (struct mapping *)v;
     int flags = MAP_PRIVATE | MAP_FIXED;
     if (fd < 0)
         flags |= MAP_ANONYMOUS;
-    void *p = mmap((char *)m->p + at, len, PROT_READ | PROT_WRITE, flags, fd, (off_t)offset);
+    char *address = (char *)m->p + start;
+    void *p = mmap(address, end - start, PROT_READ | PROT_WRITE, flags, fd, (off_t)offset);
     if (p == MAP_FAILED)
         PyErr_SetFromErrno(PyExc_OSError);
     return p == MAP_FAILED ? -1 : 0;
+}
+
+static int read_range(struct mapping *m, size_t start, size_t end, int fd, uint64_t offset)
+{
+    size_t first_page = start - start % (size_t)getpagesize();
+    if (mprotect((char *)m->p + first_page, end - first_page, PROT_READ | PROT_WRITE) < 0) {
+        PyErr_SetFromErrno(PyExc_OSError);
+        return -1;
+    }
+    for (size_t at = start; at < end;) {
+        ssize_t n = pread(fd, (char *)m->p + at, end - at, (off_t)(offset + at - start));
+        if (n > 0) {
+            at += (size_t)n;
+        } else if (n == 0) {
+            PyErr_SetString(PyExc_OSError, "a file of the saved state is truncated");
+            return -1;
+        } else if (errno != EINTR) {
+            PyErr_SetFromErrno(PyExc_OSError);
+            return -1;
+        }
+    }
+    return 0;
+}
+
+int mapping_put(PyObject *v, size_t at, int fd, uint64_t offset, size_t len)
+{
+    struct mapping *m = (struct mapping *)v;
+    size_t page = (size_t)getpagesize();
+    size_t start = m->skipped + at, end = start + len;
+    assert(end <= m->len);
+    if (start % page != offset % page)
+        return read_range(m, start, end, fd, offset);
+    if (at == 0)
+        return map_range(m, 0, end, fd, offset - start);
+    /* These bytes share a page with the previous range, which mapping them would replace. */
+    size_t head = Py_MIN(len, (page - start % page) % page);
+    if (head > 0 && read_range(m, start, start + head, fd, offset) < 0)
+        return -1;
+    return head < len ? map_range(m, start + head, end, fd, offset + head) : 0;
 }
 
 void *mapping_data(PyObject *m)

@@ -18,10 +18,11 @@
 
 #include <stddef.h>
 #include <stdint.h>
+#include <unistd.h>
 
 #include "base/err.h"
 
-#define PAGES_SIZE ((size_t)4096)
+#define PAGES_SIZE ((size_t)getpagesize())
 
 struct pages;
 /* ERR_UNSUPPORTED: an older Linux, or a container that forbids it. */

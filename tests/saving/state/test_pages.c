@@ -141,7 +141,7 @@ static void test_fork(void **state)
 static void test_file(void **state)
 {
     FILE *f = tmpfile();
-    char text[3 * PAGES_SIZE];
+    static char text[3 << 16]; /* at least three pages */
     struct err e = {0};
     (void)state;
     if (!p)
