@@ -46,7 +46,7 @@ root = meson.project_source_root()
 sources = run_command('sh', '-c', 'cd "$1" && ls python/reitos_state/*.[ch] && ' +
   'ls src/common/base/*.h src/common/base/alloc.c src/common/base/buf.c src/common/base/err.c && ' +
   'ls src/common/base/sys.c src/saving/state/*.h src/saving/state/arrow_format.c && ' +
-  'ls src/saving/state/image.c src/saving/state/pages.c src/saving/state/rec.c',
+  'ls src/common/base/close_fds.c src/saving/state/image.c src/saving/state/pages.c src/saving/state/rec.c',
   'sh', root, check: true).stdout().split()
 xxhash_dir = xxhash.get_variable('includedir')
 inputs = files(xxhash_dir / 'xxhash.h') # the whole library is in this header

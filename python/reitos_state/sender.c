@@ -13,7 +13,6 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>
-#include <sched.h>
 #include <semaphore.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -23,6 +22,7 @@
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/close_fds.h"
 #include "base/sys.h"
 #include "sender_clone.h"
 #include "staging.h"
@@ -31,9 +31,6 @@
 #define NAME "reitos-sender"                    /* as in proc/ksender.c */
 #define FRAME_BYTES ((size_t)128 * STATE_PIECE) /* the clone releases memory frame by frame */
 #define MEMORY_CHECK_US 5000
-#define FDS_MAX 65536
-#define NR_CLOSE_RANGE 436 /* older headers lack it and its flag */
-#define UNSHARE_TABLE 2U
 
 enum phase { IDLE, LISTING, SENDING };
 
@@ -115,23 +112,9 @@ static int check_memory(void *unused)
     return anonymous_bytes(sender.owner) + clones > sender.memory_max ? ENOMEM : 0;
 }
 
-static bool keep_only_descriptor(int kept)
-{
-    int end = kept;
-    if (syscall(NR_CLOSE_RANGE, kept + 1, ~0U, UNSHARE_TABLE) < 0) { /* before Linux 5.9 */
-        if (unshare(CLONE_FILES) < 0)
-            return false;
-        end = FDS_MAX;
-    }
-    for (int fd = 0; fd < end; fd++)
-        if (fd != kept)
-            syscall(SYS_close, fd);
-    return true;
-}
-
 static bool take_snapshot(struct frame_writer *w)
 {
-    if (prctl(PR_SET_NAME, NAME) < 0 || !keep_only_descriptor(w->fd))
+    if (prctl(PR_SET_NAME, NAME) < 0 || !close_fds_in_thread(w->fd))
         return false;
     w->check = check_memory;
     frame_writer_use_references(w);

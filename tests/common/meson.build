@@ -1,5 +1,6 @@
 unit_tests += {
   'tests/common/base/test_child.c': base,
+  'tests/common/base/test_close_fds.c': [base, dependency('threads')],
   'tests/common/base/test_conf.c': base,
   'tests/common/base/test_crc.c': base,
   'tests/common/base/test_fs.c': base,

@@ -1,6 +1,7 @@
 base_lib = static_library('base',
   'alloc.c',
   'buf.c',
+  'close_fds.c',
   'crypto.c',
   'err.c',
   'log.c',

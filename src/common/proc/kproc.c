@@ -7,10 +7,10 @@
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/close_fds.h"
 #include "base/files/fs.h"
 #include "base/list.h"
 #include "base/process/cgroup.h"
@@ -281,16 +281,14 @@ static void child_setup(const struct kproc_spec *s, pid_t parent)
         log = null;
     if (dup2(null, 0) < 0 || dup2(log, 1) < 0 || dup2(log, 2) < 0)
         _exit(KPROC_NOEXEC);
-    unsigned first = 3;
+    int first = 3;
     if (s->keep_fd >= 0) {
         if (s->keep_fd == 3 ? fcntl(3, F_SETFD, 0) < 0 : dup2(s->keep_fd, 3) < 0)
             die("keeping", "descriptor 3", errno);
         first = 4;
     }
     /* Some libraries open descriptors without close-on-exec. */
-    if (syscall(SYS_close_range, first, ~0U, 0) < 0)
-        for (int fd = (int)first; fd < 65536; fd++)
-            close(fd);
+    close_fds_from(first);
     if (s->attributes)
         proc_attributes_apply(s->attributes);
     if (s->cwd && chdir(s->cwd) < 0)

@@ -6,4 +6,5 @@ state_lib = static_library('state', 'arrow_format.c',
 state = declare_dependency(link_with: state_lib, dependencies: store)
 # What the Python extension compiles in: it is loaded into kernels and links no other library.
 state_sources = files('image.c', 'pages.c', 'rec.c', '../../common/base/alloc.c', '../../common/base/buf.c', '../../common/base/err.c',
+  '../../common/base/close_fds.c',
   '../../common/base/sys.c', 'arrow_format.c')

@@ -4,10 +4,10 @@
 #include <fcntl.h>
 #include <signal.h>
 #include <string.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 
 #include "base/alloc.h"
+#include "base/close_fds.h"
 #include "base/files/fs.h"
 
 #define LOG_MAX ((size_t)16 << 20)
@@ -23,9 +23,7 @@ static void exec_service(char *const *argv, char *const *envp, const char *log, 
         _exit(127);
     if (alive == ALIVE_FD ? fcntl(alive, F_SETFD, 0) < 0 : dup2(alive, ALIVE_FD) < 0)
         _exit(127);
-    if (syscall(SYS_close_range, ALIVE_FD + 1, ~0U, 0) < 0)
-        for (int fd = ALIVE_FD + 1; fd < 65536; fd++)
-            close(fd);
+    close_fds_from(ALIVE_FD + 1);
     for (int sig = 1; sig < 32; sig++)
         signal(sig, SIG_DFL);
     sigset_t none;

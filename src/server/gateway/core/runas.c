@@ -10,11 +10,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
-#include <sys/syscall.h>
 #include <termios.h>
 #include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/close_fds.h"
 #include "base/process/proc.h"
 #include "base/sys.h"
 
@@ -96,9 +96,7 @@ static void become(const char *tty, const char *cwd, const char *shell, char **e
     for (int i = 0; i < 3; i++)
         if (dup2(fd, i) < 0)
             _exit(EXEC_FAILED);
-    if (syscall(SYS_close_range, 3, ~0U, 0) < 0) /* before Linux 5.9 */
-        for (int i = 3; i < 65536; i++)
-            close(i);
+    close_fds_from(3);
     char *argv[] = {(char *)shell, (char *)"-l", NULL};
     execve(shell, argv, env);
     _exit(EXEC_FAILED);
