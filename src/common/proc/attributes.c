@@ -9,7 +9,6 @@
 #include "base/files/fs.h"
 
 #define UMASK_MAX 0777
-#define UMASK_USUAL 022
 #define NICE_MIN (-20)
 #define NICE_MAX 19
 
@@ -18,10 +17,15 @@ static mode_t read_umask(void)
 {
     static const char field[] = "\nUmask:";
     autobuf struct buf status = BUF_INIT(1 << 20);
-    if (fs_read_path("/proc/self/status", status.max, &status, NULL) < 0)
-        return UMASK_USUAL;
-    const char *line = strstr(buf_str(&status), field);
-    return line ? (mode_t)strtoul(line + strlen(field), NULL, 8) : UMASK_USUAL;
+    const char *line = NULL;
+    if (fs_read_path("/proc/self/status", status.max, &status, NULL) >= 0)
+        line = strstr(buf_str(&status), field);
+    if (line)
+        return (mode_t)strtoul(line + strlen(field), NULL, 8);
+    /* gVisor has no such line. A file that a thread creates meanwhile is at worst private. */
+    mode_t mask = umask(S_IRWXG | S_IRWXO);
+    umask(mask);
+    return mask;
 }
 
 static void set_cores(struct proc_attributes *a, const cpu_set_t *set)

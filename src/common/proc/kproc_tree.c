@@ -94,7 +94,7 @@ static int64_t sum_of(pid_t pid, const char *file, const char *const names[2])
     autobuf struct buf b = BUF_INIT(STATUS_MAX);
     if (fs_read_path(path, b.max, &b, NULL) < 0)
         return kib;
-    for (int i = 0; i < 2; i++) {
+    for (int i = 0; i < 2 && names[i]; i++) {
         const char *found = strstr(buf_str(&b), names[i]);
         if (found)
             kib = (kib < 0 ? 0 : kib) + strtoll(found + strlen(names[i]), NULL, 10);
@@ -106,11 +106,19 @@ static void add_memory(void *arg, pid_t pid, pid_t thread, int depth)
 {
     static const char *const rss[2] = {"\nRssAnon:", "\nRssShmem:"};
     static const char *const pss[2] = {"\nPss_Anon:", "\nPss_Shmem:"};
+    static const char *const whole_pss[2] = {"\nPss:", NULL};
     struct memory *m = arg;
     if (thread != pid || (m->exactly && depth == 1 && ksender_is(pid)))
         return;
     int64_t kib = m->exactly ? sum_of(pid, "smaps_rollup", pss) : -1;
-    kib = kib < 0 ? sum_of(pid, "status", rss) : kib; /* Linux before 5.4 */
+    if (kib < 0) {
+        /* Before Linux 5.3, there are only two upper bounds: one counts the pages that forked
+         * workers share in full, and the other includes mapped files. */
+        int64_t share = m->exactly ? sum_of(pid, "smaps_rollup", whole_pss) : -1;
+        kib = sum_of(pid, "status", rss);
+        if (share >= 0 && share < kib)
+            kib = share;
+    }
     if (m->exactly && depth == 0) {
         kib -= ksender_staging_kib(pid);
         int64_t resident = sum_of(pid, "status", rss); /* the area may have just been freed */

@@ -73,6 +73,8 @@ static void visit(void *arg, pid_t pid)
     char path[64];
     snprintf(path, sizeof path, "/proc/%d/maps", pid);
     autofd int fd = (int)syscall(SYS_pidfd_open, pid, 0);
+    if (fd < 0 && (errno == EPERM || errno == ENOSYS))
+        r->errnum = errno;
     autobuf struct buf b = BUF_INIT(MAPS_MAX);
     if (fd < 0 || r->errnum || fs_read_path(path, b.max, &b, NULL) < 0)
         return; /* it has just ended */

@@ -52,7 +52,7 @@ bool process_descends_from(pid_t pid, const struct process *ancestor)
 static int kill_process(const struct process *p)
 {
     autofd int pidfd = (int)syscall(SYS_pidfd_open, p->pid, 0);
-    if (pidfd < 0 && errno != ENOSYS)
+    if (pidfd < 0 && errno != ENOSYS && errno != EPERM) /* EPERM: a filter of system calls */
         return errno == ESRCH ? 0 : errno;
     struct process now = process_identify(p->pid);
     if (!now.pid || now.start != p->start || now.uid != p->uid)

@@ -14,6 +14,7 @@
 #include "base/alloc.h"
 #include "base/io/fdpass.h"
 #include "base/log.h"
+#include "base/process/proc.h"
 #include "base/sys.h"
 #include "proc/kproc.h"
 
@@ -96,14 +97,32 @@ uint64_t gate_process_calls(const struct gate_process *p)
     return sum;
 }
 
+static void find_live_thread(void *arg, pid_t pid, pid_t thread, int depth)
+{
+    struct proc_stat stat;
+    (void)depth;
+    if (proc_stat(pid, thread, &stat) && stat.state != 'Z')
+        *(bool *)arg = true;
+}
+
+/* For Linux before 5.3, which has no pidfd. The last thread closes the driver's files. */
+static bool has_live_thread(pid_t pid)
+{
+    bool found = false;
+    proc_walk(pid, false, find_live_thread, &found);
+    return found;
+}
+
 bool gate_process_exited(const struct gate_process *p)
 {
     struct pollfd exit = {.fd = p->pidfd, .events = POLLIN};
     if (poll(&exit, 1, 0) > 0)
         return true;
-    return p->disconnected_us &&
-           (p->pidfd < 0 || !p->has_context ||
-            (sys.mono_us() - p->disconnected_us > EXIT_TIMEOUT_US && !kproc_on_gpu(p->pid)));
+    if (!p->disconnected_us)
+        return false;
+    if (!p->has_context || (p->pidfd < 0 && !has_live_thread(p->pid)))
+        return true;
+    return sys.mono_us() - p->disconnected_us > EXIT_TIMEOUT_US && !kproc_on_gpu(p->pid);
 }
 
 bool gate_request_valid(const struct gate_message *message, size_t size, bool greeted)

@@ -139,14 +139,19 @@ def restore_interpreter(state: dict[str, Any]) -> None:
     sys.setswitchinterval(state["switch"])
 
 
-def umask() -> int | None:
+def umask() -> int:
     """os.umask() would change it for other threads."""
     fd = os.open("/proc/self/status", os.O_RDONLY | os.O_CLOEXEC)
     try:
         found = re.search(rb"^Umask:\s*(\d+)", os.read(fd, 4096), re.M)
     finally:
         os.close(fd)
-    return int(found[1], 8) if found else None
+    if found:
+        return int(found[1], 8)
+    # gVisor has no such line. A file that a thread creates meanwhile is at worst private.
+    mask = os.umask(0o077)
+    os.umask(mask)
+    return mask
 
 
 def zone() -> list[tuple[str, int]]:

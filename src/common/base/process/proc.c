@@ -2,8 +2,10 @@
 
 #include <ctype.h>
 #include <dirent.h>
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/syscall.h>
 
 #include "base/alloc.h"
 #include "base/files/fs.h"
@@ -50,6 +52,13 @@ struct walk {
 
 static void walk_process(const struct walk *w, pid_t pid, int depth);
 
+/* gVisor also lists the threads of each child. Following them would visit a process once for each
+ * of its threads, and multiply the visits at every level. */
+static bool is_process(pid_t task)
+{
+    return syscall(SYS_tgkill, task, task, 0) == 0 || errno != ESRCH;
+}
+
 static void walk_children(const struct walk *w, pid_t pid, const char *thread, int depth)
 {
     char path[96];
@@ -58,7 +67,8 @@ static void walk_children(const struct walk *w, pid_t pid, const char *thread, i
     if (fs_read_path(path, b.max, &b, NULL) < 0)
         return; /* it has just exited */
     for (char *at = b.data, *end; at && (pid = (pid_t)strtol(at, &end, 10)) > 0; at = end)
-        walk_process(w, pid, depth + 1);
+        if (is_process(pid))
+            walk_process(w, pid, depth + 1);
 }
 
 static void walk_process(const struct walk *w, pid_t pid, int depth)
