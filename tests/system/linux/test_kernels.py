@@ -1,0 +1,54 @@
+"""Saving works on real kernels other than this machine's. Each test starts a guest, and runs pytest in it."""
+
+import re
+import sys
+
+import pytest
+from guests import run_on_gvisor, run_on_linux_5_10
+
+pytestmark = [pytest.mark.linux, pytest.mark.timeout(3600)]
+
+PYTEST = ["/usr/bin/env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", sys.executable, "-m", "pytest",
+          "-p", "pytest_timeout", "-vx", "--color=no"]
+IN_GUEST = "tests/system/linux/in_guest.py"
+SUITES = {
+    "saving": [f"{IN_GUEST}::test_crash", f"{IN_GUEST}::test_loop_continues",
+               f"{IN_GUEST}::test_large_save_in_the_background"],
+    "tutorial": [f"{IN_GUEST}::test_tutorial"],
+    "mirror": ["tests/saving/mirror/test_mirror.py"
+               "::test_new_machine_resumes_lazily_and_the_old_one_catches_up"],
+    "tools": ["tools/repeat/tests/test_repeat_command.py::test_plan_and_repeat_after_edits",
+              "tools/sticky/tests/test_sticky_notebooks.py::test_cells_and_versions",
+              "tools/impact/tests/test_impact_command.py::test_diff_of_python"],
+    "memory-limit": ["tests/kernels/shim/test_oom.py::test_cause_is_told",
+                     "tests/kernels/shim/test_oom.py::test_saves_cause_no_kill[550-0]"],
+}
+
+
+@pytest.fixture
+def check(tmp_path, capfd):
+    """Asserts that every test of a suite passes in a guest. A skipped one counts as a failure."""
+    def run(run_on_guest, suite):
+        status = run_on_guest(tmp_path, [*PYTEST, *SUITES[suite]])
+        output = "".join(capfd.readouterr())
+        print(output)
+        assert status == 0
+        assert re.search(rf"\b{len(SUITES[suite])} passed", output)
+
+    return run
+
+
+def test_saving_on_linux_5_10(check):
+    check(run_on_linux_5_10, "saving")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("suite", ["tutorial", "mirror", "tools", "memory-limit"])
+def test_linux_5_10(check, suite):
+    check(run_on_linux_5_10, suite)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("suite", ["saving", "mirror", "tools"])
+def test_gvisor(check, suite):
+    check(run_on_gvisor, suite)
