@@ -250,8 +250,10 @@ static int receive(struct conn *c)
     struct fdpass_receipt receipt;
     int fds[2] = {-1, -1};
     ssize_t n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, 2, &receipt);
+    /* The peer exited with our answers unread. Linux reports that once, before the packets that
+     * remain. gVisor reports it on every call, in place of the end of the stream. */
     if (n < 0 && errno == ECONNRESET)
-        return 1; /* told once where the peer ended with our answers unread: what it sent is next */
+        n = fdpass_receive(c->fd, c->sc->packet, STATECHAN_PACKET_MAX, fds, 2, &receipt);
     if (n < 0)
         return errno == EAGAIN || errno == EINTR ? 0 : -1;
     int rc = n == 0 || receipt.truncated
