@@ -1,6 +1,5 @@
 """Fixtures for whole-daemon tests: `daemon` (one per test file) and `daemon_factory`. pytest.ini loads it."""
 
-import collections
 import os
 import sys
 from pathlib import Path
@@ -10,6 +9,7 @@ from cluster import Cluster
 from daemon import Daemon
 from failure_report import FailureReport
 from gpu_lab import GpuLab
+from time_profile import TimeProfile
 from waiting import TIME_SCALE, scaled
 
 sys.dont_write_bytecode = False  # each worker of each stage would otherwise compile every test file again
@@ -23,21 +23,13 @@ LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlin
 
 
 def pytest_addoption(parser):
-    parser.addoption("--durations-file", help="write the seconds of each test to this file, slowest first")
+    parser.addoption("--durations-file", help="write the wall and CPU seconds of each test to this file")
 
 
 def pytest_configure(config):
     config.pluginmanager.register(FailureReport(config))
-
-
-def pytest_terminal_summary(terminalreporter, config):
-    if (path := config.getoption("--durations-file")) and not hasattr(config, "workerinput"):
-        seconds = collections.Counter()
-        for reports in terminalreporter.stats.values():
-            for report in reports:
-                if isinstance(report, pytest.TestReport):  # setup, call or teardown
-                    seconds[report.nodeid] += report.duration
-        Path(path).write_text("".join(f"{took:.2f}\t{test}\n" for test, took in seconds.most_common()))
+    if path := config.getoption("--durations-file"):
+        config.pluginmanager.register(TimeProfile(config, path))
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker
