@@ -133,12 +133,21 @@ bool gpu_tenant_is_stranded(struct gpu_tenant *t)
 
 /* ---- commands ---- */
 
+static bool is_dying(pid_t pid)
+{
+    struct proc_stat stat;
+    return proc_stat(pid, 0, &stat) && stat.is_dying;
+}
+
 void tenant_kill(struct gpu_tenant *t, struct gate_process *p, const char *why)
 {
     autofree char *reason = xasprintf("GPU state was lost: %s", why);
-    log_error("killing a process", "tenant", t->loan->kernel, "reason", reason, NULL);
-    if (t->ops->killed)
-        t->ops->killed(t->loan->arg, p->pid, reason);
+    /* The driver also fails for a process that something else has just killed. */
+    if (!is_dying(p->pid)) {
+        log_error("killing a process", "tenant", t->loan->kernel, "reason", reason, NULL);
+        if (t->ops->killed)
+            t->ops->killed(t->loan->arg, p->pid, reason);
+    }
     p->waiting = p->stalled = false;
     p->disconnected_us = sys.mono_us();
     kill(p->pid, SIGKILL);

@@ -247,3 +247,5 @@ def test_cpu_variables_are_saved_without_the_gpu(gpu_lab, gpu_returns):
                    "      parts['w'] is model.w)")
     assert result.text == f"[1, 2] {1.0 + gpu_returns} True True True\n"
     assert ("waiting for the GPU" in a.shown(result)) != gpu_returns
+    assert "Check the cells" not in a.shown(result)  # they have returned
+    assert "GPU state was lost" not in a.shown(result)  # the restore of a killed process fails too

@@ -9,6 +9,7 @@ import os
 import sys
 import time
 import types
+from collections.abc import Collection
 from typing import Any, Protocol
 
 from reitos import _state, gate
@@ -270,8 +271,10 @@ class Recovery:
         self._report_damage()
         self._plan_advice(restored)
 
-    def _plan_advice(self, restored: Any) -> None:
-        lost = [name for name in restored.rebuildable() if name not in restored.statements]
+    def _plan_advice(self, restored: Any, returned: Collection[str] = ()) -> None:
+        """`returned` names the missing variables that have been loaded since the restore."""
+        needs_no_plan = {*restored.statements, *returned}
+        lost = [name for name in restored.rebuildable() if name not in needs_no_plan]
         partial = losses.variables_of(self._notice).get(losses.PARTIAL, [])
         if restored.left:  # a variable that is not loaded yet may belong to the plan
             return
@@ -476,6 +479,9 @@ class Recovery:
         except Exception:
             self._notices.log_error("cannot load the variables that a restore left out")
             return
+        if loaded and self.advisor:  # while the report still says why they were missing
+            self._plan_advice(self.restored, loaded)
+            self._finish_advice()
         for name in filter(self._shell.user_ns.__contains__, loaded):
             self._cells.watch.restored(name, self._shell.user_ns[name])
             if self.restored is not None:

@@ -3,6 +3,7 @@
 #include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/syscall.h>
@@ -14,13 +15,15 @@
 #define CHILDREN_MAX ((size_t)1 << 20)
 
 /* Fields as proc_pid_stat(5) numbers them. */
-enum { STATE = 3, PARENT, GROUP, SESSION, USER_TIME = 14, CHILDREN_TIME = 17, START = 22 };
+enum { STATE = 3, PARENT, GROUP, SESSION, FLAGS = 9, USER_TIME = 14, CHILDREN_TIME = 17 };
+enum { START = 22, PENDING_SIGNALS = 31 };
+enum { PF_EXITING = 0x4, PF_SIGNALED = 0x400 }; /* FLAGS, from Linux's include/linux/sched.h */
 
 bool proc_stat(pid_t pid, pid_t thread, struct proc_stat *ret)
 {
     char path[64];
     autobuf struct buf b = BUF_INIT(4096);
-    uint64_t field[START + 1] = {0}, ticks = 0;
+    uint64_t field[PENDING_SIGNALS + 1] = {0}, ticks = 0;
     if (thread)
         snprintf(path, sizeof path, "/proc/%d/task/%d/stat", pid, thread);
     else
@@ -31,7 +34,7 @@ bool proc_stat(pid_t pid, pid_t thread, struct proc_stat *ret)
     if (!name_end || strlen(name_end) < 4)
         return false;
     char *at = (char *)name_end + 3;
-    for (int i = PARENT; i <= START; i++)
+    for (int i = PARENT; i <= PENDING_SIGNALS; i++)
         field[i] = strtoull(at, &at, 10);
     for (int i = USER_TIME; i <= CHILDREN_TIME; i++)
         ticks += field[i];
@@ -41,6 +44,9 @@ bool proc_stat(pid_t pid, pid_t thread, struct proc_stat *ret)
                               .session = (pid_t)field[SESSION],
                               .cpu_us = (int64_t)(ticks * 1000000 / (uint64_t)sysconf(_SC_CLK_TCK)),
                               .start = field[START]};
+    /* Linux turns every fatal signal into a pending SIGKILL for each thread. */
+    bool is_killed = field[PENDING_SIGNALS] & (1U << (SIGKILL - 1));
+    ret->is_dying = is_killed || (field[FLAGS] & (PF_EXITING | PF_SIGNALED));
     return true;
 }
 

@@ -11,6 +11,7 @@ struct proc_stat {
     pid_t parent, group, session;
     int64_t cpu_us; /* processor time, with that of children that have ended */
     uint64_t start; /* when it began: tells it from others that have had its number */
+    bool is_dying;  /* killed or exiting; a large process keeps its files open for a while yet */
 };
 
 /* `thread` 0: the whole process. Returns whether it is there. */
