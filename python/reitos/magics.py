@@ -153,7 +153,7 @@ class Commands:
         if s["off"]:
             print("Saving is off. Run `%reitos on` to enable it.")
         print(self.describe_saved(s))
-        if s["version"] and not s["under_way"] and not s["complaint"]:
+        if k.queue.is_durable():
             print(f"  On disk as version {s['version']} (durable).")  # scripts wait for these words
         elif s["durable_cell"]:
             print(f"  Last saved cell: [{s['durable_cell']}]")

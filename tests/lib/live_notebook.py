@@ -23,6 +23,38 @@ def has_exited(pid):
         return True
 
 
+def wait_until_saved(channels, ask, compared=True, timeout=DEADLINE):
+    """Returns the text of `%reitos status` once all is durable and, with `compared`, checked in the background.
+
+    ask() runs that magic, and returns the request's ID and the text. The first request wakes or restores the
+    kernel and captures a deferred save. A request also interrupts the check, so the next one is sent only when
+    the kernel's status file shows no more work. Only the magic's answer ends the wait, never the file.
+    """
+    started = time.monotonic()
+
+    def is_working(request, said):
+        reply = channels.server.api("GET", f"reitos/api/kernels/{channels.kid}/status", timeout=timeout)
+        status = reply.json() if reply.ok else {}
+        report = status.get("report") or {}
+        if status.get("state") not in ("idle", "busy") or report.get("request") != request:
+            return False  # the process that answered has ended, or its file is on another host
+        if report["failure"] and "are NOT saved:" not in said:
+            return False  # ask() may not accept a failure
+        return not report["durable"] or compared and not report["compared"]
+
+    while True:
+        request, said = ask()
+        asked = time.monotonic()
+        if "(durable)" in said and not (compared and "to be compared" in said):
+            return said
+        left = started + timeout - asked
+        assert left > 0, f"timed out after {timeout} s waiting for the save\n{said}"
+        wait_until(lambda: not is_working(request, said), "the save", left, lambda: ask()[1],  # noqa: B023
+                   interval=0.03)
+        # Without a usable file, ever longer pauses let the check finish.
+        time.sleep(max(0, asked + max(0.03, (asked - started) / 4) - time.monotonic()))
+
+
 class Notebook:
     def __init__(self, daemon, name="a.ipynb", cells=0, create=True):
         """`cells`: so many empty ones, c0 and on. Without `create` the file must exist."""
@@ -83,14 +115,13 @@ class Notebook:
         wait_until(lambda: (self.log(limit)["head"] or 0) >= version, f"version {version}", details=self.log,
                    interval=0.02)
 
-    def calm(self, compared=True):
-        """Until all is durable and, with `compared`, all names have been looked at."""
-        started = time.monotonic()
-        while "(durable)" not in (said := self.text("%reitos status")) or compared and "to be compared" in said:
-            waited = time.monotonic() - started
-            assert waited < 60, said
-            time.sleep(max(0.03, waited / 10))  # each request interrupts the comparison, which starts over
-        return said
+    def calm(self, compared=True, **options):
+        """See wait_until_saved(). The options are those of run()."""
+        def ask():
+            result = self.run("%reitos status", **options)
+            return result.messages[0]["parent_header"]["msg_id"], result.text.strip()
+
+        return wait_until_saved(self.c, ask, compared)
 
     def refused(self):
         """Until the daemon has answered all saves, and not saved the last one. What is said of that."""

@@ -74,7 +74,9 @@ class CellEvents:
         self._cells.busy = self._cells.silent = True
         request = self._app.kernel.get_parent("shell")
         self._saver.before_request(can_share_save(request))
-        self._mark.set_request((request.get("header") or {}).get("msg_id", "-"))
+        request_id = (request.get("header") or {}).get("msg_id", "-")
+        self._mark.set_request(request_id)
+        self._status_file.record_request(request_id)
 
     def on_post_execute(self) -> None:
         if self._cells.silent and runs_on(self._loop):

@@ -68,6 +68,7 @@ class StatusFile:
         self._unrestored: dict[str, str] = {}
         self._outcome: dict[str, Any] | None = None
         self._process = process
+        self._request: str | None = None
         saver.version_captured.subscribe(self.record_capture)
         saver.status_changed.subscribe(self.publish)
         if not mark.path:
@@ -117,6 +118,10 @@ class StatusFile:
         self.unfinished.dismiss()
         self.publish()
 
+    def record_request(self, request_id: object) -> None:
+        """Lets a client tell this process's status since its request from an older or foreign one."""
+        self._request = str(request_id)[:MAX_CHARACTERS]
+
     def record_capture(self) -> None:
         """Records which variables the last save had to omit."""
         self._unsaved = _abridge(missing_of(self._changes.missing))
@@ -130,6 +135,8 @@ class StatusFile:
         status: dict[str, Any]
         status = {"version": self._queue.version, "off": self._saver.off,
                   "capturing": self._saver.due is not None or self._saver.deferred,
+                  "durable": self._queue.is_durable(), "compared": self._saver.covered,
+                  "request": self._request,
                   "failure": self._queue.complaint and self._queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._outcome}
         offered, running = self._autosave.savepoints.offered, self._autosave.savepoints.running

@@ -45,6 +45,32 @@ def test_status_follows_a_crash_and_a_recompute(daemon):
     assert "Not restored" not in nb.shown(nb.run("next(g)"))
 
 
+def test_end_of_the_background_check_is_published(daemon):
+    nb = Notebook(daemon, "check.ipynb")
+    nb.run("import os, time\n"
+           "class Held:\n"
+           "    def __reduce__(self):\n"
+           "        while os.path.exists('hold'): time.sleep(0.01)\n"
+           "        return Held, ()\n"
+           "held = Held()")
+    nb.calm()
+    hold = Path(daemon.root, "hold")
+    nb.run("small = 1")
+    nb.calm()
+    request = nb.c.execute_async("open('hold', 'w').close(); small = 2")
+    nb.collect(request)
+    assert get_status(nb)["report"]["request"] == request
+    wait_for_report(nb, lambda r: not r["capturing"] and not r["compared"])
+    hold.unlink()
+    report = wait_for_report(nb, lambda r: r["durable"] and r["compared"])
+    assert (report["request"], report["version"]) == (request, nb.log()["head"])
+    count = nb.run("small = 3").reply["execution_count"]
+    nb.calm()
+    assert nb.run("pass").reply["execution_count"] <= count + 3  # it asks before and after the check
+    nb.kill(nb.model()["pid"])
+    assert wait_for_report(nb, lambda r: r["recovery"])["request"] is None
+
+
 def test_polling_does_not_wake_a_kernel(daemon_factory):
     nb = Notebook(daemon_factory(sleep_after=1, preload=""))
     nb.run("x = 1")

@@ -9,13 +9,12 @@ import re
 import signal
 import subprocess
 import tempfile
-import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from daemon import VENV, Daemon, home_variables
 from jupyter_ws import Server
-from live_notebook import has_exited, notice_in_full
+from live_notebook import has_exited, notice_in_full, wait_until_saved
 from long_cells import install_cues
 from waiting import scaled, wait_until
 
@@ -207,17 +206,14 @@ class ReitosKernel(Kernel):
 
     def settle(self, compared=True):
         """Returns the current version once it is durable and, with `compared`, checked in the background."""
-        started = time.monotonic()
-
-        def settled_version():
-            status = self.run("%reitos status", history=False).stdout
+        def ask():
+            request = self.send("%reitos status", history=False)
+            status = self.collect(request).stdout
             assert "NOT saved:" not in status, status
-            if compared and "to be compared" in status:
-                time.sleep((time.monotonic() - started) / 2)  # each request makes the check start over
-                return None
-            return re.search(r"version (\d+) \(durable\)", status)
+            return request, status
 
-        return int(wait_until(settled_version, "the save", TIMEOUT_S)[1])
+        status = wait_until_saved(self._channels, ask, compared, TIMEOUT_S)
+        return int(re.search(r"version (\d+) \(durable\)", status)[1])
 
     def savepoints(self):
         """{number: details} of the recent versions that were taken inside a cell."""

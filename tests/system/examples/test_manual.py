@@ -85,10 +85,6 @@ class Reader:
         status = self.notebook.server.api("GET", f"reitos/api/kernels/{self.notebook.kid}/status").json()
         return (status["report"] or {}).get("recovery")
 
-    def is_saved(self):
-        status = self.notebook.run("%reitos status", store_history=False).text
-        return "(durable)" in status and "to be compared" not in status
-
     def cell(self, marker, _):
         if not self.daemon.process:
             self.daemon.start()
@@ -103,7 +99,7 @@ class Reader:
             assert result.reply["ename"] == "KernelDied"
             wait_until(self.has_recovered, "the recovery")
         elif not cell.source.startswith("%reitos hold"):  # which saves no version
-            wait_until(self.is_saved, "the save", interval=0.3)  # a reader is slower than the disk
+            self.notebook.calm(store_history=False)  # a reader is slower than the disk
         return visible_output(result)
 
     def shell(self, marker, source):

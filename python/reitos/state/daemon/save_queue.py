@@ -80,6 +80,12 @@ class SaveQueue:
         """Bytes of waiting images."""
         return memory_limit() * MEMORY_SHARE
 
+    def is_durable(self) -> bool:
+        """Whether `version` exists and has all that was captured. A subshell may call this."""
+        if not self.version or self.complaint:
+            return False
+        return all(save.cell.coalesced for save in list(self.waiting.values()))
+
     def take_notes(self) -> list[str]:
         notes, self.notes = self.notes, []
         return notes

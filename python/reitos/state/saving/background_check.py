@@ -145,6 +145,9 @@ class BackgroundCheck:
         finally:
             if not sent:
                 os.close(image)
-        if not sent and not saver.covered:
+        was_covered = saver.covered
+        if not sent and not was_covered:
             self._queue.send({"op": "covered", "seq": self._queue.seq})
         saver.state.on_all_compared()
+        if sent or not was_covered:  # the repeated checks of an idle kernel write nothing
+            saver.status_changed.emit()
