@@ -8,7 +8,9 @@ Run from the repository root, after `make build` and `scripts/check.sh setup`.
 import argparse
 import functools
 import hashlib
+import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -23,6 +25,7 @@ INCLUDE_ROOTS = [*(file.parent for file in Path("src").glob("*/meson.build")),
                  *map(Path, ("src", "tools", "programs", "tests/lib"))]
 MYPY_TREE = Path("build/lint/python")
 PASSED = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "reitos/clang-tidy")
+INCLUDE = re.compile(rb'^\s*#\s*include\s*["<]([^">]+)[">]', re.MULTILINE)
 
 
 def run_tool(*command: str | Path) -> str:
@@ -44,16 +47,67 @@ def is_test(path: Path) -> bool:
 
 
 @functools.cache
+def files_by_name() -> dict[str, list[Path]]:
+    files: dict[str, list[Path]] = {}
+    for path in list_files():
+        files.setdefault(path.name, []).append(path)
+    return files
+
+
+@functools.cache
+def direct_includes(path: Path) -> list[Path]:
+    """Return every file of the repository that an #include can mean, whatever the flags and conditions."""
+    found = []
+    for spelling in INCLUDE.findall(path.read_bytes()):
+        parts = tuple(part for part in Path(spelling.decode()).parts if part != "..")
+        found += [file for file in files_by_name().get(parts[-1], []) if file.parts[-len(parts):] == parts]
+    return found
+
+
+def with_includes(path: Path) -> list[Path]:
+    found, pending = {path}, [path]
+    while pending:
+        added = set(direct_includes(pending.pop())) - found
+        found |= added
+        pending += added
+    return sorted(found)
+
+
+@functools.cache
+def compile_flags() -> dict[Path, set[str]]:
+    """Return the flags that can change the meaning of each file that build/ compiles."""
+    flags: dict[Path, set[str]] = {}
+    for entry in json.loads(Path("build/compile_commands.json").read_text()):
+        source = Path(os.path.relpath(Path(entry["directory"], entry["file"])))
+        words = {word.strip("'") for word in entry["command"].split()}
+        # A folder that ends in .p holds the objects of one target.
+        flags.setdefault(source, set()).update(
+            word for word in words if word.startswith(("-D", "-U", "-I", "-std")) and not word.endswith(".p"))
+    return flags
+
+
+@functools.cache
 def hash_common_c_inputs() -> bytes:
-    """Everything in the repository, apart from the file itself, that can change clang-tidy's verdict."""
-    patterns = ("*.h", "*.inc", "*meson.build", "*.clang-tidy", "tests/envs/ml-requirements.txt")
+    """Hash the configuration, and the inputs of the header that the doubles generate."""
+    patterns = ("*.clang-tidy", "tests/envs/ml-requirements.txt", "tests/lib/doubles/generate.py")
     files = [Path(__file__), *list_files(*patterns)]
     return hashlib.sha256(b"\0".join(path.read_bytes() for path in files)).digest()
 
 
+def hash_c_inputs(path: Path) -> str:
+    """Hash everything in the repository that can change clang-tidy's verdict on a file."""
+    flags = compile_flags().get(path)
+    if flags is None:  # a file that build/ does not compile may borrow the flags of any other
+        flags = set().union(*compile_flags().values())
+    digest = hashlib.sha256(hash_common_c_inputs() + bytes(path) + " ".join(sorted(flags)).encode())
+    for file in with_includes(path):
+        digest.update(b"\0" + bytes(file) + b"\0" + file.read_bytes())
+    return digest.hexdigest()
+
+
 def check_c(path: Path) -> str:
     """Skip a file that has passed with the same inputs."""
-    marker = PASSED / hashlib.sha256(hash_common_c_inputs() + bytes(path) + path.read_bytes()).hexdigest()
+    marker = PASSED / hash_c_inputs(path)
     if marker.exists():
         return ""
     if not (output := run_clang_tidy(path)):

@@ -1,6 +1,7 @@
 """scripts/lint/analyze.py reports planted faults in new files, and leaves exempt files alone."""
 
 import json
+import os
 import subprocess
 from pathlib import Path
 
@@ -67,3 +68,35 @@ def test_clean_and_exempt_files_pass(report):
 
 def test_stale_exemption_is_reported(report):
     assert "src/moved.c does not exist" in report
+
+
+def test_a_file_is_checked_again_only_after_its_own_inputs_change(tmp_path):
+    """A script in place of clang-tidy lists the files that it is given."""
+    def write_database(flag):
+        commands = {"src/user.c": "cc", "src/other.c": f"cc {flag}"}
+        (tmp_path / "build/compile_commands.json").write_text(json.dumps(
+            [{"directory": str(tmp_path), "file": file, "command": cc} for file, cc in commands.items()]))
+
+    def checked():
+        (tmp_path / "build/checked").write_text("")
+        env = {**os.environ, "XDG_CACHE_HOME": str(tmp_path / "build"),
+               "PATH": f"{tmp_path}/build:{os.environ['PATH']}"}
+        subprocess.run([REPO / "scripts/lint/analyze.py", "src/user.c", "src/other.c"], cwd=tmp_path, env=env,
+                       check=True)
+        return sorted((tmp_path / "build/checked").read_text().split())
+
+    files = {"src/user.c": '#include "part/outer.h"\n', "src/part/outer.h": '#include "../inner.h"\n',
+             "src/inner.h": "", "src/other.c": "", ".gitignore": "/build/\n", "scripts/lint/exempt.txt": "",
+             "build/clang-tidy-14": '#!/bin/sh\nfor file; do :; done\necho "$file" >>build/checked\n'}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    (tmp_path / "build/clang-tidy-14").chmod(0o755)
+    subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
+    write_database("-DA")
+    assert checked() == ["src/other.c", "src/user.c"]
+    assert checked() == []
+    (tmp_path / "src/inner.h").write_text("int added;\n")
+    assert checked() == ["src/user.c"]
+    write_database("-DB")
+    assert checked() == ["src/other.c"]
