@@ -1,5 +1,5 @@
 # One place for the commands of a working day; the work is done by Meson, Ninja and scripts/.
-.PHONY: help build run les wheel dist docs check check-heavy check-all check-gpu bench soak lint format clean distclean
+.PHONY: help build run les wheel dist docs check check-changed check-heavy check-all check-gpu bench soak lint format clean distclean
 
 help:
 	@echo "make build        install what is missing, build build/reitosd, build/reitos, build/venv"
@@ -9,8 +9,9 @@ help:
 	@echo "make dist         build the wheel and a Debian package in dist/"
 	@echo "make docs         build the manual as a site with search, in build/site"
 	@echo "make check        run the unit tests and light end-to-end tests"
+	@echo "make check-changed  run the checks that the changes since BASE (default: upstream) can affect"
 	@echo "make check-heavy  run the other tests of CI (ML libraries, clusters, browsers, sanitizers)"
-	@echo "make check-all    run both, and the long variations (Slurm, Kubernetes, JAX, other Pythons, fault schedules)"
+	@echo "make check-all    run both, and the long variations (Slurm, Kubernetes, JAX, other Pythons, fault schedules); resumes"
 	@echo "make check-gpu    run the GPU tests on this host's idle NVIDIA GPUs"
 	@echo "make bench        measure side by side with a stock Jupyter server"
 	@echo "make soak         kill kernels and daemons at random moments, for a quarter of an hour"
@@ -39,11 +40,14 @@ docs:
 check:
 	@scripts/check.sh $(CHECK)
 
+check-changed: build
+	@build/venv/bin/python scripts/check/changed.py $(if $(BASE),--base $(BASE)) $(CHECK)
+
 check-heavy:
 	@scripts/check.sh $(CHECK) heavy
 
 check-all:
-	@scripts/check.sh $(CHECK) light heavy extended
+	@scripts/check.sh --resume $(CHECK) light heavy extended
 
 check-gpu:
 	@scripts/check.sh $(CHECK) gpu

@@ -1,295 +1,59 @@
 #!/bin/sh
-# Runs the stages of `make check` and its relatives; see docs/internals/testing.md.
+# Selects and runs the stages of `make check` and its relatives; see docs/internals/testing.md.
+# scripts/check/stage.sh defines each stage.
 # shellcheck disable=SC2086  # lists of words
 set -eu
 cd "$(dirname "$0")/.."
-. scripts/toolchain.sh
-export REITOS_BROKER=none # tests must not join the host's own broker
-export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in another folder
+. scripts/check/ledger.sh
+. scripts/check/profile.sh
 
 light_stages="light-setup style unit light-integration"
-heavy_stages="setup lint docs integration thirdparty sanitize fuzz serial e2e"
+heavy_stages="setup lint docs integration linux thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-kubernetes extended-thirdparty extended-e2e extended-pythons extended-oldest
-    extended-aarch64"
+    extended-linux extended-kubernetes extended-thirdparty extended-e2e extended-pythons
+    extended-oldest extended-aarch64"
 gpu_stages="gpu-detect gpu-setup gpu-integration"
-other_pythons="3.10 3.12 3.14"
-# The tests that read REITOS_STATE_PYTHON, and so are worth repeating with another interpreter.
-state_tests="$(grep -l lib_state tests/saving/*/test_*.py) tests/saving/state/test_state.py
-    tests/saving/autosave/test_autosave.py tests/system/differential/test_generated.py"
+changed_stages="changed-tests changed-scenarios"
 results=build/check
-# Most tests spend about half of their time waiting.
-workers=${CHECK_WORKERS:-$(($(nproc) < 4 ? 2 * $(nproc) : 8))}
 
 usage() {
-    echo "Usage: scripts/check.sh [-k | --keep-going] [--from STAGE] [STAGE...]"
+    echo "Usage: scripts/check.sh [OPTION...] [STAGE...]"
+    echo "  -k, --keep-going   continue after a failed stage"
+    echo "  --from STAGE       start at this stage"
+    echo "  --resume           skip what has passed in earlier runs with this option, until all has passed"
+    echo "  --restart          like --resume, but first forget those runs"
+    echo "  --strict           fail a pytest stage in which every test is skipped"
+    echo "  --list             print the selected stages, and run none"
     echo "Stages of the group \"light\" (the default):" $light_stages
     echo "Stages of the group \"heavy\":" $heavy_stages
     echo "Stages of the group \"extended\":" $extended_stages
     echo "Stages of the group \"gpu\":" $gpu_stages
 }
 
-# run_pytest REPORT ARGUMENT...
-run_pytest() {
-    report=$results/durations-$1.tsv
-    shift
-    build/venv-test/bin/python -m pytest -q -rfEs --durations-file="$report" "$@"
+current_commit() {
+    commit=$(git rev-parse --short=8 HEAD)
+    [ -z "$(git status --porcelain)" ] || commit=$commit+changes
+    echo "$commit"
 }
 
-# run_unit_tests TREE SUITE...
-run_unit_tests() {
-    tree=$1 status=0
-    shift
-    log=$results/$stage-$tree.txt
-    # shellcheck disable=SC2046
-    ASAN_OPTIONS=detect_leaks=1:abort_on_error=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
-        meson test -C "$tree" $(printf -- '--suite %s ' "$@") --num-processes "$workers" \
-        --print-errorlogs --no-rebuild --timeout-multiplier 20 >"$log" 2>&1 || status=$?
-    ok=$(awk '/^Ok:/ { print $2 }' "$log")
-    bad=$(awk '/^(Fail|Timeout|Unexpected Pass): / { n += $NF } END { print n + 0 }' "$log")
-    if [ "$status" != 0 ]; then
-        cat "$log"
-        # cmocka names the failed assertion in TAP lines, which Meson writes only to its own log.
-        grep -B 1 -A 8 '^not ok' "$tree/meson-logs/testlog.txt" || true
-    fi
-    echo "unit: ${ok:-0} passed, $bad failed"
-    [ "$status" = 0 ] && [ "${ok:-0}" != 0 ]
-}
-
-# One clang tree serves both sanitizers and libFuzzer.
-configure_sanitizer_tree() {
-    ! grep -qs '^build tests/fuzz_' build-asan/build.ninja || return 0
-    rm -rf build-asan
-    CC="ccache clang" meson setup build-asan -Dfuzz=true -Db_sanitize=address,undefined \
-        -Dwerror="$werror" -Db_lundef=false -Doptimization=1 -Ddebug=false \
-        -Dc_args="-gline-tables-only -fdebug-prefix-map=$PWD/build-asan=. -fsanitize=fuzzer-no-link" \
-        >"$results/configure.txt" || { cat "$results/configure.txt" && return 1; }
-}
-
-build_sanitizer_tree() {
-    configure_sanitizer_tree
-    ninja -C build-asan --quiet
-}
-
-# Uses the CPU time that the current stage leaves idle. The sanitize stage finishes the build and
-# reports any compiler error.
-prebuild_sanitizer_tree() {
-    case " $CHECK_STAGES " in *" sanitize "*) ;; *) return 0 ;; esac
-    configure_sanitizer_tree
-    nice -n 19 ninja -C build-asan -j 1 >"$results/prebuild.txt" 2>&1 &
-    prebuild=$!
-    trap 'kill "$prebuild" 2>/dev/null || true; wait' EXIT
-    trap 'exit 130' INT TERM
-}
-
-# run_fuzzers SECONDS PROCESSES
-run_fuzzers() {
-    build_sanitizer_tree
-    names=$(find tests tools -name 'fuzz_*.c' | sed 's|.*/fuzz_||; s|\.c$||' | sort)
-    echo "$names" | xargs -n 1 -P "$2" scripts/fuzz.sh "${FUZZ_SECONDS:-$1}"
-    echo "fuzz: $(echo "$names" | wc -l) passed, 0 failed"
-}
-
-stage_light_setup() {
-    scripts/setup.sh build check
-    scripts/setup.sh optional
-    . scripts/toolchain.sh
-    scripts/build.sh
-    # cmocka may have been installed after the first `meson setup`.
-    if ! ninja -C build -t targets all 2>/dev/null | grep -q '^tests/test_'; then
-        meson setup --reconfigure build >/dev/null
-    fi
-    scripts/testenv.sh test tests/envs/requirements.txt
-    scripts/testenv.sh format scripts/lint/format-requirements.txt
-}
-
-stage_setup() {
-    stage_light_setup
-    scripts/setup.sh heavy
-    scripts/testenv.sh ml tests/envs/ml-requirements.txt
-    scripts/testenv.sh objects tests/envs/objects-requirements.txt
-    scripts/testenv.sh nvml tests/envs/nvml-requirements.txt
-    scripts/testenv.sh cupy tests/envs/cupy-requirements.txt
-    scripts/testenv.sh hub tests/envs/hub-requirements.txt
-    scripts/testenv.sh dask tests/envs/dask-requirements.txt
-    scripts/testenv.sh tuning tests/envs/tuning-requirements.txt
-    tests/lib/doubles/build.sh
-    scripts/promtool.sh >/dev/null
-    scripts/les.sh
-    scripts/testenv.sh les tests/envs/les-requirements.txt
-    scripts/npm.sh tests/system/e2e
-    scripts/npm.sh scripts/lint/typescript
-    scripts/web.sh --types
-}
-
-stage_style() {
-    scripts/lint/all.sh
-}
-
-stage_lint() {
-    scripts/lint/analyze.py
-}
-
-stage_docs() {
-    scripts/docs.sh
-}
-
-stage_unit() {
-    ninja -C build --quiet
-    run_unit_tests build unit
-}
-
-stage_light_integration() {
-    # shellcheck disable=SC2046
-    run_pytest "$stage" -n "$workers" --dist loadscope -m "light and not serial and not extended" \
-        $(sed '/^#/d; s/::.*//' tests/light.txt | sort -u)
-}
-
-stage_integration() {
-    prebuild_sanitizer_tree
-    run_pytest "$stage" -n "$workers" --dist loadscope -m "not light and not serial and not extended"
-}
-
-stage_thirdparty() {
-    prebuild_sanitizer_tree
-    /usr/bin/python3 tests/system/thirdparty/suites.py notebook kernel-test
-}
-
-stage_sanitize() {
-    build_sanitizer_tree
-    run_unit_tests build-asan unit heavy
-    REITOS_BUILD=build-asan run_pytest "$stage" -n 2 tests/system/abuse/test_abuse_leaks.py
-}
-
-stage_fuzz() {
-    FUZZ_SEED=${FUZZ_SEED:-1} run_fuzzers 1 "$workers"
-}
-
-stage_serial() {
-    run_pytest "$stage" -m "serial and not extended"
-}
-
-stage_e2e() {
-    cd tests/system/e2e
-    node --test cluster.test.mjs # alone, like the other cluster tests
-    # shellcheck disable=SC2046
-    node --test --test-concurrency=2 $(printf '%s\n' ./*.test.mjs | grep -v /cluster)
-}
-
-stage_extended_setup() {
-    stage_setup
-    scripts/setup.sh extended dist
-    scripts/testenv.sh stock tests/envs/stock-requirements.txt
-    scripts/testenv.sh jax tests/envs/jax-requirements.txt
-    scripts/testenv.sh trainers tests/envs/trainers-requirements.txt
-    scripts/testenv.sh transformers4 tests/envs/transformers4-requirements.txt
-    scripts/testenv.sh tensorflow tests/envs/tensorflow-requirements.txt
-    scripts/testenv.sh libraries tests/envs/libraries-requirements.txt
-    scripts/testenv.sh repeat tests/envs/repeat-requirements.txt
-    scripts/testenv.sh pool tests/envs/pool-requirements.txt
-    scripts/testenv.sh mlflow tests/envs/mlflow-requirements.txt
-    scripts/testenv.sh kubespawner tests/envs/kubespawner-requirements.txt
-    for version in $other_pythons; do
-        python=$(scripts/find-python.sh "$version")
-        requirements=tests/envs/python$version-requirements.txt
-        [ -f "$requirements" ] || requirements=python/requirements.txt
-        PYTHON=$python scripts/testenv.sh "$version" "$requirements"
-    done
-}
-
-stage_extended_unit() {
-    export CHECK_EXTENDED=1
-    ninja -C build --quiet
-    run_unit_tests build unit heavy extended
-    build_sanitizer_tree
-    run_unit_tests build-asan unit heavy extended
-}
-
-stage_extended_fuzz() {
-    run_fuzzers 15 "$(nproc)"
-}
-
-stage_extended_integration() {
-    run_pytest "$stage" -n "$workers" --dist loadscope -m "extended and not serial and not kubernetes"
-}
-
-stage_extended_serial() {
-    run_pytest "$stage" -m "extended and serial"
-}
-
-stage_extended_kubernetes() {
-    run_pytest "$stage" tests/system/kubernetes
-}
-
-stage_extended_thirdparty() {
-    /usr/bin/python3 tests/system/thirdparty/suites.py nbclient message-spec
-}
-
-stage_extended_e2e() {
-    cd tests/system/e2e
-    node --test --test-concurrency=1 extended/*.test.mjs
-}
-
-stage_extended_pythons() {
-    status=0
-    for version in $other_pythons; do
-        echo "Python $version"
-        export REITOS_STATE_PYTHON="$PWD/build/venv-$version/bin/python"
-        "$REITOS_STATE_PYTHON" build/python/reitos/extension.py build/python/reitos >/dev/null
-        run_pytest "python$version" -n "$workers" --dist loadscope -m "not serial and not extended" \
-            $state_tests --deselect=tests/saving/state/test_torch.py || status=1
-    done
-    return "$status"
-}
-
-stage_extended_oldest() {
-    scripts/testenv.sh oldest tests/envs/oldest-requirements.txt
-    python=$PWD/build/venv-oldest/bin/python
-    export REITOS_STATE_PYTHON="$python" REITOS_TORCH_PYTHON="$python" REITOS_DASK_PYTHON="$python"
-    run_pytest "$stage" -n "$workers" --dist loadscope -m "not serial and not extended" $state_tests \
-        tests/saving/autosave/test_autosave_training.py tools/repeat/tests/test_dask_notebooks.py
-}
-
-stage_extended_aarch64() {
-    scripts/cross.sh
-    run_unit_tests build-aarch64 unit heavy
-}
-
-stage_gpu_detect() {
-    PYTHONPATH=tests/lib python3 -B -m hardware.cards
-}
-
-stage_gpu_setup() {
-    stage_light_setup
-    scripts/testenv.sh ml tests/envs/ml-requirements.txt
-    scripts/testenv.sh nvml tests/envs/nvml-requirements.txt
-}
-
-stage_gpu_integration() {
-    # shellcheck disable=SC2046
-    run_pytest "$stage" -p hardware.plugin $(grep -rl --include='test_*.py' gpu_lab tests tools | sort)
-}
-
-mkdir -p "$results"
-if [ "${1:-}" = --run-stage ]; then
-    stage=$2
-    "stage_$(echo "$stage" | tr - _)"
-    exit 0
-fi
-
-keep_going='' from='' stages=''
+export CHECK_LEDGER='' CHECK_COMMIT='' CHECK_STRICT=''
+keep_going='' from='' list='' restart='' stages=''
 while [ $# != 0 ]; do
     case $1 in
     -h | --help) usage && exit 0 ;;
     -k | --keep-going) keep_going=1 ;;
     --from) from=${2:?--from needs a stage} && shift ;;
+    --resume) CHECK_LEDGER=$results/passed.tsv ;;
+    --restart) CHECK_LEDGER=$results/passed.tsv restart=1 ;;
+    --strict) CHECK_STRICT=1 ;;
+    --list) list=1 ;;
     light) stages="$stages $light_stages" ;;
     heavy) stages="$stages $heavy_stages" ;;
     extended) stages="$stages $extended_stages" ;;
     gpu) stages="$stages $gpu_stages" ;;
     *)
-        printf '%s\n' $light_stages $heavy_stages $extended_stages $gpu_stages | grep -qxF -- "$1" ||
-            { echo "check: unknown stage or option $1" && usage && exit 2; } >&2
+        printf '%s\n' $light_stages $heavy_stages $extended_stages $gpu_stages $changed_stages |
+            grep -qxF -- "$1" || { echo "check: unknown stage or option $1" && usage && exit 2; } >&2
         stages="$stages $1"
         ;;
     esac
@@ -300,22 +64,46 @@ while [ -n "$from" ] && [ "$1" != "$from" ]; do
     shift
     [ $# != 0 ] || { echo "check: $from is not among the selected stages" >&2 && exit 2; }
 done
+if [ -n "$list" ]; then
+    printf '%s\n' "$@"
+    exit 0
+fi
 
+mkdir -p "$results"
+[ -z "$restart" ] || rm -f "$CHECK_LEDGER"
+[ -z "$CHECK_LEDGER" ] || CHECK_COMMIT=$(current_commit)
+profile_start
 begin=$(date +%s) failed=
 for stage; do
-    echo "== $stage"
-    stage_begin=$(date +%s) outcome=ok
-    # A separate process, because the shell ignores `set -e` in a function whose status is tested.
-    CHECK_STAGES="$*" sh scripts/check.sh --run-stage "$stage" || outcome=FAILED
-    echo "== $stage: $outcome, $(($(date +%s) - stage_begin)) s"
     shift
-    [ "$outcome" = FAILED ] || continue
-    failed="$failed $stage"
-    [ -n "$keep_going" ] || break
+    if ledger_has "$stage" all; then
+        continue
+    fi
+    echo "== $stage"
+    stage_begin=$(date +%s) cpu_begin=$(machine_cpu_seconds) outcome=ok
+    # A separate process, because the shell ignores `set -e` in a function whose status is tested.
+    CHECK_STAGES="$*" sh scripts/check/stage.sh "$stage" || outcome=FAILED
+    seconds=$(($(date +%s) - stage_begin))
+    echo "== $stage: $outcome, $seconds s"
+    profile_add "$stage" "$outcome" "$seconds" $(($(machine_cpu_seconds) - cpu_begin))
+    if [ "$outcome" = FAILED ]; then
+        failed="$failed $stage"
+        [ -n "$keep_going" ] || break
+    elif [ "${stage%setup}" = "$stage" ]; then # set-up runs again, to build what has been fixed
+        ledger_add "$stage" all
+    fi
 done
-if [ -n "$failed" ]; then
+profile_print
+ledger_print
+if [ -n "$failed" ] && [ -n "$CHECK_LEDGER" ]; then
+    echo "check: failed:$failed. To continue, run the same command with --resume, as make check-all does." >&2
+    exit 1
+elif [ -n "$failed" ]; then
     echo "check: failed:$failed. To continue, run: scripts/check.sh$failed $*" >&2
     exit 1
+fi
+if [ -f "$CHECK_LEDGER" ]; then
+    mv "$CHECK_LEDGER" "$results/passed-last.tsv"
 fi
 echo "check: all stages passed in $(($(date +%s) - begin)) s"
 if [ -z "$stages" ]; then

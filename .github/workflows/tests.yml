@@ -21,15 +21,39 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  check:
+  stages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    outputs:
+      list: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        env:
+          EXTENDED: ${{ (inputs.target == 'check-all' || github.event_name == 'schedule') && 'extended' || '' }}
+        # Each job runs the set-up of its group.
+        run: |
+          stages=$(scripts/check.sh --list light heavy ${EXTENDED:+"$EXTENDED"} | grep -v 'setup$')
+          echo "stages=$(echo "$stages" | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  check:
+    needs: stages
+    name: ${{ matrix.stage }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.stages.outputs.list) }}
+    # The Kubernetes tests need control groups v1, which GitHub's runners lack.
+    runs-on: ${{ matrix.stage == 'extended-kubernetes' && vars.KUBERNETES_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: ${{ startsWith(matrix.stage, 'extended') && 360 || 90 }}
     container:
       image: debian:12
       # Tests mount file systems and create namespaces, leave orphans to be reaped, and run Chromium.
       options: --privileged --init --shm-size 2g
     env:
-      TARGET: ${{ inputs.target || github.event_name == 'schedule' && 'check-all' || 'check-heavy' }}
+      STAGE: ${{ matrix.stage }}
+      WERROR: 1
     steps:
       - name: Install git and make
         run: |
@@ -41,20 +65,29 @@ jobs:
           persist-credentials: false
       - uses: actions/cache@v4
         with:
-          path: ~/.cache/ccache
-          key: ccache-tests-${{ github.sha }}
-          restore-keys: ccache-tests-
-      # Alone and first, so that nothing heavier has installed a package that it lacks.
-      - run: make check
+          path: |
+            ~/.cache/ccache
+            ~/.cache/reitos/clang-tidy
+            ~/.cache/reitos/test-durations
+          key: tests-${{ matrix.stage }}-${{ github.sha }}
+          restore-keys: tests-${{ matrix.stage }}-
       - uses: mamba-org/setup-micromamba@v2
-        if: env.TARGET == 'check-all'
+        if: startsWith(matrix.stage, 'extended')
         with:
           init-shell: none
-      - run: make "$TARGET" CHECK=--keep-going
+      # A light stage gets only the light set-up, so that nothing heavier installs a package that it lacks.
+      - name: Run the stage
+        run: |
+          for group in light heavy extended; do
+            if scripts/check.sh --list "$group" | grep -qx "$STAGE"; then
+              setup=$(scripts/check.sh --list "$group" | sed -n 1p)
+            fi
+          done
+          scripts/check.sh --strict "$setup" "$STAGE"
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: test-results
+          name: test-results-${{ matrix.stage }}
           path: |
             build/check
             build/e2e

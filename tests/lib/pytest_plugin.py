@@ -9,6 +9,8 @@ from cluster import Cluster
 from daemon import Daemon
 from failure_report import FailureReport
 from gpu_lab import GpuLab
+from ledger import Ledger
+from longest_first import LongestFirst
 from time_profile import TimeProfile
 from waiting import TIME_SCALE, scaled
 
@@ -24,12 +26,32 @@ LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlin
 
 def pytest_addoption(parser):
     parser.addoption("--durations-file", help="write the wall and CPU seconds of each test to this file")
+    parser.addoption("--longest-first", metavar="HISTORY", help="order the files by the durations in this file")
+    parser.addoption("--ledger", help="skip the test files that this file lists, and add those that pass")
+    parser.addoption("--ledger-stage", default="pytest", help="the stage whose lines of the ledger apply")
+    parser.addoption("--ledger-commit", default="unknown", help="the commit to record in the ledger")
+    parser.addoption("--require-tests", action="store_true", help="fail if every test is skipped")
 
 
 def pytest_configure(config):
     config.pluginmanager.register(FailureReport(config))
     if path := config.getoption("--durations-file"):
         config.pluginmanager.register(TimeProfile(config, path))
+    if path := config.getoption("--longest-first"):
+        config.pluginmanager.register(LongestFirst(config, path))
+    if path := config.getoption("--ledger"):
+        stage, commit = config.getoption("--ledger-stage"), config.getoption("--ledger-commit")
+        config.pluginmanager.register(Ledger(config, path, stage, commit))
+
+
+def pytest_sessionfinish(session):
+    config = session.config
+    if not config.getoption("--require-tests") or hasattr(config, "workerinput"):
+        return
+    terminal = config.pluginmanager.get_plugin("terminalreporter")
+    if session.exitstatus == pytest.ExitCode.OK and not terminal.stats.get("passed"):
+        terminal.line("\ncheck: every test was skipped")
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker

@@ -46,8 +46,5 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.skip(reason=reason))
 
 
-def pytest_sessionfinish(session, exitstatus):
-    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
-    if exitstatus == 0 and not reporter.stats.get("passed") and not session.config.option.collectonly:
-        reporter.write_line("\ncheck-gpu: every test was skipped")
-        session.exitstatus = 1
+def pytest_configure(config):
+    config.option.require_tests = not config.option.collectonly

@@ -1,0 +1,172 @@
+"""scripts/check.sh and its pytest plugins resume, order and time the tests; changed.py selects them."""
+
+import importlib.util
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+from cpu_clock import CpuClock
+from daemon import REPO
+from waiting import DEADLINE
+
+# Stands in for the stages. One fails while a file of its name exists.
+STAGE = """echo "$1" >>build/ran
+printf '2\\t3\\ttests/test_%s.py::test_a\\n' "$1" "$1" >>"$CHECK_DURATIONS"
+[ ! -e "build/$1" ]
+"""
+LOGGED_TEST = """
+import os
+def test_it():
+    with open("ran", "a") as file:
+        print(__name__, file=file)
+    assert not os.path.exists(__name__ + ".fails")
+"""
+DETACHED_WORK = """
+import subprocess, sys
+def test_it():
+    code = "import time\\nwhile time.process_time() < 0.5: pass"
+    subprocess.run(["setsid", "--fork", sys.executable, "-c", code], stdout=subprocess.PIPE, check=True)
+"""
+
+
+def run(folder, *command):
+    env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=DEADLINE)
+
+
+def run_pytest(folder, *options):
+    """Returns the exit status, and the modules whose tests ran."""
+    (folder / "ran").write_text("")
+    done = run(folder, sys.executable, "-m", "pytest", "-c", REPO / "pytest.ini", "--rootdir=.", *options, ".")
+    print(done.stdout, done.stderr)
+    return done.returncode, (folder / "ran").read_text().split()
+
+
+def commit(folder):
+    run(folder, "git", "add", ".")
+    run(folder, "git", "-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "--allow-empty",
+        "-m", "Test").check_returncode()
+    return run(folder, "git", "rev-parse", "--short=8", "HEAD").stdout.strip()
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    shutil.copytree(REPO / "scripts/check", tmp_path / "scripts/check")
+    shutil.copy(REPO / "scripts/check.sh", tmp_path / "scripts")
+    (tmp_path / "scripts/check/stage.sh").write_text(STAGE)
+    (tmp_path / ".gitignore").write_text("/build/\n")
+    (tmp_path / "build").mkdir()
+    run(tmp_path, "git", "init")
+    return tmp_path
+
+
+def test_stages_resume_and_name_their_commits(checkout):
+    def check(*options):
+        (checkout / "build/ran").write_text("")
+        done = run(checkout, "scripts/check.sh", *options, "setup", "lint", "docs")
+        return done, (checkout / "build/ran").read_text().split()
+
+    first = commit(checkout)
+    (checkout / "build/docs").touch()
+    failed, ran = check("--resume")
+    assert (failed.returncode, ran) == (1, ["setup", "lint", "docs"])
+    assert re.search(r"^ +4 +6  tests/test_lint.py$", failed.stdout, re.M)
+    assert re.search(r"^ +\d+ +\d+  docs: FAILED$", failed.stdout, re.M)
+    assert check("--restart")[1] == check()[1] == ["setup", "lint", "docs"]
+
+    second = commit(checkout)
+    (checkout / "build/docs").unlink()
+    passed, ran = check("--resume")
+    assert (passed.returncode, ran) == (0, ["setup", "docs"])
+    assert re.search(rf"^lint +{first} +all\ndocs +{second} +all$", passed.stdout, re.M)
+    assert check("--resume")[1] == ["setup", "lint", "docs"]
+
+
+@pytest.mark.parametrize("workers", ["0", "1"], ids=["alone", "xdist"])
+def test_files_resume_and_the_longest_starts_first(tmp_path, workers):
+    for name in "test_a", "test_b", "test_c":
+        (tmp_path / f"{name}.py").write_text(LOGGED_TEST)
+    (tmp_path / "history").write_text("1\ttest_a.py\n9\ttest_b.py\n")
+    (tmp_path / "test_b.fails").touch()
+    options = ["-n", workers, "--ledger=ledger", "--ledger-stage=s", "--longest-first=history"]
+    if workers != "0":
+        options += ["--dist", "loadscope", "--no-loadscope-reorder"]
+    assert run_pytest(tmp_path, *options, "--ledger-commit=1") == (1, ["test_c", "test_b", "test_a"])
+    assert "test_c.py" in (tmp_path / "history").read_text()
+    (tmp_path / "test_b.fails").unlink()
+    assert run_pytest(tmp_path, *options, "--ledger-commit=2") == (0, ["test_b"])
+    assert (tmp_path / "ledger").read_text() == "s\ttest_c.py\t1\ns\ttest_a.py\t1\ns\ttest_b.py\t2\n"
+    assert run_pytest(tmp_path, *options) == (0, [])
+
+
+def test_skipped_tests_neither_satisfy_a_strict_stage_nor_count_as_passed(tmp_path):
+    (tmp_path / "test_a.py").write_text("import pytest\ndef test_it(): pytest.skip('no root')\n")
+    assert run_pytest(tmp_path, "--require-tests", "--ledger=ledger") == (1, [])
+    assert not (tmp_path / "ledger").exists()
+
+
+def test_cpu_time_includes_detached_processes(tmp_path):
+    clock = CpuClock()
+    if not clock.is_complete:
+        pytest.skip("needs perf_event_open(2)")
+    os.close(clock.fd)
+    (tmp_path / "test_a.py").write_text(DETACHED_WORK)
+    assert run_pytest(tmp_path, "--durations-file=times")[0] == 0
+    _, cpu, test = (tmp_path / "times").read_text().split()
+    assert test == "test_a.py::test_it"
+    assert float(cpu) > 0.4
+
+
+@pytest.fixture(scope="module")
+def changed():
+    spec = importlib.util.spec_from_file_location("changed", REPO / "scripts/check/changed.py")
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+@pytest.mark.parametrize("name, stages, tests", [
+    ("docs/README.md", "setup style docs changed-tests", "tests/system/examples"),
+    ("tools/tune/meson.build", "setup style changed-tests", "tools/tune/tests"),
+    ("src/clusters/node/removed.c", "setup style unit changed-tests", "tests/clusters"),
+    ("tests/system/compat/interface.py", "setup style lint changed-tests", "tests/system/compat"),
+    ("tests/saving/state/test_removed.py", "setup style", ""),
+    ("src/common/base/err.h", "light heavy", ""),
+    ("a file without a row", "light heavy", ""),
+])
+def test_a_change_selects_its_tests(changed, name, stages, tests):
+    selection = changed.select([name])
+    assert (changed.stages_of(selection), sorted(selection.tests)) == (stages.split(), tests.split())
+
+
+def test_every_row_applies_to_a_file_and_names_existing_targets(changed):
+    files = changed.git("ls-files").splitlines()
+    stages = run(REPO, "scripts/check.sh", "--list", "light", "heavy").stdout.split()
+    for pattern, targets in changed.read_table():
+        assert any(changed.fnmatchcase(file, pattern) for file in files), pattern
+        for target in targets:
+            assert target in [*stages, changed.EVERYTHING] or "{" in target or (REPO / target).exists(), target
+
+
+def test_a_changed_adapter_selects_its_scenarios(changed):
+    selection = changed.select(["python/reitos/state/adapters/wandb.py"])
+    assert "changed-scenarios" in changed.stages_of(selection)
+    program = "tests/system/libraries/adapter_scenarios.py"
+    listed = run(REPO, sys.executable, program, *selection.adapters).stdout
+    assert "[wandb" in listed
+    assert "duckdb" not in listed
+
+
+def test_commits_edits_and_new_files_all_count_as_changes(checkout, changed, monkeypatch):
+    for name in "edited", "renamed", "same":
+        (checkout / name).write_text(name)
+    base = commit(checkout)
+    (checkout / "renamed").rename(checkout / "new name")
+    commit(checkout)
+    (checkout / "edited").write_text("")
+    (checkout / "untracked").touch()
+    monkeypatch.setattr(changed, "REPO", checkout)
+    assert changed.changed_files(base) == ["edited", "new name", "renamed", "untracked"]
