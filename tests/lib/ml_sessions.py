@@ -27,10 +27,5 @@ def sleep(nb):
     status = nb.calm()
     assert "is not saved" not in status, status
     nb.run("%reitos keep off")
-
-    def is_asleep():
-        nb.c.ws.pong()  # a slow trial restore outlasts the server's patience with a silent client
-        return nb.state() == "asleep"
-
-    wait_until(is_asleep, "the kernel to sleep", details=nb.model, interval=0.2)
+    wait_until(lambda: nb.state() == "asleep", "the kernel to sleep", details=nb.model, interval=0.2)
     assert nb.model()["pid"] == 0

@@ -63,9 +63,7 @@ def test_a_cell_moves_at_its_first_cuda_call_and_outlasts_time_limits(facility):
     cell = nb.c.execute_async("note('once ')\nprint(job())\ntrain()")
     queued = nb.c.execute_async("print(*steps)")
     give_notice(facility, 1)
-    nb.c.ws.ping()  # the server closes a silent connection
     give_notice(facility, 2, "TERM")  # an eviction
-    nb.c.ws.ping()
     wait_until((facility.home / "in-job-3").exists, "a step in job 3")
     (facility.home / "finish").touch()
     result = nb.collect(cell)
@@ -88,7 +86,6 @@ def test_a_preempted_cell_continues_and_a_cancelled_one_does_not(facility):
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
     wait_until((facility.home / "in-job-2").exists, "a step in job 2")
-    nb.c.ws.ping()
     facility.run("scancel", "2")
     result = nb.collect(cell)
     assert "job 2 was cancelled" in result.reply["evalue"] and not facility.jobs()

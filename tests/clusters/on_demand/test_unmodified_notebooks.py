@@ -40,7 +40,7 @@ def test_training_outlasts_three_time_limits(centre, kind, tmp_path):
         nb = open_notebook(server)
         assert nb.run(FIRST_CELL, timeout=WAIT_S).text == "cuda\n" and not centre.slurm.jobs()
         cell = nb.c.execute_async(TRAINING[kind])
-        with ThreadPoolExecutor() as pool:  # the client must answer pings meanwhile
+        with ThreadPoolExecutor() as pool:  # to notice a cell that ends early
             messages = pool.submit(nb.c.collect, cell, 3 * WAIT_S)
             for limits in range(4):
                 wait_until(lambda: training_job() or messages.done(), "training in a new job", WAIT_S)

@@ -1,4 +1,4 @@
-"""An open notebook whose connection, like a browser's, answers pings while the test waits for the cluster."""
+"""An open notebook that, like a browser, collects its output while the test waits for the cluster."""
 
 import threading
 import uuid

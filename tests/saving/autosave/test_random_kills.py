@@ -58,7 +58,7 @@ class Trial:
         return {save["version"] for save in self.nb.autosaves() if save["autosave"]["resumable"]}
 
     def follow(self, seconds, until=bool):
-        """Lets the cell do that much work. Reading its messages also answers the server's pings."""
+        """Lets the cell do that much work."""
         last = ticks_in(self.nb.folder) + seconds / self.pause_s
 
         def has_arrived():

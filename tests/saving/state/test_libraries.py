@@ -150,7 +150,6 @@ def test_goes_on(library, what):
         notebook.run(setup)
         return notebook
 
-    # One after the other: a client answers pings only while it reads, and the server drops one that does not.
     plain = start("plain")
     expected = plain.text(check)
     killed = start("killed")

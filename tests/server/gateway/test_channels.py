@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 import threading
 import uuid
 from pathlib import Path
@@ -11,8 +12,8 @@ import pytest
 import requests
 import websocket
 
-from jupyter_ws import Server, decode_v1
-from waiting import DEADLINE, UNTIL_INTERRUPTED, code_waiting_for, wait_until
+from jupyter_ws import Result, Server, decode_v1, heartbeat
+from waiting import DEADLINE, UNTIL_INTERRUPTED, assert_holds, code_waiting_for, wait_until
 
 
 @pytest.fixture
@@ -162,6 +163,31 @@ def test_same_session_resumes_once_and_in_order(server, kernel, tmp_path):
     c = server.connect(kernel, session=c.session)
     take(c, 30)
     assert seen == [f"L{i}" for i in range(30)]
+
+
+def test_unsolicited_pong_confirms_no_output(server, kernel, tmp_path):
+    c = server.connect(kernel)
+    c.execute("pass")
+    settle(c, None, [])
+    mid = c.execute_async(f"print('unread', flush=True)\n{code_waiting_for(tmp_path / 'release')}")
+    wait_until(lambda: b"unread\\n" in c.ws.sock.recv(1 << 16, socket.MSG_PEEK), "the output")
+    heartbeat.beat()
+    server.model(kernel)  # behind the pong
+    c.drop()
+    c = server.connect(kernel, session=c.session)
+    (tmp_path / "release").touch()
+    assert Result(c.collect(mid)).text == "unread\n"
+
+
+@pytest.mark.extended
+def test_heartbeat_keeps_a_client_that_does_not_read(server, kernel):
+    beating, silent = server.connect(kernel), server.connect(kernel)
+    silent.take_socket()
+    wait_until(lambda: server.model(kernel)["connections"] == 2, "both connections")
+    wait_until(lambda: server.model(kernel)["connections"] < 2, "the server to drop one", 90 + DEADLINE,
+               interval=1)
+    assert_holds(lambda: server.model(kernel)["connections"] == 1, "the other is connected", 3)
+    assert beating.execute("6 * 7").value == "42"
 
 
 def test_new_session_gets_the_running_cell_from_its_start(server, kernel, tmp_path):

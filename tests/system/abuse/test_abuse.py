@@ -119,7 +119,7 @@ BAD_FRAMES = [
 
 def raw_socket(daemon, kid, v1=True):
     client = Server(daemon.url, daemon.token).connect(kid, v1=v1)
-    return client, client.ws.sock
+    return client, client.take_socket()
 
 
 def test_malformed_frames(daemon):

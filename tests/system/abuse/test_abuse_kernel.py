@@ -219,7 +219,6 @@ def other_kernel(daemon):
 
 @pytest.fixture
 def fake(other_kernel):
-    """A new connection for each test: one that nobody reads answers no ping, and the daemon closes it."""
     server, good = other_kernel
     client = server.connect(good)
     client.execute("1")

@@ -42,7 +42,6 @@ print(time.process_time() - began)"""
 
 
 def execute(kernel, code):
-    """Connects each time: the server drops a client that ignores its pings during the other kernel's turn."""
     api, kernel_id = kernel
     channels = api.connect(kernel_id)
     result = channels.execute(code, timeout=3600)

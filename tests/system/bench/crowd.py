@@ -83,7 +83,7 @@ class Book:
             self.losses.append((self.n, said.text, str(r.messages)[-500:]))
 
     def listen(self, until):
-        """As pages do: one that answers no pings is taken for gone."""
+        """Reads between cells, as a browser does, and so confirms the output."""
         while (left := until - time.monotonic()) > 0:
             self.nb.c.ws.settimeout(left)
             with contextlib.suppress(websocket.WebSocketTimeoutException):

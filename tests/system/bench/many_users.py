@@ -34,18 +34,10 @@ while time.monotonic() < start + {seconds}: cu.get(p); time.sleep(0.01)
 print(start, time.monotonic())"""
 
 
-def reconnect(notebook):
-    """The daemon drops a client that has not answered its pings for 90 s."""
-    notebook.c.close()
-    notebook.c = notebook.server.connect(notebook.kid)
-    return notebook.c
-
-
 def grant_milliseconds(notebooks):
     """Returns samples of a cell's first CUDA call, of its second, and of the relay."""
     samples = []
     for notebook in notebooks:
-        reconnect(notebook)
         notebook.run(SETUP)
         for _ in range(-(-GRANTS // len(notebooks))):
             samples.append(tuple(map(float, notebook.text(TIMED_CALLS).split())))
@@ -55,7 +47,7 @@ def grant_milliseconds(notebooks):
 
 def held_over_used(notebooks, seconds):
     """All users submit a cell at once, so some cell waits until the last one starts."""
-    clients = [reconnect(notebook) for notebook in notebooks]
+    clients = [notebook.c for notebook in notebooks]
     cells = [client.execute_async(TIMED_WORK.format(seconds=seconds)) for client in clients]
     with ThreadPoolExecutor(len(notebooks)) as pool:
         results = list(pool.map(lambda client, cell: Result(client.collect(cell, 600)), clients, cells))

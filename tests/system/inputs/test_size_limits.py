@@ -155,9 +155,10 @@ def test_request_headers(daemon):
 def test_websocket_message(daemon):
     server = Server(daemon.url, daemon.token)
     channels = server.connect(server.start_session("a.ipynb")["kernel"]["id"])
-    channels.ws.sock.sendall(struct.pack("!BBQI", 0x82, 0xFF, TOO_LARGE[WEBSOCKET], 0))  # binary, zero mask
+    sock = channels.take_socket()
+    sock.sendall(struct.pack("!BBQI", 0x82, 0xFF, TOO_LARGE[WEBSOCKET], 0))  # binary, zero mask
     for block in zero_blocks(TOO_LARGE[WEBSOCKET]):
-        channels.ws.sock.sendall(block)
+        sock.sendall(block)
     assert channels.execute("print(6 * 7)").text == "42\n"
     assert "too large" in daemon.log
 
