@@ -127,6 +127,7 @@ struct enc {
     PyObject *streaming;       /* borrowed (buffer_stream.h); NULL: buffers go into the image */
     PyObject *slow;            /* dict {address: (Identity, seconds)} of
                                   objects whose reducers took long; NULL: none is noted */
+    double slow_s, slow_max_s; /* of one reducer: see slow_reducer_s in timers.py */
     PyObject *secrets;         /* borrowed: tuple of the secrets as UTF-8; NULL: there are none */
     PyObject *conceal;         /* borrowed: see enc_secret() */
     bool patient;              /* they are written all the same, within limits */

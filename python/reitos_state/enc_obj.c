@@ -10,12 +10,6 @@
 #include "span.h"
 #include "watch.h"
 
-/* Of one reducer. What takes longer is not done after every cell but when the kernel is idle, where
- * it keeps a request waiting that comes meanwhile; what takes longer than that is not done again.
- */
-#define SLOW_S 1
-#define SLOW_MAX_S 5
-
 /* First item of a strategy, as reitos.state.objects.saved_as has them. */
 enum { BY_PLAIN, BY_REDUCE, BY_HANDLER, BY_REFUSAL, BY_NUMBER };
 /* First item of what a handler returns. */
@@ -293,7 +287,7 @@ static int refuse_slow(struct enc *e, PyObject *v)
     if (!known || !identity_matches(PyTuple_GET_ITEM(known, 0), v))
         return PyErr_Occurred() ? -1 : 0;
     PyObject *took = PyTuple_GET_ITEM(known, 1);
-    if (PyFloat_AS_DOUBLE(took) >= SLOW_MAX_S)
+    if (PyFloat_AS_DOUBLE(took) >= e->slow_max_s)
         enc_unsaveable("it took %R s to save, which is not done again", took);
     else if (!e->patient)
         enc_unsaveable("it took %R s to save: that is left for when the kernel is idle", took);
@@ -302,7 +296,7 @@ static int refuse_slow(struct enc *e, PyObject *v)
 
 static int note_slow(struct enc *e, PyObject *v, double took)
 {
-    if (!e->slow || took < SLOW_S)
+    if (!e->slow || took < e->slow_s)
         return 0;
     PyObject *key = PyLong_FromVoidPtr(v);
     PyObject *how = Py_BuildValue("(Nd)", identity_new(v), round(took * 10) / 10);

@@ -167,6 +167,16 @@ static int encode_all(struct enc *e, const struct wish *w)
     return rc;
 }
 
+/* Without limits, no reducer counts as slow. */
+static int take_slow_options(struct enc *e, PyObject *options)
+{
+    PyObject *limits = given(options, "slow_limits");
+    if (!limits)
+        return 0;
+    e->slow = given(options, "slow");
+    return PyArg_Parse(limits, "(dd)", &e->slow_s, &e->slow_max_s) ? 0 : -1;
+}
+
 /* NULL without an exception: to be called again. */
 static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *options,
                               struct ids *ids)
@@ -182,11 +192,12 @@ static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *o
                     .omit_columns = given(options, "omit_columns") == Py_True,
                     .streaming = given(options, "streaming"),
                     .lost = given(options, "lost"),
-                    .slow = given(options, "slow"),
                     .patient = given(options, "patient") == Py_True,
                     .stop_fd = stop ? (int)PyLong_AsLong(stop) : -1};
     if (!globals || PyErr_Occurred() || (known && !(e.known = buffers_of(known))) ||
         enc_secrets_option(&e, given(options, "secrets")) < 0)
+        return NULL;
+    if (take_slow_options(&e, options) < 0)
         return NULL;
     if (time_budget_init(&e.time, given(options, "seconds"), given(options, "costs"), e.stop_fd) <
         0)

@@ -76,6 +76,14 @@ def wait_until_blocked(pid):
     wait_until(is_blocked, f"process {pid} to block")
 
 
+def code_setting_timers(**values):
+    """Return a line of Python that changes entries of python/reitos/state/common/timers.py in a kernel.
+
+    It binds no variable. The values last until the process ends.
+    """
+    return f"__import__('sys').modules['reitos.state.common.timers'].timers.set(**{values})"
+
+
 def code_waiting_for(path):
     """Return a line of Python that holds a cell until the test creates `path`."""
     return f"while not __import__('os').path.exists({str(path)!r}): __import__('time').sleep(0.01)\n"

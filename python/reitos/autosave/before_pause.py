@@ -10,15 +10,11 @@ from collections.abc import Iterator
 
 from reitos import gate
 from reitos.autosave.schedule import Schedule
+from reitos.state.common.timers import timers
 from reitos.state.objects import device_memory
 
 POLL_S = 0.025
-UNSAVED_MIN_S = 1.0  # less work is not worth another cell's wait
-COST_MAX_S = 0.25  # expected, of the save, for which another cell waits
 BYTES_PER_S = 1 << 30  # assumed for a cell's first save
-# Both count from the decision to pause.
-REACH_S = 0.25  # until the next iteration
-FINISH_S = 0.5  # until the state is captured; the daemon writes it during the pause
 
 
 class PauseDelay:
@@ -31,7 +27,8 @@ class PauseDelay:
 
     def is_worthwhile(self) -> bool:
         size = gate.allocated_bytes()
-        return size > 0 and self._schedule.allows_early_save(UNSAVED_MIN_S, COST_MAX_S, size / BYTES_PER_S)
+        return size > 0 and self._schedule.allows_early_save(timers.pause_unsaved_min_s,
+                                                             timers.pause_cost_max_s, size / BYTES_PER_S)
 
     def review(self, is_within_reach: bool) -> None:
         if self._awaits_savepoint:
@@ -40,7 +37,7 @@ class PauseDelay:
             self.withdraw()
         elif not self.is_requested:
             self.is_requested = True
-            gate.set_pause_delay(REACH_S)
+            gate.set_pause_delay(timers.pause_reach_s)
 
     def poll(self) -> bool:
         """Returns True once for each pause, when it makes a savepoint due."""
@@ -58,7 +55,7 @@ class PauseDelay:
     def boundary(self) -> Iterator[None]:
         """Extends the delay. A save that outlasts it is abandoned, or it would block until the GPU is back."""
         if self.is_requested:
-            gate.set_pause_delay(FINISH_S)
+            gate.set_pause_delay(timers.pause_finish_s)
         if self.was_missed():
             self.withdraw()
         is_early = self._schedule.early and not self._schedule.urgent
@@ -67,7 +64,7 @@ class PauseDelay:
                 yield
         finally:
             if self.is_requested:
-                gate.set_pause_delay(REACH_S)
+                gate.set_pause_delay(timers.pause_reach_s)
 
     def on_save(self, resumable: bool) -> None:
         if resumable and self.is_requested:

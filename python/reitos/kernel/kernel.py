@@ -126,8 +126,8 @@ class Keeper:
                          self.mark, self.notices, self.saver, self.background, self.recovery,
                          self.first_request)
         KernelHooks(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
-                    self.saver, self.background, self.recovery, self.idle, self.autosave, self.final_save,
-                    self.events, self.first_request).install()
+                    self.saver, self.recovery, self.idle, self.autosave, self.final_save, self.events,
+                    self.first_request).install()
         self.saver.health.start()
         self.status_file.record_restore()
         self.status_file.publish()

@@ -16,12 +16,12 @@ from reitos.kernel.cell_events import EVENTS, CellEvents
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
 from reitos.state.common.event_loop import runs_on
+from reitos.state.common.timers import timers
 from reitos.state.daemon import sender
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.save_queue import CAPACITY_WAIT_S, SaveQueue
 from reitos.state.idling.idle import Idle
 from reitos.state.restoring.recovery import Recovery
-from reitos.state.saving.background_check import BackgroundCheck
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import DEFER_POLL_S, Saver
@@ -40,12 +40,12 @@ async def _call(handler: Handler, args: tuple[Any, ...]) -> Any:
 
 class KernelHooks:
     def __init__(self, app: Any, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
-                 changes: Changes, cells: CellTracker, saver: Saver, background: BackgroundCheck,
-                 recovery: Recovery, idle: Idle, autosave: Autosaver, final_save: FinalSave,
-                 events: CellEvents, first_request: FirstRequest) -> None:
+                 changes: Changes, cells: CellTracker, saver: Saver, recovery: Recovery, idle: Idle,
+                 autosave: Autosaver, final_save: FinalSave, events: CellEvents,
+                 first_request: FirstRequest) -> None:
         self._app, self._shell, self._loop = app, shell, loop
         self._link, self._queue, self._changes = link, queue, changes
-        self._cells, self._saver, self._background = cells, saver, background
+        self._cells, self._saver = cells, saver
         self._recovery, self._idle, self._autosave = recovery, idle, autosave
         self._final_save, self._events, self._first_request = final_save, events, first_request
 
@@ -60,7 +60,7 @@ class KernelHooks:
         self._wrap([shell, control], ["shutdown_request"], self._after_flush)
         if self._changes.late is not None or self._recovery.deferred:
             self._wrap([shell, control], READING_REQUESTS, self._after_loading)
-            self._loop.call_later(self._background.first_delay, self._recovery.load_slice)
+            self._loop.call_later(timers.check_delay_s, self._recovery.load_slice)
         self._autosave.install()
         self._final_save.install()
         os.register_at_fork(after_in_child=self._detach_child)

@@ -246,12 +246,14 @@ def test_import_that_never_ends(tmp_path):
     done = python("-c", """
 import os, sys
 from reitos.state.common import mark
-mark.mark, mark.IMPORT_S = mark.Mark("", False), 0.2
+from reitos.state.common.timers import timers
+mark.mark = mark.Mark("", False)
+timers.set(import_s=0.2)
 sys.path.insert(0, os.getcwd())
 for i in range(2):
     try: mark.import_module("endless")
     except ImportError as e: print(e)
-mark.IMPORT_S = 60
+timers.set(import_s=60)
 print(mark.import_module("colorsys").__name__)
 """, cwd=tmp_path)
     assert done.stdout.splitlines() == [

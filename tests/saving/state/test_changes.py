@@ -128,5 +128,26 @@ except SaveTooSlow:
 """
 
 
+LIMITS = """
+import collections, copyreg
+from reitos.state.common.timers import timers
+from reitos.state.daemon.channel import memory_file
+from reitos.state.saving.changes import Changes
+copyreg.pickle(collections.deque, lambda value: (collections.deque, ()))
+for limits in {"slow_reducer_s": 600}, {"slow_reducer_s": 0}, {"slow_reducer_max_s": 0}:
+    timers.set(**limits)
+    names, changes = {"x": collections.deque()}, Changes({})
+    for _ in range(2):
+        changes.forget()
+        changes.save(names, {}, memory_file("image"))
+    print(changes.report["x"])
+"""
+
+
+def test_limits_of_slow_reducers_come_from_the_table():
+    quick, slow, too_slow = python("-c", LIMITS).stdout.splitlines()
+    assert "exact" in quick and "when the kernel is idle" in slow and "not done again" in too_slow
+
+
 def test_slow_object_is_saved_after_an_abandoned_attempt():
     assert python("-c", ABANDONED).stdout == "[]\nexact\n"

@@ -9,19 +9,15 @@ from pathlib import Path
 import pytest
 from daemon import BUILD, Daemon
 from live_notebook import Notebook
-from waiting import DEADLINE, wait_until
+from waiting import DEADLINE, code_setting_timers, wait_until
 
 POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer"
-
-
-def configure(**settings):
-    return f"vars({POLICY}).update({settings})"
 
 
 def open_notebook(daemon, name="a.ipynb"):
     """Cell [1] is a large save. Timers are too long to expire, so machine load decides nothing."""
     nb = Notebook(daemon, name)
-    policy = configure(large_bytes=1 << 20, idle_delay=600, cooldown_max=600, cooldown_factor=1e9)
+    policy = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_max_s=600, cooldown_factor=1e9)
     nb.process = int(nb.text(f"{policy}\nimport numpy as np, os\nx = np.arange(500_000.)\nprint(os.getpid())"))
     nb.settle(1)
     return nb
@@ -65,7 +61,7 @@ def nb(shared, request):
 def test_every_cell_is_logged_and_an_idle_kernel_saves(nb):
     nb.run("x += 1; early = [1]")
     train(nb, 2)
-    nb.run(configure(idle_delay=0.05))
+    nb.run(code_setting_timers(defer_s=0.05))
     nb.settle(5)
     assert coalesced(nb) == [2, 3, 4]
     assert nb.text("%reitos log").count("ok, coalesced") == 3
@@ -183,7 +179,7 @@ def test_coalescing_can_be_disabled(daemon_factory, options):
 
 
 def test_resumable_run_saves_every_cell(shared):
-    policy = configure(large_bytes=1 << 20, idle_delay=600, cooldown_factor=1e9)
+    policy = code_setting_timers(large_save_bytes=1 << 20, defer_s=600, cooldown_factor=1e9)
     sources = f"{policy}; import numpy as np; x = np.arange(500_000.)", "x += 1", "x += 2", "x += 3"
     cells = [{"cell_type": "code", "metadata": {}, "source": source, "outputs": [], "execution_count": None}
              for source in sources]

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from daemon import Daemon
 from live_notebook import Notebook
-from waiting import wait_until
+from waiting import code_setting_timers, wait_until
 
 POLICY = "__import__('sys').modules['reitos.state.kernel'].keeper.saver.coalescer"
 LIBRARY = """
@@ -35,7 +35,7 @@ def shared():
 def nb(shared, request):
     """Cell [1] is a slow save. Timers are too long to expire, so machine load decides nothing."""
     nb = Notebook(shared, request.node.name + ".ipynb")
-    nb.process = int(nb.text(f"vars({POLICY}).update(idle_delay=600, cooldown_max=600)\nimport os, records\n"
+    nb.process = int(nb.text(f"{code_setting_timers(defer_s=600, cooldown_max_s=600)}\nimport os, records\n"
                              "rows = [records.Record() for _ in range(15)]\nprint(os.getpid())"))
     nb.settle(1)
     yield nb
@@ -47,7 +47,7 @@ def coalesced(nb):
 
 
 def test_only_slow_saves_wait_for_an_idle_kernel(nb):
-    for source in "small = 1", "small += 1", "rows.append(small)", f"{POLICY}.idle_delay = 0.01":
+    for source in "small = 1", "small += 1", "rows.append(small)", code_setting_timers(defer_s=0.01):
         nb.run(source)
     nb.settle(5)
     assert coalesced(nb) == [4]
@@ -57,7 +57,7 @@ def test_only_slow_saves_wait_for_an_idle_kernel(nb):
 
 def test_a_request_stops_a_save_that_has_started(nb):
     started = Path(nb.d.root, "reduced")
-    nb.run(f"{POLICY}.idle_delay = 0.01; rows = None")
+    nb.run(f"{code_setting_timers(defer_s=0.01)}; rows = None")
     nb.settle(2)
     started.unlink()
     nb.run("rows = [records.Record() for _ in range(100_000)]")  # a quarter of an hour to save

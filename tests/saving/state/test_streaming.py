@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from daemon import Daemon
 from live_notebook import Notebook
-from waiting import wait_until
+from waiting import code_setting_timers, wait_until
 
 KEEPER = "__import__('sys').modules['reitos.state.kernel'].keeper"
 ENV = {"REITOS_SNAPSHOT_MIB": "2", "REITOS_STATE_COALESCE": "off"}
@@ -132,8 +132,8 @@ assert {KEEPER}.link.channel.wait(60)""")
 
 def test_request_abandons_a_deferred_save(nb):
     """The stopped daemon can neither finish the save nor pass on a request. A callback stands in for that."""
-    policy = dict(enabled=True, large_bytes=1 << 20, cooldown_max=600, cooldown_factor=1e9)
-    nb.run(f"{DISTURB}\n{DATA}\nvars({KEEPER}.saver.coalescer).update({policy})\n"
+    policy = code_setting_timers(large_save_bytes=1 << 20, cooldown_max_s=600, cooldown_factor=1e9)
+    nb.run(f"{DISTURB}\n{DATA}\n{policy}\n{KEEPER}.saver.coalescer.enabled = True\n"
            f"{KEEPER}.saver.streaming.timeout = 600")
     nb.calm()
     resumed = Path(nb.d.home, "resumed")

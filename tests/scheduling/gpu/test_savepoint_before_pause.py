@@ -3,13 +3,13 @@
 from pathlib import Path
 
 from live_notebook import Notebook
-from waiting import wait_until
+from waiting import code_setting_timers, wait_until
 
 # The limits do not depend on the machine's speed. The timer is restarted with a short period.
-SETUP = """from reitos.autosave import before_pause, service
+SETUP = f"""from reitos.autosave import service
 import gc
 service.POLLS_PER_INTERVAL = 10 ** 7
-before_pause.UNSAVED_MIN_S, before_pause.FINISH_S = 0, 30
+{code_setting_timers(pause_unsaved_min_s=0, pause_finish_s=30)}
 get_ipython().kernel.iopub_thread.schedule(
     next(each for each in gc.get_objects() if type(each) is service.Autosaver)._set_timer)"""
 LOOP = """p = cu.put(b'long', 80)
@@ -25,7 +25,7 @@ print('finished', service._active.execution.describe())"""
 def pause_a_loop(gpu_lab, reach_s, step):
     """Returns the paused notebook, its process and its cell. No savepoint is due by the interval."""
     lab = gpu_lab(shared=True, lend_preempt=1, env={"REITOS_STATE_AUTOSAVE": str(10 ** 6)})
-    long, short = lab.notebook(SETUP, f"before_pause.REACH_S = {reach_s}"), lab.notebook()
+    long, short = lab.notebook(SETUP, code_setting_timers(pause_reach_s=reach_s)), lab.notebook()
     pid = long.pid()
     long.calm()
     cell = long.c.execute_async(LOOP.format(step=step))
@@ -71,7 +71,7 @@ state = torch.ones(4).cuda(), torch.ones(1 << 19).cuda()"""
 
 def test_a_save_that_outlasts_the_delay_is_abandoned(gpu_lab):
     lab = gpu_lab(shared=True, torch=True, lend_preempt=1, env={"REITOS_STATE_AUTOSAVE": str(10 ** 6)})
-    long, other = lab.notebook(SETUP, "before_pause.REACH_S = 30", SLOW_SAVE), lab.notebook()
+    long, other = lab.notebook(SETUP, code_setting_timers(pause_reach_s=30), SLOW_SAVE), lab.notebook()
     pid = long.pid()
     long.calm()
     cell = long.c.execute_async(LOOP.format(step="state[0].copy_(torch.full([4], 2.0))"))
@@ -88,7 +88,7 @@ def test_a_save_that_outlasts_the_delay_is_abandoned(gpu_lab):
 def test_a_stop_saves_a_paused_loop_once_its_gpu_is_free(gpu_lab):
     """As for a large model, there is no savepoint before the pause. The neighbour is slow to stop."""
     lab = gpu_lab(shared=True, lend_preempt=1, env={"REITOS_STOP_TIMEOUT": "45"})
-    long = lab.notebook("from reitos.autosave import before_pause; before_pause.COST_MAX_S = 0")
+    long = lab.notebook(code_setting_timers(pause_cost_max_s=0))
     other, root = lab.notebook(), Path(lab.daemon.root)
     long.c.execute_async("p = cu.put(b'long', 80); print('started')\n"
                          "while True:\n"

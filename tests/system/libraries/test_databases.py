@@ -10,6 +10,7 @@ from drivers import ReitosKernel, ReitosServer
 from http_mock import serving
 from idle_notebook import Sleeper
 from scenario import PYTHON, run_all
+from waiting import code_setting_timers
 
 [OBJECTS] = (REPO / "build/venv-objects/lib").glob("*/site-packages")  # h5py and SQLAlchemy
 ENVIRONMENT = {"REITOS_PRELOAD": "json", "PYTHONPATH": str(OBJECTS)}
@@ -69,8 +70,8 @@ for statement in 'create table t (x)', 'insert into t values (1)': session.execu
         assert db.execute("select * from t").fetchall() == []
 
 
-@pytest.mark.serial  # an export that takes over a second is not repeated after each cell
 def test_saves_leave_duckdb_results_and_transactions_alone(kernel):
+    run_all(kernel, [code_setting_timers(slow_reducer_s=600)])  # a slow export is not repeated after each cell
     run_all(kernel, ["import duckdb; con = duckdb.connect(); con.execute('create table t as from range(3)')"])
     for cell, printed in [("print(con.execute('from t').fetchone())", "(0,)\n"),
                           ("print(con.fetchall(), con.description[0][0])", "[(1,), (2,)] range\n"),

@@ -9,8 +9,7 @@ import sys
 import threading
 
 from reitos.state.common.stored_names import to_current
-
-IMPORT_S = 120  # one that takes longer waits for something that may never come
+from reitos.state.common.timers import timers
 
 mark = None
 script_folder = "."  # where a script has started
@@ -32,12 +31,12 @@ def limited(name):
         raise TooLong
 
     signal.signal(signal.SIGALRM, stop)
-    signal.setitimer(signal.ITIMER_REAL, IMPORT_S, 1)  # and again, should somebody have caught it
+    signal.setitimer(signal.ITIMER_REAL, timers.import_s, 1)  # and again, should somebody have caught it
     try:
         yield
     except TooLong:
         given_up.add(name)
-        raise ImportError(f"{name} was not imported within {IMPORT_S} s") from None
+        raise ImportError(f"{name} was not imported within {timers.import_s} s") from None
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, signal.SIG_DFL)

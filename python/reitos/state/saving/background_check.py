@@ -15,6 +15,7 @@ from reitos import gate
 from reitos.state.common.event_loop import wakeup_fd
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Background
+from reitos.state.common.timers import timers
 from reitos.state.daemon.channel import memory_file
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.save_queue import SaveQueue
@@ -26,10 +27,8 @@ from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 
-FIRST_DELAY_S = 0.25  # after a cell
 BACKOFF = 4
 REST_FACTOR = 10  # repeated checks of a slow state take at most a tenth of the time
-DELAY_MAX_S = 300
 
 
 class BackgroundCheck:
@@ -40,8 +39,8 @@ class BackgroundCheck:
         self._loop, self._link, self._queue = loop, link, queue
         self._changes, self._cells, self._notices = changes, cells, notices
         self._saver = saver
-        self.first_delay = float(os.environ.pop("REITOS_STATE_LOOK", FIRST_DELAY_S))
-        self._delay = self.first_delay
+        timers.check_delay_s = float(os.environ.pop("REITOS_STATE_LOOK", timers.check_delay_s))
+        self._delay = timers.check_delay_s
         self._timer: asyncio.TimerHandle | None = None
         saver.cell_saved.subscribe(self.restart)
         saver.stranded.gpu_returned.subscribe(self.check_now)
@@ -50,7 +49,7 @@ class BackgroundCheck:
 
     def restart(self) -> None:
         """Checks soon, because code has run."""
-        self._delay = self.first_delay
+        self._delay = timers.check_delay_s
         self._schedule()
 
     def check_now(self) -> None:
@@ -62,9 +61,9 @@ class BackgroundCheck:
         """For a kernel in which nothing runs. If this check completes, the next follows restart()."""
         if self._timer is not None:
             self._timer.cancel()
-            self._delay = self.first_delay
+            self._delay = timers.check_delay_s
             self._check()
-            if self._timer is not None and self._delay != self.first_delay:
+            if self._timer is not None and self._delay != timers.check_delay_s:
                 self._timer.cancel()
 
     def _save_now(self) -> None:
@@ -104,11 +103,11 @@ class BackgroundCheck:
                     with device_memory.queueing(False):
                         self._saver.context.run(self.compare)
                     rest = REST_FACTOR * self._changes.costs.total()
-                    self._delay = min(max(BACKOFF * self._delay, rest), DELAY_MAX_S)
+                    self._delay = min(max(BACKOFF * self._delay, rest), timers.check_delay_max_s)
                 except BlockingIOError:
                     pass  # a request has arrived; the next check starts over
                 except (device_memory.GpuReleased, StreamError) as error:
-                    self._delay = min(BACKOFF * self._delay, DELAY_MAX_S)
+                    self._delay = min(BACKOFF * self._delay, timers.check_delay_max_s)
                     if isinstance(error, StreamError):
                         self._changes.forget()
                         self._queue.record_failure(self._saver.last, str(error), error.code)

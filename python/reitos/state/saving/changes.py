@@ -17,6 +17,7 @@ from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.mentions import mentions
 from reitos.state.common.reflection import own_modules
 from reitos.state.common.restored import shown
+from reitos.state.common.timers import timers
 from reitos.state.objects import device_memory, placeholders
 from reitos.state.process import library_state, modules, secret_values
 from reitos.state.saving.time_budget import Costs, SaveTooSlow
@@ -234,7 +235,8 @@ class Changes:
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
                    "lost": self.just_lost, "secrets": concealer.option(), "sizes": {},
-                   "changed": self.changed_buffers}
+                   "changed": self.changed_buffers,
+                   "slow_limits": (timers.slow_reducer_s, timers.slow_reducer_max_s)}
         if self.streaming is not None:
             options["streaming"] = self.streaming
         if stop is not None:

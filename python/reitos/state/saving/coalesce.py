@@ -16,23 +16,17 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from reitos.state.common.timers import timers
+
 # %reitos must see the state that the previous cell left, and is not always followed by a save.
 LINE_MAGIC = re.compile(r"(?<!%)%reitos\b")
 
 
 @dataclass
 class Coalescer:
-    """The policy of one kernel. Times are in seconds."""
+    """The policy of one kernel. Times are in seconds, and the thresholds in common/timers.py."""
 
     clock: Callable[[], float] = time.monotonic
-    large_bytes: int = 128 << 20
-    cooldown_factor: float = 20.0  # large saves take about 5% of the time
-    cooldown_max: float = 60.0  # bounds the completed work that a crash can lose
-    blocking_factor: float = 10.0  # overrides that bound, so that cells get 90% of the time
-    idle_delay: float = 0.25
-    slow_seconds: float = 0.08  # a save that is known to take this long is deferred
-    budget_seconds: float = 0.25  # any other save yields after this time
-
     enabled: bool = False
     urgent: bool = False  # something is waiting for the next save
     cells: list[int] = field(default_factory=list)  # execution counts coalesced since the last save
@@ -53,7 +47,7 @@ class Coalescer:
         at_risk = self.unsaved_work
         if self.yielded_at is not None:
             at_risk += self.clock() - self.yielded_at
-        limit = max(self.cooldown_max, self.blocking_factor * cost)
+        limit = max(timers.cooldown_max_s, timers.blocking_factor * cost)
         return self.enabled and not self.urgent and at_risk < limit
 
     def note_cell(self, duration: float) -> None:
@@ -67,10 +61,10 @@ class Coalescer:
     def note_captured(self, seq: int, size: int, started: float) -> None:
         self.cells, self.urgent = [], False
         self.unsaved_work, self.yielded_at = 0.0, None
-        if size >= self.large_bytes:
+        if size >= timers.large_save_bytes:
             self.seq, self.size, self.started = seq, size, started
             blocked = self.clock() - started
-            self.cooldown_end = self.clock() + max(self.cooldown_max, self.blocking_factor * blocked)
+            self.cooldown_end = self.clock() + max(timers.cooldown_max_s, timers.blocking_factor * blocked)
 
     def note_continued(self, cells: list[int]) -> None:
         """A savepoint was loaded that includes these coalesced cells, and so the next save does too."""
@@ -79,7 +73,7 @@ class Coalescer:
     def note_durable(self, seq: int) -> None:
         if seq == self.seq:
             duration = self.clock() - self.started
-            self.cooldown_end = min(self.cooldown_end, self.started + self.cooldown_factor * duration)
+            self.cooldown_end = min(self.cooldown_end, self.started + timers.cooldown_factor * duration)
 
 
 def can_share_save(request: dict[str, Any]) -> bool:

@@ -20,6 +20,7 @@ from reitos.state.common.mark import Mark
 from reitos.state.common.mentions import MAY_LOOK, Looks
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
+from reitos.state.common.timers import timers
 from reitos.state.daemon.channel import memory_file, seal
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import WAITING_MAX, SaveQueue
@@ -193,12 +194,12 @@ class Saver:
         may_defer = self._may_defer()
         if may_defer and self.deferred:
             return False
-        policy, budget = self.coalescer, None
+        budget = None
         if self._may_yield():
             stop_fd = None if self._cells.busy else wakeup_fd(self._loop)
-            budget = TimeBudget(policy.budget_seconds, stop_fd, policy.slow_seconds)
-        with device_memory.queueing(not policy.enabled or self.stopping):
-            return self.save(cell, policy.large_bytes if may_defer else None, budget)
+            budget = TimeBudget(timers.save_budget_s, stop_fd, timers.slow_save_s)
+        with device_memory.queueing(not self.coalescer.enabled or self.stopping):
+            return self.save(cell, timers.large_save_bytes if may_defer else None, budget)
 
     def _save_until_request(self, cell: Any) -> bool:
         stop_fd = wakeup_fd(self._loop)
@@ -418,7 +419,7 @@ class Saver:
             else:
                 self.save_due()
 
-        deadline = time.monotonic() + patience * self.coalescer.idle_delay
+        deadline = time.monotonic() + patience * timers.defer_s
         self.state.reschedule(cell)
         gate.request_restore(self._awaits_gpu())
         loop.call_soon(poll)

@@ -1,0 +1,50 @@
+"""The timers and thresholds of a kernel's policies, in one table.
+
+A test that would wait for one of them, or race with it on a slow machine, changes it in a cell with
+Timers.set(). Callers therefore read an entry each time they use it. A new process starts with the defaults.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass
+class Timers:
+    """Names that end in _s are seconds."""
+
+    # The background check (saving/background_check.py), which also repeats failed saves.
+    check_delay_s: float = 0.25  # after a cell; REITOS_STATE_LOOK sets it when the kernel starts
+    check_delay_max_s: float = 300  # between repeated checks
+
+    # Cells that share a save (saving/coalesce.py).
+    large_save_bytes: int = 128 << 20  # such a save starts a cooldown
+    cooldown_factor: float = 20  # times its duration, so that large saves take about 5% of the time
+    cooldown_max_s: float = 60  # bounds the completed work that a crash can lose
+    blocking_factor: float = 10  # overrides that bound, so that cells get 90% of the time
+    defer_s: float = 0.25  # idle time after which a deferred save is captured
+    slow_save_s: float = 0.08  # a save that is known to take this long is deferred
+    save_budget_s: float = 0.25  # any other save yields after this time
+
+    # The reducer of one object (python/reitos_state/enc_obj.c).
+    slow_reducer_s: float = 1  # from here on it is called when the kernel is idle, not after each cell
+    slow_reducer_max_s: float = 5  # from here on it is not called again, because a request would wait for it
+
+    # The savepoint before a GPU cell is paused (autosave/before_pause.py).
+    pause_unsaved_min_s: float = 1  # less work is not worth another cell's wait
+    pause_cost_max_s: float = 0.25  # expected, of the save, for which another cell waits
+    pause_reach_s: float = 0.25  # from the decision to pause until the next iteration
+    pause_finish_s: float = 0.5  # and until the state is captured; the daemon writes it during the pause
+
+    # A restore (common/mark.py).
+    import_s: float = 120  # an import that takes longer waits for something that may never come
+
+    def set(self, **values: float) -> None:
+        """Raises AttributeError for a name that the table does not have."""
+        for name, value in values.items():
+            if name not in vars(self):
+                raise AttributeError(f"no timer is named {name}")
+            setattr(self, name, value)
+
+
+timers = Timers()
