@@ -647,6 +647,7 @@ void local_install(struct lend *l)
 {
     struct local *local = xcalloc(1, sizeof *local);
     local->lend = l;
+    local->release_timeout_us = local_read_release_timeout_us();
     local->users = json_object();
     local->terms = json_object();
     list_init(&local->records);

@@ -31,6 +31,7 @@ struct local {
     struct list records; /* all loans that have one */
     struct list events;  /* loans with a pending event */
     struct list idle;    /* loans that occupy devices without a lease, longest first */
+    int64_t release_timeout_us;
     struct loop_timer *event_timer;
     struct loop_timer *plan_timer;  /* see local_demand_releases() */
     struct loop_timer *poll_timer;  /* energy counters wrap around if they are not read */
@@ -59,6 +60,8 @@ void local_post_event(struct local *local, struct loan *loan, enum loan_event ev
 void local_notify(struct local *local, struct loan *loan); /* LOAN_WANTED, unless one is pending */
 
 /* local_contention.c: who is in whose way */
+/* How long a tenant may take to release its devices: REITOS_RELEASE_TIMEOUT, or the default. */
+int64_t local_read_release_timeout_us(void);
 /* Devices that are withheld, granted, or occupied by an idle tenant that cannot leave. */
 int local_count_unavailable(const struct local *local);
 void local_describe(struct local *local, struct loan *loan); /* passes its `tenant` on */

@@ -1,7 +1,11 @@
 /* Which holders are in the way of queued requests, and which of them must release their devices. */
+#include <string.h>
+
 #include "base/alloc.h"
 #include "base/buf.h"
+#include "base/formats/number.h"
 #include "base/io/loop.h"
+#include "base/log.h"
 #include "base/sys.h"
 #include "device/device.h"
 #include "lease/local.h"
@@ -9,7 +13,8 @@
 
 /* If a release takes longer than this, plus the time to copy all that leaves its GPU, others are
  * asked. */
-#define RELEASE_TIMEOUT_US (10 * SCHED_SECOND)
+#define RELEASE_TIMEOUT_S 10
+#define RELEASE_TIMEOUT_MAX_S 86400
 #define RELEASE_US_PER_GIB SCHED_SECOND
 #define WANTED_AGAIN_US (10 * SCHED_SECOND) /* until a demand is repeated */
 
@@ -66,6 +71,15 @@ int local_count_unavailable(const struct local *local)
     return __builtin_popcountll(all);
 }
 
+int64_t local_read_release_timeout_us(void)
+{
+    const char *text = sys.env("REITOS_RELEASE_TIMEOUT");
+    int64_t seconds = RELEASE_TIMEOUT_S;
+    if (text && *text && number_decimal(text, strlen(text), 1, RELEASE_TIMEOUT_MAX_S, &seconds) < 0)
+        log_warn("ignoring REITOS_RELEASE_TIMEOUT, which is not a valid number of seconds", NULL);
+    return seconds * SCHED_SECOND;
+}
+
 static int64_t release_deadline(const struct lend *l, const struct loan *loan)
 {
     uint64_t mib = 0;
@@ -76,7 +90,7 @@ static int64_t release_deadline(const struct lend *l, const struct loan *loan)
         if (is_leaving && loan_occupied(other) & loan_idle_devices(loan))
             mib += other->tenant.bytes >> 20;
     }
-    return loan_status(loan)->wanted_us + RELEASE_TIMEOUT_US +
+    return loan_status(loan)->wanted_us + local_backend(l)->release_timeout_us +
            (int64_t)mib * RELEASE_US_PER_GIB / 1024;
 }
 

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from daemon import BUILD, VENV, Daemon
 from live_notebook import Notebook
-from waiting import wait_until
+from waiting import DEADLINE, wait_until
 
 GPUS = [f"GPU-{i}0000000-1111-2222-3333-444444444444" for i in (1, 2, 3)]
 
@@ -106,10 +106,10 @@ x = {n}
 print(reitos.devices()['devices'])"""
 
 
-def two_on_gpus(start, tmp_path):
+def two_on_gpus(start, tmp_path, **env):
     """Notebooks a and b, whose cells have used two of the three GPUs and one."""
     path = device_file(tmp_path)
-    a = start()
+    a = start(**env)
     b = Notebook(a.d, "b.ipynb")
     assert a.text(CUDA.format(n=2, path=path)) == str(GPUS[:2])
     assert b.text(CUDA.format(n=1, path=path)) == str(GPUS[2:])
@@ -134,10 +134,9 @@ def left(nb):
 def test_idle_process_on_a_gpu(start, tmp_path):
     """Its own next cell gets them at once, and others when it has gone: the one that has been idle for
     longest goes first, and its kernel has lost nothing."""
-    a, b, path = two_on_gpus(start, tmp_path)
+    # On a busy host, b's trial restore could outlast the default, after which a is asked too.
+    a, b, path = two_on_gpus(start, tmp_path, REITOS_RELEASE_TIMEOUT=str(DEADLINE))
     assert left(a) == [GPUS[:2], GPUS[2:]]
-    # On a busy host, b's trial restore could outlast RELEASE_TIMEOUT_US, after which a is asked too.
-    b.run("__import__('sys').modules['reitos.state.kernel'].keeper.idle.check.has_passed = lambda: True")
     pids = [nb.pid() for nb in (a, b)]
     assert a.text("%%reitos gpu=1\nprint(reitos.devices()['devices'], os.getpid())") == f"{GPUS[:1]} {pids[0]}"
     assert left(a) == [GPUS[2:], GPUS[:2]]
