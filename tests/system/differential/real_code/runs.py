@@ -19,11 +19,13 @@ from real_code.masks import Mask
 HERE = Path(__file__).resolve().parent
 PLAIN_RUNS, PLAIN_RUNS_MAX = 2, 4
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "POLARS_MAX_THREADS": "1"}
-# Addresses, process IDs, sizes in memory and timings, which can agree by chance. So can progress bars, some
-# of which appear only on a slow machine.
+BAR_TIMINGS = r"(?<= \[)[\d:]+:\d\d(<[\d:?]+)?, +[\d.?]+ ?\w+/ ?\w+"  # elapsed, remaining and rate
+# A state of a nested bar, after which the cursor moves up to overwrite it. A timer decides which are drawn.
+OVERWRITTEN_BAR = rf"^.*{BAR_TIMINGS}.*\x1b\[A$\n?"
+# Addresses, process IDs, sizes in memory and timings, which can agree by chance.
 NOISE = re.compile(r"0x[0-9a-fA-F]{6,}|ipykernel_\d+|\.nbytes = \d+|^.{0,80}(per loop|CPU times:|Wall time:).*"
                    r"|(?<![\w.])\d[\d.]* ?([mµun]?s|sec(ond)?s?)\b"
-                   r"|^.{0,200} \[[\d:]+:\d\d(<[\d:?]+)?, +[\d.?]+ ?\w+/\w+.*\n?", re.M)
+                   rf"|{OVERWRITTEN_BAR}|{BAR_TIMINGS}", re.M)
 REQUESTS = "requests to the service"  # is compared like a variable
 ERROR_MARK = "raised "
 COMPLETE, WITH_NOTICE, SILENT = "complete", "lost with a notice", "silent"

@@ -161,7 +161,19 @@ def test_only_what_varies_is_masked(plain, equal, different):
 
 def test_noise_is_not_data():
     output = "[1, 2] in 3.5 s\n 50%|#  | 5/10 [00:01<00:01, 4.9it/s]\nend\n6it [00:10,  1.7s/it]"
-    assert Run([output]).observations() == {0: "[1, 2] in \nend"}
+    assert Run([output]).observations() == {0: "[1, 2] in \n 50%|#  | 5/10 []\nend\n6it []"}
+
+
+def test_only_the_timings_of_a_progress_bar_are_masked():
+    def seen(timings, loss, inner=""):
+        return Run([f"{inner}Epoch 1: 100%|###| 10/10 [{timings}, loss={loss}]"]).observations()
+
+    expected = seen("00:01<00:00, 9.9it/s", 0.11)
+    assert expected == {0: "Epoch 1: 100%|###| 10/10 [, loss=0.11]"}
+    for timings in "1:02:03<00:00,  6.20s/it", "00:00<?, ?it/s", "00:09<00:00, 1.10s/ examples":
+        assert seen(timings, 0.11) == expected
+    assert seen("00:01<00:00, 9.9it/s", 0.11, inner=" 30%|#  | 3/10 [00:01<00:02, 3it/s]\x1b[A\n") == expected
+    assert seen("00:01<00:00, 9.9it/s", 9.99) != expected
 
 
 def test_what_varies_must_not_fail_or_disappear():
