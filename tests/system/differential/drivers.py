@@ -63,10 +63,10 @@ class Kernel:
         """Without `history` the cell gets no number, and REITOS holds pending notices back."""
         return self.collect(self.send(code, history))
 
-    def collect(self, request):
-        """Waits for the end of a cell that was sent."""
-        output = Output()
-        while True:
+    def collect(self, request, with_reply=False):
+        """Waits for the end of a cell that was sent. with_reply: see ReitosKernel.continue_cell()."""
+        output, is_idle, awaits_reply = Output(), False, with_reply
+        while awaits_reply or not is_idle:
             message = self.receive()
             kind, content = message["header"]["msg_type"], message["content"]
             if kind == "display_data" and (marker := content["metadata"].get("reitos")):
@@ -81,7 +81,12 @@ class Kernel:
             elif kind == "error":
                 output.error = f"{content['ename']}: {content['evalue']}"
             elif kind == "status" and content["execution_state"] == "idle":
-                return output
+                is_idle = True
+            elif kind == "execute_reply" and with_reply:
+                awaits_reply = False
+                if content["status"] != "ok" and not output.error:
+                    output.error = f"{content.get('ename', content['status'])}: {content.get('evalue', '')}"
+        return output
 
     def cpu_seconds(self):
         """Of the current process, without its children."""
@@ -189,6 +194,13 @@ class ReitosKernel(Kernel):
 
     def receive(self):
         return self._channels.recv()
+
+    def continue_cell(self, *options):
+        """Runs `%reitos continue`. The output has an `error` unless the reply's status is "ok".
+
+        A refusal is a UsageError, which IPython only prints: no error message is published for it.
+        """
+        return self.collect(self.send(" ".join(["%reitos continue", *options]), history=True), with_reply=True)
 
     def await_queued(self):
         """Until the shim has the cells that were sent: it answers kernel_info itself, in order."""

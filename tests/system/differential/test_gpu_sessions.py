@@ -92,7 +92,8 @@ def disturb(event, kernel, plain, cuda, n):
     elif event == "continue":
         run(plain, f"train(model, {n}, int)")
         assert kernel.run(CRASH.format(n=n)).error.startswith("KernelDied")
-        run(kernel, "%reitos continue")
+        output = kernel.continue_cell()
+        assert not output.error, (output, kernel.notices)
     else:
         run(plain, f"train(model, {n}, int)")
         kernel.send(PAUSE.format(n=n), history=True)

@@ -134,8 +134,12 @@ import outdated
 model, seen = outdated.Model(), []
 for i in range(5):
     seen.append(i); save_if(i == 1); kill_if(i == 3)""").error
-    assert not kernel.run("%reitos continue").error
+    assert not kernel.continue_cell().error
     assert kernel.run("type(model) is outdated.Model, outdated.average(seen)").text() == "(True, 2)\n"
+
+
+def test_a_refusal_to_continue_is_an_error(kernel):
+    assert kernel.continue_cell().error.startswith("UsageError")
 
 
 def test_one_slow_save_does_not_end_savepoints(server, kernel):
@@ -152,7 +156,8 @@ class Model:
     assert kernel.run("""model = delayed.Model(); model.steps = []
 for i in range(8):
     print(i); model.steps.append(i); save_if(i in (1, 4), i); kill_if(i == 6)""").error
-    assert kernel.run("%reitos continue").stdout.split() == ["5", "6", "7"]
+    output = kernel.continue_cell()
+    assert (output.error, output.stdout.split()) == ("", ["5", "6", "7"])
     assert kernel.run("model.steps == [*range(8)]").text() == "True\n"
 
 

@@ -165,7 +165,7 @@ def test_loop_continues_from_a_staged_savepoint(kernel, expected):
     run(kernel, f"{SETUP}from autosave_cues import kill_if, save_if\n{CELLS['staged'][0]}")
     assert kernel.run("for step in range(6):\n    a *= 2; b *= 2\n    save_if(step in (0, 1), step)\n"
                       "    kill_if(step == 4)").error
-    run(kernel, "%reitos continue")
+    assert not kernel.continue_cell().error, kernel.notices
     assert run(kernel, "a /= 64; b /= 64; checksums()") == expected["staged"][0]
 
 

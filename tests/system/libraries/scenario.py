@@ -66,10 +66,12 @@ def continue_training(scenario, kernel):
     killed = kernel.run(scenario.training)
     assert killed.error.startswith("KernelDied"), killed.text()
     if scenario.inexact:
-        refused = kernel.run("%reitos continue")
+        refused = kernel.continue_cell()
+        assert refused.error.startswith("UsageError"), (refused, kernel.notices)
         assert "--inexact" in refused.text() + str(kernel.notices), (refused, kernel.notices)
         kernel.notices.clear()
-    run_all(kernel, ["%reitos continue" + " --inexact" * scenario.inexact])
+    output = kernel.continue_cell("--inexact") if scenario.inexact else kernel.continue_cell()
+    assert not output.error, (output.text(), kernel.notices)
 
 
 def run_killed(scenario, env):

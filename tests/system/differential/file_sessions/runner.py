@@ -96,17 +96,17 @@ class Runner(contextlib.ExitStack):
         with ReitosKernel(self.server, f"session{next(self._numbers)}") as kernel:
             output = kernel.run(session.setup)
             assert not output.error, output.text()
-            run, code = Run([]), session.cell
+            run, is_killed = Run([]), False
             for crash in *session.crashes, Crash((), ()):
                 self._plan.write_text(json.dumps(vars(crash)))
                 kernel.notices.clear()
-                run.output = kernel.run(code)
-                if code != session.cell:
+                run.output = kernel.continue_cell() if is_killed else kernel.run(session.cell)
+                if is_killed:
                     run.reports.append("\n".join([*(each.text for each in kernel.notices), run.output.text()]))
                 if not run.output.error.startswith("KernelDied"):
                     break
                 assert crash.kill, f"the kernel crashed: {run.output.error}"
-                run.saved, code = max([run.saved, *crash.saves]), "%reitos continue"
+                run.saved, is_killed = max([run.saved, *crash.saves]), True
             assert run.reports and (run.output.error or not crash.kill), f"no kill: {run.output.text()}"
             run.folder = folders.describe(kernel.folder)
         shutil.rmtree(kernel.folder)

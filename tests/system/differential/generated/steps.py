@@ -23,8 +23,8 @@ def plan_of(steps):
 def continue_cell(trial, before):
     """Returns its output. A refusal ends the session, and must leave the variables as `before`, if given."""
     earlier = len(trial.kernel.notices)
-    output = trial.kernel.run("%reitos continue")
-    if "Nothing to continue" in output.stdout or "UsageError" in output.stderr + output.error:
+    output = trial.kernel.continue_cell()
+    if "Nothing to continue" in output.stdout or output.error.startswith("UsageError"):
         offers = [notice for notice in trial.kernel.notices[earlier:] if "to resume it" in notice.text]
         assert not offers, f"an offered savepoint does not work: {output.text()}"
         if before and not re.search("[Rr]estored the .*variables", output.text()):

@@ -57,9 +57,11 @@ def kill_inside(kernel, cell):
 
 def continue_cell(kernel):
     """Returns (CONTINUED or INEXACT, the output)."""
-    for result, command in (CONTINUED, "%reitos continue"), (INEXACT, "%reitos continue --inexact"):
-        output = kernel.run(command)
-        if any(notice.text.startswith("Continuing cell") for notice in kernel.notices):
+    for result, options in (CONTINUED, ()), (INEXACT, ("--inexact",)):
+        earlier = len(kernel.notices)
+        output = kernel.continue_cell(*options)
+        has_started = any(notice.text.startswith("Continuing cell") for notice in kernel.notices[earlier:])
+        if has_started and not output.error.startswith("UsageError"):  # other errors are the cell's own
             return result, output
         if "--inexact" not in output.text():
             break
