@@ -50,7 +50,7 @@ assert report["a"] == ("exact", None) and restored["a"] == [1]
 
 # Prints the public functions, classes, methods and parameters, with the position of positional ones.
 PYTHON_API = """
-import inspect, reitos, reitos.contexts, reitos.pool, reitos.serving, reitos.tasks
+import inspect, reitos, reitos.adapters, reitos.contexts, reitos.pool, reitos.serving, reitos.tasks
 def describe(name, value):
     print("python", name)
     if inspect.isfunction(value):
@@ -61,7 +61,7 @@ def describe(name, value):
         for key in dir(value):
             if key == "__init__" or not key.startswith("_"): describe(f"{name}.{key}", getattr(value, key))
 for module, extra in [(reitos, "savepoint devices lent compose sticky tune serve_bench"), (reitos.contexts, ""),
-                      (reitos.pool, "list"), (reitos.tasks, ""),
+                      (reitos.pool, "list"), (reitos.tasks, ""), (reitos.adapters, ""),
                       (reitos.serving, "serve_bench ServeBenchResult ServeBenchError")]:
     for key in [*getattr(module, "__all__", ()), *extra.split()]:
         describe(f"{module.__name__}.{key}", getattr(module, key))

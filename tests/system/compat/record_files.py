@@ -49,6 +49,34 @@ with TaskCache("task-cache") as cache:
     print(cache.wrap(count_lines, inputs=["input.txt"])("input.txt"), dict(cache.outcomes()))
 """
 
+# Only the peek puts after_peek() after a message that was sent after change().
+TWO_HOSTS = """\
+import socket, sys, time
+
+def change(): pass
+def before(): pass
+def after_peek(): pass
+
+def serve():
+    peer = socket.create_server(("192.0.2.1", 7000)).accept()[0]
+    peer.sendall(b"a"); peer.recv(1); change(); peer.sendall(b"bc"); peer.recv(1)
+
+def ask():
+    while (peer := socket.socket()).connect_ex(("192.0.2.1", 7000)):
+        time.sleep(0.1)
+    peer.recv(1); before(); peer.sendall(b"a")
+    peer.recv(1, socket.MSG_PEEK); after_peek(); peer.recv(2); peer.sendall(b"b")
+
+serve() if sys.argv[1] == "server" else ask()
+"""
+# A shifted clock makes a separate host. The address exists only in this network namespace.
+TRACE_TWO_HOSTS = """\
+ip link set lo up && ip address add 192.0.2.1 dev lo && mkdir hosts || exit
+traced='hostname "$1" && exec "$0" trace --out hosts --append -- python3 hosts.py "$1"'
+unshare --uts sh -c "$traced" "$0" server &
+unshare --uts --time --monotonic=3600 --fork sh -c "$traced" "$0" client && wait $!
+"""
+
 
 class Installation(Cli):
     """The programs in `build`, with the fixed home folder `home`."""
@@ -125,6 +153,13 @@ def record_runs(reitos):
         (reitos.work / name).write_text(json.dumps(notebook))
 
 
+def record_two_hosts(reitos):
+    (reitos.work / "hosts.py").write_text(TWO_HOSTS)
+    env = {**reitos.env, "PATH": "/usr/bin:/bin:/usr/sbin"}
+    subprocess.run(["unshare", "--net", "sh", "-c", TRACE_TWO_HOSTS, reitos.build / "reitos"], cwd=reitos.work,
+                   env=env, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=DEADLINE)
+
+
 def record_broker(home):
     """The broker is killed with a lease granted and two compositions attached."""
     running = broker.Broker(pool="simulated", pool_shared=True)
@@ -152,9 +187,10 @@ def record_files(checkout, stage, home):
     record_runs(Installation(stage / "build", home, stage / "venv/bin/python"))
     shutil.copy(checkout / "examples/impact.py", reitos.work)
     reitos("trace", "--out", "trace", "--", "python3", "impact.py")
+    record_two_hosts(reitos)
     answers = {query: json.loads(reitos(*query.split(), rc=status).out) for query, status in [
         ("compare a.ipynb b.ipynb -o json", 1), ("impact normalize --trace trace -o json", 0),
-        ("unpack package.ipynb --list --json", 0)]}
+        ("impact change --trace hosts -o json", 0), ("unpack package.ipynb --list --json", 0)]}
     recorded = {"answers": answers, "pool": record_broker(home)}
     subprocess.run([checkout / "build/les/reitos-les", *SOLVER_RUN, "--until", "10"], cwd=reitos.work,
                    check=True, capture_output=True)

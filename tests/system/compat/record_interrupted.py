@@ -8,6 +8,7 @@ from pathlib import Path
 from broker import Broker
 from live_notebook import Notebook
 from long_cells import CUES
+from waiting import scaled
 
 SETUP = CUES + "\nimport itertools, numpy as np\ndone, array = [], np.arange(300_000.0) % 256"
 # notebook -> the cell that is killed. Each appends range(12) to `done`.
@@ -49,9 +50,10 @@ def run_until_killed(daemon, name, setup, cell):
     (folder / "a.ipynb").write_text(
         json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}))
     notebook = Notebook(daemon, f"{name}/a.ipynb", create=False)
-    notebook.run(setup, cell_id=f"{name}-0")
+    notebook.run(setup, cell_id=f"{name}-0", timeout=scaled(300))
     notebook.calm()
-    assert notebook.run(cell, "error", cell_id=f"{name}-1").of("error")[0]["content"]["ename"] == "KernelDied"
+    (error,) = notebook.run(cell, "error", cell_id=f"{name}-1", timeout=scaled(300)).of("error")
+    assert error["content"]["ename"] == "KernelDied", error
     notebook.calm(compared=False)
     return notebook
 

@@ -1,10 +1,11 @@
 """Records the fixtures of tests/system/compat with a released build.
 
-    build/venv-test/bin/python tests/system/compat/record_release.py CHECKOUT tests/system/compat/VERSION
+    build/venv-test/bin/python tests/system/compat/record_release.py \\
+        CHECKOUT tests/system/compat/VERSION [NAME...]
 
 CHECKOUT is a checkout of the release after `make les`. Run it as root, because the broker's client has
 another user ID. The programs run from a copy in STAGE with an empty environment, so that the fixtures
-hold no path or variable of this machine.
+hold no path or variable of this machine. Each NAME selects one of FIXTURES; the default is all.
 """
 
 import json
@@ -19,13 +20,16 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 from daemon import REPO, VENV, Daemon  # noqa: E402
 from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
 from live_notebook import Notebook  # noqa: E402
+from record_adapters import record_adapters  # noqa: E402
 from record_files import BOOT_ID, RECORDED_BOOT_ID, record_files, record_images  # noqa: E402
-from record_in_place import PLACE, exclusive_place, record_in_place  # noqa: E402
+from record_in_place import PLACE, exclusive_place, note_inodes, record_in_place  # noqa: E402
 from record_interrupted import record_rules, record_savepoints  # noqa: E402
 from record_on_demand import record_on_demand  # noqa: E402
+from record_script import record_script  # noqa: E402
 from waiting import scaled, wait_until  # noqa: E402
 
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/interface.txt"))
+FIXTURES = "interface", "data", "images", "files", "interrupted", "on-demand", "in-place", "script", "adapters"
 STAGE = Path("/tmp/reitos-compat")
 PRIVATE = [bytes(REPO), bytes(Path.home()) + b"/."]
 HEADERS = ["store/store.h", "store/hash.h", "base/err.h", "base/buf.h"]
@@ -142,6 +146,11 @@ def record_interface(checkout):
         daemon.close()
 
 
+def record_interrupted(checkout, folder):
+    record_savepoints(checkout, ReleasedDaemon, STAGE / "venv-plain/bin/python", folder)
+    record_rules(folder)
+
+
 def is_private(content):
     return any(word in content for word in PRIVATE)
 
@@ -160,6 +169,32 @@ def write_archive(path, folder, names):
             archive.add(folder / name, name, filter=anonymize)
 
 
+def record(name, checkout, output):
+    archive, folder = output / f"{name}.tar.xz", STAGE / name
+    # The usual cues create files, which an undo log would list.
+    cues = (checkout / "tests/lib/autosave_cues.py").read_text() + "\nfirst_time = lambda name: True\n"
+    in_place = {"in-place": lambda: record_in_place(ReleasedDaemon, STAGE, cues),
+                "script": lambda: record_script(STAGE, cues),
+                "adapters": lambda: record_adapters(ReleasedDaemon, cues)}
+    movable = {"images": lambda: record_images(checkout, STAGE, folder, is_private),
+               "files": lambda: record_files(checkout, STAGE, folder),
+               "interrupted": lambda: record_interrupted(checkout, folder),
+               "on-demand": lambda: record_on_demand(checkout, STAGE, folder)}
+    if name == "interface":
+        (output / "interface.txt").write_text("\n".join(sorted(record_interface(checkout))) + "\n")
+    elif name == "data":
+        write_data_folder()
+        write_archive(archive, STAGE, ["data", "root", "client", "recorded.json"])
+    elif name in movable:
+        movable[name]()
+        write_archive(archive, folder, sorted(os.listdir(folder)))
+    else:
+        with exclusive_place():
+            in_place[name]()
+            note_inodes()
+            write_archive(archive, PLACE, sorted(os.listdir(PLACE)))
+
+
 def hide_machine():
     """Runs this program again with a neutral host name and boot ID, because the formats record both."""
     script = ('id=$(mktemp) && echo "$0" >"$id" && chmod 644 "$id" && '
@@ -170,11 +205,11 @@ def hide_machine():
 
 
 def main():
-    if len(sys.argv) != 3:
+    if len(sys.argv) < 3 or not set(sys.argv[3:]) <= set(FIXTURES):
         sys.exit(__doc__)
     if BOOT_ID != RECORDED_BOOT_ID:
         hide_machine()
-    checkout, output = (Path(argument).resolve() for argument in sys.argv[1:])
+    checkout, output = (Path(argument).resolve() for argument in sys.argv[1:3])
     output.mkdir(exist_ok=True)
     PRIVATE.append(bytes(checkout))
     os.environ.clear()
@@ -182,19 +217,8 @@ def main():
     STAGE.mkdir()
     try:
         stage_release(checkout)
-        (output / "interface.txt").write_text("\n".join(sorted(record_interface(checkout))) + "\n")
-        write_data_folder()
-        write_archive(output / "data.tar.xz", STAGE, ["data", "root", "client", "recorded.json"])
-        record_images(checkout, STAGE, STAGE / "images", is_private)
-        record_files(checkout, STAGE, STAGE / "files")
-        record_savepoints(checkout, ReleasedDaemon, STAGE / "venv-plain/bin/python", STAGE / "interrupted")
-        record_rules(STAGE / "interrupted")
-        record_on_demand(checkout, STAGE, STAGE / "on-demand")
-        for name in "images", "files", "interrupted", "on-demand":
-            write_archive(output / f"{name}.tar.xz", STAGE / name, sorted(os.listdir(STAGE / name)))
-        with exclusive_place():
-            record_in_place(checkout, ReleasedDaemon, STAGE)
-            write_archive(output / "in-place.tar.xz", PLACE, sorted(os.listdir(PLACE)))
+        for name in sys.argv[3:] or FIXTURES:
+            record(name, checkout, output)
     finally:
         shutil.rmtree(STAGE)
 

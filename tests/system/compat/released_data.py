@@ -1,5 +1,8 @@
 """Relocate a recorded data folder, and compare answers with the recorded ones."""
 
+import json
+import os
+import re
 import sqlite3
 from contextlib import closing
 
@@ -8,6 +11,28 @@ def move_metadata(recorded_home, home):
     with closing(sqlite3.connect(home / "data/meta.db")) as database, database:
         database.execute("UPDATE kv SET key = CAST(replace(key, ?1, ?2) AS BLOB), "
                          "value = CAST(replace(value, ?1, ?2) AS BLOB)", [str(recorded_home), str(home)])
+
+
+def inode_in_undo_log(path):
+    """As format 2 writes it: the number and the mount point, or the device if the file's folder has another."""
+    status, top = path.lstat(), path
+    while top != top.parent and top.parent.stat().st_dev == status.st_dev:
+        top = top.parent
+    return f"{status.st_ino} device {status.st_dev}" if top == path else f"{status.st_ino} {top}"
+
+
+def move_inodes(log, home):
+    """A real upgrade keeps the files. Here the undo log must follow their copies, which inodes.json lists."""
+    paths = json.loads((home / "inodes.json").read_text())
+
+    def moved(match):
+        number = match[1]
+        inode = inode_in_undo_log(home / paths[number]) if number in paths else f"{number} deleted"
+        return f'"inode": {json.dumps(inode)}'
+
+    horizon = log.stat().st_mtime_ns
+    log.write_text(re.sub(r'"inode": "(\d+) [^"]*"', moved, log.read_text()))
+    os.utime(log, ns=(horizon, horizon))
 
 
 def without_new_fields(current, released):

@@ -45,6 +45,7 @@ def daemon(request):
     daemon = Daemon(python=REPO / "build/venv-ml/bin/python", spares=0, preload="json", simulated_devices=1)
     home = Path(daemon.home)
     subprocess.run(["tar", "-xf", request.param / "data.tar.xz", "--no-same-owner", "-C", home], check=True)
+    daemon.release = request.param.name
     daemon.strings = "python" if request.param.name == "0.1.0" else "pyarrow"  # as installed when recording
     daemon.recorded = json.loads((home / "recorded.json").read_text())
     # A real upgrade happens in place. Here the absolute paths must follow the copy.
@@ -113,8 +114,13 @@ def test_repair_recovers_versions_after_the_index_is_lost(daemon):
     assert daemon.stop() == 0
     assert json.loads(ask(daemon, "store du"))["chunks"] == chunks
 
-    (recovered,) = json.loads(ask(daemon, "store repair"))["recovered"]
-    assert recovered["versions"] >= versions
+    histories = json.loads(ask(daemon, "store repair"))["recovered"]
+    assert sum(history["versions"] for history in histories) >= versions
+    if daemon.release in ("0.1.0", "ec243ac", "d2ba73c7", "c2e8341a"):  # their versions name no notebook
+        (recovered,) = histories
+    else:
+        assert [history["attached"] for history in histories] == [True, True]
+        (recovered,) = (history for history in histories if history["notebook"].endswith("/a.ipynb"))
     daemon.start()
     ask(daemon, "store gc --exact")
     assert daemon.stop() == 0

@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import shutil
+import struct
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -20,6 +21,9 @@ from waiting import scaled, wait_until
 
 WORKER = REPO / "tests/saving/state/worker.py"
 ML_PYTHON = REPO / "build/venv-ml/bin/python"
+# Format 2 of tools/impact/trace/format.h
+TRACE_HEADER_SIZE, TRACE_PEEKED = 256, 5
+TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST = range(1, 6)
 
 
 @pytest.fixture(params=[release for release in RELEASES if (release / "files.tar.xz").exists()],
@@ -116,6 +120,31 @@ def test_run_records_trace_and_package_give_the_same_reports(reitos):
     for query, released in reitos.recorded["answers"].items():
         current = json.loads(reitos(*query.split(), rc=1 if query.startswith("compare") else 0).out)
         assert without_new_fields(current, released) == released, query
+
+
+def trace_records(path):
+    """Yields the type and the bytes of each."""
+    data, offset = path.read_bytes(), TRACE_HEADER_SIZE
+    magic, length = struct.unpack_from("<8sQ", data)
+    assert magic == b"RTRACE2\0"
+    while offset < length:
+        kind, size = struct.unpack_from("<HH", data, offset)
+        yield kind, data[offset:offset + size]
+        offset += size
+
+
+@pytest.mark.parametrize("release", [Path(__file__).with_name("53f30a77")], ids=["53f30a77"])
+def test_trace_of_format_2_is_followed_across_hosts(reitos):
+    records = [record for path in reitos.work.glob("*/*.trace") for record in trace_records(path)]
+    kinds = {kind for kind, _ in records}
+    assert kinds == {TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST}
+    assert any(kind == TRACE_TRANSFER and data[28] == TRACE_PEEKED for kind, data in records)
+    assert any(kind == TRACE_CHANNEL and data[7] and b"tcp" in data for kind, data in records)  # spans_hosts
+
+    report = reitos.json("impact", "change", "--trace", "hosts")
+    affected = {process["host"]: {each["name"] for each in process["functions"] if not each["widened"]}
+                for process in report["processes"]}
+    assert affected == {"server": {"<module>", "serve", "change"}, "client": {"<module>", "ask", "after_peek"}}
 
 
 @pytest.mark.extended

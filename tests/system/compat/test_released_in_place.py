@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-import subprocess
+import sqlite3
 from contextlib import closing
 
 import pytest
@@ -11,33 +11,27 @@ from cli import BUILD, Cli
 from daemon import VENV, Daemon
 from live_notebook import Notebook
 from model_cache import CHECKSUMS, checksums
-from record_in_place import MODEL, PLACE, WEIGHTS, daemon_in_place, exclusive_place
+from record_in_place import IDLE_CUES, MODEL, PLACE, WEIGHTS, daemon_in_place, extract, extracted_in_place
 from record_release import RELEASES, STAGE
 from stock_jupyter import ServerNotebook, StockServer, kill_kernel
 
-IDLE_CUES = "def save_if(condition): pass\ndef kill_if(condition): pass\n"
+ARCHIVES = [archive for release in RELEASES for archive in release.glob("in-place.tar.xz")]
+with_undo_format_2 = pytest.mark.parametrize(
+    "archive", [archive for archive in ARCHIVES if archive.parent.name != "c2e8341a"],
+    ids=lambda archive: archive.parent.name)
 
 
-@pytest.fixture(params=[release for release in RELEASES if (release / "in-place.tar.xz").exists()],
-                ids=lambda release: release.name)
+@pytest.fixture(params=ARCHIVES, ids=lambda archive: archive.parent.name)
 def archive(request):
-    return request.param / "in-place.tar.xz"
-
-
-def extract(archive, folder):
-    subprocess.run(["tar", "-xf", archive, "--no-same-owner", "-C", folder], check=True)
+    return request.param
 
 
 @pytest.fixture
 def daemon(archive):
     """A daemon, not yet started, on the release's folders."""
-    with exclusive_place():
-        extract(archive, PLACE)
-        for logs in PLACE.glob("data/undo/*/*"):  # they expire, and the fixture grows older
-            os.utime(logs)
-        with closing(daemon_in_place(Daemon, IDLE_CUES)) as daemon:
-            daemon.env["REITOS_CONTINUE"] = "changed-modules"  # the cues are not the release's
-            yield daemon
+    with extracted_in_place(archive), closing(daemon_in_place(Daemon, IDLE_CUES)) as daemon:
+        daemon.env["REITOS_CONTINUE"] = "changed-modules"  # the cues are not the release's
+        yield daemon
 
 
 def test_files_return_to_the_savepoint(daemon):
@@ -56,6 +50,33 @@ def test_files_return_to_the_savepoint(daemon):
     notices = notebook.shown(notebook.run("%reitos continue"))
     assert "Continuing cell" in notices and "NOT returned" not in notices
     assert contents() == after(6)
+
+
+@with_undo_format_2
+def test_undo_log_has_every_record_of_format_2(archive, tmp_path):
+    extract(archive, tmp_path)
+    assert not list(tmp_path.glob("data/undo/*/*/*/entries"))  # format 1
+    records = [json.loads(line) for log in tmp_path.glob("data/undo/*/*/*/changes")
+               for line in log.read_text().splitlines()]
+    assert {record["type"] for record in records} == {"Name", "Original", "Run", "Place"}
+    assert {record.get("role") for record in records} == {None, "ignored", "argument", "contents", "listed"}
+    assert {record["was"]["kind"] for record in records if record.get("was")} == {"file", "folder", "link"}
+    for field in "is_held", "is_deleted", "is_database", "copy", "link":
+        assert any(record.get(field) for record in records), field
+
+
+@with_undo_format_2
+def test_folders_links_modes_and_databases_return_to_the_savepoint(daemon):
+    folder = PLACE / "root/moves"
+    assert os.listdir(folder / "inbox") == ["5"]
+    notebook = Notebook(daemon.start(), "moves/a.ipynb", create=False)
+    notices = notebook.shown(notebook.run("%reitos continue"))
+    assert "Files returned to the savepoint" in notices and "NOT returned" not in notices
+    seen = [(6 - i, f"target-{i}", 0o750, f"tool {i}", str(i - 1)) for i in range(6)]
+    assert notebook.text("print(seen)") == str(seen)
+    assert [(folder / f"done-{i}/batch/item").read_text() for i in range(6)] == [f"item {i}" for i in range(6)]
+    with closing(sqlite3.connect(folder / "rows.db")) as database:
+        assert database.execute("select step from rows").fetchall() == [(i,) for i in range(6)]
 
 
 @pytest.mark.parametrize("source", ["link", "cache"])
