@@ -30,7 +30,7 @@ run_pytest() {
 
 # run_parallel REPORT ARGUMENT...
 run_parallel() {
-    run_parallel "$@" --no-loadscope-reorder --longest-first="$history/$1.tsv"
+    run_pytest "$@" -n "$workers" --dist loadscope --no-loadscope-reorder --longest-first="$history/$1.tsv"
 }
 
 # For a selection that may be empty, for which pytest exits with 5.
