@@ -404,18 +404,23 @@ class Commands:
             sources = [self.keeper.shell.transform_cell(c.source) for c in plan.cells]
             for statement in filter(None, (creating_statement.find(name, sources) for name in plan.names)):
                 print(f"To create a client without repeating its requests, run only: {statement}")
+        if present := [name for name in plan.names if name in self.keeper.shell.user_ns]:
+            print(f"These are replaced as a whole, with any parts that were restored: {', '.join(present)}.")
         print("Other variables will not change. "
               f"To run the cells: %reitos recompute {' '.join(plan.names)} --yes")
 
     def recomputed(self, plan, verdicts):
         said = {"equal": "equal to the current value", "different": "DIFFERENT from the previous value",
                 "unknown": "there is nothing to compare it with"}
+        has_changed = any(verdicts[name] == "different" for name in plan.names)
         for name in plan.names:
             print(f"{name} is recomputed: {said[verdicts.pop(name)]}")
         for verdict in ("equal", "different"):
             names = [n for n, v in verdicts.items() if v == verdict]
             if names:
                 print(f"  made by the same cells, and {verdict}: " + ", ".join(names))
+        if has_changed:
+            print("To get the previous values back, run %reitos undo.")
 
     # ---- what is saved ----
 

@@ -19,7 +19,8 @@ COMPUTED = "'tuptuo'[::-1]"
 
 @pytest.fixture(scope="module")
 def shared():
-    d = Daemon(python=str(VENV / "bin/python"))
+    # Cells that share a save, as on a loaded machine, also share a plan.
+    d = Daemon(python=str(VENV / "bin/python"), env={"REITOS_STATE_COALESCE": "off"})
     try:
         yield d.start()
     finally:
@@ -57,6 +58,18 @@ def test_native_writes_are_named_and_not_advised(nb, tmp_path, code):
         assert f"They wrote, created or removed: {tmp_path}/work/output" in said
 
 
+def test_write_in_the_first_tick_of_a_cell_is_seen(nb):
+    """The write counter misses an empty file, and its time stamp lags behind the clock."""
+    missed = nb.text("""from reitos.autosave.files.cell_record import FileRecorder
+def is_missed(path):
+    recorder = FileRecorder(get_ipython(), '/data')
+    __import__('time').sleep(0.002)
+    recorder.begin(); os.mknod(path); recorder.end()
+    return os.path.abspath(path) not in recorder.record([path], [], []).get('written', [])
+print(sum(is_missed(f'early{number}') for number in range(50)))""")
+    assert missed == "0"
+
+
 def test_write_to_an_unknown_place_is_not_called_harmless(nb):
     crash_after(nb, f"g = {LOST}\nnative(os.path.join(os.pardir, {COMPUTED}), 'w', b'row')")
     assert "%reitos recompute" not in nb.shown(nb.run("pass"))
@@ -66,7 +79,9 @@ def test_write_to_an_unknown_place_is_not_called_harmless(nb):
 @pytest.mark.parametrize("code", [
     "where = {'top': 'models'}; native(f'{where[\"top\"]}/net_{1 + 2}.bin', 'r')",
     "open('nib.3_ten/sledom'[::-1]).close()",
-], ids=["native", "python"])
+    "native('nib.3_ten/sledom'[::-1], 'r', close=False)",
+    "os.environ['SOURCE'] = 'nib.3_ten/sledom'[::-1]; native(os.environ['SOURCE'], 'r')",
+], ids=["native", "python", "held", "environment"])
 def test_changed_input_is_named_and_not_advised(nb, tmp_path, code):
     nb.run(f"g = {LOST}\n{code}")
     nb.settle(2)
@@ -83,3 +98,15 @@ def test_related_variables_are_rebuilt_together(nb):
     for name in "g", "view":
         nb.run(f"%reitos recompute {name} --yes")
     assert nb.text("print(next(g), next(view))") == "1 2"
+
+
+def test_restored_part_that_comes_out_different_is_reported(nb):
+    crash_after(nb, f"g = {LOST}\njob = {{'rows': g, 'meta': [{{'id': os.urandom(8).hex()}}]}}\n"
+                    "same = {'rows': g, 'id': 7}")
+    before = nb.text("print(job['meta'])")
+    assert "with any parts that were restored: job, same." in nb.text("%reitos recompute g")
+    said = nb.text("%reitos recompute g --yes")
+    assert "job is recomputed: DIFFERENT" in said and "same is recomputed: there is nothing" in said
+    assert "%reitos undo" in said
+    nb.run("%reitos undo")
+    assert nb.text("print(job['meta'])") == before

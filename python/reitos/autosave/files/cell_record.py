@@ -1,7 +1,7 @@
 """Records which files a cell wrote and read, also through native code: the field `files` of its version.
 
 While the cell runs, only the process's write counter is read, at its start and end. After the reply, files are
-identified from Python's audit events, the writable descriptors, and the paths that the cell names. If these do
+identified from Python's audit events, the open descriptors, and the paths that the cell names. If these do
 not explain the counter, nearby folders are searched; another job's change there then counts as the cell's.
 Writes that still have no file are recorded as such. If anything fails, the version has no record, which
 readers must take to mean that the cell may have written anything.
@@ -21,6 +21,7 @@ from reitos.autosave.files import events, named_files, unseen_changes, write_cou
 PATHS_MAX = 200  # in each list
 SEARCHED_MAX = 2000  # entries
 FILE_CLOCK_NS = 10_000_000  # time stamps lag behind the clock by up to a tick
+CLOCK_REALTIME_COARSE = 5  # the clock of those time stamps, which the time module does not name
 CHANGED_ALREADY = [-1, -1]  # matches no file
 
 
@@ -49,6 +50,7 @@ class FileRecorder:
         self._shell, self._data = shell, os.path.join(data, "")
         self._own = events.open_for_writing()
         self._held: dict[str, tuple[int, int]] = {}  # size and time of the writable files after the last cell
+        self._readers = {(fd, path) for fd, path, _ in events.file_descriptors()}  # after the last cell
         self._started_ns = self._ended_ns = 0
         self._counts: list[int | None] = []  # at the start and end
         self._record: dict[str, Any] | None = None
@@ -59,7 +61,8 @@ class FileRecorder:
         return write_counter.of_process(getattr(history, "native_id", None))
 
     def begin(self) -> None:
-        self._record, self._started_ns, self._counts = None, time.time_ns(), [self._count()]
+        self._record, self._counts = None, [self._count()]
+        self._started_ns = time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
 
     def end(self) -> None:
         self._ended_ns, self._counts[1:] = time.time_ns(), [self._count()]
@@ -73,8 +76,13 @@ class FileRecorder:
         """Whether it is a folder that was there already, which os.makedirs() also tries to create."""
         return os.path.isdir(path) and os.stat(path).st_ctime_ns < self._started_ns - FILE_CLOCK_NS
 
-    def _changed_while_open(self) -> set[str]:
-        statuses = _statuses(events.open_for_writing() - self._own)
+    def _newly_opened(self, readers: set[tuple[int, str]]) -> set[str]:
+        """A native handle that cannot be saved usually keeps its input open, however it found the path."""
+        before, self._readers = self._readers, readers
+        return {path for _, path in readers - before}
+
+    def _changed_while_open(self, writable: set[str]) -> set[str]:
+        statuses = _statuses(writable - self._own)
         before, self._held = self._held, {path: (s.st_size, s.st_ctime_ns) for path, s in statuses.items()}
         return {path for path, now in self._held.items() if before.get(path) != now}
 
@@ -89,9 +97,12 @@ class FileRecorder:
         counted = 0 if first is None or last is None else abs(last - first)
         since_ns = self._started_ns - (FILE_CLOCK_NS if counted else 0)
         named, folders = named_files.find(roots)
+        descriptors = list(events.file_descriptors())
+        read |= self._newly_opened({(fd, path) for fd, path, is_writable in descriptors if not is_writable})
         used = _statuses(path for path in named | read | self._held.keys() if self._is_users(path))
         written.update(path for path in used if since_ns <= used[path].st_ctime_ns <= self._ended_ns)
-        written.update(filter(self._is_users, self._changed_while_open()), named_files.writable_maps(roots))
+        held = self._changed_while_open({path for _, path, is_writable in descriptors if is_writable})
+        written.update(filter(self._is_users, held), named_files.writable_maps(roots))
         written = {path for path in written if not path.startswith(self._data) and not self._is_old(path)}
         if counted > _size(written):
             found = unseen_changes.changed_between(since_ns, self._ended_ns, folders, SEARCHED_MAX)

@@ -159,16 +159,21 @@ def precedes_exit(caller: types.FrameType | None) -> bool:
     return bool(EXIT_CALL.search(first))
 
 
-def writable_descriptors() -> Iterator[tuple[int, str]]:
-    """Of regular files. Most descriptors are sockets, and reading their links after each cell is slow."""
+def file_descriptors() -> Iterator[tuple[int, str, bool]]:
+    """Yields the number and path of each descriptor of a regular file, and whether it is writable.
+
+    Most descriptors are sockets, and reading their links after each cell is slow.
+    """
     for fd in map(int, os.listdir("/proc/self/fd")):
         try:
-            if not stat.S_ISREG(os.fstat(fd).st_mode):
-                continue
-            if fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
-                yield fd, _absolute(fd)
+            if stat.S_ISREG(os.fstat(fd).st_mode):
+                yield fd, _absolute(fd), fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
         except OSError:  # it has been closed
             continue
+
+
+def writable_descriptors() -> Iterator[tuple[int, str]]:
+    return ((fd, path) for fd, path, is_writable in file_descriptors() if is_writable)
 
 
 def open_for_writing() -> set[str]:

@@ -54,6 +54,8 @@ def _texts(roots: Iterable[object]) -> Iterator[str]:
         elif 0 < len(v) <= LENGTH_MAX and "\0" not in v:
             yield os.path.expanduser(v) if v.startswith("~/") else v
             yield from map("".join, EMBEDDED.findall(v))
+            if v.isascii() and v.isupper() and os.path.isfile(os.environ.get(v, "")):
+                yield os.environ[v]
 
 
 def _files_in(folder: str, endings: tuple[str, ...]) -> list[str]:

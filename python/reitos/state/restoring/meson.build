@@ -9,6 +9,7 @@ state_files = files(
   'other_histories.py',
   'placement.py',
   'recompute.py',
+  'recompute_parts.py',
   'recompute_risks.py',
   'recovery.py',
   'recovery_state.py',

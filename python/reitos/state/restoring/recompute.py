@@ -10,6 +10,7 @@ notebook's names stays the same one all along, so that functions and generators 
 """
 
 import contextlib
+import functools
 import os
 import re
 import sys
@@ -22,6 +23,7 @@ from reitos.state.common.record import GAP_MARK
 from reitos.state.daemon.channel import memory_file
 from reitos.state.objects import substitutes
 from reitos.state.process import ambient, modules
+from reitos.state.restoring.recompute_parts import restored_part_differs
 from reitos.state.saving.coalesce import expand_history
 from reitos.state.saving.effects import ANYTHING, compiled, used
 
@@ -335,4 +337,7 @@ def compared(plan, there, kept, ns, sizes):
         left -= sizes.get(name, 0)
         if name in plan.names or left >= 0:
             verdicts[name] = compare(name, there[name], kept[name], ns)
+    for name in substitutes.find_partial({n: kept[n] for n in plan.names if verdicts.get(n) == "unknown"}):
+        if restored_part_differs(kept[name], there[name], functools.partial(compare, name, namespace=ns)):
+            verdicts[name] = "different"
     return verdicts
