@@ -41,6 +41,13 @@ class Etcd:
         self.members[i].kill()
         self.members[i].wait()
 
+    def erase(self, i):
+        """Kills a member and removes its data. One that is killed during its first start can keep a log without
+        any member, and would then never elect a leader."""
+        self.kill(i)
+        if os.path.exists(folder := f"{self.home}/{i}"):
+            shutil.rmtree(folder)
+
     def close(self):
         for i in range(len(self.members)):
             self.kill(i)

@@ -20,7 +20,7 @@ def test_node_started_before_etcd_joins_the_cluster():
     with contextlib.closing(Cluster(2)) as cluster:
         early, late = cluster.nodes
         early.token = late.token = ""  # each node generates one
-        cluster.etcd.kill(0)
+        cluster.etcd.erase(0)
         early.start()
         early.token = recorded_token(early)
         notebook = Notebook(early)
