@@ -168,7 +168,7 @@ def test_crash_restores_the_state_before_the_cell_and_runs_nothing(nb):
     nb.run_until_killed(LOOP + "len(done)")
     after = nb.run("print(done)")
     assert after.text == "[]\n"
-    assert re.search(r"`%reitos continue` to resume it at its savepoint from \d\d:\d\d, "
+    assert re.search(r"`%reitos continue` to resume it at its savepoint from ([\d-]{10} )?\d\d:\d\d, "
                      + after_iteration(4), nb.shown(after))
     nb.run("unrelated = 1")
     [result] = nb.run("# go on\n%reitos continue\n").of("execute_result")

@@ -68,7 +68,7 @@ def nb(daemon, request):
 
 def test_killed_cell_stays_unfinished_with_its_queue_until_it_continues(nb):
     error = nb.collect(nb.run_all(LOOP + "result = 1")[0]).reply["evalue"]
-    assert re.search(r"To continue it from \d\d:\d\d, run: %reitos continue$", error)
+    assert re.search(r"To continue it from ([\d-]{10} )?\d\d:\d\d, run: %reitos continue$", error)
     nb.wait_for_event("failed", "1|killed by signal 9")
     nb.run("other = 2")
     nb.calm(compared=False)

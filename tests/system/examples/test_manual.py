@@ -27,7 +27,9 @@ from waiting import scaled, wait_until
 STEP = re.compile(r"^<!-- example: (.*?) -->\n(?:```\w+\n(.*?)^```\n)?", re.MULTILINE | re.DOTALL)
 OUTPUT = re.compile(r"^```text\n(.*?)^```", re.MULTILINE | re.DOTALL)
 STEP_DEADLINE = scaled(300)
-CLOCK, NUMBER = r"\b\d\d:\d\d\b", r"\b(\w*\d[\w.]*|[a-f]{8})\b( (ms|s|[KMG]?i?B)\b)?"
+CLOCK = r"\b\d\d:\d\d\b"
+DATE = r"\b\d{4}-\d\d-\d\d (?=\d\d:\d\d\b)"  # a notice adds it once midnight has passed
+NUMBER = r"\b(\w*\d[\w.]*|[a-f]{8})\b( (ms|s|[KMG]?i?B)\b)?"
 
 
 def read_steps(page):
@@ -39,6 +41,7 @@ def read_steps(page):
 
 
 def matches(shown, printed, numbers_vary=False):
+    shown, printed = (re.sub(DATE, "", text) for text in (shown, printed))
     shown, printed = (re.sub(NUMBER if numbers_vary else CLOCK, "N", text) for text in (shown, printed))
     shown = re.sub(r"\s*\.\.\.\s*", "...", shown)  # an ellipsis may stand for nothing
     return doctest.OutputChecker().check_output(shown, printed, doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE)
