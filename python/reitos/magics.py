@@ -325,10 +325,10 @@ class Commands:
         print(*undo.undo_cell(self.keeper.checkout), sep="\n")
 
     def do_restore(self, version, name, *more):
-        from reitos.state.restoring import recompute, undo
+        from reitos.state.restoring import recompute, single_variables
         if recompute.running:
             raise UsageError("a cell that restored variables cannot be repeated")
-        print(*undo.restore_variables(self.keeper.checkout, version, [name, *more]), sep="\n")
+        print(*single_variables.restore_variables(self.keeper.checkout, version, [name, *more]), sep="\n")
 
     def do_resume(self):
         self.report_choice("resume")

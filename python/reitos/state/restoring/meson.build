@@ -14,6 +14,7 @@ state_files = files(
   'recovery.py',
   'recovery_state.py',
   'reloaded.py',
+  'single_variables.py',
   'starting_values.py',
   'undo.py',
   'unloaded.py',

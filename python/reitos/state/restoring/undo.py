@@ -1,4 +1,4 @@
-"""`%reitos undo` and `%reitos restore`: return to before the last cell, or take variables from a version.
+"""`%reitos undo`: return to before the last cell.
 
 A cell may have several versions: its savepoints, its own, and those of changes that were found afterwards.
 An undo steps over all of them with an ordinary checkout, so nothing is erased. It is refused if it would lose
@@ -7,20 +7,15 @@ unsaved values, or revert more than one cell. Functions return what to print, an
 
 from __future__ import annotations
 
-import inspect
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
-from reitos import _state
 from reitos.state.common.messages import message
 from reitos.state.common.record import GAP_MARK
-from reitos.state.common.restored import abridged, counted, excerpt, missing_of
-from reitos.state.daemon.channel import close_all
+from reitos.state.common.restored import abridged, counted, excerpt
 from reitos.state.daemon.link import Refusal
-from reitos.state.objects import displaced, tensors
 from reitos.state.process import ambient
-from reitos.state.restoring import placement
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.other_histories import Ask
 
@@ -81,43 +76,3 @@ def undo_cell(checkout: Checkout) -> list[str]:
         lines.append(f"Excluded from saving, and so not reverted: {abridged(excluded)}.")
     lines += [f"{name or 'The state of the process'} is missing: {why}" for name, why in missing.items()]
     return lines + notes
-
-
-def _unchanged(checkout: Checkout, version: int, head: int) -> dict[str, Any]:
-    """The variables whose objects a restored one may refer to, instead of getting copies."""
-    differing = set(_differing(checkout.saver.ask, version, head))
-    return {name: value for name, value in checkout.saver.variables().items() if name not in differing}
-
-
-def _holds_data(value: object) -> bool:
-    return not (inspect.isclass(value) or inspect.isfunction(value) or inspect.ismodule(value))
-
-
-def restore_variables(checkout: Checkout, version: str, names: Sequence[str]) -> list[str]:
-    """Assigns all of `names` or none. The running cell's save records that."""
-    ask, namespace = checkout.saver.ask, checkout.shell.user_ns
-    checkout.changes.load_all()
-    values: dict[str, Any] = {}
-    separated: set[str] = set()
-    answer, image = ask("checkout", version=version)
-    try:
-        head = checkout.settled()
-        live = _unchanged(checkout, answer["version"], head) if head and "other_lineage" not in answer else {}
-        live = {name: value for name, value in live.items() if name not in names}
-        with displaced.overflowing(True, may_queue=True):
-            report = _state.decode(image[0], values, {"globals": namespace, "packs": tuple(image[1:]),
-                                                      "only": set(names), "live": live, "copied": separated})
-    finally:
-        close_all(image)
-    notes = tensors.take_notes(values) + placement.describe_waiting()
-    for name in names:
-        if name not in values or not name.isidentifier():
-            why = missing_of(report).get(name, "it has no such variable")
-            raise Refusal(message("variable-not-in-version", name=name, version=version, why=why))
-    if head:
-        sharing = ask("sharing", version=head, names=names)[0]["names"]
-        separated.update(name for name in sharing if _holds_data(namespace.get(name)))
-    namespace.update((name, values[name]) for name in names)
-    if others := sorted(filter(counted, separated.intersection(namespace).difference(names))):
-        notes.insert(0, f"These may no longer share objects with what was restored: {abridged(others)}.")
-    return [message("variable-restored", names=abridged(list(names)), version=version), *notes]
