@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos.autosave import NotResumable, obstacles
+from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import ContinuedOutput
-from reitos.autosave.position import Resumption
+from reitos.autosave.corrections.corrections import Corrections
 from reitos.autosave.running_cell import BEFORE_LINE, VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.state.common import continue_options, losses
@@ -105,7 +106,7 @@ def _undone_on_failure(checkout: Checkout) -> Iterator[Callable[[], None]]:
 
 
 def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, autosave: Autosave,
-         cell: RunningCell) -> None:
+         cell: RunningCell, command: Command, corrections: Corrections) -> None:
     """Prepares `cell` to continue. Until it ends, a crash still restores the state before the original cell."""
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(f"{continue_options.VARIABLE} has the unknown word {min(unknown)} "
@@ -119,10 +120,11 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             if placement.after_checkout(checkout.shell):
                 raise NotResumable("its tensors do not fit on the GPU; free some GPU memory and try again")
         if "frames" in running:
-            cell.resumption = Resumption(running["frames"], constants)
+            cell.resumption = corrections.resume(running["frames"], {})
         else:
             from reitos.autosave.legacy.positions import LegacyResumption
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         notes += cell.execution.rewind_files(running.get("written"))
+    notes = corrections.apply() + notes
     checkout.saver.coalescer.note_continued(running.get("includes", []))
     output.begin(autosave, running.get("transcript"), notes)

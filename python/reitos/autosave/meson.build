@@ -4,6 +4,7 @@ autosave_files = files(
   'boundaries.py',
   'call_stack.py',
   'cell_code.py',
+  'command.py',
   'constants.py',
   'continuation.py',
   'continued_output.py',
@@ -26,5 +27,6 @@ foreach f : autosave_files
   fs.copyfile(f)
 endforeach
 install_data(autosave_files, install_dir: package_dir / 'autosave')
+subdir('corrections')
 subdir('files')
 subdir('legacy')

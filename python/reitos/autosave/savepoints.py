@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
 from reitos import resource_requests
+from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, savepoint_names
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.transcript import Transcript
@@ -22,10 +22,6 @@ from reitos.state.saving.saver import Saver
 
 Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 
-COMMENTS = re.compile(r"#[^\n]*")
-INEXACT = "--inexact"
-COMMAND = re.compile(
-    rf"%reitos[ \t]+continue(?:[ \t]+{INEXACT})?(?:[ \t]+(?P<version>\d{{1,18}}))?(?:[ \t]+{INEXACT})?")
 ANCESTORS_MAX = 10_000
 
 
@@ -150,13 +146,6 @@ def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
     while version is not None and version != autosave.parent:
         version = parents.get(version)
     return log["head"] is None or version == autosave.parent
-
-
-def is_command(code: str) -> re.Match[str] | None:
-    if "continue" not in code:
-        return None
-    code = COMMENTS.sub("", resource_requests.without_request(code))
-    return COMMAND.fullmatch(code.strip())
 
 
 class Savepoints:

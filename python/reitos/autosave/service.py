@@ -13,15 +13,17 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from reitos import resource_requests
-from reitos.autosave import NotResumable, before_pause, cell_code, continuation
+from reitos.autosave import NotResumable, before_pause, cell_code, command, continuation
+from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
+from reitos.autosave.corrections.corrections import Corrections
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.position import Resumption
 from reitos.autosave.run_magic import RunMagic, SavedScript
 from reitos.autosave.running_cell import RunningCell
-from reitos.autosave.savepoints import INEXACT, Autosave, Savepoints, is_command
+from reitos.autosave.savepoints import Autosave, Savepoints
 from reitos.autosave.transcript import Transcript
 from reitos.ipython_api import UsageError
 from reitos.state.common import continue_options
@@ -88,6 +90,7 @@ class Autosaver:
         self.savepoints = Savepoints(link, cells, saver, files)
         self.info: Any = None  # IPython's, of the running cell
         self._armed: Autosave | None = None  # the next cell continues from it
+        self._command = Command()  # the request for that
         self.failure: str | None = None  # why the running cell cannot continue
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
@@ -252,10 +255,10 @@ class Autosaver:
 
     # ---- continuing ----
 
-    def arm(self, autosave: Autosave) -> None:
+    def arm(self, autosave: Autosave, request: Command) -> None:
         """The next cell, which must have the autosave's source, continues from it."""
         assert autosave.obstacle is None
-        self._armed = autosave
+        self._armed, self._command = autosave, request
 
     def on_request(self, content: dict[str, Any]) -> None:
         self._replace_command(content)
@@ -265,24 +268,24 @@ class Autosaver:
     def _replace_command(self, content: dict[str, Any]) -> None:
         """Replaces the code `%reitos continue` with the interrupted cell. Errors are left to the magic."""
         code = content.get("code", "")
-        match = is_command(code)
-        if not match or content.get("silent") or not runs_on(self._loop):
+        request = command.parse(code)
+        if not request or request.source is not None or content.get("silent") or not runs_on(self._loop):
             return
         with contextlib.suppress(Refusal, Closed):
-            found = self.savepoints.choose(match["version"], INEXACT in match[0])
+            found = self.savepoints.choose(request.version, request.inexact)
             if found and found.obstacle:
                 self._recovery.withdraw_notice()  # it would suggest this very command
             elif found and same_request(code, found.source):
                 self._saver.flush_large_saves()  # the state is about to be replaced
                 content["code"] = found.source
-                self.arm(found)
+                self.arm(found, request)
 
     def run_magic(self, *words: str) -> None:
         """`%reitos continue`, if on_request() did not replace it."""
-        numbers = [word for word in words if word != INEXACT]
-        if len(numbers) > 1 or not all(map(str.isdecimal, numbers)):
-            raise UsageError("%reitos continue [VERSION] [--inexact]; VERSION is the number of a savepoint")
-        found = self.savepoints.choose(next(iter(numbers), None), INEXACT in words)
+        request = command.parse_words(words)
+        if request is None:
+            raise UsageError(command.USAGE)
+        found = self.savepoints.choose(request.version, request.inexact)
         if found is None:
             self._report_no_savepoint()
             return
@@ -319,7 +322,8 @@ class Autosaver:
         self._output = ContinuedOutput(self._publisher, self._notices, self._transcript,
                                        self._request_part("metadata"))
         try:
-            continuation.load(self._checkout, self._output, self._constants, autosave, cell)
+            continuation.load(self._checkout, self._output, self._constants, autosave, cell, self._command,
+                              Corrections(self._constants))
             self.failure = None
         except NotResumable as error:
             self.failure = f"cannot continue the cell because {error}{autosave.previous_hint()}"

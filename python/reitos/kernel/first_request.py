@@ -8,7 +8,8 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.autosave.savepoints import Savepoints, is_command
+from reitos.autosave.command import is_command
+from reitos.autosave.savepoints import Savepoints
 from reitos.kernel.status_file import StatusFile
 from reitos.state.common.messages import coded, message
 from reitos.state.common.notices import Notices

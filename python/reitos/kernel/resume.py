@@ -1,5 +1,6 @@
 """For `reitos run --resume`: a fresh kernel goes on where another one of its notebook stood."""
 
+from reitos.autosave.command import Command
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.state.common import losses
@@ -15,7 +16,7 @@ def resume(version, autosave=0):
     if keeper is None:
         raise RuntimeError("no state is kept in this kernel: see its stderr.log")
     if autosave:
-        keeper.autosave.arm(Autosave.read(keeper.ask, autosave))
+        keeper.autosave.arm(Autosave.read(keeper.ask, autosave), Command(as_saved=True))
     if not version:
         return
     notes = []

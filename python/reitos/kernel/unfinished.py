@@ -14,8 +14,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from reitos.autosave.command import is_command
 from reitos.autosave.execution import key_of
-from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, find_all, is_command
+from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, find_all
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal

@@ -22,6 +22,7 @@ import time
 import types
 
 from reitos.autosave import NotResumable, savepoints
+from reitos.autosave.command import Command
 from reitos.autosave.execution import key_of
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
@@ -132,7 +133,7 @@ class Run:
         keeper.saver.health.start()
         keeper.saver.health.await_probe()
         if found:
-            keeper.autosave.arm(found)
+            keeper.autosave.arm(found, Command())
         else:
             self._file.begin(script)
         info = types.SimpleNamespace(raw_cell=script.text, shell_futures=True, store_history=True)

@@ -1,0 +1,50 @@
+"""Parses `%reitos continue`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from reitos import resource_requests
+
+INEXACT, AS_SAVED = "--inexact", "--as-saved"
+USAGE = f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}]; VERSION is the number of a savepoint"
+VERSION = re.compile(r"[0-9]{1,18}")
+
+
+@dataclass(frozen=True)
+class Command:
+    version: str | None = None
+    inexact: bool = False
+    as_saved: bool = False  # later changes to variables and code are not taken over
+    source: str | None = None  # the corrected cell, if the command is a line above its code
+
+
+def parse_words(words: Sequence[str]) -> Command | None:
+    """Takes the words after `continue`. Returns None if they are not valid."""
+    numbers = [word for word in words if word not in (INEXACT, AS_SAVED)]
+    if len(numbers) > 1 or not all(map(VERSION.fullmatch, numbers)):
+        return None
+    return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words)
+
+
+def parse(code: str) -> Command | None:
+    """Returns None unless the command is the cell's first line, apart from comments and a resource request."""
+    if "continue" not in code:
+        return None
+    lines = resource_requests.without_request(code).split("\n")
+    words = [line.partition("#")[0].split() for line in lines]
+    used = [index for index, line in enumerate(words) if line]
+    if not used or words[used[0]][:2] != ["%reitos", "continue"]:
+        return None
+    command = parse_words(words[used[0]][2:])
+    if command is None or len(used) == 1:
+        return command
+    lines = code.split("\n")
+    del lines[used[0]]
+    return replace(command, source="\n".join(lines))
+
+
+def is_command(code: str) -> bool:
+    return parse(code) is not None

@@ -1,0 +1,1 @@
+"""Continues a savepoint with corrected code (docs/internals/frames.md)."""
