@@ -13,6 +13,8 @@
     %reitos resume, %reitos fresh  in a reopened notebook, load its variables or start empty
     %reitos continue [VERSION]     resume an interrupted cell at its last savepoint; --inexact
                                    accepts objects that are not restored exactly
+    %reitos restart [--force]      start a new process, as a new package needs, and keep the
+                                   variables; --force accepts losing what cannot be saved
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
     %reitos branch NAME [VERSION]  create a branch that follows new versions; -d deletes one
     %reitos verify [VERSION]       read a version and verify its checksums
@@ -299,6 +301,7 @@ class Commands:
             print(f"  {n['name']}: {n['reason']}")
 
     def do_checkout(self, version):
+        had_version = bool(self.keeper.version or self.keeper.queue.waiting)
         try:
             missing, removed, notes = self.keeper.checkout.run(version)
             print(f"Checked out version {version if ':' in version else self.keeper.version}.")
@@ -310,6 +313,9 @@ class Commands:
             missing, removed, notes = self.keeper.checkout.run(number, lineage=lineage)
             print(f"Checked out version {number} of history {lineage[:other_histories.ID_SHOWN]}, which was "
                   "recorded for this path and is not attached to this file.")
+        if version == "head" and had_version and (other := other_histories.find_other_run(self.keeper.ask)):
+            print(f"  This kernel was there already. For the variables of its other run, as before a restart, "
+                  f"run `%reitos checkout {other}`.")
         if removed:
             print("  removed: " + ", ".join(removed))
         for name, why in missing.items():
@@ -319,6 +325,13 @@ class Commands:
                 print(f"  {name or 'The state of the process'} is missing: {why}")
         for note in notes:
             print(f"  {note}")
+
+    def do_restart(self, *words):
+        from reitos.state.idling import restart
+        if words not in ((), ("--force",)):
+            raise UsageError("%reitos restart [--force]")
+        restart.request(self.keeper.idle, self.keeper.checkout.settled, bool(words))
+        print("The kernel restarts after this cell, and keeps its variables.")
 
     def do_undo(self):
         from reitos.state.restoring import undo

@@ -4,6 +4,7 @@ export const TEXTS = {
   'alert-restore-failed': "{notebook}: the kernel's state could not be restored: {why}",
   'alert-variables-missing': "{notebook}: {cause}. Not restored: {names}. The other variables are back.",
   'cell-continues-inexactly': "If you continue, its results may differ from an undisturbed run: {why}.",
+  'cell-pausing': "The cell will pause after its current iteration.",
   'cell-unfinished': "Cell [{count}] did not finish. Its progress until {saved} is saved.",
   'cell-uses-unfinished': "This cell uses {names}, but cell [{count}] did not finish, so it would run without that cell's results.",
   'copy-offer': "This notebook shares its cells with {notebook}, whose variables from {time} are saved.",
@@ -22,5 +23,9 @@ export const TEXTS = {
   'ended-unknown': "The kernel stopped",
   'extensions-disabled': "Disabled {extensions} for lack of Jupyter Server: {names}",
   'mirror-damaged': "Part of the mirror is damaged, so the latest versions may be missing.",
+  'offer-after-error': "Cell [{count}] raised an exception. Its progress until {saved} is saved. Correct the code or change a variable, then continue.",
+  'offer-after-interrupt': "Cell [{count}] was interrupted. Its progress until {saved} is saved.",
+  'offer-after-pause': "Cell [{count}] was paused at {saved}. You can change its code or variables before you continue.",
   'resume-offer': "{cause}. Your variables from {time} are saved.",
+  'shared-kernel-offer': "This notebook last used the kernel of {notebook}, whose variables from {time} are saved.",
 } as const;

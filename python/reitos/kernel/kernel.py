@@ -32,6 +32,7 @@ from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Closed, close_all, read_json
 from reitos.state.daemon.link import WELCOME_S, Link
 from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.idling import restart
 from reitos.state.idling.idle import Idle
 from reitos.state.process import ambient, environment, secret_values
 from reitos.state.restoring.checkout import Checkout
@@ -125,6 +126,7 @@ class Keeper:
         self.idle = Idle(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
                          self.mark, self.notices, self.saver, self.background, self.recovery,
                          self.first_request)
+        restart.follow_do_shutdown(self.idle)
         KernelHooks(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
                     self.saver, self.recovery, self.idle, self.autosave, self.final_save, self.events,
                     self.first_request).install()

@@ -162,7 +162,8 @@ static json_t *kernel_environment(const struct kernel *k)
                              loan_granted(&k->loan) ? k->loan.need.devices : 1);
     if (k->next.slept) {
         autofree char *idle = xasprintf("%ld", (long)((sys.mono_us() - k->stir_us) / 1000000));
-        json_object_set_new(env, "REITOS_SLEPT", json_string(k->next.renewed ? "renewed" : idle));
+        const char *why = k->next.requested ? "restarted" : "renewed";
+        json_object_set_new(env, "REITOS_SLEPT", json_string(k->next.renewed ? why : idle));
     }
     if (k->next.restore)
         json_object_set_new(env, "REITOS_RESTORE", json_string("1"));

@@ -122,14 +122,27 @@ static json_t *error_content(const char *ename, const char *evalue, int64_t coun
     return c;
 }
 
+/* Clients show the traceback and break a long line inside words, so each sentence gets a line. */
+static json_t *restored_traceback(const char *cause, const char *advice)
+{
+    autofree char *lines = xasprintf("Saved variables are restored for the next cell%s", advice);
+    for (char *stop = lines; (stop = strstr(stop, ". "));)
+        stop[1] = '\n';
+    return json_pack("[o,s]", json_sprintf("KernelDied: %s", cause), lines);
+}
+
 void kernel_say_failed(struct kernel *k, struct jmsg *request, const char *cause)
 {
     int goes_on = !k->messages->quiet && kernel_keeps_state(k);
     autofree char *advice = kernel_continue_advice(k);
     autofree char *text =
         goes_on ? xasprintf("%s" STOP_ADVICE_RESTORED "%s", cause, advice) : xstrdup(cause);
-    if (!k->messages->quiet)
-        kernel_say(k, JCHAN_IOPUB, "error", request, error_content("KernelDied", text, -1));
+    if (!k->messages->quiet) {
+        json_t *output = error_content("KernelDied", text, -1);
+        if (goes_on)
+            json_object_set_new(output, "traceback", restored_traceback(cause, advice));
+        kernel_say(k, JCHAN_IOPUB, "error", request, output);
+    }
     kernel_say(k, JCHAN_SHELL, "execute_reply", request,
                error_content("KernelDied", text, k->execution_count));
     kernel_say_status(k, "idle", request);
@@ -510,8 +523,23 @@ static void take_count(struct kernel *k, const struct jmsg *m)
         k->execution_count = json_get_int(content, "execution_count", k->execution_count);
 }
 
+/* A new process reports "starting" on iopub and answers our probe on the shell channel, in either
+ * order. Clients must not hear that status after our "idle", because no other would follow it. */
+static bool is_late_start(const struct kernel *k, struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    const struct slice *raw = &m->parts[JPART_CONTENT];
+    if (k->state != KSTATE_READY || !jmsg_is(m, "status") ||
+        !memmem(raw->data, raw->len, "starting", strlen("starting")) ||
+        jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+        return false;
+    return !strcmp(json_get_str(content, "execution_state", ""), "starting");
+}
+
 static void on_iopub(struct kernel *k, struct jmsg *m, const struct jhead *h)
 {
+    if (is_late_start(k, m))
+        return;
     kernel_record(k, m);
     int started = execq_started(k->queue);
     execq_iopub(k->queue, m);
@@ -542,6 +570,7 @@ static void on_shell(struct kernel *k, struct jmsg *m, const struct jhead *h)
             kernel_notify_reply(k, m);
             kernel_interrupt_cell_ended(k);
             note_answer(k);
+            kernel_sleep_note_reply(k, m);
         }
         kernel_forget_crashes(k); /* it works: what ends it next is no fault of starting it */
     }

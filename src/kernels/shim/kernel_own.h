@@ -27,6 +27,7 @@ struct kernel_successor {
     const char *cause; /* static; why it does. NULL: a crash, or sleep */
     int slept;         /* the last process exited with everything saved */
     int renewed;       /* ... in order to be replaced at once */
+    bool requested;    /* ... by the user */
     enum { RESUME_NOT, RESUME_WANTED, RESUME_CRASHED } resume; /* until a process is ready */
 };
 
@@ -242,6 +243,7 @@ void kernel_sleep_set_shortage(struct kernel *k, bool is_short); /* of memory: i
 void kernel_sleep_answer(struct kernel *k, struct jmsg *m);
 bool kernel_fall_asleep(struct kernel *k); /* its process has ended; false: for another reason */
 void kernel_renew(struct kernel *k); /* another process, with the same state, serves what waits */
+void kernel_sleep_note_reply(struct kernel *k, const struct jmsg *reply); /* %reitos restart */
 bool kernel_renews(const struct kernel *k);
 void kernel_cancel_leaving(struct kernel *k);
 const char *kernel_migration_refusal(const struct kernel *k); /* why the last one failed; or NULL */

@@ -14,6 +14,7 @@
 #include "wire/notice.h"
 
 #define ASK "reitos_sleep_request"
+#define RESTART_PAYLOAD "reitos_restart"
 #define MARK "asleep"     /* in <dir>/began: it has ended itself for this */
 #define ANSWER_MS 5000    /* to the second question */
 #define QUIET_US 200000   /* answers to what was sent may be on their way */
@@ -30,6 +31,7 @@ struct kernel_sleep {
     int64_t shortage_us;         /* monotonic; when it reported that memory is short; or 0 */
     int renews;                  /* it is to sleep and to wake at once */
     int leaves;                  /* ... on another node */
+    pid_t restarted;             /* the process that the user wants replaced; or 0 */
     char *awake;                 /* why it did not sleep when it was idle; or NULL */
     char *refusal;               /* why its last migration failed; or NULL */
     char *checked_cell; /* the ID of the cell of the last kernel_check_movable(); or NULL */
@@ -87,6 +89,8 @@ static void ask(struct kernel *k, int now)
     autojson json_t *content = json_pack(
         "{s:b, s:b, s:b, s:f}", "now", now, "wanted", k->sleep->renews || checks, "leaves",
         k->sleep->leaves || checks, "until", (double)(k->sleep->asked_us + ANSWER_MS * 900) / 1e6);
+    if (k->sleep->restarted && !k->sleep->leaves)
+        json_object_set_new(content, "restart", json_true());
     if (json_get_bool(content, "leaves", 0))
         json_object_set_new(content, "request", waiting_request(k));
     autojmsg struct jmsg *m = jmsg_make(JCHAN_CONTROL, ASK, kconn_session(), NULL, content);
@@ -115,6 +119,7 @@ static void set_awake(struct kernel *k, const char *why)
 /* It does not sleep after all. */
 static void stay(struct kernel *k)
 {
+    k->sleep->restarted = 0;
     k->sleep->renews = 0;
     kernel_move(k, KSTATE_READY);
     kernel_outbox_flush(k);
@@ -140,6 +145,10 @@ static void refuse(struct kernel *k, const char *why)
     k->sleep->renews = 0;
     if (k->state == KSTATE_DROWSY)
         stay(k);
+    if (k->sleep->restarted) {
+        k->sleep->restarted = 0;
+        execq_ready(k->queue, k->state == KSTATE_READY);
+    }
     if (k->sleep->leaves)
         stays_here(k, why);
     kernel_lease_stays(k, why);
@@ -192,6 +201,8 @@ void kernel_sleep_set_shortage(struct kernel *k, bool is_short)
 
 void kernel_sleep_watch(struct kernel *k)
 {
+    if (k->sleep->restarted && k->sleep->restarted != k->pid) /* it has ended in another way */
+        k->sleep->restarted = k->sleep->renews = 0;
     if (k->state == KSTATE_READY && k->host->sleep_s > 0)
         watch(k, 0);
 }
@@ -205,6 +216,32 @@ void kernel_renew(struct kernel *k)
     if (answers && is_quiet(k)) /* else there may be nobody to ask */
         ask(k, 0);
     watch(k, RENEW_MS);
+}
+
+static bool asks_for_restart(const struct jmsg *reply)
+{
+    const struct slice *raw = &reply->parts[JPART_CONTENT];
+    autojson json_t *content = NULL;
+    if (!memmem(raw->data, raw->len, RESTART_PAYLOAD, strlen(RESTART_PAYLOAD)) ||
+        jmsg_json(reply, JPART_CONTENT, &content, NULL) < 0)
+        return false;
+    size_t i;
+    json_t *payload;
+    json_array_foreach(json_object_get(content, "payload"), i, payload)
+    {
+        if (!strcmp(json_get_str(payload, "source", ""), RESTART_PAYLOAD))
+            return true;
+    }
+    return false;
+}
+
+void kernel_sleep_note_reply(struct kernel *k, const struct jmsg *reply)
+{
+    if (k->state != KSTATE_READY || !asks_for_restart(reply))
+        return;
+    k->sleep->restarted = k->pid;
+    execq_ready(k->queue, 0); /* queued cells are for the next process */
+    kernel_renew(k);
 }
 
 void kernel_leave(struct kernel *k)
@@ -333,6 +370,8 @@ bool kernel_fall_asleep(struct kernel *k)
     k->sleep->timer = loop_timer_stop(k->sleep->timer);
     k->next.restore = k->next.slept = 1;
     k->next.renewed = k->sleep->renews || suspended;
+    k->next.requested = k->sleep->restarted != 0;
+    k->sleep->restarted = 0;
     k->sleep->renews = 0;
     k->ready_us = 0;
     kfiles_rest(&k->files);

@@ -67,7 +67,9 @@ def nb(daemon, request):
 
 
 def test_killed_cell_stays_unfinished_with_its_queue_until_it_continues(nb):
-    error = nb.collect(nb.run_all(LOOP + "result = 1")[0]).reply["evalue"]
+    killed = nb.collect(nb.run_all(LOOP + "result = 1")[0])
+    error, lines = killed.reply["evalue"], "\n".join(killed.of("error")[0]["content"]["traceback"]).split("\n")
+    assert lines[0] == "KernelDied: killed by signal 9 (SIGKILL)" and max(map(len, lines)) < 70
     assert re.search(r"To continue it from ([\d-]{10} )?\d\d:\d\d, run: %reitos continue$", error)
     nb.wait_for_event("failed", "1|killed by signal 9")
     nb.run("other = 2")

@@ -81,7 +81,9 @@ def excerpt(source):
 
 def woken(seconds):
     """How a kernel's state comes back after sleep, for the next cell to say. `seconds`: as text; "renewed"
-    when it was to use other devices."""
+    when it was to use other devices, and "restarted" after `%reitos restart`."""
+    if seconds == "restarted":
+        return "The kernel was restarted and restored"
     if seconds == "renewed":
         return "The kernel restarted its process to release or change devices and was restored"
     seconds = int(seconds)

@@ -23,6 +23,7 @@ from io import open  # the notebook may wrap the builtin one
 
 from reitos.state.common import host_memory
 from reitos.state.common.event_loop import runs_on
+from reitos.state.common.messages import message
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import missing_of
 from reitos.state.daemon import sender
@@ -34,6 +35,7 @@ from reitos.state.process import ambient, environment, modules, secret_values, s
 
 REQUEST, REPLY = "reitos_sleep_request", "reitos_sleep_reply"
 NOT_YET = {"reason": "", "saving": True}  # the shim asks again, whereas a reason is final
+NOT_RESTARTED = "not-restarted"
 MARK = "asleep"  # tells the shim that the process has ended for this
 ANSWER_S = 4     # for the main loop, which code of the notebook may hold up
 BLOCKED_MAX = 15  # such waits in a row fail a migration; a slow completion request is over by then
@@ -113,6 +115,9 @@ class Idle:
                 self.timeouts += 1
                 if self.timeouts >= BLOCKED_MAX or not parent["content"].get("leaves"):
                     said = {"reason": "the kernel's event loop is blocked"}
+        if said["reason"] and parent["content"].get("restart"):
+            self.notices.withdraw(NOT_RESTARTED)  # the shim may have asked twice
+            self.notices.tell(message(NOT_RESTARTED, why=said["reason"]), True, code=NOT_RESTARTED)
         self.kernel.session.send(stream, REPLY, said, parent, ident=ident)
 
     async def answer(self, content):
@@ -124,22 +129,23 @@ class Idle:
 
     def decide(self, content):
         self.leaves_host = content.get("leaves", False)
+        restarts = content.get("restart", False)  # the user has accepted what that loses; see restart.py
         try:
             if "request" in content:
                 self.first_request.before_migration(content["request"])
             if self.saver.flush_large_saves() or self.check.is_running(content.get("wanted", False)):
                 return NOT_YET
-            reasons = self.reasons(content.get("wanted", False))
+            reasons = list(self.saving_faults()) if restarts else self.reasons(content.get("wanted", False))
             if self.leaves_host and self.first_request.must_warn_of_older_values():
                 reasons.append("its saved state may be out of date; run any cell to see the warning")
             if content.get("wanted") and reasons and all(device_memory.LIMITS in why for why in reasons):
                 reasons = self.empty_devices()
             if not reasons and self.context is not None:
                 self.compare(may_yield=not content.get("wanted"))  # or it might never finish
-                reasons = list(self.unsaved())
+                reasons = list(self.saving_faults() if restarts else self.unsaved())
             if self.queue.waiting:
                 return NOT_YET
-            if not reasons and not self.recovery.deferred and not self.check.has_passed():
+            if not (reasons or restarts or self.recovery.deferred) and not self.check.has_passed():
                 self.check.start(content.get("wanted", False))
                 return NOT_YET
             reasons = reasons or [why for step in self.before_exit for why in step() or ()]
@@ -200,13 +206,21 @@ class Idle:
         if self.saver.off:
             yield "saving is off"
 
-    def unsaved(self):
+    def saving_faults(self):
+        if self.saver.off:
+            yield "saving is off"
+        yield from self.store_faults()
+
+    def store_faults(self):
         if not self.link.welcomed:
             yield "the daemon is unreachable"
         if self.mark.memory is None:
             yield "the kernel's runtime directory is not writable"
         if self.queue.complaint:
             yield f"the last save failed: {self.queue.complaint}"
+
+    def unsaved(self):
+        yield from self.store_faults()
         ran_unseen = self.cells.silent or None in self.saver.ran
         if self.saver.last is None and ran_unseen and not self.recovery.deferred:
             yield "code ran outside a cell and is not saved yet; run any cell to save it"

@@ -2,6 +2,7 @@ state_files = files(
   '__init__.py',
   'idle.py',
   'reclaim.py',
+  'restart.py',
   'restore_check.py',
   'sandbox.py',
   'scratch.py',

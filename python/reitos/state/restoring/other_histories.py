@@ -58,20 +58,30 @@ def offer_variable(ask: Ask, name: str | None) -> str | None:
         if any(entry["name"] == name for entry in shown["names"]):
             return message("variable-in-other-history", name=name, history=_describe(other),
                            version=f"{other['lineage'][:ID_SHOWN]}:head")
-    return _offer_from_copy(ask, name)
+    return _offer_from_relative(ask, name)
 
 
-def _offer_from_copy(ask: Ask, name: str | None) -> str | None:
+def find_other_run(ask: Ask) -> int | None:
+    """The latest version of this history that ends another branch."""
+    log = ask("log", limit=1)[0]
+    return max({tip for branch, tip in log["branches"].items() if branch != log["branch"]} - {log["head"]},
+               default=None)
+
+
+def _offer_from_relative(ask: Ask, name: str | None) -> str | None:
     notebook = {}
     with contextlib.suppress(Refusal):  # by a daemon of an earlier release
         notebook = ask("notebook")[0]
-    for copy in notebook.get("copies", ()):
+    relatives = [(copy, "which shares its cells with this notebook") for copy in notebook.get("copies", ())]
+    if "shared" in notebook:
+        relatives.insert(0, (notebook["shared"], "whose kernel this notebook has used"))
+    for relative, relation in relatives:
         with contextlib.suppress(Refusal):  # it has saved nothing
-            shown = ask("show", version=f"{copy['lineage']}:head")[0]
+            shown = ask("show", version=f"{relative['lineage']}:head")[0]
             if any(entry["name"] == name for entry in shown["names"]):
-                path = os.path.relpath(copy["path"], os.path.realpath(os.path.dirname(notebook["path"])))
+                path = os.path.relpath(relative["path"], os.path.realpath(os.path.dirname(notebook["path"])))
                 is_plain = re.fullmatch(r"[\w./-]+\.ipynb", path)  # IPython expands $ and {} even in quotes
-                prefix = path if is_plain else copy["lineage"][:ID_SHOWN]
+                prefix = path if is_plain else relative["lineage"][:ID_SHOWN]
                 return message("variable-in-other-history", name=name, version=f"{prefix}:{shown['version']}",
-                               history=f"{path}, which shares its cells with this notebook")
+                               history=f"{path}, {relation}")
     return None
