@@ -478,7 +478,7 @@ paths:
         - {name: name, in: query, description: "for why: the variable", schema: {type: string}}
         - {name: limit, in: query, description: "for log and history", schema: {type: integer, default: 50}}
       responses:
-        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed, whose variables may have value and before (a short value or a shape); why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing; notebook: path, others, and copies (lineage and path of notebooks that this one may be a copy of). A variable that lists hide has internal. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
+        "200": {description: "log: head, branch, branches, tags, autosaves, count, versions; show: one version with its variables and the chunk ID of its tree; diff: added, removed, changed, whose variables may have value and before (a short value or a shape); why: the version that last changed the variable, with a text summary in said; history: a version and its ancestors, each with its cell and the variables that it read, wrote, changed, removed or could not save; verify: names, missing; notebook: path, others, copies (lineage and path of notebooks that this one may be a copy of), and perhaps shared (likewise, of the notebook whose kernel it has used; is_latest if it has saved no version since). A variable that lists hide has internal. A version may have coalesced (true if it has no state of its own) or includes (execution counts of the coalesced cells that it covers), and an automatic savepoint has autosave (resumable, where, obstacle)"}
         "404": {description: "no such version, or nothing saved"}
     post:
       summary: "Query or modify versions. Accepts the GET queries and also: tag, branch (name a version); cells (list versions with their source); sharing (list variables that share objects with names); forget (erase the variable name from all versions, or erase version); flush (return {} once all completed cells are durable, or fail after 20 s)"
@@ -656,6 +656,19 @@ paths:
       responses:
         "204": {description: "accepted"}
         "400": {description: "a path is not absolute"}
+  /reitos/api/kernels/{id}/notebooks:
+    parameters:
+      - {name: id, in: path, required: true, schema: {type: string}}
+    post:
+      summary: "Report that another server connected a second notebook to this kernel, so that its next kernel can say where its variables are"
+      requestBody:
+        content:
+          application/json:
+            schema: {type: object, required: [path], properties: {path: {type: string}}}
+      responses:
+        "204": {description: "accepted"}
+        "400": {description: "the path is not absolute"}
+        "404": {description: "no such kernel"}
   /reitos/api/store/gc:
     post:
       summary: "Prune old versions and collect garbage"

@@ -65,7 +65,27 @@ static void post_move(struct gw *gw, struct http_req *r, const char *const *para
     }
 }
 
+static void post_share(struct gw *gw, struct http_req *r, const char *const *params)
+{
+    struct err e = {0};
+    autojson json_t *body = NULL;
+    if (http_body_json(r, &body, &e) < 0) {
+        http_reply_err(r, &e);
+        return;
+    }
+    const char *path = json_get_str(body, "path", "");
+    if (!is_absolute_path(path)) {
+        http_reply_status(r, 400, "path must be absolute");
+    } else if (!kernels_find(gw, params[0])) {
+        http_reply_status(r, 404, "no such kernel");
+    } else {
+        lineage_shared(gw->lineages, params[0], path);
+        reply_done(r);
+    }
+}
+
 const struct route notebook_moves_routes[] = {
+    {METHOD(POST), "reitos/api/kernels/{}/notebooks", post_share, NULL, 0},
     {METHOD(POST), "reitos/api/notebook-moves", post_move, NULL, 0},
     {0, NULL, NULL, NULL, 0},
 };

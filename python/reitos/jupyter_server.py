@@ -31,6 +31,7 @@ from reitos.protection.server import ProtectHandler, ReitosNotices, follow_setti
 CONTENTS_EVENTS = "https://events.jupyter.org/jupyter_server/contents_service/v1"
 FORWARDED_HEADERS = "Content-Type", "Content-Security-Policy", "Cache-Control", "Location"
 ACTIVITY_INTERVAL_S = 30
+HISTORIES = "reitos/api/store/histories"
 KERNEL_ID = re.compile(r"(?<=^reitos/api/kernels/)[^/]+")
 KERNEL_STATUS = re.compile(r"reitos/api/kernels/([^/]+)/status")
 
@@ -50,6 +51,16 @@ def find_data_folder() -> str:
 
 async def ask_daemon(method: str, path: str, body: bytes | None) -> Response:
     return await asyncio.to_thread(lambda: request(find_data_folder(), method, path, body))
+
+
+def with_served_paths(listing: dict[str, Any], root: str) -> dict[str, Any]:
+    """Makes each `notebook` a path below this server's root. The daemon's root may be another."""
+    served = Path(root).resolve()
+    for history in listing["histories"]:
+        path = Path(history["path"] or "")
+        if path.is_absolute():  # a cluster knows notebooks only by their served path
+            history["notebook"] = str(path.relative_to(served)) if path.is_relative_to(served) else None
+    return listing
 
 
 class ForwardHandler(JupyterHandler):
@@ -85,7 +96,10 @@ class ForwardHandler(JupyterHandler):
                 self.set_header(name, response.headers[name])
         if response.headers.get_content_type() == "text/html":
             _ = self.xsrf_token  # sets the cookie that the dashboard's actions need
-        self.finish(response.body or None)
+        if path == HISTORIES and response.status == 200:
+            self.finish(with_served_paths(json.loads(response.body), self.settings["serverapp"].root_dir))
+        else:
+            self.finish(response.body or None)
 
     post = get
 
@@ -151,6 +165,39 @@ def report_late_sessions(app: ServerApp) -> None:
 
     if not app.gateway_config.gateway_enabled:
         vars(app.session_manager).update(create_session=create_session)
+
+
+def report_shared_kernels(app: ServerApp) -> None:
+    """Reports each notebook that joins the kernel of another."""
+    manager, sessions = app.kernel_manager, app.session_manager
+    create, update = sessions.create_session, sessions.update_session
+
+    async def report(session_id: str, kernel_id: str | None) -> None:
+        if kernel_id is None or kernel_id not in manager or not is_proxy(app, kernel_id):
+            return
+        paths = {each["id"]: each["path"] for each in await sessions.list_sessions()
+                 if each["type"] == "notebook" and each["kernel"]["id"] == kernel_id}
+        if session_id not in paths or len(paths) == 1:
+            return
+        body = json.dumps({"path": real_path(app.root_dir, paths[session_id])}).encode()
+        try:
+            route = f"reitos/api/kernels/{daemon_id(manager, kernel_id)}/notebooks"
+            if (response := await ask_daemon("POST", route, body)).status != 204:
+                app.log.warning("REITOS did not record the kernel of %s: %s", paths[session_id], response.body)
+        except DaemonUnavailable as error:
+            app.log.warning("REITOS did not record the kernel of %s: %s", paths[session_id], error)
+
+    async def create_session(*args: Any, **options: Any) -> dict[str, Any]:
+        session: dict[str, Any] = await create(*args, **options)
+        await report(session["id"], options.get("kernel_id"))
+        return session
+
+    async def update_session(session_id: str, **changes: Any) -> None:
+        await update(session_id, **changes)
+        await report(session_id, changes.get("kernel_id"))
+
+    if not app.gateway_config.gateway_enabled:
+        vars(sessions).update(create_session=create_session, update_session=update_session)
 
 
 def report_culling(app: ServerApp) -> None:
@@ -225,5 +272,6 @@ def _load_jupyter_server_extension(app: ServerApp) -> None:
     follow_setting(app)
     follow_renames(app)
     report_late_sessions(app)
+    report_shared_kernels(app)
     report_culling(app)
     report_busy_kernels(app)

@@ -207,6 +207,9 @@ void lineage_describe_notebook(struct lineages *ls, const char *path, lineage_cb
 /* See notebook_index_attach(). Running kernels keep their lineages. */
 void lineage_attach(struct lineages *ls, const char *lineage, const char *path, lineage_id_cb cb,
                     void *arg);
+/* The notebook at `path` has joined the kernel of another. Its next kernel learns that from
+ * head_describe_notebook(). Does nothing in a cluster. */
+void lineage_shared(struct lineages *ls, const char *kernel, const char *path);
 /* A notebook (or folder) has a new path. */
 void lineage_renamed(struct lineages *ls, const char *from, const char *to);
 /* A notebook (or folder) is gone: the next one of that name begins anew. Its versions go after

@@ -91,6 +91,8 @@ int notebook_index_load(struct notebook_index *x, const char *lineage, const cha
     rebase_on_home(x, &n->file, home);
     n->legacy = decode_path(json_object_get(v, "legacy"));
     n->former = decode_path(json_object_get(v, "former"));
+    n->shared = xstrdup(json_get_str(v, "shared", NULL));
+    n->shared_is_latest = json_get_bool(v, "shared_is_latest", 0);
     n->doubtful = json_get_bool(v, "doubtful", 0);
     n->seen_us = json_get_int(v, "seen", 0);
     for (size_t i = 0; i < COUNTOF(state_names); i++)
@@ -111,6 +113,10 @@ char *notebook_entry_text(const struct notebook_index *x, const struct notebook_
         "folder_birth", (json_int_t)f->folder.birth_ns, "size", (json_int_t)f->size, "mtime",
         (json_int_t)f->mtime_ns, "ids", f->ids, "sources", f->sources);
     json_object_set_new(v, "former", encode_path(n->former));
+    if (n->shared)
+        json_object_set_new(v, "shared", json_string(n->shared));
+    if (n->shared_is_latest)
+        json_object_set_new(v, "shared_is_latest", json_true());
     if (n->doubtful)
         json_object_set_new(v, "doubtful", json_true());
     return json_text(v);
@@ -131,6 +137,7 @@ void notebook_index_free(struct notebook_index *x)
         free(x->entries[i]->lineage);
         free(x->entries[i]->legacy);
         free(x->entries[i]->former);
+        free(x->entries[i]->shared);
         free(x->entries[i]);
     }
     free(x->entries);
@@ -388,8 +395,8 @@ void notebook_index_track(struct notebook_index *x, const char *lineage, const c
 {
     struct notebook_entry *n = notebook_index_get(x, lineage);
     struct notebook_file f;
-    if (n && n->doubtful && revive) {
-        n->doubtful = false;
+    if (n && (n->doubtful || n->shared_is_latest) && revive) {
+        n->doubtful = n->shared_is_latest = false;
         n->dirty = true;
     }
     if (n && n->state == NOTEBOOK_PRESENT) {
@@ -405,6 +412,16 @@ void notebook_index_track(struct notebook_index *x, const char *lineage, const c
     if (unplaced && !find(x, &f, 0))
         attach(x, n ? n : add_entry(x, lineage, f.path), &f);
     notebook_file_free(&f);
+}
+
+void notebook_index_share(struct notebook_index *x, const char *lineage, const char *path)
+{
+    struct notebook_entry *n = notebook_index_find(x, path, FIND_CREATE | FIND_ANY_CELLS);
+    if (!n || !strcmp(n->lineage, lineage))
+        return;
+    free(n->shared);
+    n->shared = xstrdup(lineage);
+    n->shared_is_latest = n->dirty = true;
 }
 
 bool notebook_index_follow(struct notebook_index *x, struct notebook_entry *n)

@@ -22,6 +22,8 @@ struct notebook_entry {
     struct notebook_file file;
     char *legacy; /* the relative path that an earlier release knew, until a file is found */
     char *former; /* its path before another program renamed it; may be NULL */
+    char *shared; /* the lineage of a kernel of another notebook that it has used; may be NULL */
+    bool shared_is_latest; /* it has saved no version since */
     int64_t seen_us;
     enum notebook_state state;
     bool doubtful;    /* most cells were replaced while no kernel ran, and none has saved since */
@@ -55,6 +57,8 @@ struct notebook_entry *notebook_index_find(struct notebook_index *x, const char 
 /* A kernel works with `lineage` and calls its notebook `path`. `revive` undoes a deletion. */
 void notebook_index_track(struct notebook_index *x, const char *lineage, const char *path,
                           bool revive);
+/* The notebook at `path` uses a kernel that saves to `lineage`. */
+void notebook_index_share(struct notebook_index *x, const char *lineage, const char *path);
 /* Whether the entry's file exists, after following it if it has moved nearby. */
 bool notebook_index_follow(struct notebook_index *x, struct notebook_entry *n);
 /* Both apply to a file, or to everything in a folder. */

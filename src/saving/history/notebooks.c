@@ -30,6 +30,7 @@ enum op_kind {
     OP_CREATED,
     OP_WRITTEN,
     OP_TRACK,
+    OP_SHARE,
     OP_RENAME,
     OP_DELETE,
     OP_LOCATE,
@@ -257,6 +258,16 @@ static json_t *list_copies(const struct notebook_index *x, const struct notebook
     return copies;
 }
 
+/* The notebook whose kernel `own` has used, or NULL. */
+static json_t *describe_shared(const struct notebook_index *x, const struct notebook_entry *own)
+{
+    const struct notebook_entry *n = own && own->shared ? notebook_index_get(x, own->shared) : NULL;
+    if (!n)
+        return NULL;
+    return json_pack("{s:s,s:s,s:b}", "lineage", n->lineage, "path", n->file.path, "is_latest",
+                     own->shared_is_latest);
+}
+
 static json_t *describe_notebook(struct op *op)
 {
     struct notebook_entry *own = notebook_index_get(&op->index, op->lineage);
@@ -277,8 +288,8 @@ static json_t *describe_notebook(struct op *op)
                                             moved ? n->file.path : NULL, "unmatched",
                                             unclaimed && !n->file.inode.number));
     }
-    return json_pack("{s:o?,s:o,s:o}", "path", json_string(path), "others", others, "copies",
-                     list_copies(&op->index, own));
+    return json_pack("{s:o?,s:o,s:o,s:o*}", "path", json_string(path), "others", others, "copies",
+                     list_copies(&op->index, own), "shared", describe_shared(&op->index, own));
 }
 
 static void load_index(struct op *op)
@@ -324,6 +335,9 @@ static void decide(void *arg)
     }
     case OP_TRACK:
         notebook_index_track(&op->index, op->lineage, op->path, op->revive);
+        break;
+    case OP_SHARE:
+        notebook_index_share(&op->index, op->lineage, op->path);
         break;
     case OP_RENAME:
         notebook_index_rename(&op->index, op->path, op->to);
@@ -471,6 +485,22 @@ void notebook_track(struct lineages *ls, const char *lineage, const char *path, 
         op->lineage = xstrdup(lineage);
     }
     op->revive |= revive;
+}
+
+static void on_shared_head(void *arg, const struct err *e, struct head *h)
+{
+    autofree char *path = arg;
+    if (e)
+        log_warn("cannot record a shared kernel", "path", path, "reason", e->msg, NULL);
+    else if (h->path)
+        submit(h->ls, OP_SHARE, path, NULL)->lineage = xstrdup(h->id);
+    head_release(h);
+}
+
+void lineage_shared(struct lineages *ls, const char *kernel, const char *path)
+{
+    if (ls->notebooks)
+        head_open(ls, kernel, on_shared_head, xstrdup(path));
 }
 
 void lineage_written(struct lineages *ls, const char *path, bool created)

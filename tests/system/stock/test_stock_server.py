@@ -53,6 +53,20 @@ def test_recovery_and_history_across_a_rename(server):
     assert deleted["lineage"] not in server.api("GET", route).text
 
 
+def test_a_shared_kernel_is_recorded(server):
+    with closing(server.open("owner.ipynb")) as owner:
+        owner.run("x = 42")
+        guest = server.open("guest.ipynb")
+        guest.channels.close()
+        server.api("PATCH", f"api/sessions/{guest.session}", {"kernel": {"id": owner.kid}}, expect=200)
+        owner.run("%reitos tag last")  # waits for pending saves
+        histories = server.api("GET", "reitos/api/store/histories").json()["histories"]
+        assert "owner.ipynb" in [history["notebook"] for history in histories]  # the dashboard's link
+    with closing(server.open("guest.ipynb")) as guest:
+        hint, = guest.channels.execute("x").of("display_data")
+        assert "x is in owner.ipynb, whose kernel" in hint["content"]["data"]["text/plain"]
+
+
 @pytest.mark.extended
 def test_history_is_shared_with_reitosd(user, daemon_factory):
     server = StockServer(user)

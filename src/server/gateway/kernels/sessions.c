@@ -5,6 +5,7 @@
 #include "base/alloc.h"
 #include "gateway/kernels/kernels.h"
 #include "gateway/notebooks/merge.h"
+#include "history/lineage.h"
 
 #define STOP_MS 30000
 /* Of a path, name or type: they are told with every change of a kernel. */
@@ -248,6 +249,8 @@ static void start_for(struct gw *gw, struct http_req *r, json_t *record, const c
 
 static void attach(struct kernel *k, json_t *record)
 {
+    if (kernel_notebook(k) && !strcmp(json_get_str(record, "type", ""), "notebook"))
+        lineage_shared(k->gw->lineages, k->id, json_get_str(record, "path", ""));
     json_t *have = kernel_sessions(k);
     json_t *all = have ? json_copy(have) : json_array();
     json_array_append(all, record);
