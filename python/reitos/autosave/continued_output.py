@@ -54,6 +54,8 @@ class ContinuedOutput:
         crash = self._metadata.get(AUTOMATIC)
         if not crash or not self._transcript:
             line = message("continuing", count=autosave.count, savepoint=autosave.describe())
+            if IN_PLACE in self._metadata:  # the cell has a new number
+                line = message("continuing-in-place", savepoint=autosave.describe())
             self._notices.show(losses.join([line, *notes]), False)
             return
         when = time.strftime("at %H:%M", time.localtime(crash["time"]))
@@ -67,5 +69,8 @@ class ContinuedOutput:
 
     def end(self) -> None:
         self._publisher.unregister_hook(self._updates)
+        for bar in displays.take_final_bars():
+            if self._transcript:
+                self._transcript.publish("update_display_data", bar)
         if self._report and self._transcript and self._transcript.count_clears() > self._clears:
             self._transcript.publish("display_data", self._report)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import sys
 import weakref
 from collections.abc import Iterable
@@ -10,6 +11,8 @@ from typing import Any
 from reitos.autosave.transcript import WIDGET_VIEW, Output, widget_of
 
 _replayed: set[str] = set()  # widgets of with_new_bars(), until show_bars()
+_shown: list[Any] = []  # the widgets of all bars that the cell has shown again; their IDs name their displays
+BAR_WIDTH = 10  # characters, as in tqdm
 
 
 class FirstUpdates:
@@ -45,6 +48,17 @@ def _renew(bar: Any) -> None:
     bar.container = bar.status_printer(bar.fp, total, bar.desc, bar.ncols)
     bar.container.pbar, bar.colour = weakref.proxy(bar), colour
     bar.refresh()
+    _shown.append(bar.container)
+
+
+def _display_of(container: Any, is_live: bool = True) -> Output:
+    left, progress, right = container.children
+    filled = round(BAR_WIDTH * progress.value / (progress.max or 1))
+    text = html.unescape(f"{left.value}|{'█' * filled:{BAR_WIDTH}}|{right.value}").replace("\u2007", " ")
+    data: dict[str, Any] = {"text/plain": text}
+    if is_live:
+        data[WIDGET_VIEW] = {"version_major": 2, "version_minor": 0, "model_id": container.model_id}
+    return {"data": data, "metadata": {}, "transient": {"display_id": container.model_id}}
 
 
 def with_new_bars(outputs: list[Output]) -> list[Output]:
@@ -54,8 +68,7 @@ def with_new_bars(outputs: list[Output]) -> list[Output]:
         if (old := bar.container.model_id) in map(widget_of, outputs):
             _renew(bar)
             _replayed.add(bar.container.model_id)
-            view = {"version_major": 2, "version_minor": 0, "model_id": bar.container.model_id}
-            views[old] = {"data": {"text/plain": repr(bar.container), WIDGET_VIEW: view}, "metadata": {}}
+            views[old] = _display_of(bar.container)
     return [views.get(widget_of(output), output) for output in outputs]
 
 
@@ -64,5 +77,14 @@ def show_bars() -> None:
     for bar in _running_bars():
         if bar.container.model_id not in _replayed:
             _renew(bar)
-            sys.modules["IPython.display"].display(bar.container)
+            sys.modules["IPython.display"].display(bar.container, display_id=bar.container.model_id)
     _replayed.clear()
+
+
+def take_final_bars() -> list[Output]:
+    """Updates for the cell's end. A notebook that is reopened has only a widget's text, which would still show
+    the savepoint. A bar that has ended becomes text, because its widget does not outlast the kernel."""
+    remaining = [container for container in _shown if container.comm is not None]
+    _shown.clear()
+    return [_display_of(container, is_live=container.children[1].bar_style not in ("success", "danger"))
+            for container in remaining]

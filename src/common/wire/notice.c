@@ -12,10 +12,24 @@ static const struct {
     [NOTICE_WARNING] = {"warning", "245, 124, 0"},
 };
 
+/* NULL if the line has none. */
+static const char *find_closing_backtick(const char *opening)
+{
+    const char *end = opening + 1 + strcspn(opening + 1, "`\n");
+    return *end == '`' && end > opening + 1 ? end : NULL;
+}
+
 static void add_text(struct buf *html, const char *text)
 {
+    const char *code_end = NULL; /* the backtick that closes the current span */
     for (; *text; text++) {
-        if (*text == '\n')
+        if (*text == '`' && !code_end) {
+            code_end = find_closing_backtick(text);
+            buf_add(html, "%s", code_end ? "<code>" : "`");
+        } else if (text == code_end) {
+            code_end = NULL;
+            buf_add(html, "</code>");
+        } else if (*text == '\n')
             buf_add(html, "<br>");
         else if (*text == '<' || *text == '>' || *text == '&')
             buf_add(html, "&#%d;", *text);

@@ -225,6 +225,10 @@ def test_progress_widgets_are_shown_again(nb):
              for m in continued.of("display_data")]
     opened = {m["content"]["comm_id"] for m in continued.of("comm_open")}
     assert [view["model_id"] in opened for view in views if view] == [True] * 3
+    outer, inner = (m["content"] for m in continued.of("update_display_data"))  # the bars that were running
+    assert outer["transient"]["display_id"] == next(filter(None, views))["model_id"]
+    assert list(outer["data"]) == ["text/plain"] and "100%|██████████| 3/3" in outer["data"]["text/plain"]
+    assert "100%|██████████| 6/6" in inner["data"]["text/plain"]
 
 
 def test_order_that_cannot_be_reproduced_is_saved(nb):

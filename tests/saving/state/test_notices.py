@@ -38,6 +38,11 @@ def test_text_stays_text_and_only_two_lines_are_visible():
     assert content["data"]["text/plain"] == "a <i>{b}</i>\n&lt;\n<u>third Details: `%reitos details`"
 
 
+def test_commands_are_shown_as_code():
+    page = Page(Notice("Run `%reitos checkout <1>`, not ` this.").content()["data"]["text/html"])
+    assert "code" in page.tags and page.visible == "REITOS Run %reitos checkout <1>, not ` this."
+
+
 @pytest.mark.parametrize("cause, start", [
     ("crash", "The kernel crashed and was restored"),
     ("job-ended", "The job ended. The kernel was restored"),

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import html
 import os
+import re
 import traceback
 from typing import Any, NamedTuple
 
@@ -23,6 +24,11 @@ BOX = ('<div{title} class="reitos-Notice tex2jax_ignore mathjax_ignore" style="b
        'rgb({rgb}); background-color: rgba({rgb}, 0.1); padding: 4px 8px; margin: 2px 0; '
        'font-family: sans-serif; font-size: 13px; text-align: left"><b>REITOS</b> {body}</div>')
 COLOURS = {"info": "33, 150, 243", "warning": "245, 124, 0"}
+QUOTED_CODE = re.compile(r"`([^`\n]+)`")
+
+
+def _as_html(text: str) -> str:
+    return QUOTED_CODE.sub(r"<code>\1</code>", html.escape(text))
 
 
 class Notice(NamedTuple):
@@ -54,7 +60,7 @@ class Notice(NamedTuple):
 
     def _html(self) -> str:
         lines = self.text.split("\n")
-        body = "<br>".join(map(html.escape, lines[:VISIBLE_LINES]))
+        body = "<br>".join(map(_as_html, lines[:VISIBLE_LINES]))
         more = lines[VISIBLE_LINES:]
         folded = "\n".join([*more, self.details]).strip("\n")
         if not folded:
@@ -62,7 +68,7 @@ class Notice(NamedTuple):
         title = f"Details and {len(more)} more note{'s' * (len(more) > 1)}" if more else "Details"
         return (f'{body}<details><summary style="cursor: pointer; display: list-item">{title}</summary>'
                 '<pre style="white-space: pre-wrap; margin: 4px 0; background-color: transparent">'
-                f"{html.escape(folded)}</pre></details>")
+                f"{_as_html(folded)}</pre></details>")
 
 
 class Notices:
