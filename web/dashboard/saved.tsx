@@ -1,7 +1,7 @@
 /** The notebooks that have saved state, latest first. */
 import React, { useState } from 'react';
 
-import type { Storage } from '../common/api';
+import type { Storage, StoredHistory } from '../common/api';
 import { formatBytes, formatTime, plural } from '../common/format';
 import { usePoll } from './api';
 import { Card, Table } from './components';
@@ -10,18 +10,26 @@ import { Card, Table } from './components';
 const POLL_MS = 600_000;
 const MAX_ROWS = 10;
 
+/** `notebook` is its path below the server's root, and null if it lies elsewhere. */
+function NotebookName({ lineage, notebook, path, status }: StoredHistory): JSX.Element {
+  if (notebook && status === 'present') {
+    return <a href={`lab/tree/${notebook.split('/').map(encodeURIComponent).join('/')}`}>{notebook}</a>;
+  }
+  return <>{notebook ?? path ?? `Kernel ${lineage.slice(0, 8)}`}</>;
+}
+
 function Histories({ histories, stored }: Storage): JSX.Element {
   if (!histories.length) return <p className="note">Nothing yet. A notebook's variables are saved after each cell.</p>;
   const latest = [...histories].sort((a, b) => (b.last_saved ?? '').localeCompare(a.last_saved ?? '')).slice(0, MAX_ROWS);
   return (
     <>
       <Table columns={['Notebook', 'Last saved', 'Versions', 'Size']}>
-        {latest.map(({ lineage, notebook, path, last_saved, versions, bytes }) => (
-          <tr key={lineage}>
-            <td className="wrap">{notebook ?? path ?? `Kernel ${lineage.slice(0, 8)}`}</td>
-            <td>{last_saved && formatTime(last_saved)}</td>
-            <td>{versions}</td>
-            <td>{bytes === null ? 'damaged' : formatBytes(bytes)}</td>
+        {latest.map(history => (
+          <tr key={history.lineage}>
+            <td className="wrap"><NotebookName {...history} /></td>
+            <td>{history.last_saved && formatTime(history.last_saved)}</td>
+            <td>{history.versions}</td>
+            <td>{history.bytes === null ? 'damaged' : formatBytes(history.bytes)}</td>
           </tr>
         ))}
       </Table>

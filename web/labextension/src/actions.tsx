@@ -6,6 +6,7 @@ import React from 'react';
 import type { StoredHistory } from '../../common/api';
 import { errorMessage, formatBytes, plural } from '../../common/format';
 import { type KernelStatus, request, requestKernel } from './api';
+import { withCode, withQuotes } from './quoted-code';
 
 export const NOTICE_MS = 5000;
 
@@ -13,7 +14,7 @@ export async function reportFailure(title: string, operation: Promise<unknown>):
   try {
     await operation;
   } catch (error) {
-    await showErrorMessage(title, errorMessage(error));
+    await showErrorMessage(title, withQuotes(errorMessage(error)));
   }
 }
 
@@ -41,7 +42,7 @@ export async function runMagic(kernel: Kernel.IKernelConnection, ...words: strin
 }
 
 function preformatted(text: string): JSX.Element {
-  return <pre className="reitos-Output">{text}</pre>;
+  return <pre className="reitos-Output">{withCode(text)}</pre>;
 }
 
 async function confirm(title: string, body: string | JSX.Element, label: string, destroys = false): Promise<boolean> {
@@ -63,7 +64,7 @@ export async function showText(title: string, text: string): Promise<void> {
 function announce(title: string, output: string): void {
   const [first, ...rest] = output.split('\n');
   const details = { label: 'Details', callback: () => void showText(title, output) };
-  Notification.success(first, { autoClose: rest.length ? 3 * NOTICE_MS : NOTICE_MS, actions: rest.length ? [details] : [] });
+  Notification.success(withQuotes(first), { autoClose: rest.length ? 3 * NOTICE_MS : NOTICE_MS, actions: rest.length ? [details] : [] });
 }
 
 /** A line beyond the `usual` ones reports a loss or a difference, which must not pass unseen. */
@@ -85,6 +86,21 @@ export async function restoreVariable(kernel: Kernel.IKernelConnection, version:
 
 export async function resume(kernel: Kernel.IKernelConnection): Promise<void> {
   await announceOrShow('Resume', (await runMagic(kernel, 'resume')).replace(' Details: `%reitos details`', ''), 1);
+}
+
+export async function restartWithVariables(kernel: Kernel.IKernelConnection): Promise<void> {
+  try {
+    await runMagic(kernel, 'restart');
+  } catch (error) {
+    const [losses, hint] = errorMessage(error).split('\nTo restart anyway');
+    if (!hint) throw error;
+    if (!(await confirm('Restart anyway?', preformatted(losses), 'Restart', true))) return;
+    await runMagic(kernel, 'restart', '--force');
+  }
+  // This request starts the new process, which ends its status with what it has restored.
+  const outcome = /^The kernel was restarted.*/ms.exec(await runMagic(kernel, 'status'));
+  if (!outcome) throw new Error('The kernel has not restarted with its variables. The next cell will say why.');
+  await announceOrShow('Restart', outcome[0], 1);
 }
 
 export async function checkOut(kernel: Kernel.IKernelConnection, version: number | string): Promise<void> {

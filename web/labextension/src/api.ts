@@ -36,9 +36,11 @@ export interface Autosave {
   earlier_run?: boolean;
 }
 
-/** A cell that a crash or stop cut short, until it is continued, run again or dismissed. */
+/** A cell that ended early after a savepoint, until it is continued, run again or dismissed. */
 export interface Unfinished extends Autosave {
   count: number;
+  /** Absent after a crash or stop. Otherwise the variables are as the cell left them. */
+  cause?: 'error' | 'interrupt' | 'pause';
   /** Of its savepoint. */
   version: number;
   time: string;

@@ -1,50 +1,74 @@
-/** Continues an interrupted cell in place, so that the notebook's source stays valid on plain Jupyter. */
+/**
+ * Continues an unfinished cell in place, so that the notebook's source stays valid on plain Jupyter.
+ *
+ * The command is sent as a request of that cell, with its present text. The kernel either replays the output up to
+ * the savepoint and goes on, or refuses. After a refusal the cell gets its output and its number back.
+ */
+import { Notification } from '@jupyterlab/apputils';
 import { CodeCell } from '@jupyterlab/cells';
 import type { NotebookPanel } from '@jupyterlab/notebook';
+import { type Kernel, KernelMessage } from '@jupyterlab/services';
 
+import { message } from '../../common/messages';
+import { NOTICE_MS } from './actions';
 import type { Autosave } from './api';
+import { noticeCodeOf, removeContinueHints } from './outdated-output';
 
 const MAX_SOURCE_CHARACTERS = 2000; // as in python/reitos/kernel/status_file.py
-const INTERRUPTIONS = ['KernelDied', 'KeyboardInterrupt'];
 
 /** The cells whose request from this tab has no reply yet. */
 export const submitted = new WeakSet<CodeCell>();
+
+/** The kernel has not continued the cell, and has changed nothing. */
+export class Refusal extends Error {}
 
 export function codeCells({ content }: NotebookPanel): CodeCell[] {
   return content.widgets.filter(cell => cell instanceof CodeCell);
 }
 
+/** By its text if the ID is unknown, as in a notebook that stores no IDs. */
 export function findCell(panel: NotebookPanel, { source, cell_id }: Autosave): CodeCell | undefined {
-  const matches = codeCells(panel)
-    .filter(({ model }) => [...model.sharedModel.getSource()].slice(0, MAX_SOURCE_CHARACTERS).join('') === source);
-  return matches.find(({ model }) => model.id === cell_id) ?? matches[0];
+  const cells = codeCells(panel);
+  return cells.find(({ model }) => model.id === cell_id) ??
+    cells.find(({ model }) => [...model.sharedModel.getSource()].slice(0, MAX_SOURCE_CHARACTERS).join('') === source);
 }
 
-/** Sends the command as a request of the interrupted cell, which keeps its output until the kernel replays it. */
+function isClearing(received: KernelMessage.IIOPubMessage): boolean {
+  return KernelMessage.isClearOutputMsg(received) && !received.content.wait;
+}
+
+function announcesContinuing(received: KernelMessage.IIOPubMessage): boolean {
+  return KernelMessage.isDisplayDataMsg(received) && noticeCodeOf(received.content).startsWith('continuing');
+}
+
 export async function continueCell(panel: NotebookPanel, autosave: Autosave): Promise<void> {
   const kernel = panel.sessionContext.session?.kernel;
   if (!kernel) throw new Error('The notebook has no kernel.');
   const cell = findCell(panel, autosave);
-  if (!cell) {
-    throw new Error(`The cell was edited or deleted. Undo that, or continue its old code with: ${autosave.command}`);
-  }
+  if (!cell) throw new Error(`The cell was deleted. Undo that, or continue its old code with: ${autosave.command}`);
   if (submitted.has(cell)) return;
   const { model, outputArea } = cell;
-  const earlier = model.outputs.toJSON().filter(({ ename }) => !INTERRUPTIONS.includes(String(ename)));
+  const before = { outputs: model.outputs.toJSON(), count: model.executionCount, trusted: model.trusted };
+  const earlier = before.outputs.filter(({ output_type }) => output_type !== 'error');
   const future = kernel.requestExecute({ code: autosave.command, stop_on_error: true }, false, {
     ...model.metadata,
     cellId: model.id,
-    reitos_in_place: true
+    reitos_in_place: true,
+    reitos_source: model.sharedModel.getSource()
   });
   submitted.add(cell);
   outputArea.future = future; // clears the output
   for (const output of earlier) model.outputs.add(output);
   // Trust, which widgets and HTML need, must not extend to rich output that came from a file.
   if (earlier.every(({ data }) => !data)) model.trusted = true;
-  future.registerMessageHook(({ header, content }) => {
-    if (header.msg_type === 'clear_output' && 'wait' in content && !content.wait) {
+  let hasBegun = !autosave.resumable; // such a command always ends with an error
+  future.registerMessageHook(received => {
+    if (isClearing(received)) {
       model.outputs.clear();
       model.trusted = true;
+    } else if (announcesContinuing(received)) {
+      hasBegun = true;
+      removeContinueHints(codeCells(panel).filter(other => other !== cell));
     }
     return true;
   });
@@ -52,11 +76,35 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
   model.executionCount = null;
   cell.setPrompt('*');
   try {
-    model.executionCount = (await future.done).content.execution_count;
+    const { content } = await future.done;
+    if (hasBegun || content.status === 'ok') {
+      model.executionCount = content.execution_count;
+      return;
+    }
+    model.trusted = before.trusted;
+    model.outputs.fromJSON(before.outputs);
+    model.executionCount = before.count;
+    if (content.status === 'error') throw new Refusal(content.evalue || content.ename);
   } catch (error) {
-    if (!future.isDisposed) throw error; // otherwise the user has restarted the kernel or rerun the cell
+    // Otherwise the user has restarted the kernel or rerun the cell.
+    if (error instanceof Refusal || !future.isDisposed) throw error;
   } finally {
     submitted.delete(cell);
     if (!cell.isDisposed && outputArea.future === future) cell.setPrompt(String(model.executionCount ?? ''));
   }
+}
+
+/** The cell goes on until its next savepoint. */
+export async function pauseCell(kernel: Kernel.IKernelConnection): Promise<void> {
+  // JupyterLab's types admit only the standard messages.
+  const reply = await kernel.sendControlMessage(KernelMessage.createMessage<KernelMessage.IDebugRequestMsg>({
+    msgType: 'reitos_pause_request' as 'debug_request',
+    channel: 'control',
+    session: kernel.clientId,
+    username: kernel.username,
+    content: {} as never
+  }), true).done;
+  const { status, evalue } = reply.content as { status?: string; evalue?: string };
+  if (status !== 'ok') throw new Error(evalue);
+  Notification.info(message('cell-pausing'), { autoClose: NOTICE_MS });
 }

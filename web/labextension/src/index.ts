@@ -5,14 +5,16 @@ import { PageConfig, URLExt } from '@jupyterlab/coreutils';
 import { INotebookTracker, type NotebookPanel } from '@jupyterlab/notebook';
 import type { Kernel } from '@jupyterlab/services';
 import { IStatusBar } from '@jupyterlab/statusbar';
+import { type LabIcon, pauseIcon } from '@jupyterlab/ui-components';
 
-import { recompute, releaseResources, reportFailure, showStatus, tagVersion, undoCell } from './actions';
+import { recompute, releaseResources, reportFailure, restartWithVariables, showStatus, tagVersion, undoCell } from './actions';
 import type { KernelStatus } from './api';
-import { continueCell } from './continue';
+import { codeCells, continueCell, pauseCell } from './continue';
 import { HistoryPanel } from './history';
 import { followMissedOutput } from './missed';
 import { StatusMonitor } from './monitor';
 import { announceDisabledExtensions, announceMirrorDamage, announceRecovery } from './notifications';
+import { hasCrashed, removeLostBars } from './outdated-output';
 import { OutputReattacher } from './reattach';
 import { pickResources } from './resources';
 import { ResumeBar } from './resume-bar';
@@ -30,6 +32,8 @@ interface Target {
 /** A command on the current notebook. By default it is enabled if the kernel saves its state. */
 interface KernelCommand {
   label: string;
+  caption?: string;
+  icon?: LabIcon;
   run(target: Target): Promise<unknown>;
   isEnabled?(target: Target): unknown;
 }
@@ -55,6 +59,18 @@ const KERNEL_COMMANDS: Record<string, KernelCommand> = {
       report?.unfinished ? continueWithQueue(panel, report.unfinished) : report?.autosave && continueCell(panel, report.autosave),
     isEnabled: ({ status }) => unfinishedOf(status) ?? (status.report?.autosave && !status.report.autosave.earlier_run)
   },
+  'reitos:pause': {
+    label: 'Pause Cell',
+    caption: 'Pause the running cell at its next savepoint, to continue it later',
+    icon: pauseIcon,
+    run: ({ kernel }) => pauseCell(kernel),
+    isEnabled: ({ status }) => status.keeps_state && status.state === 'busy'
+  },
+  'reitos:restart': {
+    label: 'Restart and Keep Variables',
+    run: ({ kernel }) => restartWithVariables(kernel),
+    isEnabled: ({ status }) => status.keeps_state && status.state !== 'busy'
+  },
   'reitos:dismiss-unfinished': {
     label: 'Dismiss Unfinished Cell',
     run: ({ kernel }) => dismissUnfinished(kernel),
@@ -79,7 +95,7 @@ const KERNEL_COMMANDS: Record<string, KernelCommand> = {
 };
 
 function addKernelCommands({ commands }: JupyterFrontEnd, monitor: StatusMonitor): void {
-  for (const [id, { label, run, isEnabled }] of Object.entries(KERNEL_COMMANDS)) {
+  for (const [id, { label, caption, icon, run, isEnabled }] of Object.entries(KERNEL_COMMANDS)) {
     const findTarget = (): Target | null => {
       const { panel, kernel, status } = monitor;
       const target = panel && kernel && status && { panel, kernel, status };
@@ -87,6 +103,8 @@ function addKernelCommands({ commands }: JupyterFrontEnd, monitor: StatusMonitor
     };
     commands.addCommand(id, {
       label,
+      caption,
+      icon: ({ toolbar }) => (toolbar ? icon : undefined),
       isEnabled: () => findTarget() !== null,
       execute: async () => {
         const target = findTarget();
@@ -114,6 +132,9 @@ function activateInterface(
   for (const announce of [announceRecovery, announceMirrorDamage]) monitor.changed.connect(announce);
   tracker.widgetAdded.connect((_, panel) => staleCells.set(panel, new StaleCells(panel, monitor)));
   tracker.widgetAdded.connect((_, panel) => new ResumeBar(panel, monitor));
+  tracker.widgetAdded.connect((_, panel) => {
+    void panel.context.ready.then(() => codeCells(panel).filter(hasCrashed).forEach(removeLostBars));
+  });
   markUnfinishedCell(monitor);
   guardLaterCells(monitor);
   void app.restored.then(announceDisabledExtensions);

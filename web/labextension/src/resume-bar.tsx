@@ -1,6 +1,6 @@
 /**
- * A bar above a notebook whose kernel is empty although there are saved variables: its own, or those of the
- * notebook that it was copied from. It stays until the user chooses, or runs a cell, which also decides.
+ * A bar above a notebook whose kernel is empty although there are saved variables: its own, or those of a notebook
+ * that it was copied from or whose kernel it used. It stays until the user chooses, or runs a cell, which also decides.
  */
 import { NotebookActions, type NotebookPanel } from '@jupyterlab/notebook';
 import type { Kernel } from '@jupyterlab/services';
@@ -20,10 +20,18 @@ interface Offer {
   decline?(): Promise<unknown>;
 }
 
-/** For the original of a copy. */
+interface Relative {
+  lineage: string;
+  path: string;
+  /** Of a shared kernel: this notebook has saved no version of its own since. */
+  is_latest?: boolean;
+}
+
+/** For variables in the history of another notebook. */
 interface Search {
   kernelId: string;
-  offer?: Offer | null;
+  shared?: Offer | null;
+  original?: Offer | null;
 }
 
 function findOwnOffer(kernel: Kernel.IKernelConnection, { report, restorable }: KernelStatus): Offer | null {
@@ -39,14 +47,14 @@ function findOwnOffer(kernel: Kernel.IKernelConnection, { report, restorable }: 
   return { text: describe(restorable.cause, restorable.saved), accept: () => restore(kernel, restorable.version) };
 }
 
-async function findOriginal(kernel: Kernel.IKernelConnection): Promise<Offer | null> {
-  type Related = { copies?: { lineage: string; path: string }[] };
-  const { copies = [] } = await requestKernel<Related>(kernel.id, 'versions?what=notebook');
-  for (const { lineage, path } of copies) {
+async function offerFirst(
+  kernel: Kernel.IKernelConnection, code: 'copy-offer' | 'shared-kernel-offer', relatives: Relative[]
+): Promise<Offer | null> {
+  for (const { lineage, path } of relatives) {
     try {
       const shown = await requestKernel<Version>(kernel.id, `versions?what=show&version=${lineage}:head`);
       const time = formatTime(shown.started ?? '');
-      const text = message('copy-offer', { notebook: path.replace(/.*\//, ''), time });
+      const text = message(code, { notebook: path.replace(/.*\//, ''), time });
       return { text, accept: () => restore(kernel, `${lineage}:${shown.version}`) };
     } catch (error) {
       if (!(error instanceof HttpError && error.status === 404)) throw error; // 404: it has saved nothing
@@ -55,9 +63,15 @@ async function findOriginal(kernel: Kernel.IKernelConnection): Promise<Offer | n
   return null;
 }
 
+async function search(kernel: Kernel.IKernelConnection, result: Search): Promise<void> {
+  const { copies = [], shared } = await requestKernel<{ copies?: Relative[]; shared?: Relative }>(kernel.id, 'versions?what=notebook');
+  result.shared = await offerFirst(kernel, 'shared-kernel-offer', shared?.is_latest ? [shared] : []);
+  result.original = await offerFirst(kernel, 'copy-offer', copies);
+}
+
 export class ResumeBar extends ReactWidget {
   private offer: Offer | null = null;
-  private original: Search | null = null;
+  private search: Search | null = null;
   private isWorking = false;
 
   constructor(private readonly panel: NotebookPanel, private readonly monitor: StatusMonitor) {
@@ -88,16 +102,15 @@ export class ResumeBar extends ReactWidget {
     const [decided, recovery] = [sessionStorage.getItem(this.storageKey), status?.report?.recovery];
     const isDecided = recovery?.deferred ? decided === recovery.id : decided;
     if (!kernel || !status?.keeps_state || isDecided) return this.setOffer(null);
-    if (!status.empty_history) return this.setOffer(findOwnOffer(kernel, status));
-    if (this.original?.kernelId !== kernel.id) {
-      const original: Search = { kernelId: kernel.id };
-      this.original = original;
-      findOriginal(kernel).then(offer => {
-        original.offer = offer;
-        this.follow();
-      }, error => console.warn('REITOS cannot look for the original of this notebook:', error));
+    const own = findOwnOffer(kernel, status);
+    if (!own && !status.empty_history) return this.setOffer(null);
+    if (this.search?.kernelId !== kernel.id) {
+      this.search = { kernelId: kernel.id };
+      search(kernel, this.search).then(() => this.follow(),
+        error => console.warn('REITOS cannot look for variables in related notebooks:', error));
     }
-    this.setOffer(this.original.offer ?? null);
+    const { shared, original } = this.search;
+    this.setOffer(shared ? { ...shared, decline: own?.decline } : own ?? original ?? null);
   }
 
   private setOffer(offer: Offer | null): void {

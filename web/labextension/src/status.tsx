@@ -1,4 +1,5 @@
 /** The status item: whether the kernel's state is saved and mirrored, and whether it has a GPU. */
+import type { NotebookPanel } from '@jupyterlab/notebook';
 import { ReactWidget } from '@jupyterlab/ui-components';
 import React from 'react';
 
@@ -8,7 +9,7 @@ import { reportFailure } from './actions';
 import type { KernelStatus, Mirror } from './api';
 import type { StatusMonitor } from './monitor';
 import { protectKernel } from './protect';
-import { describeUnfinished, unfinishedOf } from './unfinished';
+import { countOf, describeUnfinished, unfinishedOf } from './unfinished';
 
 interface Indication {
   tone: 'good' | 'active' | 'warning' | 'bad' | 'neutral';
@@ -43,7 +44,7 @@ export function describeMirror({ folder, state, reason, notice, mirrored_until }
   return { tone: notice ? 'warning' : 'good', label: 'Mirrored', detail: detail(`All saved versions are in ${folder}.`) };
 }
 
-function describeSave(status: KernelStatus): Indication {
+function describeSave(panel: NotebookPanel | null, status: KernelStatus): Indication {
   const { state, keeps_state, report, versions } = status;
   if (state === 'starting' || state === 'restarting') {
     return { tone: 'active', label: 'Starting…', detail: 'The kernel is starting.' };
@@ -61,8 +62,9 @@ function describeSave(status: KernelStatus): Indication {
   }
   const unfinished = unfinishedOf(status);
   if (unfinished) {
-    const detail = `${describeUnfinished(unfinished)} Click to continue or dismiss it.`;
-    return { tone: 'warning', label: `Cell [${unfinished.count}] unfinished`, detail };
+    const detail = `${describeUnfinished(panel, unfinished)} Click to continue or dismiss it.`;
+    const word = unfinished.cause === 'pause' ? 'paused' : 'unfinished';
+    return { tone: 'warning', label: `Cell [${countOf(panel, unfinished)}] ${word}`, detail };
   }
   const version = versions?.version ?? report?.version;
   if (state === 'busy' && report?.running) {
@@ -149,7 +151,7 @@ export class StatusItem extends ReactWidget {
     const lease = describeLease(status);
     return (
       <>
-        <Indicator {...describeSave(status)} onClick={this.showHistory} />
+        <Indicator {...describeSave(panel, status)} onClick={this.showHistory} />
         {mirror && <Indicator {...describeMirror(mirror)} onClick={this.showHistory} />}
         {lease && <Indicator {...lease} onClick={this.showDashboard} />}
       </>

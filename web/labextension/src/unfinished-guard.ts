@@ -1,5 +1,5 @@
 /**
- * Asks before running a cell that uses what an unfinished cell above it changes.
+ * Asks before running a cell that uses what an unfinished cell above it changes, if a crash or stop took those changes away.
  *
  * It compares words, because a reopened notebook's kernel has not loaded its state yet. JupyterLab's
  * signals cannot cancel a run, so it wraps CodeCell.execute. Cells are still submitted in order.
@@ -10,9 +10,9 @@ import type { NotebookPanel } from '@jupyterlab/notebook';
 
 import { message } from '../../common/messages';
 import type { Unfinished } from './api';
-import { codeCells, submitted } from './continue';
+import { codeCells, findCell, submitted } from './continue';
 import type { StatusMonitor } from './monitor';
-import { locate, unfinishedOf } from './unfinished';
+import { countOf, unfinishedOf } from './unfinished';
 
 const WORD = /[\p{ID_Start}_]\p{ID_Continue}*/gu;
 const DEFINITION = /^(?:(?:async +)?def +|class +|(?=\S+ *= *lambda\b))(\p{ID_Continue}+)/u;
@@ -36,7 +36,7 @@ function withUsers(names: string[], cells: CodeCell[]): Set<string> {
 
 function findUses(panel: NotebookPanel, cell: CodeCell, unfinished: Unfinished): string[] {
   const cells = codeCells(panel);
-  const owner = locate(panel, unfinished);
+  const owner = findCell(panel, unfinished);
   const source = cell.model.sharedModel.getSource();
   if (!owner || submitted.has(owner) || cells.indexOf(cell) <= cells.indexOf(owner)) return [];
   if (/^%reitos\b/m.test(source)) return [];
@@ -44,7 +44,7 @@ function findUses(panel: NotebookPanel, cell: CodeCell, unfinished: Unfinished):
   return [...new Set(wordsOf(source))].filter(word => changed.has(word));
 }
 
-async function ask(names: string[], { count }: Unfinished): Promise<boolean> {
+async function ask(names: string[], count: number): Promise<boolean> {
   const { button } = await showDialog({
     title: 'Run this cell anyway?',
     body: message('cell-uses-unfinished', { names: names.slice(0, MAX_NAMES).join(', '), count }),
@@ -61,9 +61,9 @@ export function guardLaterCells(monitor: StatusMonitor): void {
   const guarded: typeof execute = async (cell, ...rest) => {
     const { panel, status } = monitor;
     const unfinished = unfinishedOf(status);
-    if (!question && panel && unfinished) {
+    if (!question && panel && unfinished && !unfinished.cause) {
       const names = findUses(panel, cell, unfinished);
-      if (names.length) question = ask(names, unfinished).finally(() => (question = undefined));
+      if (names.length) question = ask(names, countOf(panel, unfinished)).finally(() => (question = undefined));
     }
     if (question && !(await question)) throw new Error('Canceled'); // JupyterLab expects this word
     submitted.add(cell);

@@ -11,21 +11,28 @@ import { plural } from '../../common/format';
 import { message } from '../../common/messages';
 import { reportFailure } from './actions';
 import { type KernelStatus, request, type Unfinished } from './api';
-import { codeCells, continueCell, findCell } from './continue';
+import { codeCells, continueCell, findCell, Refusal } from './continue';
 import type { StatusMonitor } from './monitor';
+import { removeLostBars, shortenCrash } from './outdated-output';
+import { withCode } from './quoted-code';
+
+const TEXTS = { error: 'offer-after-error', interrupt: 'offer-after-interrupt', pause: 'offer-after-pause' } as const;
 
 /** Undefined while its savepoint is being loaded. */
 export function unfinishedOf(status: KernelStatus | null): Unfinished | undefined {
   return status?.report?.running?.savepoint?.continued_from ? undefined : status?.report?.unfinished;
 }
 
-export function describeUnfinished({ count, time }: Unfinished): string {
-  return message('cell-unfinished', { count, saved: time });
+/** The number beside the cell, which is newer than that of its savepoint once it has been continued. */
+export function countOf(panel: NotebookPanel | null, unfinished: Unfinished): number {
+  const cell = panel && findCell(panel, unfinished);
+  return cell?.model.executionCount ?? unfinished.count;
 }
 
-/** Also if it was edited. */
-export function locate(panel: NotebookPanel, unfinished: Unfinished): CodeCell | undefined {
-  return findCell(panel, unfinished) ?? codeCells(panel).find(({ model }) => model.id === unfinished.cell_id);
+export function describeUnfinished(panel: NotebookPanel | null, unfinished: Unfinished): string {
+  const { cause, resumable, time } = unfinished;
+  const code = cause && resumable ? TEXTS[cause] : undefined;
+  return message(code ?? 'cell-unfinished', { count: countOf(panel, unfinished), saved: time });
 }
 
 function queuedCells(panel: NotebookPanel, { queued, resumable, cell_id }: Unfinished): CodeCell[] {
@@ -72,6 +79,7 @@ export async function chooseAutoContinue(): Promise<void> {
 function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfinished }): JSX.Element {
   const [isAutomatic, setAutomatic] = useState(true);
   const [isActing, setActing] = useState(false);
+  const [refusal, setRefusal] = useState('');
   useEffect(() => {
     autoContinue().then(setAutomatic, error => console.warn('REITOS: cannot read auto-continue', error));
   }, []);
@@ -79,21 +87,28 @@ function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfini
   const button = (label: string, action: () => Promise<unknown>, title?: string) => {
     const onClick = () => {
       setActing(true);
-      void reportFailure(`${label} failed`, action()).then(() => setActing(false));
+      setRefusal('');
+      const attempt = action().catch(error => {
+        if (!(error instanceof Refusal)) throw error;
+        setRefusal(error.message); // a dialog would hide the line that it names
+      });
+      void reportFailure(`${label} failed`, attempt).then(() => setActing(false));
     };
     return <button disabled={isActing} title={title} onClick={onClick}>{label}</button>;
   };
-  const { resumable, inexact } = unfinished;
+  const { cause, resumable, inexact } = unfinished;
   const queued = queuedCells(panel, unfinished).length;
   const all = () => continueWithQueue(panel, unfinished);
+  const offersAutomatic = !cause && resumable && !inexact && !isAutomatic;
   const single = queued ? 'Continue Only This Cell' : 'Continue';
   return (
     <div className="reitos-Unfinished" role="status">
-      <p>{describeUnfinished(unfinished)}</p>
+      <p>{describeUnfinished(panel, unfinished)}</p>
+      {refusal && <p role="alert"><b>Not continued:</b> {withCode(refusal)}</p>}
       {inexact && <p><b>{message('cell-continues-inexactly', { why: inexact })}</b></p>}
       {queued > 0 && button(`Continue and Run ${plural(queued, 'Queued Cell')}`, all)}
       {button(resumable ? single : 'Restore Its Variables', () => continueCell(panel, unfinished))}
-      {resumable && !inexact && !isAutomatic && button('Always Continue Automatically', () => autoContinue(true).then(all),
+      {offersAutomatic && button('Always Continue Automatically', () => autoContinue(true).then(all),
         'Continues now, and after later crashes of any notebook without asking')}
       {kernel && button('Dismiss', () => dismissUnfinished(kernel), 'Its progress stays in the history')}
     </div>
@@ -109,14 +124,18 @@ export function UnfinishedOffer({ monitor: { panel, status } }: { monitor: Statu
 /** Keeps the offer below the cell's output. */
 export function markUnfinishedCell(monitor: StatusMonitor): void {
   let mark: ReactWidget | undefined;
-  let version: number | undefined;
+  let shown = '';
   monitor.changed.connect(({ panel, status }) => {
     const unfinished = unfinishedOf(status);
-    const cell = panel && unfinished && locate(panel, unfinished);
-    if (cell && mark?.parent === cell && version === unfinished.version) return;
+    const cell = panel && unfinished && findCell(panel, unfinished);
+    if (cell && mark?.parent === cell && shown === JSON.stringify(unfinished)) return;
     mark?.dispose();
     if (!cell || cell.isPlaceholder()) return;
-    [mark, version] = [ReactWidget.create(<Offer panel={panel} unfinished={unfinished} />), unfinished.version];
+    if (!unfinished.cause) {
+      shortenCrash(cell);
+      removeLostBars(cell);
+    }
+    [mark, shown] = [ReactWidget.create(<Offer panel={panel} unfinished={unfinished} />), JSON.stringify(unfinished)];
     (cell.layout as PanelLayout).addWidget(mark);
   });
 }

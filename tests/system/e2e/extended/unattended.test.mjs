@@ -44,6 +44,7 @@ async function checkUnfinished(lab, kind) {
   await lab.indicator('Cell [2] unfinished').click();
   await lab.page.locator('.reitos-History').getByText('Continue and Run 2 Queued Cells').waitFor();
   await pictureBothThemes(lab, `${kind} unfinished`);
+  assert.doesNotMatch(await lab.cell(1).innerText(), /Error displaying widget|0\/5|%reitos continue/);
   await lab.run(3);
   await lab.output(3, 'the end').waitFor();
   await lab.run(2);
@@ -97,7 +98,8 @@ for (const [kind, kernel] of [['reitosd', 'python3'], ['stock', 'reitos-python3'
       await page.evaluate(() => window.jupyterapp.shell.currentWidget.context.save());
       const [line, bar, log, ...rest] = JSON.parse(readFileSync(file, 'utf8')).cells[1].outputs;
       assert.match(String(line.data['text/plain']), /^The kernel crashed at .* continued automatically/);
-      assert.ok(bar.data['application/vnd.jupyter.widget-view+json']);
+      assert.deepEqual(Object.keys(bar.data), ['text/plain']);
+      assert.match(String(bar.data['text/plain']), /^100%.* 5\/5/);
       assert.match(log.text.join(''), LOG);
       assert.deepEqual(rest, []);
     } finally {
