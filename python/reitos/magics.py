@@ -156,7 +156,7 @@ class Commands:
             print("Saving is off. Run `%reitos on` to enable it.")
         print(self.describe_saved(s))
         if k.queue.is_durable():
-            print(f"  On disk as version {s['version']} (durable).")  # scripts wait for these words
+            print(f"  On disk as version {s['version']}.")  # scripts wait for these words
         elif s["durable_cell"]:
             print(f"  Last saved cell: [{s['durable_cell']}]")
         if not s["connected"]:
@@ -179,7 +179,8 @@ class Commands:
             print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         if s["connected"] and not s["off"]:
             print(f"  {describe_interval(k.autosave.interval, k.saver.state.savepoint_cost)}")
-        for line in k.autosave.savepoints.status():
+        unfinished = k.status_file.unfinished.describe()
+        for line in [unfinished] if unfinished else k.autosave.savepoints.status():
             print(f"  {line}")
         for why in k.idle.reasons():
             print(f"  The kernel cannot sleep: {why}")

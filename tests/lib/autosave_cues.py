@@ -7,6 +7,7 @@ import math
 import os
 import signal
 import sys
+import time
 
 from reitos.autosave import service
 from reitos.state import kernel
@@ -49,3 +50,15 @@ def save_if(condition, name="save"):
 def kill_if(condition, name="kill"):
     if condition and first_time(name):
         kill_now()
+
+
+def hold_if(condition, name="hold"):
+    """Waits, outside any loop that could be saved, for an interrupt or until the next boundary is watched."""
+    def is_watched():
+        time.sleep(0.01)
+        return sys.gettrace() is not None
+
+    if condition and first_time(name):
+        list(iter(is_watched, True))
+        for offsets in sys.gettrace().values():
+            offsets.ready_at = 0

@@ -45,7 +45,7 @@ def wait_until_saved(channels, ask, compared=True, timeout=DEADLINE):
     while True:
         request, said = ask()
         asked = time.monotonic()
-        if "(durable)" in said and not (compared and "to be compared" in said):
+        if "On disk as version" in said and not (compared and "to be compared" in said):
             return said
         left = started + timeout - asked
         assert left > 0, f"timed out after {timeout} s waiting for the save\n{said}"

@@ -5,10 +5,11 @@ import shutil
 from pathlib import Path
 
 from daemon import Daemon
+from jupyter_ws import Result
 from live_notebook import Notebook
-from waiting import scaled
+from waiting import DEADLINE, scaled, wait_until
 
-CUES = "from autosave_cues import save_if, kill_if"
+CUES = "from autosave_cues import save_if, kill_if, hold_if"
 
 
 def start_daemon(env=None, **options):
@@ -24,6 +25,29 @@ def install_cues(home):
     return str(home / "site-packages")
 
 
+def request_pause(notebook):
+    """Returns the reply's content, and the other messages that came before it."""
+    request, others = notebook.c.request("reitos_pause_request", channel="control"), []
+    while True:
+        message = notebook.c.recv(DEADLINE)
+        if message["channel"] == "control" and message["parent_header"]["msg_id"] == request:
+            return message["content"], others
+        others.append(message)
+
+
+def pause(notebook, request):
+    """Returns the result of the running request. Its reply may overtake that to the pause."""
+    reply, earlier = request_pause(notebook)
+    assert reply == {"status": "ok"}
+    messages = [message for message in earlier if message["parent_header"].get("msg_id") == request]
+    while not (any(message["channel"] == "shell" for message in messages)
+               and any(message["content"].get("execution_state") == "idle" for message in messages)):
+        message = notebook.c.recv(DEADLINE)
+        if message["parent_header"].get("msg_id") == request:
+            messages.append(message)
+    return Result(messages)
+
+
 class LongCellNotebook(Notebook):
     def __init__(self, daemon, folder):
         super().__init__(daemon, f"{folder}/a.ipynb")
@@ -34,6 +58,12 @@ class LongCellNotebook(Notebook):
         result = self.c.execute(code, timeout=scaled(300))
         assert [m["content"]["ename"] for m in result.of("error")] == ["KernelDied"], [
             (m["content"]["ename"], m["content"]["evalue"]) for m in result.of("error")]
+
+    def run_until_held(self, code, cell_id=None):
+        """Returns the request, once the cell is in hold_if()."""
+        request = self.c.execute_async(code, cell_id)
+        wait_until((self.folder / "cue-hold").exists, "the cell to wait", scaled(300))
+        return request
 
     def undisturbed(self, setup, cell, result):
         """The value of the expression `result` after the cells."""

@@ -71,7 +71,7 @@ class Testbed:
             return pool.submit(asyncio.run, asyncio.wait_for(self._execute(code), TIMEOUT_SECONDS)).result()
 
     def wait_until_saved(self) -> None:
-        self._wait_for("a durable version", lambda: "(durable)" in self.run("%reitos status"))
+        self._wait_for("a durable version", lambda: "On disk as version" in self.run("%reitos status"))
 
     def kernel_node(self) -> str:
         pid = int(self.run("print(__import__('os').getpid())").split()[-1])

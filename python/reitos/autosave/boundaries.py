@@ -29,11 +29,14 @@ def site_of(levels: list[Level]) -> Site:
 class Boundaries:
     """For the main thread only. on_boundary() gets the levels of a cell that is between two iterations.
 
-    guarded(action) runs the action, and logs its errors.
+    guarded(action) runs the action, and logs its errors. While frames are watched, on_statement() precedes each
+    top-level statement.
     """
 
     def __init__(self, code: CellCode, shell: Any, on_boundary: Callable[[list[Level]], None],
-                 guarded: Callable[[Callable[[], object]], None]) -> None:
+                 guarded: Callable[[Callable[[], object]], None],
+                 on_statement: Callable[[], None] = lambda: None) -> None:
+        self._on_statement = on_statement
         self._code, self._shell, self._on_boundary, self._guarded = code, shell, on_boundary, guarded
         self._watcher = Watcher(self._on_frame, lambda frame: guarded(lambda: self._on_offset(frame)))
         self._avoided: set[Site] = set()
@@ -79,6 +82,8 @@ class Boundaries:
             if frame.f_back not in self._watcher or call_stack.is_library(code) or code in self._called:
                 return
             self._called.add(code)  # examining every call would slow the cell down
+        else:
+            self._on_statement()
         self._guarded(lambda: self._add_frames(frame, 0.0, renews=False))
 
     def _on_offset(self, frame: types.FrameType) -> None:

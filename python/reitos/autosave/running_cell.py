@@ -19,6 +19,8 @@ from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.execution import AutosaveRecord, Execution
+from reitos.autosave.interrupts import Interrupts
+from reitos.autosave.pause import Pause
 from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
 from reitos.autosave.schedule import Schedule
@@ -61,6 +63,8 @@ class RunningCell:
         self._notices, self._saver = notices, saver
         self.schedule = Schedule(interval)
         self.pause_delay = PauseDelay(self.schedule)
+        self.pause = Pause(self.schedule, queue, notices)
+        self.interrupts = Interrupts()  # those since its last resumable savepoint
         self.source, self.count = cells.source, cells.count
         self.shell = shell
         self.namespace: dict[str, Any] = shell.user_ns
@@ -70,7 +74,8 @@ class RunningCell:
         self.capturing: Event[[]] = Event()  # it is at a boundary; a subscriber may raise NotResumable
         self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
-        self._boundaries = Boundaries(self.code, shell, self._on_boundary, self._guarded)
+        self._boundaries = Boundaries(self.code, shell, self._on_boundary, self._guarded,
+                                      self.pause.raise_if_swallowed)
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # since the last poll
         self._is_busy = self._is_polled = self._is_closed = self._has_final_attempt = False
@@ -107,6 +112,15 @@ class RunningCell:
         self._is_closed, self.resumption = True, None
         self.pause_delay.withdraw()
         self._boundaries.stop()
+        self.interrupts.stop()
+        self.pause.close()
+
+    def watch_interrupts(self) -> None:
+        """Call it once the cell has a savepoint to return to."""
+        try:
+            self.interrupts.start()
+        except OSError as error:
+            self._notices.log(f"cell [{self.count}] counts as finished if it catches an interrupt: {error}")
 
     def _guarded(self, action: Callable[[], object]) -> None:
         """A failure of autosave must not fail the cell."""
@@ -143,12 +157,21 @@ class RunningCell:
 
     def _on_poll(self, library_ready_at: float) -> None:
         self._is_polled = False
-        if self._is_busy or self.code.root is None or not self.schedule.resumable_is_due():
+        if self._is_busy or self.code.root is None or self.pause.error is not None:
+            return
+        if not self.schedule.resumable_is_due():
             return
         self.watch(library_ready_at)
         if self._boundaries.is_futile() and not self.schedule.urgent:
             self._boundaries.stop()  # tracing slows Python code down
             self.execution.decline(self._last_obstacle)
+            self._refuse_pause(self._last_obstacle)
+        self.pause.explain_delay(self.execution.obstacle)
+
+    def _refuse_pause(self, obstacle: str) -> None:
+        if self.pause.is_pending:
+            self.pause.refuse(obstacle)
+            self._saver.status_changed.emit()
 
     def watch(self, library_ready_at: float) -> None:
         def start() -> None:
@@ -185,8 +208,11 @@ class RunningCell:
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 
     def _on_boundary(self, levels: list[Level]) -> None:
+        self.pause.raise_if_swallowed()
+        if is_interrupted := self.interrupts.check():
+            self.schedule.postpone()
         with self.pause_delay.boundary():
-            if self.pause_delay.was_missed() and not self.schedule.resumable_is_due():
+            if (is_interrupted or self.pause_delay.was_missed()) and not self.schedule.resumable_is_due():
                 self._boundaries.stop()
             else:
                 self._save_at_boundary(levels)
@@ -213,7 +239,11 @@ class RunningCell:
             self._decline(str(error))
             self._save_snapshot(where)
         else:
-            self._save(frames, where, lambda found: self._find_obstacle(frames, levels, found))
+            is_resumable = self._save(frames, where, lambda found: self._find_obstacle(frames, levels, found))
+            try:
+                self.pause.after_save(where, is_resumable)
+            finally:
+                self._saver.status_changed.emit()  # also with the cost of the save
             if site in self._obstacles and len(levels) > 1:  # the obstacle may end with this call
                 self.schedule.allow_retry()
         self._boundaries.skip(frame)
@@ -261,10 +291,13 @@ class RunningCell:
             self._save(None, where, lambda _: self._last_obstacle)
 
     def _can_save(self, waiting_max: int) -> bool:
-        return not self.saving and self._saver.can_autosave(math.inf if self.schedule.urgent else waiting_max)
+        if self.saving or self.pause.error is not None:
+            return False
+        return self._saver.can_autosave(math.inf if self.schedule.urgent else waiting_max)
 
     def _save(self, frames: Position | None, where: str,
-              find_obstacle: Callable[[Findings], str | None]) -> None:
+              find_obstacle: Callable[[Findings], str | None]) -> bool:
+        """Returns whether the cell can continue from the savepoint."""
         started = time.monotonic()
         record = AutosaveRecord(self.execution, self.shell, where, lambda: find_obstacle(found))
         self.saving = True
@@ -279,7 +312,7 @@ class RunningCell:
                                                 "transcript": self.execution.capture_output(),
                                                 "written": self.execution.capture_files()}
                 self._saver.state.note_code(self.source)
-                if self.schedule.requested:
+                if self.schedule.requested or self.schedule.pausing:
                     self._saver.state.note_code(None)  # no later comparison finds what the code does not show
                 with run_magic.as_outside_scripts(), findings.collecting() as found:
                     self._saver.save(record)
@@ -295,8 +328,11 @@ class RunningCell:
             self.schedule.record_save(started, record.resumable)
             self._saver.state.note_savepoint_cost(time.monotonic() - started)
             self.pause_delay.on_save(record.resumable)
+            if record.resumable:
+                self.interrupts.has_arrived = False  # the cell has moved on
         if record.resumable:
             self.saved.emit()
+        return record.resumable
 
     def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
         obstacle = (self._find_unsaved(frames, levels, found)

@@ -25,6 +25,11 @@ Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 ANCESTORS_MAX = 10_000
 
 
+def quote_command(command: str) -> str:
+    quoted = " and then ".join(f"`{line}`" for line in command.splitlines())
+    return quoted + " in one cell" * ("\n" in command)
+
+
 @dataclass
 class Autosave:
     version: int
@@ -85,8 +90,7 @@ class Autosave:
         return f". To try the previous savepoint, run `%reitos continue {self.previous}`"
 
     def quoted_command(self) -> str:
-        command = " and then ".join(f"`{line}`" for line in self.command.splitlines())
-        return command + " in one cell" * ("\n" in self.command)
+        return quote_command(self.command)
 
     def offer(self) -> str:
         command = self.quoted_command()
@@ -157,6 +161,7 @@ class Savepoints:
         self.running: Execution | None = None
         self.unfinished: Execution | None = None  # the last one that failed after a savepoint
         self.interrupted_by_stop = False  # from any thread: a cell that catches this interrupt has not finished
+        self.has_stopped_early = False  # the cell that is ending has not finished, even if it succeeds
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
         self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self._is_continued = False
@@ -185,7 +190,8 @@ class Savepoints:
     def end(self, succeeded: bool) -> None:
         execution, self.running, open_files.reopening = self.running, None, None
         assert execution is not None
-        finished = succeeded and not self.interrupted_by_stop
+        finished = succeeded and not self.interrupted_by_stop and not self.has_stopped_early
+        self.has_stopped_early = False
         self.files.end(finished)
         has_savepoint = execution.has_saved or self._is_continued
         self.has_just_finished = has_savepoint and finished

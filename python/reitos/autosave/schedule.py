@@ -11,6 +11,7 @@ from collections.abc import Callable
 RESUMABLE_SHARE = 0.015
 SNAPSHOT_SHARE = 0.01  # lower, so that snapshots never use up the budget of resumable saves
 LOOP_GRACE = 0.25  # of the interval: how long a snapshot waits for a running loop to reach its next iteration
+INTERRUPT_GRACE = 5  # intervals without a savepoint, for the code that follows a caught interrupt
 
 
 def real_interval(interval: float, cost: float) -> float:
@@ -39,17 +40,37 @@ class Schedule:
         self._spent = self._last_cost = 0.0
         self.urgent = False  # the kernel is about to end, so a save is due whatever it costs
         self.requested = False  # likewise, but only a resumable one, and there is time to wait for it
+        self.pausing = False  # likewise, and the cell stops there
         self.early = False  # a resumable save is due before its time
         self._has_retry = self._has_retried = False
+        self._postponed_until = -math.inf
+
+    def restart(self, last_cost: float) -> None:
+        """For a cell that has been loaded after a crash. It keeps the interval that `last_cost` had led to."""
+        self._started = self._last_resumable = self._last_save = self._clock()
+        self._last_cost = last_cost
+
+    def describe_progress(self) -> dict[str, float]:
+        """When the last resumable save ended, how long the cell had worked by then, and what a save costs."""
+        if not math.isfinite(self._started + self._last_resumable):  # see expire()
+            return {}
+        worked = max(0.0, self._last_resumable - self._started - self._spent)
+        return {"monotonic": self._last_resumable, "worked": worked, "cost": self._last_cost}
+
+    def postpone(self) -> None:
+        """The cell has caught an interrupt. A savepoint in its last lines would hide the interrupted loop."""
+        self._postponed_until = self._clock() + INTERRUPT_GRACE * self.interval
 
     def _is_affordable(self, now: float, share: float) -> bool:
         return self._spent + self._last_cost <= share * (now - self._started)
 
     def resumable_is_due(self) -> bool:
+        if self.urgent or self.requested or self.pausing or self.early:
+            return True
         now = self._clock()
-        is_time = now - self._last_resumable >= self.interval
-        is_forced = self.urgent or self.requested or self.early
-        return is_forced or is_time and (self._has_retry or self._is_affordable(now, RESUMABLE_SHARE))
+        if now - self._last_resumable < self.interval or now < self._postponed_until:
+            return False
+        return self._has_retry or self._is_affordable(now, RESUMABLE_SHARE)
 
     def allow_retry(self) -> None:
         """The last save was in the wrong place. Once per resumable save, the next borrows from the budget."""

@@ -9,13 +9,14 @@ from typing import Any
 
 from reitos import gate, magics
 from reitos.autosave.service import Autosaver
+from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.status_file import StatusFile
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell, Savepoint
-from reitos.state.common.visibility import cell_id_of, is_hidden
+from reitos.state.common.visibility import is_hidden
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.background_check import BackgroundCheck
 from reitos.state.saving.cell_tracker import CellTracker
@@ -32,12 +33,12 @@ class CellEvents:
     def __init__(self, app: Any, shell: Any, loop: asyncio.AbstractEventLoop, changes: Changes,
                  cells: CellTracker, mark: Mark, notices: Notices, saver: Saver, background: BackgroundCheck,
                  recovery: Recovery, autosave: Autosaver, final_save: FinalSave,
-                 status_file: StatusFile) -> None:
+                 status_file: StatusFile, outcome: CellOutcome) -> None:
         self._app, self._shell, self._loop = app, shell, loop
         self._changes, self._cells, self._mark = changes, cells, mark
         self._notices, self._saver, self._background = notices, saver, background
         self._recovery, self._autosave, self._final_save = recovery, autosave, final_save
-        self._status_file = status_file
+        self._status_file, self._outcome = status_file, outcome
         saver.model_files.lost.subscribe(self.ran_outside_cells)
 
     def ran_outside_cells(self) -> None:
@@ -90,10 +91,8 @@ class CellEvents:
         self._cells.silent = False
         self._final_save.catch_sigterm()
         self._autosave.on_cell_start(info)  # first, because it may replace the state
-        if self._status_file.unfinished.status and not self._autosave.failure and runs_on(self._loop):
-            cell_id = cell_id_of(self._app.kernel.get_parent("shell"))
-            if self._status_file.unfinished.is_run_by(info.raw_cell, cell_id):
-                self._status_file.dismiss_unfinished()
+        if runs_on(self._loop):
+            self._outcome.on_cell_start(info)
         if self._changes.late is not None:
             self._changes.late.passive = only_reads
         if info.store_history and runs_on(self._loop):
@@ -108,7 +107,7 @@ class CellEvents:
     def on_post_run_cell(self, result: Any) -> None:
         saver, on_loop = self._saver, runs_on(self._loop)
         self._cells.stop_watching(result)
-        self._autosave.on_cell_end(result)
+        self._outcome.end_cell(result)
         if self._changes.late is not None:
             self._changes.late.passive = False
         try:

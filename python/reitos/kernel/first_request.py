@@ -107,7 +107,7 @@ class FirstRequest:
             with self._apart_from(request):
                 self._recovery.resume(self._savepoints)
         self._cells.count = self._shell.execution_count
-        self._status_file.record_restore()
+        self._status_file.record_restore(starts_clean=self._recovery.restored is None)
         self._status_file.publish()
 
     def _starts_at_top(self, code: str, request: dict[str, Any]) -> bool:

@@ -19,6 +19,7 @@ import time
 from reitos import gate, gate_interrupt, hidden_gpus, magics, private_pools
 from reitos.autosave.service import Autosaver
 from reitos.kernel.cell_events import CellEvents
+from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
 from reitos.kernel.kernel_hooks import KernelHooks
@@ -75,9 +76,11 @@ class Keeper:
                                       self.saver, self.recovery, self.autosave, self.process)
         self.final_save = FinalSave(self.app, self.loop, self.cells, self.notices, self.saver, self.autosave,
                                     self.changes)
+        self.outcome = CellOutcome(self.app, self.loop, self.link, self.notices, self.saver, self.autosave,
+                                   self.status_file)
         self.events = CellEvents(self.app, self.shell, self.loop, self.changes, self.cells, self.mark,
                                  self.notices, self.saver, self.background, self.recovery, self.autosave,
-                                 self.final_save, self.status_file)
+                                 self.final_save, self.status_file, self.outcome)
         self.notebook = NotebookCells(self.link)
         self.first_request = FirstRequest(self.shell, self.cells, self.notices, self.recovery, self.notebook,
                                           self.autosave.savepoints, self.status_file)
@@ -130,6 +133,7 @@ class Keeper:
         KernelHooks(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
                     self.saver, self.recovery, self.idle, self.autosave, self.final_save, self.events,
                     self.first_request).install()
+        self.outcome.install()
         self.saver.health.start()
         self.status_file.record_restore()
         self.status_file.publish()

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos.autosave.service import Autosaver
+from reitos.kernel import pause_request
 from reitos.kernel.cell_events import EVENTS, CellEvents
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
@@ -56,6 +57,8 @@ class KernelHooks:
         self._wrap([shell], ["execute_request"], self._keeping_callbacks)
         self._wrap([shell], ["execute_request"], self._preparing)
         shell["reitos_dismiss_request"] = self._events.on_dismiss_request
+        pauses = pause_request.PauseRequests(self._app, self._cells, self._saver, self._autosave)
+        control[pause_request.REQUEST] = pauses.on_request
         self._wrap([shell], COMM_REQUESTS, self._outside_cells)
         self._wrap([shell, control], ["shutdown_request"], self._after_flush)
         if self._changes.late is not None or self._recovery.deferred:

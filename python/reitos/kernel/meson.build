@@ -1,10 +1,12 @@
 kernel_files = files(
   '__init__.py',
   'cell_events.py',
+  'cell_outcome.py',
   'final_save.py',
   'first_request.py',
   'kernel.py',
   'kernel_hooks.py',
+  'pause_request.py',
   'resume.py',
   'status_file.py',
   'unfinished.py',

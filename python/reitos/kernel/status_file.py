@@ -14,6 +14,7 @@ from typing import Any
 
 from reitos import resource_requests
 from reitos.autosave.execution import Execution
+from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.service import Autosaver
 from reitos.kernel.unfinished import Unfinished
 from reitos.state.common.mark import Mark
@@ -36,13 +37,14 @@ def _abridge(missing: dict[str, str]) -> dict[str, str]:
             for name, why in itertools.islice(missing.items(), MAX_VARIABLES)}
 
 
-def _describe_savepoint(execution: Execution) -> dict[str, Any] | None:
+def _describe_savepoint(execution: Execution, cell: RunningCell | None) -> dict[str, Any] | None:
     """For the shim, should this process end."""
     if execution.where is None:
         return None
     lines = resource_requests.request_line(execution.source), "%reitos continue"
     return {"execution": execution.key, "time": execution.time, "command": "\n".join(filter(None, lines)),
-            "continued_from": execution.continued_from, "is_new": execution.has_progressed}
+            "continued_from": execution.continued_from, "is_new": execution.has_progressed,
+            **(cell.schedule.describe_progress() if cell else {})}
 
 
 def _read_obstacle(memory: mmap.mmap) -> str:
@@ -87,11 +89,11 @@ class StatusFile:
         except OSError as error:
             notices.log(f"cannot create the status file: {error}")
 
-    def record_restore(self) -> None:
+    def record_restore(self, starts_clean: bool = False) -> None:
         """Records the outcome of a restore. Waking from sleep with nothing lost is not a recovery."""
         restored = self._recovery.restored
         offered = self._autosave.savepoints.offered
-        self.unfinished.find(has_state=bool(self._queue.version))
+        self.unfinished.find(reads_record=self._link.welcomed and not starts_clean)
         was_announced, self._outcome = self._outcome is not None, None
         if self._recovery.deferred:
             self._outcome = {"id": self._process, "version": self._queue.version, "deferred": True,
@@ -140,14 +142,18 @@ class StatusFile:
                   "failure": self._queue.complaint and self._queue.complaint[:MAX_CHARACTERS],
                   "unsaved": self._unsaved, "unrestored": list(self._unrestored), "recovery": self._outcome}
         offered, running = self._autosave.savepoints.offered, self._autosave.savepoints.running
+        cell = self._autosave.running
+        if stopped := self.unfinished.stopped_here():
+            offered = stopped
         if offered and not (running and running.where):
             status["autosave"] = {"command": offered.command[:MAX_CHARACTERS], "where": offered.where,
                                   "resumable": offered.obstacle is None, "cell_id": offered.cell_id,
-                                  "earlier_run": offered.needs_number,
+                                  "earlier_run": offered.needs_number and not stopped,
                                   "source": offered.source[:MAX_SOURCE_CHARACTERS]}
-        if running and (running.where or running.obstacle):
-            status["running"] = {"can_continue": running.where is not None,
-                                 "savepoint": _describe_savepoint(running),
+        is_pausing = cell is not None and (cell.pause.is_pending or cell.pause.error is not None)
+        if running and (running.where or running.obstacle or is_pausing):
+            status["running"] = {"can_continue": running.where is not None, "pausing": is_pausing,
+                                 "savepoint": _describe_savepoint(running, cell),
                                  "detail": running.describe()[:MAX_SOURCE_CHARACTERS]}
         if self.unfinished.status:
             status["unfinished"] = self.unfinished.status

@@ -1,7 +1,8 @@
-"""The cell that a crash or a stop cut short after a savepoint, until it is continued, run again or dismissed.
+"""The cell that was cut short after a savepoint, until it is continued, run again or dismissed.
 
-DATA/unfinished/EXECUTION makes this outlast later cells and kernels. The shim writes it with the cells that
-were queued (src/kernels/shim/kernel_continue.c). Without it, as on another machine, the cell is unfinished
+DATA/unfinished/EXECUTION makes this outlast later cells and kernels. After a crash or stop, the shim writes it
+with the cells that were queued (src/kernels/shim/kernel_continue.c). After an exception, interrupt or pause,
+the kernel does, and adds the cause (cell_outcome.py). Without it, as on another machine, the cell is unfinished
 while the restore offers its savepoint.
 """
 
@@ -9,14 +10,15 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import time
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from reitos.autosave.command import is_command
-from reitos.autosave.execution import key_of
-from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, find_all
+from reitos.autosave.execution import Execution, key_of
+from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, current_names, find_all
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
@@ -24,6 +26,18 @@ from reitos.state.daemon.link import Link, Refusal
 RECORD_LIFETIME_S = 90 * 86400
 SOURCE_MAX = 2000  # characters; enough to find the cell in the notebook
 NAMES_BYTES_MAX = 8000  # in the status file
+COMMAND_LINE = re.compile(r"^[ \t]*%reitos[ \t]+continue\b", re.MULTILINE)
+STATES = {"error": "raised an error", "interrupt": "was interrupted", "pause": "is paused"}
+
+
+@dataclass
+class Entry:
+    key: str  # of the execution
+    record: dict[str, Any]
+    source: str
+    cell_id: str
+    savepoint: Autosave | None = None  # None until the daemon has been asked
+    status: dict[str, Any] | None = None
 
 
 class Unfinished:
@@ -32,40 +46,136 @@ class Unfinished:
     def __init__(self, shell: Any, link: Link, notices: Notices, savepoints: Savepoints) -> None:
         self._shell, self._link, self._notices, self._savepoints = shell, link, notices, savepoints
         self._folder = Path(link.path).parent.parent / "unfinished"
-        self._savepoint: Autosave | None = None
-        self.status: dict[str, Any] | None = None
+        self._entry: Entry | None = None
+        self._dismissed: Entry | None = None  # by the running cell, which may yet be refused
 
-    def _read(self, savepoint: Autosave) -> dict[str, Any]:
+    @property
+    def status(self) -> dict[str, Any] | None:
+        """From any thread."""
+        entry = self._entry
+        return entry.status if entry else None
+
+    def stopped_here(self) -> Autosave | None:
+        """From any thread. The savepoint, if the cell ended with an exception, an interrupt or a pause."""
+        entry = self._entry
+        if entry is None or entry.savepoint is None or "cause" not in entry.record:
+            return None
+        return replace(entry.savepoint, needs_number=True)
+
+    def describe(self) -> str | None:
+        """For `%reitos status`."""
+        entry = self._entry
+        if entry is None or entry.savepoint is None:
+            return None
+        state = STATES.get(entry.record.get("cause", ""), "did not finish")
+        return f"Cell [{entry.savepoint.count}] {state}. {entry.savepoint.offer()}."
+
+    def _read(self, key: str) -> dict[str, Any]:
         try:
-            return dict(json.loads((self._folder / key_of(savepoint.name)).read_bytes()))
+            return dict(json.loads((self._folder / key).read_bytes()))
         except (OSError, ValueError, TypeError):
             return {}
 
-    def find(self, has_state: bool) -> None:
-        """After a restore, or the decision to start clean."""
-        found, self._savepoint, self.status = self._savepoints.offered, None, None
+    def _write(self, key: str, record: dict[str, Any]) -> None:
+        if not key:  # its savepoint has been released
+            return
+        try:
+            with self._savepoints.files.unobserved():
+                self._folder.mkdir(mode=0o700, exist_ok=True)
+                (self._folder / key).write_text(json.dumps(record))
+                self._remove_old_records()
+        except OSError as error:
+            self._notices.log(f"the next kernel may be wrong about an unfinished cell: {error}")
+
+    # ---- in a new process ----
+
+    def find(self, reads_record: bool) -> None:
+        """When the process starts, and once a reopened notebook has resumed or started clean."""
+        found, self._entry = self._savepoints.offered, None
         try:
             if found is None or found.needs_number:
-                found = self._find_recorded() if has_state else None
-            if found and (record := self._read(found)).get("dismissed") != found.version:
-                self.status, self._savepoint = self._describe(found, record.get("queued", [])), found
+                found = self._find_recorded() if reads_record else None
+            if found is None:
+                return
+            key = key_of(found.name)
+            record = self._read(key)
+            if record.get("dismissed") == found.version:
+                return
+            entry = Entry(key, record, found.source, record.get("cell_id", found.cell_id))
+            self._complete(entry, self._continued_from(record) or found)
+            self._entry = entry
         except (Refusal, Closed) as error:
             self._notices.log(f"cannot look for an unfinished cell: {error}")
 
     def _find_recorded(self) -> Autosave | None:
         latest = find_all(self._link.ask, set())[:1] if self._folder.exists() else []
-        return next((each for each in latest if "queued" in self._read(each)
+        return next((each for each in latest if "queued" in self._read(key_of(each.name))
                      and belongs_to_head(self._link.ask, each)), None)
 
-    def _describe(self, savepoint: Autosave, queued: list[str]) -> dict[str, Any]:
-        if savepoint.inexact:
-            savepoint = savepoint.accepting_inexact()
-        command = replace(savepoint, needs_number=True).command
-        return {"count": savepoint.count, "cell_id": savepoint.cell_id, "source": savepoint.source[:SOURCE_MAX],
-                "version": savepoint.version, "time": savepoint.time, "where": savepoint.where,
-                "resumable": savepoint.obstacle is None, "command": command, "queued": queued,
-                "inexact": savepoint.inexact and savepoint.inexact[:SOURCE_MAX],
-                "changes": self._find_changes(savepoint)}
+    def _continued_from(self, record: dict[str, Any]) -> Autosave | None:
+        """The savepoint of a continued run that took none of its own. It need not be the execution's last."""
+        if not record.get("version"):
+            return None
+        try:
+            return replace(Autosave.read(self._link.ask, record["version"]), needs_number=True)
+        except Refusal as error:
+            if error.is_absence:
+                return None
+            raise
+
+    # ---- a cell that has ended in this process ----
+
+    def expect(self, execution: Execution, version: int, cause: str, cell_id: str) -> None:
+        """version: the savepoint to offer, or 0 for the execution's last. find_expected() must follow."""
+        record = {"cause": cause, "queued": [], "version": version}
+        if version and self._dismissed and self._dismissed.cell_id:  # the command may have run in another cell
+            cell_id = record["cell_id"] = self._dismissed.cell_id
+        self._entry = Entry(execution.key, record, execution.source, cell_id)
+        self._write(execution.key, record)
+
+    def is_expecting(self) -> bool:
+        return self._entry is not None and self._entry.savepoint is None
+
+    def is_about(self, execution: Execution) -> bool:
+        return self._entry is not None and self._entry.key == execution.key
+
+    def find_expected(self) -> None:
+        entry, ask = self._entry, self._link.ask
+        assert entry is not None
+        try:
+            found = self._continued_from(entry.record)
+            if found is None:
+                others = set(map(key_of, current_names(ask))) - {entry.key}
+                found = next(iter(find_all(ask, others)), None)
+            if found is not None and (found.inexact or not found.obstacle):
+                entry.cell_id = entry.record.get("cell_id", found.cell_id)
+                self._complete(entry, found)
+                return
+        except (Refusal, Closed) as error:
+            self._notices.log(f"cannot look for the savepoint of an unfinished cell: {error}")
+        self._entry = None
+
+    def record_queue(self, key: str, queued: list[str]) -> None:
+        entry = self._entry
+        if entry is None or entry.key != key:
+            return
+        entry.record["queued"] = queued
+        if entry.status is not None:
+            entry.status["queued"] = queued
+        self._write(key, entry.record)
+
+    # ---- describing it ----
+
+    def _complete(self, entry: Entry, savepoint: Autosave) -> None:
+        offer = savepoint.accepting_inexact() if savepoint.inexact else savepoint
+        status = {"count": offer.count, "cell_id": entry.cell_id, "source": offer.source[:SOURCE_MAX],
+                  "version": offer.version, "time": offer.time, "where": offer.where,
+                  "resumable": offer.obstacle is None, "command": replace(offer, needs_number=True).command,
+                  "queued": entry.record.get("queued", []),
+                  "inexact": offer.inexact and offer.inexact[:SOURCE_MAX], "changes": self._find_changes(offer)}
+        if "cause" in entry.record:
+            status["cause"] = entry.record["cause"]
+        entry.savepoint, entry.status = savepoint, status
 
     def _find_changes(self, savepoint: Autosave) -> list[str] | None:
         """What the cell had changed or would have assigned. None: unknown, or too many to list."""
@@ -81,24 +191,38 @@ class Unfinished:
         variables = sorted(name for name in names - {"_"} if name.isidentifier() and name[:2] != "__")
         return variables if len(json.dumps(variables)) <= NAMES_BYTES_MAX else None
 
-    def is_run_by(self, source: str, cell_id: str) -> bool:
-        savepoint = self._savepoint
+    # ---- dismissing it ----
+
+    def is_run_by(self, source: str, cell_id: str, execution: Execution | None) -> bool:
+        entry = self._entry
+        if entry is None:
+            return False
+        if execution is not None and execution.key == entry.key:
+            return True
+        savepoint = entry.savepoint
         if savepoint and savepoint.obstacle and not savepoint.inexact and is_command(source):
             return True  # which only restores its variables
-        return savepoint is not None and (source == savepoint.source or "" != cell_id == savepoint.cell_id)
+        if COMMAND_LINE.search(source):  # the kernel has not replaced it with the cell, and will refuse it
+            return False
+        return source == entry.source or "" != cell_id == entry.cell_id
 
     def dismiss(self) -> None:
-        """The savepoint stays. If the cell continues and is cut short again, the shim replaces the record."""
-        savepoint, self._savepoint, self.status = self._savepoint, None, None
-        if savepoint is None:
-            return
-        try:
-            with self._savepoints.files.unobserved():
-                self._folder.mkdir(mode=0o700, exist_ok=True)
-                (self._folder / key_of(savepoint.name)).write_text(json.dumps({"dismissed": savepoint.version}))
-                self._remove_old_records()
-        except OSError as error:
-            self._notices.log(f"the next kernel may show cell [{savepoint.count}] as unfinished: {error}")
+        """The savepoint stays. If the cell continues and is cut short again, the record is replaced."""
+        entry = self._dismissed = self._entry
+        self._entry = None
+        if entry is not None:
+            self._write(entry.key, {"dismissed": entry.savepoint and entry.savepoint.version})
+
+    def forget_dismissal(self) -> None:
+        """Before a cell starts."""
+        self._dismissed = None
+
+    def undo_dismissal(self) -> None:
+        """None of the cell's code has run."""
+        entry, self._dismissed = self._dismissed, None
+        if entry is not None:
+            self._entry = entry
+            self._write(entry.key, {"queued": [], **entry.record})
 
     def _remove_old_records(self) -> None:
         for file in self._folder.iterdir():

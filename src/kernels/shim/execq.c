@@ -190,13 +190,18 @@ static int failed(const struct jmsg *reply)
     return strcmp(status, "error") == 0 || strcmp(status, "aborted") == 0;
 }
 
+int execq_stops_at(const struct execq *q, const struct jmsg *reply)
+{
+    return q->stop_on_error && failed(reply);
+}
+
 void execq_reply(struct execq *q, struct jmsg *reply)
 {
     const struct jhead *h;
     if (jmsg_head(reply, &h, NULL) < 0 || strcmp(h->msg_type, "execute_reply") != 0 ||
         !is_child_of_running(q, h))
         return;
-    int stop = q->stop_on_error && failed(reply);
+    int stop = execq_stops_at(q, reply);
     jmsg_unref(finish(q));
     if (stop)
         abort_waiting(q);

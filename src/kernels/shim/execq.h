@@ -50,7 +50,9 @@ void execq_ready(struct execq *q, int ready);
 /* Keeps a reference of its own. ERR_BUSY, or ERR_PARSE for a header that cannot be decoded. */
 int execq_push(struct execq *q, struct jmsg *m, struct err *e) WARN_UNUSED;
 void execq_reply(struct execq *q, struct jmsg *reply); /* each shell reply of the kernel */
-void execq_iopub(struct execq *q, struct jmsg *m);     /* each iopub message: tracks "started" */
+/* Whether this reply to the running request aborts the waiting cells. */
+int execq_stops_at(const struct execq *q, const struct jmsg *reply);
+void execq_iopub(struct execq *q, struct jmsg *m); /* each iopub message: tracks "started" */
 /* 1: the caller signals the kernel now (also when it runs no cell: a widget's callback may run);
  * 2: it signals when execq_started() turns true, unless execq_running() changes before;
  * 0: the kernel is not there, what waited was aborted. */

@@ -4,7 +4,13 @@
  * says how to continue, and the IDs of the cells behind it are stored for the next process to offer
  * (python/reitos/kernel/unfinished.py). With --auto-continue the request gets no reply. It returns
  * to the front of the queue with a ticket in its metadata, and reaches the next process as
- * `%reitos continue`, so clients see one long run. If that command fails, the cell fails. */
+ * `%reitos continue`, so clients see one long run. If that command fails, the cell fails.
+ *
+ * A run has made progress if it has a savepoint beyond the previous crash: by that savepoint, it
+ * had worked for longer than the time that the crash had lost.
+ *
+ * A cell that ends with an exception, an interrupt or a pause is never continued automatically. The
+ * kernel marks its reply, and is told which cells were behind it. */
 #include <string.h>
 
 #include "base/alloc.h"
@@ -20,10 +26,15 @@
 #define QUEUED_MAX 400  /* cell IDs; they must fit into the status file */
 #define CELL_ID_MAX 64  /* as in nbformat */
 
+#define UNFINISHED_MARK "reitos_unfinished" /* as in python/reitos/kernel/cell_outcome.py */
+
 struct kernel_continue {
-    bool overruled; /* the user has interrupted the cell, or ended its kernel */
+    bool overruled; /* the user has interrupted or paused the cell, or ended its kernel */
+    bool is_marked; /* a reply had the mark, and the status has yet to name the cell */
     int crashes, stalls;
     int64_t from;       /* the version from which the last crashed run continued; or 0 */
+    double lost_s;      /* between the last crash and the savepoint before it */
+    bool is_current;    /* `savepoint` is from the process that has just ended */
     json_t *savepoint;  /* of the running cell, from the last process that had one; or NULL */
     int64_t unfinished; /* execution count of the cell that the kernel reports as such; or 0 */
 };
@@ -49,7 +60,7 @@ bool kernel_continue_begin(struct kernel *k, const struct jmsg *cell)
     if (c->crashes && has_ticket(cell))
         return true;
     json_decref(c->savepoint);
-    *c = (struct kernel_continue){.unfinished = c->unfinished};
+    *c = (struct kernel_continue){.unfinished = c->unfinished, .is_marked = c->is_marked};
     return false;
 }
 
@@ -95,21 +106,60 @@ void kernel_continue_cut_short(struct kernel *k)
     if (!execq_running(k->queue) || !kernel_keeps_state(k))
         return;
     autojson json_t *status = kfiles_status(&k->files);
-    json_t *savepoint = json_object_get(json_object_get(status, "running"), "savepoint");
-    if (json_is_object(savepoint)) {
+    json_t *running = json_object_get(status, "running");
+    json_t *savepoint = json_object_get(running, "savepoint");
+    if (!running && json_object_get(json_object_get(status, "unfinished"), "cause")) {
+        json_decref(STEAL(c->savepoint)); /* the cell had ended, and only its reply is missing */
+        return;
+    }
+    if (json_get_bool(running, "pausing", 0))
+        c->overruled = true;
+    c->is_current = json_is_object(savepoint);
+    if (c->is_current) {
         json_decref(c->savepoint);
         c->savepoint = json_incref(savepoint);
     }
     store_queue(k, json_get_str(c->savepoint, "execution", ""));
 }
 
+void kernel_continue_reply(struct kernel *k, const struct jmsg *reply)
+{
+    autojson json_t *metadata = NULL, *content = NULL;
+    if (jmsg_json(reply, JPART_METADATA, &metadata, NULL) < 0)
+        return;
+    const char *execution = json_get_str(metadata, UNFINISHED_MARK, NULL);
+    if (!execution)
+        return;
+    k->continuing->is_marked = true;
+    if (!execq_waiting(k->queue) || !execq_stops_at(k->queue, reply))
+        return;
+    content = json_pack("{s:s,s:[]}", "execution", execution, "queued");
+    execq_each_cell(k->queue, add_cell_id, json_object_get(content, "queued"));
+    struct err e = {0};
+    if (kconn_request(k->conn, "reitos_queued_request", content, &e) < 0)
+        log_warn("queued cells will not be offered", "kernel", k->id, "reason", e.msg, NULL);
+}
+
+/* An older kernel reports no times, and any new savepoint counts. */
+static bool has_passed_last_crash(const struct kernel_continue *c)
+{
+    json_t *worked = json_object_get(c->savepoint, "worked");
+    return !json_is_number(worked) || json_number_value(worked) > c->lost_s;
+}
+
 /* A savepoint that never became durable is no progress, which the next run's start reveals. */
 static void count_crash(struct kernel_continue *c)
 {
     int64_t from = json_get_int(c->savepoint, "continued_from", 0);
-    bool progressed = json_get_bool(c->savepoint, "is_new", 0) && (!c->crashes || from != c->from);
+    bool is_new = json_get_bool(c->savepoint, "is_new", 0);
+    bool progressed = is_new;
+    if (is_new && c->crashes)
+        progressed = from != c->from && has_passed_last_crash(c);
     c->stalls = progressed ? 0 : c->stalls + 1;
-    c->from = json_get_bool(c->savepoint, "is_new", 0) ? from : -1;
+    c->from = is_new ? from : -1;
+    json_t *saved = json_object_get(c->savepoint, "monotonic");
+    if (c->is_current && json_is_number(saved))
+        c->lost_s = (double)sys.mono_us() / 1e6 - json_number_value(saved);
     c->crashes++;
 }
 
@@ -130,8 +180,9 @@ bool kernel_continue_requeue(struct kernel *k, const char *reason)
     if (has_given_up(c))
         return false;
     autojson json_t *ticket = json_pack(
-        "{s:s,s:s,s:i,s:I}", "command", json_get_str(c->savepoint, "command", NULL), "reason",
-        reason, "crashes", c->crashes, "time", (json_int_t)(sys.wall_us() / 1000000));
+        "{s:s,s:s,s:i,s:I,s:f}", "command", json_get_str(c->savepoint, "command", NULL), "reason",
+        reason, "crashes", c->crashes, "time", (json_int_t)(sys.wall_us() / 1000000), "cost",
+        json_number_value(json_object_get(c->savepoint, "cost")));
     autojmsg struct jmsg *request = suspended_automatic_request(cell, ticket);
     if (!request)
         return false;
@@ -152,11 +203,14 @@ char *kernel_continue_advice(const struct kernel *k)
 
 void kernel_continue_refresh(struct kernel *k, bool is_new_process)
 {
-    if (!is_new_process && !k->continuing->unfinished)
+    struct kernel_continue *c = k->continuing;
+    if (!is_new_process && !c->unfinished && !c->is_marked)
         return;
     autojson json_t *status = kfiles_status(&k->files);
     if (status || is_new_process)
-        k->continuing->unfinished = json_get_int(json_object_get(status, "unfinished"), "count", 0);
+        c->unfinished = json_get_int(json_object_get(status, "unfinished"), "count", 0);
+    if (is_new_process || c->unfinished)
+        c->is_marked = false;
     k->host->changed(k->host->arg, k, 0);
 }
 

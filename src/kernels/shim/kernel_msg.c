@@ -568,6 +568,7 @@ static void on_shell(struct kernel *k, struct jmsg *m, const struct jhead *h)
         if (is_reply_to(h, execq_running(k->queue))) {
             kernel_stop_awaiting_reply(k);
             kernel_notify_reply(k, m);
+            kernel_continue_reply(k, m);
             kernel_interrupt_cell_ended(k);
             note_answer(k);
             kernel_sleep_note_reply(k, m);

@@ -67,6 +67,8 @@ void kernel_notify_reply(const struct kernel *k, const struct jmsg *reply)
     if (!is_wanted(k) || kernel_interrupted(k) || k->state != KSTATE_READY ||
         jmsg_json(reply, JPART_CONTENT, &content, NULL) < 0)
         return;
+    if (!strcmp(json_get_str(content, "ename", ""), "CellPaused"))
+        return;
     autofree char *error = xasprintf("%s: %s", json_get_str(content, "ename", ""),
                                      json_get_str(content, "evalue", ""));
     if (!strcmp(json_get_str(content, "status", ""), "ok"))

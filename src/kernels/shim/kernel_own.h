@@ -222,7 +222,10 @@ bool kernel_continue_begin(struct kernel *k, const struct jmsg *cell);
 bool kernel_continue_rewrite(json_t *content, const json_t *metadata);
 void kernel_continue_overrule(struct kernel *k);  /* the user interrupts, restarts or shuts down */
 void kernel_continue_cut_short(struct kernel *k); /* the process ends without the user's request */
-/* After that, for a crash. Returns whether the cell waits for the next process. */
+/* The running cell's, before the queue acts on it. */
+void kernel_continue_reply(struct kernel *k, const struct jmsg *reply);
+/* After kernel_continue_cut_short(), for a crash.
+ * Returns whether the cell waits for the next process. */
 bool kernel_continue_requeue(struct kernel *k, const char *reason);
 char *kernel_continue_advice(const struct kernel *k); /* ends the cell's error. Heap. */
 void kernel_continue_refresh(struct kernel *k, bool is_new_process); /* the model's `unfinished` */

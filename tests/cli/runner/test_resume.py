@@ -232,7 +232,7 @@ def test_daemon_that_comes_meanwhile(cli, whole):
         p.communicate(timeout=DEADLINE)
         assert p.returncode == 0 and outputs(cli) == whole
         wait_until(lambda: "is kept from now on" in d.log)
-        wait_until(lambda: "(durable)" in early.text("%reitos status"))
+        wait_until(lambda: "On disk as version" in early.text("%reitos status"))
         early.run("b = a")
         early.calm()  # the status requests have versions too, so their number says nothing
         early.kill(early.pid())

@@ -637,7 +637,7 @@ def test_daemon_that_begins_without_etcd_keeps_state(cluster):
     nb.run("x = 2")
     end = time.monotonic() + 10  # until the records have been given up
     while time.monotonic() < end:
-        assert "(durable)" not in nb.text("%reitos status")
+        assert "On disk as version" not in nb.text("%reitos status")
         time.sleep(0.5)
     c.etcd.members[0] = c.etcd.start(0)
     nb.calm()

@@ -67,7 +67,8 @@ def check_failover(site, lost, notebooks):
         result = client.execute(GPU + "uids.append(os.getuid()); print(uids)")
         assert f"[{uid}, {uid}]\n" in result.text
         wait_until(
-            lambda client=client: "(durable)" in client.execute("%reitos status").text, "the next version"
+            lambda client=client: "On disk as version" in client.execute("%reitos status").text,
+            "the next version"
         )
         assert "DAMAGED" not in node.reitos("log", notebook.name)
 

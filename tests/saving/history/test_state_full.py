@@ -57,7 +57,7 @@ def refused(nb, why):
     """What is said of the last cell once its save has failed."""
     said = nb.refused()
     assert f"Later changes are NOT saved: {nb.d.data}/store: {why}" in said, said
-    assert "(durable)" not in said
+    assert "On disk as version" not in said
 
 
 def test_full_disk(small):

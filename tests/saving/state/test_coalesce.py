@@ -108,7 +108,7 @@ def test_status_shows_the_durable_cell(nb):
         metadata.execute("BEGIN IMMEDIATE")  # nothing can be published
         train(nb, 2)
         status = nb.text("%reitos status")
-    assert "Last saved cell: [1]" in status and "(durable)" not in status
+    assert "Last saved cell: [1]" in status and "On disk as version" not in status
 
 
 @pytest.mark.parametrize("how", ["magic", "command", "savepoint", "gpu_wanted", "restart", "shutdown"])

@@ -225,7 +225,7 @@ class ReitosKernel(Kernel):
             return request, status
 
         status = wait_until_saved(self._channels, ask, compared, TIMEOUT_S)
-        return int(re.search(r"version (\d+) \(durable\)", status)[1])
+        return int(re.search(r"On disk as version (\d+)", status)[1])
 
     def savepoints(self):
         """{number: details} of the recent versions that were taken inside a cell."""

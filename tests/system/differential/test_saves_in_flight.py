@@ -135,7 +135,7 @@ def test_failed_save_is_reported_and_saving_resumes(kernel, expected, victim, ki
             kernel.connect()
     status_once(kernel, f"[2] was NOT saved: {reason}")
     run(kernel, "pass")
-    status_once(kernel, "(durable)")
+    status_once(kernel, "On disk as version")
     kernel.kill()
     assert run(kernel, "checksums()") == expected[kind][2]
     assert checksums_of(kernel, 1) == expected[kind][0]

@@ -81,7 +81,7 @@ class Book:
         have gone on with less since the last step."""
         try:
             self.said = self.nb.c.execute("%reitos status\nprint(n)", timeout=scaled(30)).text
-            if "(durable)" in self.said:
+            if "On disk as version" in self.said:
                 self.durable = int(self.said.split()[-1])
         except (AssertionError, OSError, websocket.WebSocketException) as e:
             self.lost += 1

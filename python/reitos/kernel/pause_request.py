@@ -1,0 +1,48 @@
+"""Answers `reitos_pause_request` (docs/internals/protocol.md). reitos.autosave.pause stops the cell."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from reitos.autosave.running_cell import RunningCell
+from reitos.autosave.service import Autosaver
+from reitos.state.common.messages import message
+from reitos.state.saving.cell_tracker import CellTracker
+from reitos.state.saving.saver import Saver
+
+REQUEST, REPLY = "reitos_pause_request", "reitos_pause_reply"
+POLL_S = 0.5
+
+
+class PauseRequests:
+    """Runs on the control thread, and polls on ipykernel's output thread."""
+
+    def __init__(self, app: Any, cells: CellTracker, saver: Saver, autosave: Autosaver) -> None:
+        self._app, self._cells, self._saver, self._autosave = app, cells, saver, autosave
+
+    async def on_request(self, stream: Any, ident: Any, request: dict[str, Any]) -> None:
+        cell = self._autosave.running
+        content: dict[str, Any] = {"status": "ok"}
+        if refusal := self._find_refusal(cell):
+            content = {"status": "error", "ename": "CannotPause", "evalue": refusal, "traceback": []}
+        elif cell is not None and not cell.pause.is_pending and cell.pause.error is None:
+            cell.pause.request()
+            self._saver.status_changed.emit()
+            self._app.iopub_thread.schedule(lambda: self._poll(cell))
+        self._app.kernel.session.send(stream, REPLY, content, request, ident)
+
+    def _find_refusal(self, cell: RunningCell | None) -> str | None:
+        if not self._cells.busy:
+            return "No cell is running."
+        if cell is not None and cell.pause.error is not None:
+            return None
+        if self._saver.off or not self._autosave.interval:
+            return message("cell-not-paused", why="automatic savepoints are off")
+        if cell is None or not cell.is_in_loop():
+            return message("cell-not-paused", why="it is not in a Python loop that can take a savepoint")
+        return None
+
+    def _poll(self, cell: RunningCell) -> None:
+        if cell is self._autosave.running and cell.pause.is_pending:
+            cell.poll()
+            self._app.iopub_thread.io_loop.call_later(POLL_S, self._poll, cell)
