@@ -13,6 +13,9 @@
     %reitos resume, %reitos fresh  in a reopened notebook, load its variables or start empty
     %reitos continue [VERSION]     resume an interrupted cell at its last savepoint; --inexact
                                    accepts objects that are not restored exactly
+                                   --as-saved: without the changes of later cells
+                                   --rerun N: first run the later cell [N] on the savepoint
+    %reitos open [VERSION]         load a savepoint and its local variables, without running it
     %reitos restart [--force]      start a new process, as a new package needs, and keep the
                                    variables; --force accepts losing what cannot be saved
     %reitos tag NAME [VERSION]     name a version and protect it from pruning; -d deletes a tag
@@ -66,7 +69,7 @@ from reitos.tables import table
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
 
 # A cell of nothing else changes nothing that a version would hold.
-ONLY = re.compile(r"\s*%reitos[ \t]+(?!exclude|include|on\b|keep|forget|restore|recompute\b.*--yes)[^\n]*\s*")
+ONLY = re.compile(r"\s*%reitos[ \t]+(?!exclude|include|on\b|open|keep|forget|restore|recompute\b.*--yes)[^\n]*\s*")
 
 
 def size(n):
@@ -358,6 +361,19 @@ class Commands:
 
     def do_continue(self, *words):
         self.keeper.autosave.run_magic(*words)
+
+    def do_open(self, *words):
+        from reitos.autosave import NotResumable, command, continuation
+        request = command.parse_words(words)
+        if request is None:
+            raise UsageError(command.USAGE.replace("continue", "open"))
+        found = self.keeper.autosave.savepoints.choose(request.version, False)
+        if found is None:
+            raise UsageError("there is no savepoint to open; `%reitos log` lists those of earlier runs")
+        try:
+            print(*continuation.open_savepoint(self.keeper.checkout, found, request), sep="\n")
+        except NotResumable as error:
+            raise UsageError(f"cannot open the savepoint because {error}") from None
 
     # ---- devices: src/kernels/shim/kernel_need.c reads these lines before the kernel does ----
 

@@ -8,8 +8,10 @@ from dataclasses import dataclass, replace
 
 from reitos import resource_requests
 
-INEXACT, AS_SAVED = "--inexact", "--as-saved"
-USAGE = f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}]; VERSION is the number of a savepoint"
+INEXACT, AS_SAVED, RERUN = "--inexact", "--as-saved", "--rerun"
+USAGE = (f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the number of a "
+         "savepoint, and CELL that of a later cell")
+CELLS = re.compile(r"[0-9]{1,9}(,[0-9]{1,9}){0,15}")
 VERSION = re.compile(r"[0-9]{1,18}")
 
 
@@ -19,14 +21,23 @@ class Command:
     inexact: bool = False
     as_saved: bool = False  # later changes to variables and code are not taken over
     source: str | None = None  # the corrected cell, if the command is a line above its code
+    rerun: tuple[int, ...] = ()  # later cells to run again on the savepoint
 
 
 def parse_words(words: Sequence[str]) -> Command | None:
     """Takes the words after `continue`. Returns None if they are not valid."""
     numbers = [word for word in words if word not in (INEXACT, AS_SAVED)]
+    cells = []
+    while RERUN in numbers[:-1]:
+        index = numbers.index(RERUN)
+        cells.append(numbers[index + 1].strip("[]"))
+        del numbers[index:index + 2]
+    if cells and not CELLS.fullmatch(",".join(cells)):
+        return None
+    rerun = tuple(sorted({int(count) for listed in cells for count in listed.split(",")}))
     if len(numbers) > 1 or not all(map(VERSION.fullmatch, numbers)):
         return None
-    return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words)
+    return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words, rerun=rerun)
 
 
 def parse(code: str) -> Command | None:

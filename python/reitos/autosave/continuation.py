@@ -1,8 +1,9 @@
-"""Loads the savepoint from which a cell continues."""
+"""Loads a savepoint, for its cell to continue or for the user to look at, and keeps the later changes."""
 
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -11,28 +12,34 @@ from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import ContinuedOutput
 from reitos.autosave.corrections.corrections import Corrections
+from reitos.autosave.merge import markers
+from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.running_cell import BEFORE_LINE, VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.state.common import continue_options, losses
+from reitos.state.common.messages import message
+from reitos.state.common.restored import abridged
 from reitos.state.objects import displaced, findings, generators
+from reitos.state.process import torch_options
 from reitos.state.restoring import placement
 from reitos.state.restoring.checkout import Checkout
 
 ACCEPT = "To accept results that may differ, run `%reitos continue --inexact`"
 
 
-def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) -> tuple[Any, list[str]]:
+def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
+                      opens: bool = False) -> tuple[Any, list[str]]:
     """Returns the saved description of the running cell, if any, and what the user should know."""
     namespace = checkout.shell.user_ns
     checkout.changes.load_all()
-    present = dict(namespace)
+    present, continues = dict(namespace), not autosave.obstacle and not opens
     with continue_options.preserved():
-        missing, _, notes = checkout.replace(autosave.version, head, continues=not autosave.obstacle)
+        missing, _, notes = checkout.replace(autosave.version, head, continues=continues or opens)
     running = namespace.pop(VARIABLE, None)
-    if running is None and not autosave.obstacle:
+    if running is None and continues:
         raise NotResumable(f"the state of its loops could not be restored ({missing.get(VARIABLE)})")
     reopened = ()
-    if running and not autosave.obstacle:
+    if running and continues:
         reopened = running.get("files", ())  # see legacy/
         for name in running.get("frames", {}).get("needs", ()):
             if name in missing:
@@ -41,7 +48,7 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) 
     # A variable that is in the savepoint must not keep its value from before the cell.
     unloaded = checkout.recovery.unloaded.reasons()
     for name in lacking:
-        if name in unloaded and name in present and not autosave.obstacle:
+        if name in unloaded and name in present and continues:
             raise NotResumable(f"{name} could not be restored ({missing[name]}); "
                                f"to continue without it, first run `del {name}`")
     kept = [name for name in lacking if name in present and name not in unloaded]
@@ -55,10 +62,10 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None) 
     return running, [losses.reworded(note.replace(VARIABLE, "a local variable"), note) for note in notes]
 
 
-def _restore_exactly(checkout: Checkout, autosave: Autosave) -> tuple[Any, list[str]]:
+def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple[Any, list[str]]:
     """Some differences show only once an object is rebuilt. Between statements, they only cause a notice."""
     with findings.collecting() as found:
-        running, notes = restore_variables(checkout, autosave, autosave.parent or 0)
+        running, notes = restore_variables(checkout, autosave, head)
         inexact = autosave.inexact
         if not inexact and "frames" in running and not autosave.where.startswith(BEFORE_LINE):
             inexact = obstacles.find_inexact(running["frames"], checkout.shell.user_ns, [], found)
@@ -69,11 +76,33 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave) -> tuple[Any, list[
     return running, notes
 
 
-def restore_snapshot(checkout: Checkout, autosave: Autosave) -> list[str]:
-    """For a cell that cannot continue."""
-    _, notes = restore_variables(checkout, autosave, None)
-    notes += placement.after_checkout(checkout.shell)
-    return notes
+def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
+    """For a cell that cannot continue. Raises NotResumable."""
+    later = LaterChanges(checkout, autosave.version, command, None)
+    with _merging(checkout, later):
+        notes = restore_variables(checkout, autosave, None)[1]
+        later.merge(None)
+    checkout.shell.user_ns.update(later.redefined)
+    if later.has_steps:
+        checkout.changes.forget()
+        checkout.saver.savepoint(0)
+    return later.notes + notes + placement.after_checkout(checkout.shell)
+
+
+def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
+    """`%reitos open`. The running cell's save records the result. Raises NotResumable."""
+    later = LaterChanges(checkout, autosave.version, command, markers.OPEN)
+    modes = torch_options.capture_scoped()
+    with _merging(checkout, later):
+        running, notes = restore_variables(checkout, autosave, later.head, opens=True)
+        if "torch" in sys.modules and (failure := torch_options.restore(sys.modules["torch"], modes)):
+            notes.append(failure)  # nothing will exit the cell's `with` blocks
+        later.merge((running or {}).get("frames"))
+    checkout.shell.user_ns.update(later.redefined)
+    lines: list[str] = [message("savepoint-opened", count=autosave.count, savepoint=autosave.describe())]
+    for name, holder in later.frames.holders.items():
+        lines.append(f"  {name}: {abridged(list(vars(holder))) or 'no variables'}")
+    return lines + later.notes + notes + placement.after_checkout(checkout.shell)
 
 
 @contextlib.contextmanager
@@ -86,7 +115,7 @@ def _undone_on_failure(checkout: Checkout) -> Iterator[Callable[[], None]]:
 
     def free_saved() -> None:
         for name in names - unsaved:
-            del present[name]
+            present.pop(name, None)
 
     try:
         with generators.trial_load() as loaded:
@@ -105,26 +134,44 @@ def _undone_on_failure(checkout: Checkout) -> Iterator[Callable[[], None]]:
         raise
 
 
+@contextlib.contextmanager
+def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[Callable[[], None]]:
+    """As _undone_on_failure(), around a load that keeps the later changes."""
+    try:
+        later.prepare()
+        with _undone_on_failure(checkout) as free_saved:
+            if later.runs_cells:  # they may change any of the present objects
+                free_saved()
+            yield free_saved
+    except BaseException:
+        later.abandon()
+        raise
+    later.commit()
+
+
 def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, autosave: Autosave,
          cell: RunningCell, command: Command, corrections: Corrections) -> None:
-    """Prepares `cell` to continue. Until it ends, a crash still restores the state before the original cell."""
+    """Prepares `cell` to continue. Until it ends, a crash still restores the state before this call."""
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(f"{continue_options.VARIABLE} has the unknown word {min(unknown)} "
                            f"(use {', '.join(continue_options.WORDS)})")
-    with _undone_on_failure(checkout) as free_saved:
-        running, notes = _restore_exactly(checkout, autosave)
+    later = LaterChanges(checkout, autosave.version, command, markers.CONTINUE)
+    with _merging(checkout, later) as free_saved:
+        running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:
             raise NotResumable(f"its position ({running['where']}) is not that of its variables")
+        later.merge(running.get("frames"))
         if displaced.waiting():
             free_saved()
             if placement.after_checkout(checkout.shell):
                 raise NotResumable("its tensors do not fit on the GPU; free some GPU memory and try again")
         if "frames" in running:
-            cell.resumption = corrections.resume(running["frames"], {})
+            cell.resumption = corrections.resume(running["frames"], later.redefined)
         else:
             from reitos.autosave.legacy.positions import LegacyResumption
+            cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         notes += cell.execution.rewind_files(running.get("written"))
-    notes = corrections.apply() + notes
+    notes = corrections.apply() + later.notes + notes
     checkout.saver.coalescer.note_continued(running.get("includes", []))
     output.begin(autosave, running.get("transcript"), notes)

@@ -12,6 +12,7 @@ from reitos import resource_requests
 from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, savepoint_names
 from reitos.autosave.files.written_files import WrittenFiles
+from reitos.autosave.merge import markers
 from reitos.autosave.transcript import Transcript
 from reitos.state.common import continue_options
 from reitos.state.daemon.channel import Closed
@@ -44,6 +45,7 @@ class Autosave:
     cell_id: str = ""  # in the notebook, if the client sent it
     in_gpu_job: bool = False  # it was taken in one
     needs_number: bool = False  # other work has followed it, which a bare `%reitos continue` must not replace
+    is_opened: bool = False  # `%reitos open` has loaded it
     inexact: str | None = None  # the obstacle, if `--inexact` accepts it
     accepts_inexact: bool = False  # the user has given that option
     later: Autosave | None = None  # an inexact savepoint of the same execution
@@ -95,7 +97,7 @@ class Autosave:
     def offer(self) -> str:
         command = self.quoted_command()
         if self.needs_number:
-            return f"Run {command} to return to the earlier run [{self.count}], with the variables it had then"
+            return f"Run {command} to return to the earlier run [{self.count}]"
         if self.obstacle and self.inexact:
             command = self.accepting_inexact().quoted_command()
             return f"Run {command} to accept {self.describe()}, although {self.inexact}"
@@ -141,6 +143,22 @@ def find_all(ask: Ask, finished: set[str]) -> list[Autosave]:
                     raise Refusal(f"savepoint {version} cannot be read ({error}). To use an earlier one from "
                                   "`%reitos log`, run `%reitos continue VERSION`.") from error
     return found
+
+
+def find_chosen(ask: Ask, latest: Autosave | None) -> Autosave | None:
+    """The savepoint that was continued or opened after `latest`, if any. Its parent is then the marker."""
+    pending = markers.find_pending(ask("log", limit=ANCESTORS_MAX)[0], latest.version if latest else 0)
+    if pending is None:
+        return latest
+    version, marker = pending
+    try:
+        is_latest = latest is not None and latest.version == marker.savepoint
+        found = latest if latest and is_latest else Autosave.read(ask, marker.savepoint)
+    except Refusal as error:
+        if not error.is_absence:
+            raise
+        return latest
+    return replace(found, parent=version, is_opened=marker.verb == markers.OPEN)
 
 
 def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
@@ -241,7 +259,7 @@ class Savepoints:
     def _find_latest(self, ask: Ask) -> Autosave | None:
         found = find_all(ask, self._finished)
         self._sources.update((key_of(autosave.name), autosave.source) for autosave in found)
-        return found[0] if found else None
+        return find_chosen(ask, found[0] if found else None)
 
     def find_offer(self, lost: tuple[int, int, str], version: int | None) -> Autosave | None:
         """After a crash. lost: the first and last lost cell, and the start of the last one's source."""
@@ -292,8 +310,8 @@ class Savepoints:
         if version is not None:
             return Autosave.read(ask, int(version))
         found = self._find_latest(ask)
-        if found is None:
-            return None
+        if found is None or found.is_opened:
+            return found
         needs_number = self._is_overtaken
         if self.offered and self.offered.version == found.version:
             needs_number = self.offered.needs_number
@@ -304,7 +322,7 @@ class Savepoints:
         else:
             return found
         raise Refusal(f"the last savepoint, from {found.time}, belongs to {owner}. "
-                      f"To replace the current variables with it, run `%reitos continue {found.version}`")
+                      f"To return to it, run `%reitos continue {found.version}`")
 
     def status(self) -> list[str]:
         """For `%reitos status`, which may itself be the running cell."""

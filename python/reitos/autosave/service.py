@@ -294,7 +294,10 @@ class Autosaver:
                              + found.command)
         if found.inexact:
             raise UsageError(f"cannot continue the cell because {found.inexact}. {continuation.ACCEPT}.")
-        notes = continuation.restore_snapshot(self._checkout, found)
+        try:
+            notes = continuation.restore_snapshot(self._checkout, found, request)
+        except NotResumable as error:
+            raise UsageError(f"cannot restore the cell's variables because {error}") from None
         self.savepoints.on_snapshot_restored(found)
         print(f"Restored the variables of cell [{found.count}] from {found.describe()}.", *notes, sep="\n")
         start_over = f"; to start over, first run `%reitos checkout {found.parent}`" if found.parent else ""

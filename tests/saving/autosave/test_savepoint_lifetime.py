@@ -32,7 +32,7 @@ def test_savepoint_of_an_earlier_attempt_needs_its_number(nb):
     command = re.search(r"`(%reitos continue \d+)` to return to the earlier run", nb.shown(nb.run("pass")))[1]
     assert command in nb.run("%reitos continue", "error").text
     assert nb.value("rate, done") == "(2, [])"
-    nb.run(command)
+    nb.run(command + " --as-saved")
     assert nb.value("done") == str([1] * 9)
 
 

@@ -25,14 +25,14 @@ PAGE_VERSIONS = 4
 COMMAND = re.compile(r"\s*%reitos[ \t][^\n]*\s*")
 
 
-def _ancestors(ask: Ask, number: int | None) -> Iterator[Version]:
+def ancestors(ask: Ask, number: int | None) -> Iterator[Version]:
     while number:
         page = ask("history", version=number, limit=PAGE_VERSIONS)[0]["versions"]
         yield from page
         number = page[-1]["parent"]
 
 
-def _is_between_cells(version: Version) -> bool:
+def is_between_cells(version: Version) -> bool:
     """A command saves what has changed since the last cell as a savepoint of its own."""
     is_command = version["kind"] == "savepoint" and COMMAND.fullmatch(version["cell"]["source"])
     return version["kind"] == "idle" or bool(is_command)
@@ -41,12 +41,12 @@ def _is_between_cells(version: Version) -> bool:
 def _find_last_cell(ask: Ask, head: int) -> tuple[Version, int]:
     """The cell, and the version from before it."""
     cell, is_exact = None, True
-    for version in _ancestors(ask, head):
+    for version in ancestors(ask, head):
         if cell and version["started"] != cell["started"]:
             if is_exact and not version.get("coalesced"):
                 return cell, version["version"]
             raise Refusal(message("undo-no-version", count=cell["execution_count"]))
-        if not cell and not _is_between_cells(version):
+        if not cell and not is_between_cells(version):
             cell = version
             if re.search(r"^\s*%reitos[ \t]+forget\b", cell["cell"]["source"], re.M):
                 raise Refusal(message("undo-forget", count=cell["execution_count"]))

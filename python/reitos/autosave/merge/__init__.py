@@ -1,0 +1,1 @@
+"""Keeps what later cells changed when a savepoint is loaded (docs/internals/merging.md)."""

@@ -1,0 +1,131 @@
+"""Divides the versions since a savepoint into those of its own cell and those of later cells.
+
+The cell may have been continued several times, with later cells in between. Each series of later cells is one
+step, and the steps are applied to the savepoint in order.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from reitos.autosave import NotResumable
+from reitos.autosave.command import Command
+from reitos.autosave.merge import markers
+from reitos.state.restoring.other_histories import Ask
+from reitos.state.restoring.undo import ancestors, is_between_cells
+
+Version = dict[str, Any]  # of the query "history"
+
+
+@dataclass
+class Cells:
+    """Later cells, which led from version `base` (0: an empty kernel) to the last of `versions`."""
+
+    base: int
+    versions: list[Version]
+    is_on_savepoint: bool = False  # they ran on this very savepoint, after `%reitos open`
+    must_rerun: bool = False
+
+    @property
+    def end(self) -> int:
+        return int(self.versions[-1]["version"])
+
+    def executed(self) -> Iterator[Version]:
+        return (version for version in self.versions if version["kind"] == "cell")
+
+    def assigned(self) -> set[str]:
+        return {name for version in self.executed() for name in version.get("writes", ())}
+
+    def counts_for(self, name: str) -> list[int]:
+        """The cells that changed the variable."""
+        return [version["execution_count"] for version in self.executed()
+                if name in (*version["changed"], *version["removed"], *version.get("writes", ()))]
+
+
+class Opening:
+    """A `%reitos open`, from which on the local variables of the frames have names."""
+
+
+@dataclass
+class History:
+    parent: int  # the version from before the cell; 0 if it was the first
+    steps: list[Cells | Opening] = field(default_factory=list)
+    is_restarted: bool = False  # the kernel's state does not descend from the savepoint's
+
+
+def _count_of(version: Version) -> int | None:
+    return version["execution_count"] if version["kind"] == "cell" else None
+
+
+def _mark_rerun(steps: list[Cells | Opening], count: int) -> bool:
+    for step in reversed(steps):
+        if isinstance(step, Cells) and count in map(_count_of, step.versions):
+            step.must_rerun = True
+            return True
+    return False
+
+
+def _find_earlier_cell(ask: Ask, version: int, count: int) -> Cells:
+    for earlier in ancestors(ask, version):
+        if _count_of(earlier) == count:
+            return Cells(0, [earlier], must_rerun=True)
+    raise NotResumable(f"there is no later cell [{count}] to run again")
+
+
+def _joined(steps: list[Cells | Opening]) -> list[Cells | Opening]:
+    joined: list[Cells | Opening] = []
+    for step in steps:
+        last = joined[-1] if joined else None
+        if (isinstance(last, Cells) and isinstance(step, Cells) and last.end == step.base
+                and not last.must_rerun and not step.must_rerun):
+            last.versions += step.versions
+        else:
+            joined.append(step)
+    return joined
+
+
+def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells | Opening]:
+    """Takes the versions oldest first. Returns a step for each save, which may cover several cells."""
+    steps: list[Cells | Opening] = []
+    own_starts, is_own = {savepoint["started"]}, False
+    opened_at = None  # when this savepoint was opened, until its cell runs again
+    covered: list[Version] = []
+    for version in versions:
+        marker = markers.read(version)
+        if marker is None and not is_between_cells(version):
+            source = version["cell"]["source"]
+            is_own = version["started"] in own_starts or source == savepoint["cell"]["source"]
+            if is_own and version["started"] != opened_at:
+                opened_at = None
+        if not is_own:
+            covered.append(version)
+        if version.get("coalesced"):
+            continue
+        if covered:
+            steps.append(Cells(base, [*covered, version] if is_own else covered, opened_at is not None))
+        base, covered = version["version"], []
+        if marker is None:
+            continue
+        own_starts.add(version["started"])
+        if marker.request.as_saved:
+            steps.clear()
+        for count in marker.request.rerun:
+            _mark_rerun(steps, count)
+        if marker.verb == markers.OPEN:
+            steps.append(Opening())
+            opened_at = version["started"] if marker.savepoint == savepoint["version"] else None
+    return steps
+
+
+def read(ask: Ask, savepoint: Version, head: int, request: Command) -> History:
+    """`savepoint`: of the query "show". Raises NotResumable if a cell to run again is unknown."""
+    later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
+    base = (later[-1]["parent"] or 0) if later else head
+    steps = [] if request.as_saved else _split(later[::-1], savepoint, base)
+    earlier = [count for count in request.rerun if not _mark_rerun(steps, count)]
+    steps[:0] = [_find_earlier_cell(ask, head if request.as_saved else base, count) for count in earlier]
+    parent = savepoint["parent"] or 0
+    return History(parent, _joined(steps), is_restarted=bool(parent and not base))

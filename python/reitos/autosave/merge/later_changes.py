@@ -1,0 +1,207 @@
+"""Applies what later cells changed to a savepoint that was just loaded.
+
+LaterChanges saves the present state as a marker (markers.py) and remembers it. The caller loads the savepoint.
+merge() then applies each step of history.py, and changes only the namespace, the settings of the process and
+the savepoint's objects, all of which a failed load reverts. commit() edits the present objects that were kept,
+and cannot fail. If the load fails, abandon() takes the marker out of the kernel's history.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable
+from dataclasses import replace
+
+
+from reitos.autosave import NotResumable, command
+from reitos.autosave.command import Command
+from reitos.autosave.merge import history, markers, no_effect
+from reitos.autosave.merge.frame_locals import FrameLocals
+from reitos.autosave.merge.history import Cells, History, Opening
+from reitos.autosave.merge.loop_code import LoopCode
+from reitos.autosave.merge.process import ProcessMerge
+from reitos.autosave.merge.stored import Stored
+from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
+from reitos.autosave.position import Position
+from reitos.state.common import losses
+from reitos.state.common.messages import message
+from reitos.state.common.record import Savepoint, text_of
+from reitos.state.common.reflection import ABSENT
+from reitos.state.common.restored import abridged, excerpt
+from reitos.state.restoring.checkout import DURABLE_S, Checkout
+
+SEEDING = re.compile(r"seed\w*\s*\(")
+INSIDE = re.compile(r"(\._|\['_).*")  # the private part of a path
+
+
+def _label(path: str) -> str:
+    return INSIDE.sub("", path)
+
+
+class LaterChanges:
+    """`head` is the version that the kernel stands at once the savepoint is loaded. Raises NotResumable."""
+
+    def __init__(self, checkout: Checkout, savepoint: int, request: Command, verb: str | None) -> None:
+        """`verb`: of the marker; None for a snapshot, which needs none."""
+        self._checkout, self._shell = checkout, checkout.shell
+        self._savepoint = checkout.saver.ask("show", version=savepoint)[0]
+        self._request, self._verb = replace(request, version=str(savepoint)), verb
+        self._before_marker: int | None = None
+        self.head: int = self._savepoint["parent"] or 0
+        self._history = History(self.head)
+        self._present: Present | None = None
+        self._process = ProcessMerge()
+        self._edits: list[Callable[[], object]] = []
+        self.redefined: dict[str, object] = {}
+        self.frames = FrameLocals([], ())
+        self.notes: list[str] = []
+
+    @property
+    def has_steps(self) -> bool:
+        return bool(self._history.steps)
+
+    @property
+    def runs_cells(self) -> bool:
+        return any(isinstance(step, Cells) and step.must_rerun for step in self._history.steps)
+
+    # ---- before the load ----
+
+    def prepare(self) -> None:
+        checkout = self._checkout
+        last = checkout.saver.ask("log", limit=0)[0]["head"] or 0
+        is_plain = self._verb != markers.OPEN and not self._request.rerun
+        is_unsaved = checkout.saver.off or checkout.queue.complaint
+        if is_plain and not is_unsaved and last in (0, self.head):
+            return
+        if is_plain and self._request.as_saved and (is_unsaved or checkout.changes.whole):
+            return
+        version = self._save_present(last)
+        if version is None:
+            raise NotResumable("the present variables are not saved, so their changes cannot be kept (see "
+                               f"`%reitos status`). To continue without them, add `{command.AS_SAVED}`")
+        self.head = version
+        self._history = history.read(checkout.saver.ask, self._savepoint, version, self._request)
+        if self._verb == markers.OPEN:
+            self._history.steps.append(Opening())
+        if self.has_steps:
+            changes, variables = checkout.changes, checkout.saver.variables()
+            sharing = {name for name in changes.names if changes.names[name].imports or changes.users.get(name)}
+            sharing |= changes.unsaved_names()
+            self._present = Present(version, variables, set(self._shell.user_ns), sharing)
+
+    def _save_present(self, last: int) -> int | None:
+        checkout = self._checkout
+        saver, queue, cells = checkout.saver, checkout.queue, checkout.cells
+        if saver.off or not checkout.link.welcomed:
+            return None
+        source = markers.Marker(self._verb, self._request).source() if self._verb else cells.source
+        record, seq = Savepoint(source, cells.began, cells.count, self._shell), queue.seq
+        with cells.unfinished(), cells.shielded(in_cell=True):
+            checkout.background.compare(cell=record)
+            if self._verb and queue.seq == seq:
+                saver.save(record)
+        self._before_marker = last
+        if not queue.wait_until_durable(queue.seq, DURABLE_S) or queue.complaint:
+            return None
+        return queue.version
+
+    def abandon(self) -> None:
+        if self._verb and self._before_marker is not None:
+            self._checkout.stand_at(self._before_marker)
+            self._checkout.changes.forget()
+
+    # ---- after it ----
+
+    def merge(self, position: Position | None) -> None:
+        """`position`: None for a snapshot."""
+        present, self._present = self._present, None
+        if present is None:
+            return
+        checkout, saved = self._checkout, self._checkout.saver.variables()
+        code = LoopCode(self._savepoint["cell"]["source"], position, self._shell)
+        self.frames = FrameLocals(position["functions"] if position else [], saved)
+        stored = Stored(checkout.saver.ask, self._shell.user_ns)
+        try:
+            variables = VariableMerge(self._shell, stored, self._history, self._savepoint["version"], code,
+                                      present, saved)
+            for step in self._history.steps:
+                self._apply(step, variables, stored, code)
+        finally:
+            stored.close()
+        outcome = variables.outcome
+        self._edits, self.redefined = variables.references.finish(), outcome.redefined
+        unknown = self.frames.write_back()
+        if self._verb != markers.OPEN:
+            for name in self.frames.holders:
+                self._shell.user_ns.pop(name, None)
+        outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
+        self.notes = self._describe(outcome) + self._process.notes
+        if unknown:
+            self.notes.append(f"No such local variable, so it has no effect: {abridged(unknown)}.")
+        if position:
+            inputs = self._shell.user_ns.get("_ih", [])[:self._savepoint["execution_count"]]
+            self.notes += no_effect.Search(self._shell, code, position, self.frames, inputs, outcome).notes()
+
+    def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
+        if isinstance(step, Opening):
+            self._shell.user_ns.update(self.frames.expose())
+            variables.follow(dict(self.frames.holders), set())
+        elif step.must_rerun:
+            self._rerun(step, variables.outcome, code)
+            variables.refresh(self._checkout.saver.variables())
+        else:
+            variables.apply(step)
+            conflicts = len(self._process.conflicts)
+            self._process.apply(stored.process(step.base), stored.process(step.end))
+            cells = [version["execution_count"] for version in step.executed()]
+            for label in self._process.conflicts[conflicts:]:
+                variables.outcome.conflicts[label] = cells
+            for version in step.executed():
+                is_random = any(name.endswith(" generator") for name in version.get("settings", ()))
+                if is_random and SEEDING.search(version["cell"]["source"]):
+                    variables.outcome.conflicts.setdefault("the random seed", []).append(
+                        version["execution_count"])
+
+    def _rerun(self, step: Cells, outcome: Outcome, code: LoopCode) -> None:
+        """The cells see the corrected functions, and cannot move the running loops."""
+        namespace = self._shell.user_ns
+        before = dict(namespace)
+        namespace.update(outcome.redefined)
+        for version in step.executed():
+            count = version["execution_count"]
+            try:
+                source = self._shell.transform_cell(version["cell"]["source"])
+                exec(compile(source, f"<cell [{count}]>", "exec", dont_inherit=True), namespace)
+            except Exception as error:
+                raise NotResumable(f"cell [{count}] failed on the savepoint ({text_of(error)})") from None
+            self.notes.append(f"Ran cell [{count}] again: {excerpt(version['cell']['source'])}")
+        for name, saved in before.items():
+            new = namespace.get(name, ABSENT)
+            if new is not saved and is_redefinition(saved, new):
+                outcome.redefined[name], namespace[name] = new, saved
+            elif name in code.targets:
+                namespace[name] = saved
+
+    def commit(self) -> None:
+        while self._edits:
+            self._edits.pop()()
+
+    def _describe(self, outcome: Outcome) -> list[str]:
+        lines = [*self.notes]
+        kept = ["del " * (change.new is ABSENT) + _label(change.path) for change in outcome.kept]
+        added = [name for name in outcome.added if not inspect.ismodule(self._shell.user_ns.get(name))]
+        if names := list(dict.fromkeys([*kept, *self._process.kept, *added])):
+            lines.append(message("later-changes-kept", names=abridged(names)))
+        if not outcome.conflicts:
+            return lines
+        paths = list(dict.fromkeys(map(_label, outcome.conflicts)))
+        paths = [path for path in paths if path == variable_in(path) or variable_in(path) not in paths]
+        counts = sorted({count for counts in outcome.conflicts.values() for count in counts})
+        conflict, offer = message("later-changes-conflict", names=abridged(paths)), ""
+        if counts and self._verb:
+            listed = ",".join(map(str, counts))
+            cells = "cell" + "s" * (len(counts) > 1) + " " + ", ".join(f"[{count}]" for count in counts)
+            offer = (f" To run {cells} on the savepoint first, use `%reitos {self._verb} "
+                     f"{self._savepoint['version']} {command.RERUN} {listed}`.")
+        return [*lines, losses.reworded(conflict + offer, conflict)]

@@ -1,0 +1,147 @@
+"""What the source of a saved cell tells about the variables that it assigns and reads."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import textwrap
+import types
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from reitos.analysis.names import GLOBAL_STORES, codes, instructions
+from reitos.autosave.cell_code import is_transparent_magic
+from reitos.autosave.position import Position
+from reitos.state.common.reflection import DICT, is_a
+from reitos.state.frames import definitions
+from reitos.state.frames.syntax import SCOPES, Body, Point, walk_scope
+
+LOOPS = ast.For, ast.While
+
+
+@dataclass
+class Scope:
+    """A frame of the savepoint. `path` leads from its body to the node at which it stands."""
+
+    path: tuple[ast.AST, ...]
+    function: int | None = None  # its index among the saved functions; None at the top level
+
+    def finished(self) -> Iterator[ast.AST]:
+        """The statements that have run and that no running loop repeats."""
+        for parent, child in zip(self.path, self.path[1:], strict=False):
+            if isinstance(parent, LOOPS):
+                return
+            for node in ast.iter_child_nodes(parent):
+                if node is child:
+                    break
+                yield node
+
+    def loops(self) -> list[ast.For | ast.While]:
+        return [node for node in self.path if isinstance(node, LOOPS)]
+
+
+def parse(source: str, shell: Any) -> list[ast.stmt]:
+    """Returns no statements for text that is not Python."""
+    try:
+        return ast.parse(shell.transform_cell(source)).body
+    except (SyntaxError, ValueError):
+        return []
+
+
+def _stored_by(nodes: Iterable[ast.AST]) -> set[str]:
+    names: set[str] = set()
+    for root in nodes:
+        own = {id(target) for node in walk_scope(root) if isinstance(node, ast.comprehension)
+               for target in ast.walk(node.target)}
+        for node in walk_scope(root):
+            if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load) and id(node) not in own:
+                names.add(node.id)
+            elif isinstance(node, ast.alias):
+                names.add(node.asname or node.name.partition(".")[0])
+            elif isinstance(node, SCOPES) and not isinstance(node, ast.Lambda):
+                names.add(node.name)
+    return names
+
+
+def _functions_in(value: Any) -> Iterator[types.FunctionType]:
+    for each in DICT(value).values() if is_a(value, type) else [value]:
+        if type(each) is types.FunctionType and each.__module__ == "__main__":
+            yield each
+            wrapped = vars(each).get("__wrapped__")
+            if type(wrapped) is types.FunctionType:
+                yield wrapped
+
+
+def _path_at(body: Body, point: Point) -> tuple[ast.AST, ...]:
+    return body.paths[point[1]] if point[1] < len(body.paths) else (body.root,)
+
+
+def _top_levels(source: str, position: Position, shell: Any) -> Iterator[Scope]:
+    for saved in position["top_levels"]:
+        path = _path_at(Body(parse(source, shell)), saved["point"])
+        yield Scope(path)
+        call: Any = getattr(path[-1], "value", path[-1])
+        if not is_transparent_magic(call, shell) or call.args[0].value == "run":
+            return
+        source = textwrap.dedent(str(getattr(call.args[-1], "value", "")))
+
+
+class LoopCode:
+    """Without a position, as in a snapshot, the cell may stand in any of its loops."""
+
+    def __init__(self, source: str, position: Position | None, shell: Any) -> None:
+        self.scopes: list[Scope] = []
+        self.needs = set(position["needs"]) if position else set()  # the rest of the cell may read these
+        if position:
+            self.scopes += _top_levels(source, position, shell)
+            done = [node for scope in self.scopes for node in scope.finished()]
+            running = [loop for scope in self.scopes for loop in scope.loops()]
+        else:
+            done, running = [*parse(source, shell)], []
+        loops = [node for root in done for node in walk_scope(root) if isinstance(node, LOOPS)] + running
+        self.targets = _stored_by(loop.target for loop in running if isinstance(loop, ast.For))
+        self.always_assigned = _stored_by(statement for loop in running for statement in loop.body
+                                          if isinstance(statement, (ast.Assign, ast.AugAssign, ast.AnnAssign)))
+        self.assigned = _stored_by(loops) | self._assigned_by_functions(shell.user_ns, position)
+        self.created = _stored_by(done) - self.assigned  # once, before the loop
+        self.operated_on = self._find_operands(running)
+        self._literals = {node.targets[0].id: node.value for node in done
+                          if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)}
+        for index, saved in enumerate(position["functions"] if position else ()):
+            definition = definitions.from_text(saved["function"].__code__, saved["text"])
+            self.scopes.append(Scope(_path_at(definition.body, saved["point"]), index))
+
+    def _assigned_by_functions(self, namespace: dict[str, Any], position: Position | None) -> set[str]:
+        functions = [function for name in (self.needs if position else list(namespace))
+                     for function in _functions_in(namespace.get(name))]
+        functions += (saved["function"] for saved in (position["functions"] if position else ())
+                      if saved["function"].__globals__ is namespace)
+        return {str(name) for function in functions for code in codes(function.__code__)
+                for operation, name in instructions(code) if operation in GLOBAL_STORES}
+
+    def _find_operands(self, running: list[ast.For | ast.While]) -> set[str]:
+        """The variables whose objects a loop calls, indexes to assign, or hands to the running function."""
+        operands: list[ast.AST] = []
+        for node in (node for loop in running for node in walk_scope(loop)):
+            if isinstance(node, ast.Call):
+                operands.append(node.func)
+            elif isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
+                operands.append(node)
+        for scope in self.scopes:
+            if isinstance(call := scope.path[-1], ast.Call):
+                operands += call.func, *call.args, *(keyword.value for keyword in call.keywords)
+        names = set()
+        for node in operands:
+            while isinstance(node, (ast.Attribute, ast.Subscript)):
+                node = node.value
+            if isinstance(node, ast.Name):
+                names.add(node.id)
+        return names
+
+    def literal_of(self, name: str) -> list[object]:
+        """The value that the cell gave the variable before its loop, if the source shows it."""
+        if name in self._literals:
+            with contextlib.suppress(ValueError, TypeError):  # it is computed
+                return [ast.literal_eval(self._literals[name])]
+        return []

@@ -1,0 +1,19 @@
+merge_files = files(
+  '__init__.py',
+  'frame_locals.py',
+  'history.py',
+  'later_changes.py',
+  'loop_code.py',
+  'markers.py',
+  'no_effect.py',
+  'objects.py',
+  'process.py',
+  'references.py',
+  'stored.py',
+  'values.py',
+  'variables.py',
+)
+foreach f : merge_files
+  fs.copyfile(f)
+endforeach
+install_data(merge_files, install_dir: package_dir / 'autosave' / 'merge')

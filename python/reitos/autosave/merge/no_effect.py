@@ -1,0 +1,187 @@
+"""Finds kept changes that come too late, because the earlier value was already passed on."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from reitos.autosave.merge import frame_locals, values
+from reitos.autosave.merge.frame_locals import FrameLocals
+from reitos.autosave.merge.loop_code import LoopCode, Scope, parse
+from reitos.autosave.merge.objects import Change
+from reitos.autosave.merge.variables import Outcome, variable_in
+from reitos.autosave.position import Position
+from reitos.state.common.reflection import ABSENT, is_a
+from reitos.state.frames.syntax import walk_scope
+from reitos.state.objects import reach
+from reitos.state.objects.fingerprint import is_users
+
+LAST_KEY = re.compile(r"(\.\w+|\['\w+'\])$")
+RATE = re.compile(r"(?<![a-z])(lr|learning_rate)\W*$", re.I)
+CHANGES_MAX = 20  # that are examined
+HOLDERS_MAX = 3  # that are named for one change
+OPTIMIZER_DEPTH = 3  # as in `self.optimizer.optimizer`
+
+
+def _read_by(node: ast.AST) -> set[str]:
+    """The variables, attributes and items that an expression reads when it is evaluated."""
+    return {ast.unparse(part) for part in walk_scope(node)
+            if isinstance(part, (ast.Name, ast.Attribute, ast.Subscript)) and isinstance(part.ctx, ast.Load)}
+
+
+def _last_assignments(statements: Iterable[ast.AST]) -> dict[str, ast.expr]:
+    found: dict[str, ast.expr] = {}
+    for node in (node for statement in statements for node in walk_scope(statement)):
+        if isinstance(node, ast.Assign):
+            found.update((name.id, node.value) for target in node.targets
+                         for name in getattr(target, "elts", [target]) if isinstance(name, ast.Name))
+    return found
+
+
+def _find_optimizers(path: str, value: object, depth: int) -> Iterator[tuple[str, Any]]:
+    if values.has_base(value, values.OPTIMIZER) and "param_groups" in values.entries(value):
+        yield path, value
+    elif depth and values.has_only_attributes(value):
+        for name, part in values.entries(value).items():
+            if "optim" in name:
+                yield from _find_optimizers(f"{path}.{name}", part, depth - 1)
+
+
+def _place_in(path: str, holder: Any, old: object) -> str | None:
+    """Where the holder has its copy of a plain value, if assigning there is known to work."""
+    def is_old(value: object) -> bool:
+        return type(value) is type(old) and values.is_scalar(old) and value == old
+
+    if values.has_base(holder, values.OPTIMIZER):
+        for index, group in enumerate(values.entries(holder).get("param_groups", ())):
+            if keys := [key for key, value in group.items() if is_old(value)]:
+                return f"{path}.param_groups[{index}][{keys[0]!r}]"
+    elif values.is_settings(holder) or values.has_only_attributes(holder) and is_users(type(holder)):
+        keys = [key for key, value in values.entries(holder).items() if is_old(value)]
+        if len(keys) == 1:
+            return values.path_to(path, holder, keys[0])
+    return None
+
+
+class Search:
+    """Create it once the changes are applied."""
+
+    def __init__(self, shell: Any, code: LoopCode, position: Position, frames: FrameLocals,
+                 earlier_cells: list[str], outcome: Outcome) -> None:
+        self._shell, self._code, self._frames = shell, code, frames
+        self._functions, self._earlier_cells = position["functions"], earlier_cells
+        self._touched = {variable_in(path) for path in (*outcome.conflicts, *(c.path for c in outcome.kept))}
+        self._changed = [change.path for change in outcome.kept]
+        self._kept = outcome.kept
+
+    def notes(self) -> list[str]:
+        changes = [change for change in self._kept if change.old is not ABSENT and change.new is not ABSENT]
+        found = (self._explain(change) for change in changes[:CHANGES_MAX])
+        return list(dict.fromkeys(filter(None, found)))
+
+    def _variables_of(self, scope: Scope | None) -> dict[str, tuple[str, object]]:
+        """By name, the expression for a variable in an opened savepoint, and its value."""
+        if scope is None or scope.function is None:
+            namespace = self._shell.user_ns  # an argument of the running call is no longer among the needs
+            used = sorted((self._code.needs | self._code.operated_on) & namespace.keys())
+            return {name: (name, namespace[name]) for name in used}
+        holder = self._frames.names[scope.function]
+        return {name: (f"{holder}.{name}", value)
+                for name, value in frame_locals.read(self._functions[scope.function]).items()}
+
+    def _reads(self, scope: Scope | None, node: ast.AST, change: Change) -> bool:
+        read, path = _read_by(node), change.path
+        if change.old is change.new:  # the object is shared, and only its length may have been used
+            return f"len({path})" in ast.unparse(node)
+        if scope is not None and scope.function is not None:
+            holder = self._frames.names[scope.function]
+            if path.startswith(holder + "."):
+                return path.removeprefix(holder + ".") in read
+            if key := LAST_KEY.search(path):  # the settings have another name here
+                return any(text.endswith(key[0]) for text in read)
+            function = self._functions[scope.function]["function"]
+            if function.__globals__ is not self._shell.user_ns or path in function.__code__.co_varnames:
+                return False
+        unpacked = {ast.unparse(part.value) for part in walk_scope(node)
+                    if isinstance(part, ast.keyword) and part.arg is None}
+        return path in read or LAST_KEY.sub("", path) in unpacked
+
+    def _holders(self, change: Change) -> Iterator[tuple[str, object]]:
+        """The variables that were computed from the earlier value."""
+        mentioning = [source for source in self._earlier_cells if variable_in(change.path) in source]
+        statements: list[ast.AST] = [node for source in mentioning for node in parse(source, self._shell)]
+        for top_level in self._code.scopes:
+            if top_level.function is None:
+                statements += top_level.finished()
+        places: list[tuple[Scope | None, list[ast.AST]]] = [(None, statements)]
+        places += ((scope, [*scope.finished()]) for scope in self._code.scopes if scope.function is not None)
+        for scope, nodes in places:
+            variables = self._variables_of(scope)
+            for name, expression in _last_assignments(nodes).items():
+                if name in variables and self._reads(scope, expression, change):
+                    yield variables[name]
+            if RATE.search(change.path):
+                for path, value in variables.values():
+                    yield from (found for found in _find_optimizers(path, value, OPTIMIZER_DEPTH)
+                                if _place_in(*found, change.old))
+
+    def _is_updated(self, path: str) -> bool:
+        return path in self._touched or any(changed == path or changed.startswith((path + ".", path + "["))
+                                            for changed in self._changed)
+
+    def _explain(self, change: Change) -> str | None:
+        holders = {path: value for path, value in self._holders(change) if not self._is_updated(path)}
+        if not self._is_assigned_in_loop(change):
+            for path, value in holders.items():
+                if place := _place_in(path, value, change.old):
+                    return self._advice(change, f"passed to {path}", place)
+        for scope, inner in zip(self._code.scopes, self._code.scopes[1:], strict=False):
+            if inner.function is not None and (place := self._find_argument(scope, inner, change)):
+                name = self._functions[inner.function]["function"].__name__
+                return self._advice(change, f"passed to {name}()", place)
+        stale = [path for path, value in holders.items() if not values.has_base(value, values.OPTIMIZER)]
+        if stale:
+            listed = ", ".join(stale[:HOLDERS_MAX])
+            return f"The new {change.path} has no effect on what was made from the old one: change {listed}."
+        return self._find_running_loop(change)
+
+    @staticmethod
+    def _advice(change: Change, use: str, place: str) -> str:
+        return (f"{change.path} was already {use}, so the new value has no effect there. "
+                f"To change it, interrupt the cell, run `%reitos open`, set `{place}`, and continue.")
+
+    def _is_assigned_in_loop(self, change: Change) -> bool:
+        """As in `group["lr"] = lr`."""
+        for scope in self._code.scopes:
+            for node in (node for loop in scope.loops() for node in walk_scope(loop)):
+                if isinstance(node, ast.Assign) and not isinstance(node.targets[0], ast.Name):
+                    if self._reads(scope, node.value, change):
+                        return True
+        return False
+
+    def _find_argument(self, caller: Scope, callee: Scope, change: Change) -> str | None:
+        if change.old is change.new or not self._reads(caller, caller.path[-1], change):
+            return None
+        matching = [path for path, value in self._variables_of(callee).values() if value is change.old
+                    or values.is_scalar(value) and type(value) is type(change.old) and value == change.old]
+        key = re.findall(r"\w+", change.path)[-1]
+        named = [path for path in matching if path.endswith("." + key)]
+        return next((path for path in named or matching if not self._is_updated(path)), None)
+
+    def _find_running_loop(self, change: Change) -> str | None:
+        for scope in self._code.scopes:
+            for loop in scope.loops():
+                if isinstance(loop, ast.For) and self._reads(scope, loop.iter, change):
+                    return (f"The running loop over `{ast.unparse(loop.iter)}` began with the earlier "
+                            f"{change.path}, so the new one has no effect until that loop starts again.")
+        if change.old is change.new or values.is_immutable(change.old) or is_a(change.old, tuple):
+            return None
+        holders = {path: value for scope in (None, *self._code.scopes)
+                   for path, value in self._variables_of(scope).values()}
+        found = reach.find(holders, {id(change.old), id(self._shell.user_ns)}, lambda _: False)
+        if names := [path for path in found if id(change.old) in found[path]]:
+            return (f"The new {change.path} has no effect on what holds the old one: "
+                    f"change {', '.join(sorted(names)[:HOLDERS_MAX])}.")
+        return None

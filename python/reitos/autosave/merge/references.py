@@ -1,0 +1,184 @@
+"""Makes the objects that later cells created refer to the savepoint's objects.
+
+Loading a savepoint replaces `model`. A later `evaluator = Evaluator(model)` must follow it, as it would have
+followed the training. The edits of present objects are only planned, so a refusal leaves them as they are.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import types
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from reitos.autosave.merge import values
+from reitos.autosave.merge.values import Comparison
+from reitos.state.common.reflection import ABSENT, DICT, class_name, is_a
+from reitos.state.objects import attributes, reach
+
+PAIRS_MAX = 200_000  # of objects inside variables. The nearest come first; the others are not followed.
+
+
+def _parts(value: Any) -> dict[Any, Any]:
+    if is_a(value, (list, tuple)):
+        return {} if values.are_scalars(value) else dict(enumerate(value))
+    if is_a(value, dict):
+        return {key: part for key, part in values.entries(value).items() if values.is_scalar(key)}
+    if is_a(value, type) and values.has_base(value, ("enum", "EnumMeta"), ("enum", "EnumType")):
+        return dict(DICT(value).get("_member_map_", {}))
+    return values.entries(value) if values.has_only_attributes(value) else {}
+
+
+def _set_class(value: object, cls: type) -> None:
+    with contextlib.suppress(TypeError):  # the layouts differ, so the object keeps its own copy of the class
+        object.__setattr__(value, "__class__", cls)
+
+
+def _set_bases(cls: type, bases: tuple[type, ...]) -> None:
+    with contextlib.suppress(TypeError):  # likewise
+        type.__setattr__(cls, "__bases__", bases)
+
+
+def _replace_items(holder: Any, items: list[tuple[Any, Any]]) -> None:
+    for key in values.entries(holder):
+        values.set_entry(holder, key, ABSENT)
+    for key, value in items:
+        values.set_entry(holder, key, value)
+
+
+def _replace_members(holder: set[object], members: list[object]) -> None:
+    set.clear(holder)
+    set.update(holder, members)
+
+
+class References:
+    """The savepoint's counterpart of each present object that has one."""
+
+    def __init__(self, namespace: dict[str, Any]) -> None:
+        self.comparison = Comparison(self.variable_of)
+        self._variables: dict[int, tuple[object, object]] = {}  # id(present) -> (present, saved)
+        self._inner: dict[int, tuple[object, object]] = {}
+        self._split: set[int] = set()  # saved objects that correspond to several present ones
+        self._present_of: dict[int, object] = {}
+        self._visited: dict[int, object] = {id(namespace): namespace}
+        self._todo: list[object] = []
+        self._edits: list[Callable[[], object]] = []
+
+    def link(self, present: object, saved: object) -> None:
+        """Declares that the saved value of a variable takes the place of its present one."""
+        if present is not saved and not values.is_scalar(present) and type(present) not in (tuple, frozenset):
+            self._variables.setdefault(id(present), (present, saved))
+
+    def unlink(self, present: object) -> None:
+        self._variables.pop(id(present), None)
+
+    def explore(self, pairs: list[tuple[object, object]]) -> None:
+        """Pairs the objects that lie at the same place in a present and a saved value."""
+        todo = collections.deque(pairs)
+        while todo and len(self._inner) < PAIRS_MAX:
+            present, saved = todo.popleft()
+            if values.is_scalar(present) or not values.is_same_kind(present, saved):
+                continue
+            if self._present_of.setdefault(id(saved), present) is not present:
+                self._split.add(id(saved))
+            if present is saved or id(present) in self._inner:
+                continue
+            self._inner[id(present)] = present, saved
+            ours, theirs = _parts(present), _parts(saved)
+            if len(ours) == len(theirs) or not is_a(present, (list, tuple)):
+                todo += ((ours[key], theirs[key]) for key in ours if key in theirs)
+
+    def is_split(self, saved: object) -> bool:
+        """Whether later cells gave one of its holders another object, rather than change it."""
+        return id(saved) in self._split
+
+    def variable_of(self, value: object) -> object:
+        return self._variables.get(id(value), (value, value))[1]
+
+    def _counterpart(self, value: object) -> object:
+        """An inner object may be one that the loop replaces, such as its last batch. It must keep its value."""
+        if id(value) in self._variables:
+            return self.variable_of(value)
+        if id(value) not in self._inner:
+            return value
+        saved = self._inner[id(value)][1]
+        if values.has_base(value, values.MODULE, values.PARAMETER, values.OPTIMIZER):
+            return saved
+        return saved if self.comparison.are_equal(saved, value) else value
+
+    def adopt(self, value: object) -> object:
+        """Returns what stands for a present value in the merged state."""
+        adopted = self._translate(value)
+        while self._todo:
+            self._edits += self._edits_of(self._todo.pop())
+        return adopted
+
+    def _translate(self, value: Any) -> Any:
+        if values.is_scalar(value):
+            return value
+        saved = self._counterpart(value)
+        if id(saved) != id(value):
+            return saved
+        if is_a(value, tuple):
+            items = [self._translate(item) for item in value]
+            if any(new is not old for new, old in zip(items, value, strict=True)):
+                is_rebuilt = type(value) is tuple or "_fields" in DICT(type(value))
+                return tuple.__new__(type(value), items) if is_rebuilt else value
+        elif type(value) is types.MethodType:
+            if (owner := self._translate(value.__self__)) is not value.__self__:
+                return types.MethodType(value.__func__, owner)
+        elif id(value) not in self._visited:
+            self._visited[id(value)] = value
+            self._todo.append(value)
+        return value
+
+    def _edits_of(self, value: Any) -> Iterator[Callable[[], object]]:
+        if values.has_base(value, *reach.BOUNDARIES):
+            return
+        if is_a(value, type):
+            if class_name(value)[0] == "__main__":
+                bases = self._translate(value.__bases__)
+                if bases is not value.__bases__:
+                    yield functools.partial(_set_bases, value, bases)
+            return
+        if (cls := self.variable_of(type(value))) is not type(value) and isinstance(cls, type):
+            yield functools.partial(_set_class, value, cls)
+        for name, part in attributes.snapshot(value).items():
+            if (new := self._translate(part)) is not part:
+                yield functools.partial(attributes.assign, value, name, new)
+        yield from self._edits_of_contents(value)
+
+    def _edits_of_contents(self, value: Any) -> Iterator[Callable[[], object]]:
+        if is_a(value, dict):
+            old = values.entries(value).items()
+            items = [(self._translate(key), self._translate(part)) for key, part in old]
+            if any(a[0] is not b[0] or a[1] is not b[1] for a, b in zip(items, old, strict=True)):
+                yield functools.partial(_replace_items, value, items)
+        elif is_a(value, list) and not values.are_scalars(value):
+            for index, part in enumerate(list.copy(value)):
+                if (new := self._translate(part)) is not part:
+                    yield functools.partial(list.__setitem__, value, index, new)
+        elif type(value) is set and not values.are_scalars(value):
+            members = [self._translate(member) for member in value]
+            if set(map(id, members)) != set(map(id, value)):
+                yield functools.partial(_replace_members, value, members)
+        elif type(value) is types.CellType:
+            content = values.cell_content(value)
+            if (new := self._translate(content)) is not content:
+                yield functools.partial(setattr, value, "cell_contents", new)
+        elif type(value) is types.FunctionType and value.__module__ == "__main__":
+            self._translate(value.__closure__)
+            if (defaults := self._translate(value.__defaults__)) is not value.__defaults__:
+                yield functools.partial(setattr, value, "__defaults__", defaults)
+        elif type(value) is functools.partial:
+            self._translate(value.keywords)
+            function, arguments = self._translate(value.func), self._translate(value.args)
+            if function is not value.func or arguments is not value.args:
+                yield functools.partial(getattr(value, "__setstate__"),  # noqa: B009 (it has no type stub)
+                                        (function, arguments, value.keywords, vars(value)))
+
+    def finish(self) -> list[Callable[[], object]]:
+        """Returns the edits of present objects. Unlike this object, they keep no replaced value alive."""
+        return self._edits

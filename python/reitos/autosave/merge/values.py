@@ -1,0 +1,234 @@
+"""Looks into values and compares them. No code of the notebook runs, except for its pickling methods."""
+
+from __future__ import annotations
+
+import collections
+import functools
+import sys
+import types
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from reitos.autosave.merge.stored import UNKNOWN
+from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
+from reitos.state.objects import attributes, substitutes
+from reitos.state.objects.fingerprint import has_own_pickling
+
+SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
+MODULE, TENSOR = ("torch.nn.modules.module", "Module"), ("torch", "Tensor")
+PARAMETER, OPTIMIZER = ("torch.nn.parameter", "Parameter"), ("torch.optim.optimizer", "Optimizer")
+ARRAY = "numpy", "ndarray"
+SETTINGS = {("argparse", "Namespace"), ("types", "SimpleNamespace"), ("pydantic.main", "BaseModel")}
+SETTINGS_NAMES = "Config", "Configuration", "Settings", "Options", "Args", "Arguments", "CFG", "Params"
+RANDOM_GENERATORS = {"Random", "RandomState", "Generator", "BitGenerator"}
+TRACES_OF_USE = "training", "_buffers"  # what calling or evaluating a PyTorch module changes
+CHUNK_BYTES = 16 << 20
+
+Pairs = Iterable[tuple[Any, Any]]
+
+
+def is_scalar(value: object) -> bool:
+    return type(type(value)) is type and type(value) in SCALARS
+
+
+def are_scalars(values: Iterable[object]) -> bool:
+    return set(map(id, map(type, values))) <= set(map(id, SCALARS))
+
+
+def has_base(value: object, *names: tuple[str, str]) -> bool:
+    return any(class_name(base) in names for base in MRO(type(value)))
+
+
+def is_code(value: object) -> bool:
+    return is_a(value, (type, types.FunctionType))
+
+
+def is_immutable(value: Any) -> bool:
+    """Only an assignment can change a variable with this value. Functions, classes and modules count too."""
+    if type(value) in (tuple, frozenset):
+        return all(map(is_immutable, value))
+    if is_scalar(value) or is_code(value) or is_a(value, (types.ModuleType, types.BuiltinFunctionType)):
+        return True
+    return has_base(value, ("numpy", "generic"), ("pathlib", "PurePath"), ("enum", "Enum"), ("torch", "device"),
+                    ("torch", "dtype"), ("functools", "_lru_cache_wrapper"), ("decimal", "Decimal"))
+
+
+def is_random_generator(value: object) -> bool:
+    for module, name in map(class_name, MRO(type(value))):
+        if name in RANDOM_GENERATORS and str(module).startswith(("random", "numpy.random", "torch")):
+            return True
+    return False
+
+
+def has_only_attributes(value: object) -> bool:
+    if is_a(value, (type, types.ModuleType)) or type(value) is object:
+        return False
+    return solid_base(type(value)) in (object, types.SimpleNamespace)
+
+
+def is_settings(value: object) -> bool:
+    """Whether its entries are independent of each other, so that each can be merged by itself."""
+    if is_a(value, dict):
+        return True
+    if not has_only_attributes(value) or has_base(value, MODULE):
+        return False
+    if lookup(type(value), "__dataclass_fields__") is not None or has_base(value, *SETTINGS):
+        return True
+    return any(class_name(base)[1].endswith(SETTINGS_NAMES) for base in MRO(type(value)))
+
+
+def is_same_kind(a: object, b: object) -> bool:
+    """Each load makes its own copies of the notebook's classes."""
+    return type(a) is type(b) or class_name(type(a)) == class_name(type(b))
+
+
+def entries(value: Any) -> dict[Any, Any]:
+    """The items of a dict, or the attributes of another object."""
+    if is_a(value, collections.OrderedDict):
+        return dict(collections.OrderedDict.items(value))
+    return dict(dict.items(value)) if is_a(value, dict) else attributes.snapshot(value)
+
+
+def set_entry(holder: Any, key: Any, value: object) -> None:
+    """ABSENT removes it."""
+    base: Any = collections.OrderedDict if is_a(holder, collections.OrderedDict) else dict
+    if not is_a(holder, dict):
+        attributes.assign(holder, key, value)
+    elif value is ABSENT:
+        base.__delitem__(holder, key)
+    else:
+        base.__setitem__(holder, key, value)
+
+
+def path_to(path: str, holder: object, key: object) -> str:
+    if is_a(holder, (dict, list, tuple)):
+        return f"{path}[{key!r}]" if is_scalar(key) else f"{path}[...]"
+    return f"{path}.{key}"
+
+
+def _have_same_bytes(a: Any, b: Any, are_equal: Callable[[Any, Any], bool]) -> bool:
+    """Takes two arrays or tensors of bytes."""
+    return all(are_equal(a[start:start + CHUNK_BYTES], b[start:start + CHUNK_BYTES])
+               for start in range(0, len(a), CHUNK_BYTES))
+
+
+def _array_parts(a: Any, b: Any) -> Pairs | None:
+    numpy = sys.modules["numpy"]
+    if (a.dtype, a.shape) != (b.dtype, b.shape):
+        return None
+    if a.dtype.hasobject:
+        return [(a.tolist(), b.tolist())]
+    flat = (numpy.ascontiguousarray(each).reshape(-1).view(numpy.uint8) for each in (a, b))
+    return () if _have_same_bytes(next(flat), next(flat), numpy.array_equal) else None
+
+
+def have_same_elements(a: Any, b: Any) -> bool:
+    """Of two tensors."""
+    torch = sys.modules["torch"]
+    if (a.dtype, a.shape) != (b.dtype, b.shape):
+        return False
+    flat = (each.detach().contiguous().reshape(-1).view(torch.uint8) for each in (a, b))
+    return _have_same_bytes(next(flat), next(flat), lambda x, y: bool(torch.equal(x, y.to(x.device))))
+
+
+def _function_parts(function: types.FunctionType) -> list[object]:
+    return [function.__defaults__, function.__kwdefaults__, function.__closure__]
+
+
+def cell_content(cell: types.CellType) -> object:
+    try:
+        return cell.cell_contents
+    except ValueError:  # it is empty
+        return ABSENT
+
+
+def _reduced(value: object) -> list[object]:
+    parts = value.__reduce_ex__(4)
+    if isinstance(parts, str):
+        return [parts]
+    return [*parts[:3], *(part and list(part) for part in parts[3:5])]
+
+
+class Comparison:
+    """`variable_of` returns the savepoint's value for that of a present variable, and any other as it is.
+
+    Such a value counts as equal to the savepoint's: its changes are its own, and not those of its holders.
+    """
+
+    def __init__(self, variable_of: Callable[[object], object]) -> None:
+        self._variable_of = variable_of
+        self.has_skipped = False  # something could not be compared, and counted as equal
+        self._pickles: Callable[[type], bool] = functools.cache(has_own_pickling)
+
+    def are_equal(self, a: object, b: object, ignores_use: bool = False) -> bool:
+        """Compares the contents of `a` and `b` themselves, even if they are variables."""
+        todo, seen = [(a, b)], {}  # type: list[tuple[Any, Any]], dict[tuple[int, int], object]
+        while todo:
+            x, y = todo.pop()
+            if x is UNKNOWN or y is UNKNOWN:
+                return False
+            if x is y or (id(x), id(y)) in seen:
+                continue
+            if seen and self._variable_of(x) is self._variable_of(y):
+                continue
+            if is_scalar(x) or is_scalar(y):
+                if type(x) is not type(y) or (x != y and (x == x or y == y)):  # NaN equals NaN
+                    return False
+                continue
+            seen[id(x), id(y)] = x, y  # keeps temporary parts alive
+            parts = self._parts(x, y, ignores_use)
+            if parts is None:
+                return False
+            todo += parts
+        return True
+
+    def _parts(self, a: Any, b: Any, ignores_use: bool) -> Pairs | None:
+        """Returns what else must be equal, or None if they differ."""
+        if type(a) is substitutes.Lost or type(b) is substitutes.Lost:
+            return ()  # a resource that was not saved
+        if a is ABSENT or b is ABSENT or not is_same_kind(a, b) or is_a(a, types.ModuleType):
+            return None
+        if is_a(a, type):
+            return () if class_name(a) == class_name(b) else None
+        if is_a(a, types.FunctionType):
+            return [(_function_parts(a), _function_parts(b))] if a.__code__ == b.__code__ else None
+        if type(a) is types.CellType:
+            return [(cell_content(a), cell_content(b))]
+        if type(a) is types.MethodType:
+            return [(a.__func__, b.__func__), (a.__self__, b.__self__)]
+        if is_a(a, dict):
+            a, b = entries(a), entries(b)
+            return [(list(a), list(b)), *zip(a.values(), b.values(), strict=True)] if len(a) == len(b) else None
+        if is_a(a, (list, tuple, collections.deque)):
+            if len(a) != len(b):
+                return None
+            if are_scalars(a) and are_scalars(b) and list(a) == list(b):
+                return () if list(map(type, a)) == list(map(type, b)) else None
+            return zip(a, b, strict=True)
+        if is_a(a, (set, frozenset)) and are_scalars(a) and are_scalars(b):
+            return () if set(a) == set(b) else None
+        try:
+            return self._object_parts(a, b, ignores_use)
+        except Exception:  # a library may refuse to read or pickle an object in any way
+            if has_only_attributes(a):
+                return self._attribute_parts(entries(a), entries(b))
+            self.has_skipped = True
+            return ()
+
+    def _object_parts(self, a: Any, b: Any, ignores_use: bool) -> Pairs | None:
+        if class_name(type(a)) == ARRAY:
+            return _array_parts(a, b)
+        if has_base(a, TENSOR):
+            if a.requires_grad != b.requires_grad or not have_same_elements(a, b):
+                return None
+            return [(a.grad, b.grad)] if a.is_leaf and b.is_leaf and not ignores_use else ()
+        if has_base(a, MODULE):
+            ignored = dict.fromkeys(TRACES_OF_USE if ignores_use else ())
+            return self._attribute_parts(entries(a) | ignored, entries(b) | ignored)
+        if has_only_attributes(a) and not self._pickles(type(a)):
+            return self._attribute_parts(entries(a), entries(b))
+        return [(_reduced(a), _reduced(b))]
+
+    @staticmethod
+    def _attribute_parts(a: dict[str, object], b: dict[str, object]) -> Pairs | None:
+        return [(a[name], b[name]) for name in a] if a.keys() == b.keys() else None

@@ -1,0 +1,284 @@
+"""Decides for each variable that later cells touched whether their value or the savepoint's is used."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Any
+
+from reitos.autosave.merge import values
+from reitos.autosave.merge.history import Cells, History
+from reitos.autosave.merge.loop_code import LoopCode
+from reitos.autosave.merge.objects import Change, ObjectMerge
+from reitos.autosave.merge.references import References
+from reitos.autosave.merge.stored import UNKNOWN, Stored
+from reitos.state.common.names import is_result
+from reitos.state.common.reflection import ABSENT, is_a
+from reitos.state.common.restored import RUNNING_CELL, counted
+from reitos.state.objects import reach
+from reitos.state.process import library_state, modules
+
+COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
+LEFT_IN_PLACE = modules.FIGURE, modules.COMM, library_state.DERIVED, RUNNING_CELL
+
+
+@dataclass
+class Present:
+    """The kernel just before the savepoint was loaded."""
+
+    version: int
+    variables: dict[str, Any]  # as the saver collects them
+    bound: set[str]  # also those that are excluded from saving
+    sharing: set[str]  # those that share objects with another
+
+
+@dataclass
+class Outcome:
+    kept: list[Change] = field(default_factory=list)
+    added: list[str] = field(default_factory=list)
+    conflicts: dict[str, list[int]] = field(default_factory=dict)  # by path, the later cells that changed it
+    redefined: dict[str, object] = field(default_factory=dict)
+
+
+def is_notebook_code(value: Any) -> bool:
+    return values.is_code(value) and value.__module__ == "__main__"
+
+
+def is_redefinition(saved: Any, new: Any) -> bool:
+    if not is_notebook_code(saved) or not is_notebook_code(new):
+        return False
+    return is_a(saved, type) == is_a(new, type) and saved.__name__ == new.__name__
+
+
+def variable_in(path: str) -> str:
+    return re.split(r"[.\[]", path)[0]
+
+
+def _is_data(value: object) -> bool:
+    return values.is_settings(value) or is_a(value, (list, tuple, set))
+
+
+class VariableMerge:
+    """Create it once the savepoint is loaded. Changes the namespace and the savepoint's objects."""
+
+    def __init__(self, shell: Any, stored: Stored, history: History, savepoint: int, code: LoopCode,
+                 present: Present, saved: dict[str, Any]) -> None:
+        self._shell, self._stored, self._history = shell, stored, history
+        self._savepoint, self._code, self._present = savepoint, code, present
+        self._saved = saved  # as loaded, and never rebound: copies of earlier versions refer to these
+        self._values = dict(saved)
+        self.references, self.outcome = References(shell.user_ns), Outcome()
+        self._comparison = self.references.comparison
+        assigned = {name for step in history.steps if isinstance(step, Cells) for name in step.assigned()}
+        self.follow({name: value for name, value in saved.items() if name not in code.assigned}, assigned)
+
+    def follow(self, saved: dict[str, Any], assigned: set[str]) -> None:
+        """Declares variables whose present objects are the saved ones, unless later cells `assigned` them."""
+        self._saved.update(saved)
+        self._values.update(saved)
+        present, pairs = self._present.variables, []
+        for name in saved.keys() & present.keys():
+            if name in assigned and not is_redefinition(saved[name], present[name]):
+                continue
+            if values.is_same_kind(present[name], saved[name]) and not library_state.is_entry(name):
+                self.references.link(present[name], saved[name])
+                pairs.append((present[name], saved[name]))
+        self.references.explore(pairs)
+
+    def refresh(self, variables: dict[str, Any]) -> None:
+        """After code has run on the savepoint."""
+        self._values = variables
+
+    def _bind(self, name: str, value: object) -> None:
+        if value is self._values.get(name, ABSENT):
+            return
+        if value is ABSENT:
+            del self._values[name]
+            if modules.is_variable(name):
+                self._shell.user_ns.pop(name, None)
+            else:
+                left = modules.collect(self._shell.user_ns, self._shell).keys() - {name}
+                modules.reset(left, (), self._shell.user_ns, self._shell)
+            return
+        self._values[name] = value
+        if modules.is_variable(name):
+            self._shell.user_ns[name] = value
+        else:
+            modules.place(name, value, self._shell)
+        if is_result(name) and isinstance(results := self._shell.user_ns.get("_oh"), dict):
+            results[int(name[1:])] = value
+
+    def _value_at(self, version: int, name: str) -> object:
+        if name not in self._stored.differing(version, self._present.version):
+            return self._present.variables.get(name, ABSENT)
+        return self._stored.value(version, name, self._saved)
+
+    def _compared_value(self, version: int, name: str) -> object:
+        """The variable in a version that is only compared with the savepoint."""
+        saved, row = self._values[name], self._stored.differing(version, self._savepoint).get(name)
+        if row is None and saved is self._saved.get(name):
+            return saved
+        if row and row["bytes"] > COMPARED_BYTES_MAX and not _is_data(saved):
+            return UNKNOWN
+        return self._stored.value(version, name, self._saved)
+
+    def _before(self, name: str) -> object:
+        saved, parent = self._values[name], self._history.parent
+        if name in self._code.created or name not in self._stored.differing(parent, self._savepoint):
+            return saved
+        if _is_data(saved) or values.is_immutable(saved):
+            return self._stored.value(parent, name, self._saved)
+        return UNKNOWN
+
+    def apply(self, step: Cells) -> None:
+        rows, assigned = self._stored.differing(step.base, step.end), step.assigned()
+        names = [name for name in sorted(rows.keys() | assigned) if not name.startswith(LEFT_IN_PLACE)]
+        merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
+        added = [name for name in names if name not in self._values]
+        # Assignments come first: they decide which of the present objects stand for the savepoint's.
+        for name in sorted(set(names).difference(added), key=lambda name: (name not in assigned, name)):
+            if name in self._present.bound and name not in self._present.variables:
+                continue  # it was only excluded from saving
+            kept, conflicts = len(merge.kept), len(merge.conflicts)
+            self._bind(name, self._merge(merge, step, name, name in rows))
+            if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
+                del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
+            for path in merge.conflicts[conflicts:]:
+                self.outcome.conflicts.setdefault(path, []).extend(step.counts_for(name))
+        self.outcome.kept += merge.kept
+        for name in added:
+            self._add(name)
+
+    def _add(self, name: str) -> None:
+        if name not in self._present.variables:
+            return
+        value = self._present.variables[name]
+        if name in self._present.sharing:
+            value = self.references.adopt(value)
+        self._bind(name, value)
+        if counted(name):
+            self.outcome.added.append(name)
+
+    def _merge(self, merge: ObjectMerge, step: Cells, name: str, differs: bool) -> object:
+        saved, present = self._values[name], self._present.variables.get(name, ABSENT)
+        if name in self.outcome.added:
+            return saved  # it has its present value
+        if modules.is_variable(name) and is_redefinition(saved, present):
+            if present is not saved and self.references.variable_of(present) is saved:
+                self.outcome.redefined[name] = present
+                return saved
+        new = self._value_at(step.end, name)
+        if new is UNKNOWN:
+            new = present
+        if new is saved:
+            return saved
+        if name in step.assigned() or new is ABSENT or values.is_immutable(saved):
+            return self._merge_assignment(merge, step, name, new, differs)
+        if self._history.is_restarted or name in self._code.assigned and not step.is_on_savepoint:
+            return self._refuse(merge, step, name, new)
+        reported, self._comparison.has_skipped = len(merge.kept) + len(merge.conflicts), False
+        base = self._compared_value(step.base, name)
+        merged = merge.merge(name, saved, self._before(name), base, new)
+        is_read = any(name in version.get("reads", ()) for version in step.executed())
+        if self._comparison.has_skipped and is_read and reported == len(merge.kept) + len(merge.conflicts):
+            if not values.has_only_attributes(saved) and not _is_data(saved):  # such as a database in memory
+                return self._merge_opaque(merge, step, name, new)
+        if merged is not saved:
+            self.references.unlink(new)
+            return self._rebind(merge, name, new)
+        return saved
+
+    def _rebind(self, merge: ObjectMerge, name: str, new: object) -> object:
+        """For an object that cannot be changed in place."""
+        merge.kept[:] = [change for change in merge.kept if change.path != name]
+        return merge.replace(name, self._values[name], new)
+
+    def _merge_opaque(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
+        saved = self._values[name]
+        if any(name in self._stored.differing(version, self._savepoint)
+               for version in (self._history.parent, step.base)) or hasattr(type(saved), "__next__"):
+            merge.conflicts.append(name)
+            return saved
+        self.references.unlink(new)
+        return self._rebind(merge, name, new)
+
+    def _refuse(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
+        saved = self._values[name]
+        if not self._comparison.are_equal(self._compared_value(step.base, name), new):
+            if not self._comparison.are_equal(saved, new):
+                merge.conflicts.append(name)
+        return saved
+
+    def _merge_assignment(self, merge: ObjectMerge, step: Cells, name: str, new: object,
+                          differs: bool) -> object:
+        saved = self._values[name]
+        if self.references.variable_of(new) is saved:
+            return saved
+        if self._comparison.are_equal(saved, new):
+            self._stand_in(name, new)
+            return saved
+        if not differs:  # the cells assigned the value that it had, which only the cell itself had replaced
+            if name in self._code.created and any(version["status"] == "ok" and name in version["writes"]
+                                                  for version in step.executed() if "writes" in version):
+                merge.conflicts.append(name)
+            return saved
+        if self._is_loops(merge, step, name, new):
+            self._stand_in(name, new)
+            merge.conflicts.append(name)
+            return saved
+        if self._is_edited_copy(merge, name, new):
+            self.references.link(new, saved)
+            return merge.take(name, saved, new)
+        return merge.replace(name, saved, new)
+
+    def _stand_in(self, name: str, new: object) -> None:
+        """The saved value stays. Objects that were built from the assigned one get it too."""
+        if name in self._code.assigned or not values.is_same_kind(new, self._values[name]):
+            return
+        if sum(value is new for value in self._present.variables.values()) == 1:
+            self.references.link(new, self._values[name])
+            self.references.explore([(new, self._values[name])])
+
+    def _is_loops(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
+        """Whether the loop's value of a variable wins over a later assignment or `del`."""
+        saved, code = self._values[name], self._code
+        if name in code.targets or new is ABSENT and name in code.needs:
+            return True
+        if step.is_on_savepoint:
+            return False
+        if name in code.always_assigned:
+            return True
+        if values.is_immutable(saved) and name in code.created:
+            return False
+        if self._history.is_restarted:
+            return not values.is_immutable(saved) or name in code.assigned or self._has_cell_changed(name)
+        if any(self._comparison.are_equal(saved, literal) for literal in code.literal_of(name) if literal):
+            return False
+        if name in code.created and new is not ABSENT and self._may_be_trained(name):
+            return True
+        return merge.has_loop_changed(name, saved, self._before(name), self._compared_value(step.base, name))
+
+    def _has_cell_changed(self, name: str) -> bool:
+        return not self._comparison.are_equal(self._before(name), self._values[name])
+
+    def _may_be_trained(self, name: str) -> bool:
+        """No earlier version has an object that the cell created, so only its code and type can tell."""
+        saved = self._values[name]
+        if values.has_base(saved, values.MODULE, values.OPTIMIZER, values.PARAMETER):
+            return True
+        return name in self._code.operated_on and not values.is_settings(saved)
+
+    def _is_edited_copy(self, merge: ObjectMerge, name: str, new: Any) -> bool:
+        """As after `samples = [s for s in samples if ok(s)]`. The running loop then gets the edit as well."""
+        saved: Any = self._values[name]
+        if not values.is_same_kind(saved, new) or self.references.variable_of(new) is not new:
+            return False
+        if is_a(saved, list):
+            is_similar = 2 * len(new) >= len(saved) and merge.find_remaining(saved, new) is not None
+        else:
+            is_similar = values.is_settings(saved) and values.entries(new).keys() >= set(values.entries(saved))
+        if not is_similar:
+            return False
+        others = {other: value for other, value in self._values.items() if other != name and counted(other)}
+        holders = reach.find(others, {id(saved), id(self._shell.user_ns)}, lambda _: False)
+        return all(other in self._code.created or id(saved) not in found for other, found in holders.items())

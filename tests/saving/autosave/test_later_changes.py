@@ -1,0 +1,216 @@
+"""`%reitos continue` keeps what later cells changed, and `%reitos open` shows a savepoint."""
+
+import random
+import re
+
+import pytest
+from long_cells import LongCellNotebook, start_daemon
+
+FAILS = "assert i < 6 or os.path.exists('fixed')"
+DIES = "kill_if(i == 6)"
+TOYS = """
+import argparse, dataclasses, random, sys
+class Optimizer:
+    def __init__(self, lr): self.lr, self.steps = lr, 0
+    def step(self): self.steps += 1; done.append(self.lr)
+@dataclasses.dataclass
+class Arguments:
+    size: int
+"""
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    started = start_daemon(preload="json")
+    yield started
+    started.close()
+
+
+class Repair(LongCellNotebook):
+    def stop(self, cell, ending=FAILS):
+        """Runs a cell that takes a savepoint after iteration 3, and ends at END in iteration 6."""
+        cell = cell.replace("END", f"save_if(i == 3); {ending}")
+        if ending == FAILS:
+            self.run(cell, "error")
+            (self.folder / "fixed").touch()
+        else:
+            self.run_until_killed(cell)
+
+    def go_on(self, options=""):
+        return self.shown(self.run(f"%reitos continue {options}"))
+
+    def count_of(self, code):
+        return self.run(code).reply["execution_count"]
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = Repair(daemon, re.sub(r"\W", "_", request.node.name))
+    notebook.run("import os\ndone, rate = [], 1" + TOYS)
+    yield notebook
+    notebook.close()
+
+
+both_endings = pytest.mark.parametrize("ending", [FAILS, DIES], ids=["error", "crash"])
+
+
+@both_endings
+def test_what_only_later_cells_changed_is_kept(nb, ending):
+    nb.run("state, spare = {'step': 0, 'scale': 1, 'old': 0}, [1]\nrng = random.Random(1); random.seed(2)")
+    nb.stop("size = 1\nfor i in range(9):\n    x = i; state['step'] += 1\n"
+            "    done.append((x, rate, size, state['scale'], os.environ.get('MODE'), random.random())); END",
+            ending)
+    nb.run("rate = size = state['scale'] = 2; del spare, state['old']\nimport string\nanalysis = [done]")
+    nb.run("for i in range(50): x = random.random(), rng.random()\nos.environ['MODE'] = 'safe'\n"
+           "sys.path.append('/more'); os.mkdir('sub'); state['step'] = 99")
+    shown = nb.go_on()
+    assert nb.value("[row[:5] for row in done]") == str([(i, 1, 1, 1, None) for i in range(4)]
+                                                        + [(i, 2, 2, 2, "safe") for i in range(4, 9)])
+    draws = random.Random(2)
+    assert nb.value("[row[5] for row in done]") == str([draws.random() for _ in range(9)])
+    assert nb.value("rng.random() == random.Random(1).random()") == "True"
+    assert nb.value("state, 'spare' in globals(), analysis[0] is done, string.digits[1], sys.path[-1]") == str(
+        ({"step": 9, "scale": 2}, False, True, "1", "/more"))
+    assert "Kept from later cells: " in shown and "rate" in shown
+    assert "without the later changes: i, x, rng, state['step']." in shown
+
+
+@both_endings
+def test_changes_in_place_reach_the_frames(nb, ending):
+    nb.run("""
+samples, options, arguments = list(range(11)), argparse.Namespace(lr=1), Arguments(8)
+class Trainer:
+    def __init__(self, args, config): self.args, self.config, self.steps = args, config, 0
+    def train(self, items, options):
+        for i in items:
+            self.steps += 1; done.append((i, options.lr, self.args.size, self.config['k']))
+            END
+trainer = Trainer(arguments, {'k': 0})""".replace("END", f"save_if(i == 3); {ending}"))
+    nb.stop("trainer.train(samples, options)", ending)
+    nb.run("samples.remove(1); samples.remove(6); options.lr = 2; arguments.size = 4; trainer.config['k'] = 1")
+    shown = nb.go_on()
+    assert nb.value("done") == str([(i, 1, 8, 0) for i in range(4)]
+                                   + [(i, 2, 4, 1) for i in (4, 5, 7, 8, 9, 10)])
+    assert nb.value("trainer.args is arguments, trainer.steps") == "(True, 10)"
+    assert "without the later changes" not in shown and "no effect" not in shown
+
+
+def test_an_edited_copy_reaches_the_running_loop(nb):
+    nb.run("samples, config = [[n] for n in range(9)], {'lr': 1}\n"
+           "def train(items, settings):\n    for [i] in items:\n"
+           "        done.append((i, settings['lr'])); save_if(i == 3); assert i != 6")
+    nb.run("train(samples, config)", "error")
+    nb.run("samples = [s for s in samples if s != [6]]\nconfig = {'lr': 2}")
+    nb.go_on()
+    assert nb.value("done") == str([(i, 1) for i in range(4)] + [(i, 2) for i in (4, 5, 7, 8)])
+
+
+def test_the_loop_wins_a_conflict_until_the_cell_is_run_again(nb):
+    nb.run("optimizer, extra = Optimizer(1), [0, 1, 2]")
+    nb.stop("for i in range(9):\n    optimizer.step(); END")
+    count = nb.count_of("optimizer.lr = 2; extra.pop()")
+    command = re.search(rf"optimizer\. To run cell \[{count}\] .* `%reitos continue (\d+ --rerun {count})`",
+                        nb.go_on())
+    assert nb.value("done, optimizer.steps") == str(([1] * 9, 9))
+    assert f"Ran cell [{count}] again" in nb.go_on(command[1])
+    assert nb.value("done, optimizer.steps, extra") == str(([1] * 4 + [2] * 5, 9, [0, 1]))
+
+
+def test_a_rerun_that_fails_changes_nothing(nb):
+    nb.stop("for i in range(9):\n    done.append(rate); END")
+    count = nb.count_of("rate = 2; done[6] = 'seen'")
+    assert f"cell [{count}] failed on the savepoint (IndexError" in nb.run(
+        f"%reitos continue --rerun {count}", "error").text
+    assert "no later cell [99]" in nb.run("%reitos continue --rerun 99", "error").text
+    assert nb.value("done[6], rate") == "('seen', 2)"
+    nb.go_on()
+    assert nb.value("done") == str([1] * 4 + [2] * 5)
+
+
+def test_a_change_that_comes_too_late_is_named(nb):
+    nb.run("lr, size, epochs = 0.1, 8, 9\noptimizer = Optimizer(lr)\n"
+           "def train(batch):\n    for i in range(epochs):\n"
+           f"        optimizer.step(); save_if(i == 3); {FAILS}; last = batch")
+    nb.stop("train(size)")
+    nb.run("lr, size, epochs = 0.01, 4, 20")
+    shown = nb.go_on()
+    assert re.search("lr was already passed to optimizer.* set `optimizer.lr`", shown)
+    assert re.search(r"size was already passed to train\(\).* set `train_locals.batch`", shown)
+    assert "`range(epochs)` began with the earlier epochs" in shown
+
+
+@both_endings
+def test_as_saved_and_undo(nb, ending):
+    nb.stop("for i in range(9):\n    done.append(rate); END", ending)
+    nb.run("rate, analysis = 2, 'kept'")
+    before, savepoint = nb.value("done, rate, analysis"), nb.autosaves()[0]["version"]
+    assert "Kept" not in nb.go_on("--as-saved")
+    nb.run("%reitos undo")
+    assert nb.value("done, rate, analysis") == before
+    nb.go_on(f"{savepoint} --as-saved")
+    assert nb.value("done, 'analysis' in globals()") == str(([1] * 9, False))
+
+
+@pytest.mark.parametrize("again", [
+    "kill_if(i == 7, 'again')", "save_if(i == 6, 'next'); kill_if(i == 7, 'again')",
+    "assert i < 7 or os.path.exists('again')"], ids=["killed", "saved", "raised"])
+def test_changes_survive_another_failure(nb, again):
+    nb.run("config = {'a': 1, 'b': 1, 'late': 0}")
+    nb.stop("for i in range(9):\n    END\n    done.append((rate, config['a'], config['b']))\n"
+            f"    config['late'] += i == 7\n    {again}")
+    nb.run("rate = config['a'] = 2; analysis = 'kept'")
+    if "kill" in again:
+        nb.run_until_killed("%reitos continue")
+    else:
+        nb.run("%reitos continue", "error")
+        (nb.folder / "again").touch()
+    assert nb.value("rate, analysis") == "(2, 'kept')"
+    nb.run("config['b'] = config['a'] = 3")
+    nb.go_on()
+    between = 3 * ("next" in again)
+    assert nb.value("done, config['late'], analysis") == str(
+        ([(1, 1, 1)] * 4 + [(2, 2, 1)] * between + [(2, 3, 3)] * (5 - between), 1, "kept"))
+
+
+def test_changes_survive_a_crash_before_the_command(nb):
+    nb.stop("for i in range(9):\n    done.append(rate); END")
+    nb.run("rate = 2; sys.setrecursionlimit(3333)")
+    nb.run_until_killed("kill_if(True, 'other')")
+    nb.go_on(nb.autosaves()[0]["version"])
+    assert nb.value("done, sys.getrecursionlimit()") == str(([1] * 4 + [2] * 5, 3333))
+
+
+def test_modules_of_the_notebook_and_objects_of_its_classes(nb):
+    (nb.folder / "settings.py").write_text("LR = 1\nTABLE = {'k': 1}\n")
+    nb.run("import settings\noptimizer = Optimizer(1)")
+    nb.stop("for i in range(9):\n    optimizer.steps += 1; done.append(settings.LR + settings.TABLE['k']); END")
+    nb.run("settings.LR = settings.TABLE['k'] = 2\nother = Optimizer(5); step = optimizer.step; failed = [i]")
+    nb.go_on()
+    assert nb.value("done, type(other) is Optimizer, step.__self__ is optimizer, failed") == str(
+        ([2] * 4 + [4] * 5, True, True, [6]))
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_open_shows_and_changes_local_variables(nb, crashes):
+    nb.run("def train(lr):\n    optimizer = Optimizer(lr)\n    for i in range(9):\n"
+           f"        optimizer.step(); done.append(lr); save_if(i == 3); save_if(i == 5, 'next'); {FAILS}\n"
+           "    return optimizer")
+    nb.stop("result = train(1)")
+    nb.run("analysis = 'kept'")
+    shown = nb.text(f"%reitos open {nb.autosaves()[-1]['version']}")
+    assert re.search("train_locals: .*optimizer", shown)
+    assert nb.value("train_locals.optimizer.steps, len(done), analysis") == "(4, 8, 'kept')"
+    nb.run("train_locals.optimizer.lr = 2; train_locals.lr = 3; train_locals.typo = 0; done[0] = 0")
+    if crashes:
+        nb.run_until_killed("kill_if(True, 'other')")
+    assert "no effect: train_locals.typo" in nb.go_on()
+    assert nb.value("done, result.steps, analysis, 'train_locals' in globals()") == str(
+        ([0] + [1] * 7 + [2, 3] * 5, 9, "kept", False))
+
+
+def test_a_snapshot_keeps_later_changes(nb):
+    nb.run_until_killed("import itertools\nfor i, _ in itertools.pairwise(range(9)):\n"
+                        "    done.append(rate); save_if(i == 3); kill_if(i == 6)")
+    nb.run("rate, analysis = 2, 'kept'")
+    assert "Kept from later cells: rate, analysis." in nb.run("%reitos continue", "error").text
+    assert nb.value("done, rate, analysis") == str(([1] * 4, 2, "kept"))
