@@ -270,8 +270,8 @@ class VariableMerge:
 
     def _is_edited_copy(self, merge: ObjectMerge, name: str, new: Any) -> bool:
         """As after `samples = [s for s in samples if ok(s)]`. The running loop then gets the edit as well."""
-        saved: Any = self._values[name]
-        if not values.is_same_kind(saved, new) or self.references.variable_of(new) is not new:
+        saved = self._values[name]
+        if not values.is_same_kind(saved, new) or id(self.references.variable_of(new)) != id(new):
             return False
         if is_a(saved, list):
             is_similar = 2 * len(new) >= len(saved) and merge.find_remaining(saved, new) is not None
