@@ -69,7 +69,8 @@ from reitos.tables import table
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
 
 # A cell of nothing else changes nothing that a version would hold.
-ONLY = re.compile(r"\s*%reitos[ \t]+(?!exclude|include|on\b|open|keep|forget|restore|recompute\b.*--yes)[^\n]*\s*")
+ONLY = re.compile(
+    r"\s*%reitos[ \t]+(?!exclude|include|on\b|open|keep|forget|restore|recompute\b.*--yes)[^\n]*\s*")
 
 
 def size(n):

@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from reitos import resource_requests
+from reitos.autosave.merge.markers import AS_SAVED, RERUN
 
-INEXACT, AS_SAVED, RERUN = "--inexact", "--as-saved", "--rerun"
+INEXACT = "--inexact"
 USAGE = (f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the number of a "
          "savepoint, and CELL that of a later cell")
 CELLS = re.compile(r"[0-9]{1,9}(,[0-9]{1,9}){0,15}")

@@ -76,9 +76,13 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple
     return running, notes
 
 
+def _marker(verb: str, autosave: Autosave, command: Command) -> markers.Marker:
+    return markers.Marker(verb, autosave.version, command.as_saved, command.rerun)
+
+
 def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
     """For a cell that cannot continue. Raises NotResumable."""
-    later = LaterChanges(checkout, autosave.version, command, None)
+    later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command), is_snapshot=True)
     with _merging(checkout, later):
         notes = restore_variables(checkout, autosave, None)[1]
         later.merge(None)
@@ -91,7 +95,7 @@ def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -
 
 def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
     """`%reitos open`. The running cell's save records the result. Raises NotResumable."""
-    later = LaterChanges(checkout, autosave.version, command, markers.OPEN)
+    later = LaterChanges(checkout, _marker(markers.OPEN, autosave, command))
     modes = torch_options.capture_scoped()
     with _merging(checkout, later):
         running, notes = restore_variables(checkout, autosave, later.head, opens=True)
@@ -155,7 +159,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(f"{continue_options.VARIABLE} has the unknown word {min(unknown)} "
                            f"(use {', '.join(continue_options.WORDS)})")
-    later = LaterChanges(checkout, autosave.version, command, markers.CONTINUE)
+    later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
     with _merging(checkout, later) as free_saved:
         running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:

@@ -11,9 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos.autosave import NotResumable
-from reitos.autosave.command import Command
 from reitos.autosave.merge import markers
+from reitos.state.frames import NotResumable
 from reitos.state.restoring.other_histories import Ask
 from reitos.state.restoring.undo import ancestors, is_between_cells
 
@@ -110,9 +109,9 @@ def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells
         if marker is None:
             continue
         own_starts.add(version["started"])
-        if marker.request.as_saved:
+        if marker.as_saved:
             steps.clear()
-        for count in marker.request.rerun:
+        for count in marker.rerun:
             _mark_rerun(steps, count)
         if marker.verb == markers.OPEN:
             steps.append(Opening())
@@ -120,7 +119,7 @@ def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells
     return steps
 
 
-def read(ask: Ask, savepoint: Version, head: int, request: Command) -> History:
+def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> History:
     """`savepoint`: of the query "show". Raises NotResumable if a cell to run again is unknown."""
     later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
     base = (later[-1]["parent"] or 0) if later else head

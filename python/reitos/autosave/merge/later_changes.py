@@ -11,24 +11,21 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable
-from dataclasses import replace
 
 
-from reitos.autosave import NotResumable, command
-from reitos.autosave.command import Command
 from reitos.autosave.merge import history, markers, no_effect
 from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.history import Cells, History, Opening
-from reitos.autosave.merge.loop_code import LoopCode
+from reitos.autosave.merge.loop_code import LoopCode, Position
 from reitos.autosave.merge.process import ProcessMerge
 from reitos.autosave.merge.stored import Stored
 from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
-from reitos.autosave.position import Position
 from reitos.state.common import losses
 from reitos.state.common.messages import message
 from reitos.state.common.record import Savepoint, text_of
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged, excerpt
+from reitos.state.frames import NotResumable
 from reitos.state.restoring.checkout import DURABLE_S, Checkout
 
 SEEDING = re.compile(r"seed\w*\s*\(")
@@ -42,11 +39,11 @@ def _label(path: str) -> str:
 class LaterChanges:
     """`head` is the version that the kernel stands at once the savepoint is loaded. Raises NotResumable."""
 
-    def __init__(self, checkout: Checkout, savepoint: int, request: Command, verb: str | None) -> None:
-        """`verb`: of the marker; None for a snapshot, which needs none."""
+    def __init__(self, checkout: Checkout, request: markers.Marker, is_snapshot: bool = False) -> None:
+        """A snapshot gets no marker, because no cell continues from it."""
         self._checkout, self._shell = checkout, checkout.shell
-        self._savepoint = checkout.saver.ask("show", version=savepoint)[0]
-        self._request, self._verb = replace(request, version=str(savepoint)), verb
+        self._savepoint = checkout.saver.ask("show", version=request.savepoint)[0]
+        self._request, self._verb = request, None if is_snapshot else request.verb
         self._before_marker: int | None = None
         self.head: int = self._savepoint["parent"] or 0
         self._history = History(self.head)
@@ -79,7 +76,7 @@ class LaterChanges:
         version = self._save_present(last)
         if version is None:
             raise NotResumable("the present variables are not saved, so their changes cannot be kept (see "
-                               f"`%reitos status`). To continue without them, add `{command.AS_SAVED}`")
+                               f"`%reitos status`). To continue without them, add `{markers.AS_SAVED}`")
         self.head = version
         self._history = history.read(checkout.saver.ask, self._savepoint, version, self._request)
         if self._verb == markers.OPEN:
@@ -95,7 +92,7 @@ class LaterChanges:
         saver, queue, cells = checkout.saver, checkout.queue, checkout.cells
         if saver.off or not checkout.link.welcomed:
             return None
-        source = markers.Marker(self._verb, self._request).source() if self._verb else cells.source
+        source = self._request.source() if self._verb else cells.source
         record, seq = Savepoint(source, cells.began, cells.count, self._shell), queue.seq
         with cells.unfinished(), cells.shielded(in_cell=True):
             checkout.background.compare(cell=record)
@@ -203,5 +200,5 @@ class LaterChanges:
             listed = ",".join(map(str, counts))
             cells = "cell" + "s" * (len(counts) > 1) + " " + ", ".join(f"[{count}]" for count in counts)
             offer = (f" To run {cells} on the savepoint first, use `%reitos {self._verb} "
-                     f"{self._savepoint['version']} {command.RERUN} {listed}`.")
+                     f"{self._savepoint['version']} {markers.RERUN} {listed}`.")
         return [*lines, losses.reworded(conflict + offer, conflict)]

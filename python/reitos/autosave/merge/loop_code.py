@@ -6,18 +6,18 @@ import ast
 import contextlib
 import textwrap
 import types
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from reitos.analysis.names import GLOBAL_STORES, codes, instructions
-from reitos.autosave.cell_code import is_transparent_magic
-from reitos.autosave.position import Position
 from reitos.state.common.reflection import DICT, is_a
 from reitos.state.frames import definitions
 from reitos.state.frames.syntax import SCOPES, Body, Point, walk_scope
 
 LOOPS = ast.For, ast.While
+
+Position = Mapping[str, Any]  # see autosave/position.py
 
 
 @dataclass
@@ -82,8 +82,8 @@ def _top_levels(source: str, position: Position, shell: Any) -> Iterator[Scope]:
         path = _path_at(Body(parse(source, shell)), saved["point"])
         yield Scope(path)
         call: Any = getattr(path[-1], "value", path[-1])
-        if not is_transparent_magic(call, shell) or call.args[0].value == "run":
-            return
+        if not isinstance(call, ast.Call) or not call.args or getattr(call.args[0], "value", None) == "run":
+            return  # the next one is the body of a magic such as %%time, unless it is a script
         source = textwrap.dedent(str(getattr(call.args[-1], "value", "")))
 
 

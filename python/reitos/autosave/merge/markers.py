@@ -7,45 +7,39 @@ versions have the same start time, which tells them from those of later cells.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
-from reitos.autosave import command
-from reitos.autosave.command import Command
-
 CONTINUE, OPEN = "continue", "open"
+AS_SAVED, RERUN = "--as-saved", "--rerun"
 COMMENT = "  # the state before it"
+SOURCE = re.compile(rf"%reitos ({CONTINUE}|{OPEN}) (\d+)( {AS_SAVED})?(?: {RERUN} (\d+(?:,\d+)*))?{COMMENT}")
 
 
 @dataclass(frozen=True)
 class Marker:
     verb: str
-    request: Command
-
-    @property
-    def savepoint(self) -> int:
-        assert self.request.version is not None
-        return int(self.request.version)
+    savepoint: int
+    as_saved: bool
+    rerun: tuple[int, ...]
 
     def source(self) -> str:
         words = ["%reitos", self.verb, str(self.savepoint)]
-        if self.request.as_saved:
-            words.append(command.AS_SAVED)
-        if self.request.rerun:
-            words += command.RERUN, ",".join(map(str, self.request.rerun))
+        if self.as_saved:
+            words.append(AS_SAVED)
+        if self.rerun:
+            words += RERUN, ",".join(map(str, self.rerun))
         return " ".join(words) + COMMENT
 
 
 def read(version: dict[str, Any]) -> Marker | None:
     """Takes an entry of the queries "log" or "history"."""
-    summary = version.get("summary", "")
-    if version.get("kind") != "savepoint" or not summary.endswith(COMMENT):
+    found = SOURCE.fullmatch(version.get("summary", ""))
+    if not found or version["kind"] != "savepoint":
         return None
-    words = summary.removesuffix(COMMENT).split()
-    if words[:2] not in (["%reitos", CONTINUE], ["%reitos", OPEN]):
-        return None
-    request = command.parse_words(words[2:])
-    return Marker(words[1], request) if request and request.version else None
+    verb, savepoint, as_saved, rerun = found.groups()
+    return Marker(verb, int(savepoint), bool(as_saved), tuple(map(int, rerun.split(","))) if rerun else ())
 
 
 def find_pending(log: dict[str, Any], after: int) -> tuple[int, Marker] | None:

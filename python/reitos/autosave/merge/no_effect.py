@@ -9,10 +9,9 @@ from typing import Any
 
 from reitos.autosave.merge import frame_locals, values
 from reitos.autosave.merge.frame_locals import FrameLocals
-from reitos.autosave.merge.loop_code import LoopCode, Scope, parse
+from reitos.autosave.merge.loop_code import LoopCode, Position, Scope, parse
 from reitos.autosave.merge.objects import Change
 from reitos.autosave.merge.variables import Outcome, variable_in
-from reitos.autosave.position import Position
 from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.frames.syntax import walk_scope
 from reitos.state.objects import reach
