@@ -12,9 +12,9 @@
     %reitos restore VERSION NAME   restore one or more variables, and leave the others
     %reitos resume, %reitos fresh  in a reopened notebook, load its variables or start empty
     %reitos continue [VERSION]     resume an interrupted cell at its last savepoint; --inexact
-                                   accepts objects that are not restored exactly
-                                   --as-saved: without the changes of later cells
-                                   --rerun N: first run the later cell [N] on the savepoint
+                                   accepts objects that are not restored exactly; --as-saved
+                                   leaves out the changes of later cells; --rerun N first runs
+                                   the later cell [N] on the savepoint
     %reitos open [VERSION]         load a savepoint and its local variables, without running it
     %reitos restart [--force]      start a new process, as a new package needs, and keep the
                                    variables; --force accepts losing what cannot be saved
