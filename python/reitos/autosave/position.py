@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import inspect
-import linecache
-import re
 import sys
 import types
 from typing import Any, TypedDict
 
+from reitos import _state
 from reitos.autosave import NotResumable, displays, lightning_display, redirection, run_magic
-from reitos.autosave.call_stack import Level
+from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.cell_code import shape_of
 from reitos.autosave.constants import Constants
-from reitos.state.common import continue_options
 from reitos.state.frames import definitions, frame_reader, reentry
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.remainder import Remainder
 from reitos.state.frames.syntax import BEFORE, Body, Point, number_of
+from reitos.state.objects import spare_locals
 from reitos.state.process import ambient, modules
 from reitos.state.saving.effects import Walk
 
@@ -107,6 +105,20 @@ def _require_not_excluded(level: Level) -> None:
             raise NotResumable(f"{node.id} is excluded from saving")
 
 
+def _keep_shared(position: Position, levels: list[Level], namespace: dict[str, object]) -> None:
+    """Keeps the dropped variables of the user's functions whose values are saved anyway."""
+    kept = {id(value) for call in position["functions"] for value in call["variables"].values()}
+    for level, saved in zip(levels, position["functions"], strict=True):
+        if is_library(level.frame.f_code):
+            continue
+        for name in saved["dropped"]:
+            value = frame_reader.value_of(level.frame, name)
+            if id(value) in kept:
+                saved["variables"][name] = value
+            elif others := [other for other in _state.names_bound_to(namespace, [value]) if other[0] != "_"]:
+                saved.setdefault("aliases", {})[name] = min(others)  # the value itself might not be saveable
+
+
 def capture(levels: list[Level], namespace: dict[str, object]) -> Position:
     list(modules.variables())  # finds those that the cell has imported
     position: Position = {"top_levels": [], "functions": [], "needs": [], "modules": modules.sums(),
@@ -115,7 +127,8 @@ def capture(levels: list[Level], namespace: dict[str, object]) -> Position:
     for level in levels:
         own: set[str] = set()
         if level.definition:
-            saved = frame_reader.read_function(level.frame, level.definition, level.point, level.comprehension)
+            saved = frame_reader.read_function(level.frame, level.definition, level.point, spare_locals.select,
+                                               level.comprehension)
             position["functions"].append(saved)
             own = {*level.definition.variables, *saved["cells"]}
             for value in saved["variables"].values():
@@ -130,6 +143,7 @@ def capture(levels: list[Level], namespace: dict[str, object]) -> Position:
             for name in (level.live_variables() - own) & namespace.keys():
                 reached.names.add(name)
                 reached.value(namespace[name])
+    _keep_shared(position, [level for level in levels if level.definition], namespace)
     inference_mode = getattr(sys.modules.get("torch"), "inference_mode", None)
     for stack in _stacks(position):
         for index, value in enumerate(stack):
@@ -154,28 +168,6 @@ def before_statement(body: Body, statement: ast.stmt, namespace: dict[str, objec
     return position
 
 
-def _require_same_source(saved: SavedFunction) -> None:
-    """The rest of a module is imported anew, and might not fit the saved function."""
-    function = saved["function"]
-    file = function.__globals__.get("__file__")
-    if function.__module__ == "__main__" or not isinstance(file, str):
-        return
-    linecache.checkcache(file)
-    source = "".join(linecache.getlines(file, function.__globals__))
-    blocks = (inspect.getblock(source[match.start():].splitlines(True))
-              for match in re.finditer(re.escape(saved["text"]), source))
-    if saved["text"] not in map("".join, blocks):
-        raise NotResumable(f"{function.__name__}() in {file} has changed since the savepoint")
-
-
-def _require_same_modules(position: Position) -> None:
-    changed = modules.others(position["modules"])
-    if changed and continue_options.CHANGED_MODULES not in continue_options.chosen():
-        option = f"{continue_options.VARIABLE}={continue_options.CHANGED_MODULES}"
-        raise NotResumable(f"{sys.modules[changed[0]].__file__} has changed since the savepoint. "
-                           f"To accept that, first run `%env {option}`")
-
-
 def _enter_modes(stack: list[Any]) -> None:
     for index, value in enumerate(stack):
         if type(value) in (InferenceMode, EnteredStream):
@@ -183,26 +175,22 @@ def _enter_modes(stack: list[Any]) -> None:
 
 
 class Resumption:
-    """Creating it checks the position and has no effect. Raises NotResumable."""
+    """Creating it changes no variable. Raises NotResumable. preambles: by function, see FunctionCopy."""
 
-    def __init__(self, position: Position, constants: Constants) -> None:
+    def __init__(self, position: Position, constants: Constants,
+                 preambles: dict[int, tuple[int, ...]] | None = None) -> None:
         frame_reader.require_supported_interpreter()
         self._constants, self._top_levels = constants, list(position["top_levels"])
         self._position = position
-        for top_level in self._top_levels:
-            if "script" in top_level:
-                run_magic.require_same(top_level["script"])
         caller = self._top_levels[-1]["stack"]
-        for saved in position["functions"]:
-            _require_same_source(saved)
+        for index, saved in enumerate(position["functions"]):
             original, cells = saved["function"], saved["cells"]
             definition = definitions.from_text(original.__code__, saved["text"])
-            copy = reentry.copy_of(definition, saved["point"], tuple(cells))
+            copy = reentry.copy_of(definition, saved["point"], tuple(cells), (preambles or {}).get(index, ()))
             function, entry = copy.instantiate(original.__globals__, cells)
             caller.append(function)
             entry.variables = saved["variables"]
             entry.stack = caller = saved["stack"]
-        _require_same_modules(position)
 
     def is_finished(self) -> bool:
         return not self._top_levels

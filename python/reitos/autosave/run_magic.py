@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import importlib.util
 import os
 import sys
 import types
@@ -25,7 +26,11 @@ from reitos.state.frames import definitions, frame_reader
 MAGICS_MODULE = "IPython.core.magics.execution"
 
 
-class SavedScript(TypedDict):
+class ScriptText(TypedDict, total=False):
+    text: str  # for corrections; older savepoints lack it
+
+
+class SavedScript(ScriptText):
     path: str
     sum: int
     owner: types.FunctionType  # has the script's globals, which its other functions share
@@ -34,7 +39,7 @@ class SavedScript(TypedDict):
 
 @dataclass
 class Running:
-    sum: int
+    data: bytes
     main: types.ModuleType | None  # the notebook's, if the magic has replaced it
     argv: list[str]  # likewise
     caller: types.FrameType  # of safe_execfile()
@@ -67,16 +72,9 @@ def capture(frame: types.FrameType) -> SavedScript | None:
     path = frame.f_code.co_filename
     if path not in _running:
         return None
-    owner = types.FunctionType(compile("", path, "exec"), frame.f_globals)
-    return {"path": path, "sum": _running[path].sum, "owner": owner,
+    owner, data = types.FunctionType(compile("", path, "exec"), frame.f_globals), _running[path].data
+    return {"path": path, "sum": zlib.crc32(data), "text": importlib.util.decode_source(data), "owner": owner,
             "plot_settings": _plot_settings(_running[path].caller)}
-
-
-def require_same(saved: SavedScript) -> None:
-    with contextlib.suppress(OSError):
-        if zlib.crc32(_read(saved["path"])) == saved["sum"]:
-            return
-    raise NotResumable(f"{saved['path']} has changed since the savepoint")
 
 
 @contextlib.contextmanager
@@ -96,14 +94,16 @@ class RunMagic:
     """Wraps the shell's safe_execfile(). For the main thread, if is_wanted() says so.
 
     next_script(): the saved script that the cell is about to re-enter, if any. transform() and on_compiled()
-    are those through which the cell's own code passes.
+    are those through which the cell's own code passes. on_error(): the script has raised an exception, which
+    IPython shows without failing the cell.
     """
 
     def __init__(self, shell: Any, is_wanted: Callable[[], bool], next_script: Callable[[], SavedScript | None],
                  transform: Callable[[ast.Module], ast.Module],
-                 on_compiled: Callable[[ast.AST, types.CodeType], types.CodeType]) -> None:
+                 on_compiled: Callable[[ast.AST, types.CodeType], types.CodeType],
+                 on_error: Callable[[], None]) -> None:
         self._shell, self._is_wanted, self._next_script = shell, is_wanted, next_script
-        self._transform, self._on_compiled = transform, on_compiled
+        self._transform, self._on_compiled, self._on_error = transform, on_compiled, on_error
         self._execute = shell.safe_execfile
         shell.safe_execfile = self._on_execute
 
@@ -127,13 +127,15 @@ class RunMagic:
             return
         if saved:
             _plot_settings(caller).update(saved.get("plot_settings", {}))
-        _running[path] = Running(zlib.crc32(data), magic.f_locals["restore_main"], magic.f_locals["save_argv"],
-                                 caller)
+        _running[path] = Running(data, magic.f_locals["restore_main"], magic.f_locals["save_argv"], caller)
+        shown = getattr(sys, "last_value", None)
         try:
             with self._globals(namespaces[0], saved) as namespace, self._compiling(data, whole, bool(saved)):
                 self._execute(path, namespace, namespace, **{**options, "shell_futures": True})
         finally:
             _running.pop(path, None)
+        if getattr(sys, "last_value", None) is not shown:
+            self._on_error()
 
     @contextlib.contextmanager
     def _globals(self, fresh: dict[str, Any], saved: SavedScript | None) -> Iterator[dict[str, Any]]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 import asyncio
 import contextlib
+import dataclasses
+import functools
 import math
 import os
 import sys
@@ -17,7 +19,9 @@ from reitos.autosave import NotResumable, before_pause, cell_code, command, cont
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
-from reitos.autosave.corrections.corrections import Corrections
+from reitos.autosave.corrections import edited_cell
+from reitos.autosave.corrections.corrections import Corrections, Policy
+from reitos.autosave.corrections.suspended import LoadAgain
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.position import Resumption
@@ -34,13 +38,17 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.objects import generators
 from reitos.state.restoring.checkout import Checkout
+from reitos.state.restoring.notebook_cells import NotebookCells
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 
 POLLS_PER_INTERVAL = 20
+BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
+SUSPENDED = "reitos_suspended"  # likewise; see reitos.demand.suspension
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
 _active: RunningCell | None = None
@@ -76,11 +84,11 @@ class Autosaver:
 
     def __init__(self, app: Any, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
                  changes: Changes, cells: CellTracker, notices: Notices, saver: Saver, recovery: Recovery,
-                 checkout: Checkout) -> None:
+                 checkout: Checkout, notebook: NotebookCells) -> None:
         self._app, self._shell, self._loop = app, shell, loop
         self._link, self._queue, self._changes = link, queue, changes
         self._cells, self._notices, self._saver = cells, notices, saver
-        self._recovery, self._checkout = recovery, checkout
+        self._recovery, self._checkout, self._notebook = recovery, checkout, notebook
         self._publisher = shell.display_pub
         self._constants = Constants()
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
@@ -91,7 +99,9 @@ class Autosaver:
         self.info: Any = None  # IPython's, of the running cell
         self._armed: Autosave | None = None  # the next cell continues from it
         self._command = Command()  # the request for that
+        self._is_in_other_cell = False  # that request's cell has only the command
         self.failure: str | None = None  # why the running cell cannot continue
+        self.has_script_failed = False  # one that the running cell has started with %run
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
         self._timer_is_set = False
@@ -99,7 +109,7 @@ class Autosaver:
         self._polls_for_pause = False
         if hasattr(shell, "safe_execfile"):  # before a restore binds it into the runner of %matplotlib
             RunMagic(shell, lambda: _active is not None and runs_on(self._loop), self._next_script,
-                     self._transform, self._on_compiled)
+                     self._transform, self._on_compiled, self._on_script_error)
 
     @property
     def running(self) -> RunningCell | None:
@@ -118,8 +128,8 @@ class Autosaver:
     def install(self) -> None:
         shell = self._shell
         cell_code.observe_compiler(shell.compile, self._on_compiled)
-        self._compiler, transform_ast = shell.compile, shell.transform_ast
-        shell.transform_ast = lambda tree: self._transform(transform_ast(tree))
+        self._compiler, self._transform_ast = shell.compile, shell.transform_ast
+        shell.transform_ast = lambda tree: self._transform(self._transform_ast(tree))
         if hasattr(shell, "safe_execfile"):
             self._transcript = Transcript(self._app)
 
@@ -127,6 +137,9 @@ class Autosaver:
     def _next_script() -> SavedScript | None:
         resumption = _active and _active.resumption
         return resumption.next_script() if isinstance(resumption, Resumption) else None
+
+    def _on_script_error(self) -> None:
+        self.has_script_failed = True
 
     def _request_part(self, part: str) -> dict[str, Any]:
         return self._transcript and self._app.kernel.get_parent("shell").get(part) or {}
@@ -137,7 +150,7 @@ class Autosaver:
         global _active
         if self.info is not None or not runs_on(self._loop):
             return  # a cell that another one runs, or a subshell's
-        armed = self._armed if self._armed and self._armed.source == info.raw_cell else None
+        armed = self._armed if self._continues(info.raw_cell) else None
         self._armed = None
         self._file_recorder.is_continued = armed is not None
         can_observe = info.shell_futures and self._shell.compile is self._compiler
@@ -145,8 +158,11 @@ class Autosaver:
         if not armed and not (is_wanted and info.store_history and can_observe):
             return
         self.info = info
+        if armed and armed.cell_id and self._is_in_other_cell:
+            info.cell_id = armed.cell_id  # so that later savepoints lead to the cell's next correction
+        continued = armed and dataclasses.replace(armed, source=info.raw_cell)
         _active = RunningCell(self._shell, self._queue, self._changes, self._cells, self._notices, self._saver,
-                              self.interval or math.inf, self.savepoints.begin(armed, self._transcript))
+                              self.interval or math.inf, self.savepoints.begin(continued, self._transcript))
         if self._transcript:
             self._transcript.begin(str(self._request_part("header").get("msg_id", "")))
         if armed:
@@ -195,7 +211,7 @@ class Autosaver:
         if not runs_on(self._loop):
             return
         cell, _active, self.info = _active, None, None
-        self.failure = None
+        self.failure, self.has_script_failed = None, False
         if self._output is not None:
             self._output.end()
             self._output = None
@@ -256,20 +272,32 @@ class Autosaver:
     # ---- continuing ----
 
     def arm(self, autosave: Autosave, request: Command) -> None:
-        """The next cell, which must have the autosave's source, continues from it."""
+        """The next cell continues from it, if it has its source or that of `request`, or is a batch run's."""
         assert autosave.obstacle is None
-        self._armed, self._command = autosave, request
+        self._armed, self._command, self._is_in_other_cell = autosave, request, False
 
-    def on_request(self, content: dict[str, Any]) -> None:
-        self._replace_command(content)
+    def _continues(self, source: str) -> bool:
+        if self._armed is None:
+            return False
+        return source in (self._armed.source, self._command.source) or BATCH in self._request_part("metadata")
+
+    def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
+        if BATCH in metadata or self._transcript is None:
+            return Policy.NOT_RUN
+        if request.as_saved or AUTOMATIC in metadata or SUSPENDED in metadata:
+            return Policy.NONE
+        return Policy.ALL
+
+    def on_request(self, content: dict[str, Any], metadata: dict[str, Any]) -> None:
+        self._replace_command(content, metadata)
         if self.observer and not content.get("silent") and runs_on(self._loop):
             self.observer.on_request(content.get("code", ""), self._armed)
 
-    def _replace_command(self, content: dict[str, Any]) -> None:
+    def _replace_command(self, content: dict[str, Any], metadata: dict[str, Any]) -> None:
         """Replaces the code `%reitos continue` with the interrupted cell. Errors are left to the magic."""
         code = content.get("code", "")
         request = command.parse(code)
-        if not request or request.source is not None or content.get("silent") or not runs_on(self._loop):
+        if not request or content.get("silent") or not runs_on(self._loop):
             return
         with contextlib.suppress(Refusal, Closed):
             found = self.savepoints.choose(request.version, request.inexact)
@@ -277,8 +305,12 @@ class Autosaver:
                 self._recovery.withdraw_notice()  # it would suggest this very command
             elif found and same_request(code, found.source):
                 self._saver.flush_large_saves()  # the state is about to be replaced
-                content["code"] = found.source
-                self.arm(found, request)
+                source = found.source
+                if self._policy(request, metadata) is not Policy.NONE:
+                    source = edited_cell.find(found, request, metadata, self._notebook, self._saver.ask)
+                content["code"] = source
+                self.arm(found, dataclasses.replace(request, source=source))
+                self._is_in_other_cell = request.source is None
 
     def run_magic(self, *words: str) -> None:
         """`%reitos continue`, if on_request() did not replace it."""
@@ -324,12 +356,23 @@ class Autosaver:
         self._recovery.withdraw_notice()
         self._output = ContinuedOutput(self._publisher, self._notices, self._transcript,
                                        self._request_part("metadata"))
+        policy = self._policy(self._command, self._request_part("metadata"))
+        corrections = Corrections(self._shell, self._transform_ast, self._constants, policy, autosave.count,
+                                  autosave.source, cell.source)
+        load = functools.partial(continuation.load, self._checkout, self._output, self._constants, autosave,
+                                 cell, self._command, corrections)
         try:
-            continuation.load(self._checkout, self._output, self._constants, autosave, cell, self._command,
-                              Corrections(self._constants))
+            try:
+                load()
+            except LoadAgain as again:
+                with generators.translating(again.places):
+                    load()
             self.failure = None
         except NotResumable as error:
-            self.failure = f"cannot continue the cell because {error}{autosave.previous_hint()}"
+            hint = autosave.previous_hint()
+            if corrections.has_refused and policy is Policy.ALL:
+                hint = f". To continue with the saved code, add `{command.AS_SAVED}`{hint}"
+            self.failure = f"cannot continue the cell because {error}{hint}"
         except Exception as error:
             self._notices.log_error("cannot load an autosave")
             self.failure = f"cannot load the savepoint: {text_of(error)}{autosave.previous_hint()}"

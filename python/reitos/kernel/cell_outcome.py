@@ -141,7 +141,7 @@ class CellOutcome:
             return "interrupt"
         if cell.interrupts.has_arrived:
             return "interrupt"
-        return None if result.success else "error"
+        return None if result.success and not self._autosave.has_script_failed else "error"
 
     def _leave_unfinished(self, execution: Execution, cause: str, result: Any) -> None:
         if self._autosave.savepoints.interrupted_by_stop:

@@ -70,8 +70,10 @@ class Keeper:
                                  self.mark, self.notices, self.saver, restore)
         self.checkout = Checkout(self.shell, self.link, self.queue, self.changes, self.cells, self.saver,
                                  self.background, self.recovery)
+        self.notebook = NotebookCells(self.link)
         self.autosave = Autosaver(self.app, self.shell, self.loop, self.link, self.queue, self.changes,
-                                  self.cells, self.notices, self.saver, self.recovery, self.checkout)
+                                  self.cells, self.notices, self.saver, self.recovery, self.checkout,
+                                  self.notebook)
         self.status_file = StatusFile(self.shell, self.link, self.queue, self.changes, self.mark, self.notices,
                                       self.saver, self.recovery, self.autosave, self.process)
         self.final_save = FinalSave(self.app, self.loop, self.cells, self.notices, self.saver, self.autosave,
@@ -81,7 +83,6 @@ class Keeper:
         self.events = CellEvents(self.app, self.shell, self.loop, self.changes, self.cells, self.mark,
                                  self.notices, self.saver, self.background, self.recovery, self.autosave,
                                  self.final_save, self.status_file, self.outcome)
-        self.notebook = NotebookCells(self.link)
         self.first_request = FirstRequest(self.shell, self.cells, self.notices, self.recovery, self.notebook,
                                           self.autosave.savepoints, self.status_file)
         self.idle = None

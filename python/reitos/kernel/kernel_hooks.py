@@ -105,7 +105,7 @@ class KernelHooks:
         def handle(stream: Any, identity: Any, request: dict[str, Any]) -> Any:
             if runs_on(self._loop):
                 self._first_request.on_request(request)
-            self._autosave.on_request(request.get("content") or {})
+            self._autosave.on_request(request.get("content") or {}, request.get("metadata") or {})
             return handler(stream, identity, request)
         return handle
 

@@ -133,7 +133,7 @@ class Run:
         keeper.saver.health.start()
         keeper.saver.health.await_probe()
         if found:
-            keeper.autosave.arm(found, Command())
+            keeper.autosave.arm(found, Command(source=script.text))
         else:
             self._file.begin(script)
         info = types.SimpleNamespace(raw_cell=script.text, shell_futures=True, store_history=True)

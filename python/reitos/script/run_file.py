@@ -53,9 +53,9 @@ class RunFile:
     def require_same(self, script: Script) -> None:
         record, folder = self._record, os.getcwd()
         separate = f"{self.start_over}; to keep it and start a separate run, add -o FILE"
-        if record["sha256"] != script.digest() or script.problem:
-            raise Refused(f"{script.name} has changed since the unfinished run of {record['script']}. "
-                          f"To continue, undo the change. {separate}")
+        is_same_file = os.path.realpath(record["script"]) == os.path.realpath(script.name)
+        if record["sha256"] != script.digest() and not is_same_file and record["folder"] == folder:
+            raise Refused(f"the unfinished run is one of {record['script']}. To continue, run that. {separate}")
         if record["arguments"] != script.arguments:
             raise Refused("the arguments differ from those of the unfinished run "
                           f"({shlex.join(record['arguments']) or 'none'}). To continue, use those. {separate}")

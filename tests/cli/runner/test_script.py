@@ -191,11 +191,11 @@ def test_changes_are_refused(cli):
     said = cli(*RUN, "--", "--steps", 1, rc=2).err
     assert "arguments differ" in said and "delete train.resume" in said and "-o FILE" in said
     assert cli(*RUN, "-o", "other", "--", "--help").out.startswith("usage: train.py")
-    for name, remedy in ("train.py", "undo the change"), ("helper.py", "set REITOS_CONTINUE=changed-modules"):
+    for name, place in ("train.py", "line 11 (`print()`) of main()"), ("helper.py", "helper.py"):
         text = (cli.work / name).read_text()
-        (cli.work / name).write_text(text + "# edited\n")
+        (cli.work / name).write_text(text.replace("def main():", "def main():\n    print()") + "# edited\n")
         said = cli(*RUN, rc=2).err
-        assert f"{name} has changed" in said and remedy in said
+        assert f"{place} has changed" in said and "set REITOS_CONTINUE=changed-code" in said
         (cli.work / name).write_text(text)
     assert_continues(cli)
 

@@ -265,7 +265,7 @@ def test_changed_module_is_refused_and_nothing_changes(nb):
     nb.run_until_killed("g = f(); next(g); training.train(done)")
     nb.run("later = 1")
     module.write_text(source.replace("append(i)", "append(-i)"))
-    assert "training.py has changed" in nb.run("%reitos continue", "error").text
+    assert "training.py has changed" in nb.run("%reitos continue --as-saved", "error").text
     assert nb.value("done, later") == "([], 1)"
     nb.run("import gc; gc.collect()")
     assert not (nb.folder / "cleaned").exists()
@@ -286,13 +286,13 @@ def train(done):
 
 @pytest.mark.parametrize("changed", [MODULE + "        done.pop()\n", MODULE.replace("return i", "return -i")],
                          ids=["line_added", "other_function"])
-def test_any_change_of_a_running_module_is_refused(nb, changed):
+def test_any_change_of_a_running_module_is_refused_as_saved(nb, changed):
     (nb.folder / "training.py").write_text(MODULE)
     nb.run_until_killed("import training\ntraining.train([])")
     (nb.folder / "training.py").write_text(changed)
-    assert "training.py has changed" in nb.run("%reitos continue", "error").text
+    assert "training.py has changed" in nb.run("%reitos continue --as-saved", "error").text
     nb.run("%env REITOS_CONTINUE=changed-modules")
-    nb.run("%reitos continue", "error" if changed.startswith(MODULE) else "ok")
+    nb.run("%reitos continue --as-saved", "error" if changed.startswith(MODULE) else "ok")
 
 
 def test_variable_that_cannot_be_loaded_is_refused_and_nothing_changes(nb):

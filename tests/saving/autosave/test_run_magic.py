@@ -37,7 +37,7 @@ def test_script_continues(daemon, option):
     script.write_text(SCRIPT)
     notebook.run_until_killed(f"%run {option} train.py --rate 1\nafter = steps + 1")
     script.write_text(SCRIPT.replace("+= i", "-= i"))
-    assert "train.py has changed" in notebook.c.execute("%reitos continue").reply["evalue"]
+    assert "train.py has changed" in notebook.c.execute("%reitos continue --as-saved").reply["evalue"]
     script.write_text(SCRIPT)
     text = notebook.run("%reitos continue").text
     assert text.count("step 3") == text.count("step 5") == 1

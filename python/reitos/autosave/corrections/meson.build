@@ -1,6 +1,21 @@
 corrections_files = files(
   '__init__.py',
   'corrections.py',
+  'edited_cell.py',
+  'edits.py',
+  'frames.py',
+  'functions.py',
+  'history.py',
+  'own_modules.py',
+  'passed_lines.py',
+  'places.py',
+  'plan.py',
+  'redefinitions.py',
+  'review.py',
+  'revision.py',
+  'running_code.py',
+  'suspended.py',
+  'units.py',
 )
 foreach f : corrections_files
   fs.copyfile(f)

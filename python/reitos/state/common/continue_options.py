@@ -10,9 +10,10 @@ VARIABLE = "REITOS_CONTINUE"
 KEEP_FILES = "keep-files"  # files are not returned to the savepoint
 OTHER_BATCHES = "other-batches"  # a DataLoader continues although its workers produce other values
 CHANGED_MODULES = "changed-modules"  # the user's modules may differ, except in the running functions
+CHANGED_CODE = "changed-code"  # a script or batch notebook takes edits to code that has run, and to modules
 IF_SAVED = "if-saved"  # having no savepoint is not an error
 INEXACT = "inexact"  # objects that are not restored exactly are no obstacle
-WORDS = KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, IF_SAVED, INEXACT
+WORDS = KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, IF_SAVED, INEXACT
 
 
 def chosen() -> set[str]:

@@ -41,8 +41,11 @@ def parameters(names: Sequence[str]) -> ast.arguments:
     return ast.arguments([], [ast.arg(name) for name in names], None, [], [], None, [])
 
 
-def _behaviour(code: types.CodeType) -> list[object]:
-    """Its instructions, without the differences that come from the code around the function."""
+def behaviour(code: types.CodeType, with_inner: bool = True) -> list[object]:
+    """Its instructions, without the differences that come from the code around the function.
+
+    with_inner: also those of the named functions and classes that it defines.
+    """
     instructions = [item for item in disassemble(code) if item.name not in ("NOP", "PUSH_NULL")]
     starts = [item.start for item in instructions]
     found: list[object] = []
@@ -51,7 +54,7 @@ def _behaviour(code: types.CodeType) -> list[object]:
         if item.is_jump:
             argument = bisect.bisect_left(starts, argument)
         elif isinstance(argument, types.CodeType):
-            argument = _behaviour(argument)
+            argument = behaviour(argument, with_inner) if with_inner or argument.co_name[0] == "<" else None
         elif isinstance(argument, str):
             argument = argument.rpartition("<locals>.")[2]
         elif not isinstance(argument, frozenset):
@@ -126,7 +129,7 @@ class Definition:
         return self.compile(self.node.args, self.code.co_freevars, body)
 
     def matches_code(self) -> bool:
-        return _behaviour(self._compile_original(self.node.body)) == _behaviour(self.code)
+        return behaviour(self._compile_original(self.node.body)) == behaviour(self.code)
 
     @functools.cached_property
     def map(self) -> CodeMap:

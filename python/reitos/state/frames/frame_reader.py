@@ -9,9 +9,11 @@ import inspect
 import sys
 import types
 import weakref
+from collections.abc import Callable
 from typing import Any, TypedDict
 
 from reitos import _state
+from reitos.analysis.names import codes
 from reitos.state.common.reflection import lookup
 from reitos.state.frames import NotResumable, comprehensions, definitions, liveness
 from reitos.state.frames.code_map import CodeMap, slot_names
@@ -34,7 +36,14 @@ HANDLER_SLOTS = 1 + 2 * (sys.version_info < (3, 11))  # for the exception that w
 WRAPPERS_MAX = 16  # methods and partial objects around a function
 
 
-class SavedFunction(TypedDict):
+class LeftOut(TypedDict, total=False):
+    """For corrected code, which may need variables that the saved code did not. Older savepoints lack it."""
+
+    dropped: list[str]  # they had a value
+    aliases: dict[str, str]  # for some of them, a variable of the notebook with the same value
+
+
+class SavedFunction(LeftOut):
     """A frame of a function, as it is stored."""
 
     function: types.FunctionType  # has the original code and its globals
@@ -203,21 +212,32 @@ def _has_observable_lifetime(value: object) -> bool:
     return lookup(type(value), "__del__") is not None or weakref.getweakrefcount(value) > 0
 
 
+def _global_names(code: types.CodeType) -> set[str]:
+    return {name for inner in codes(code) for name in inner.co_names}
+
+
 def read_function(frame: types.FrameType, definition: Definition, point: Point,
+                  select_spare: Callable[[types.FrameType, dict[str, Any], set[str]], set[str]],
                   comprehension: types.FrameType | None = None) -> SavedFunction:
-    """Leaves out the variables that the function no longer needs, which may be large or unsaveable."""
+    """Leaves out the variables that the function no longer needs, which may be large or unsaveable.
+
+    select_spare(frame, those variables, the globals that it may read) returns the ones to keep all the same.
+    """
     code, stack = definition.code, Stack(frame, definition.body, point, comprehension).values
     variables, live = read_variables(frame), live_at(definition.body, point)
     own = *definition.variables, *code.co_freevars
     cells = {name: variables.pop(name) for name in code.co_cellvars + code.co_freevars if name in own}
     keeps_all = not live.isdisjoint({"super", *liveness.INTROSPECTION})
-    variables = {name: value for name, value in variables.items() if name in own
-                 and (keeps_all or name in live or "__" in name or _has_observable_lifetime(value))}
+    dead = {name: value for name, value in variables.items() if name in own
+            and not (keeps_all or name in live or "__" in name or _has_observable_lifetime(value))}
+    dropped = dead.keys() - select_spare(frame, dead, live.intersection(_global_names(code)))
+    variables = {name: value for name, value in variables.items() if name in own and name not in dropped}
     if "super" in live and code.co_argcount and code.co_varnames[0] in cells:
         variables[RECEIVER] = value_of(frame, code.co_varnames[0])
     closure = tuple(cells[name] for name in code.co_freevars)
     return {"function": types.FunctionType(code, frame.f_globals, None, None, closure), "text": definition.text,
-            "point": point, "cells": cells, "variables": variables, "stack": stack}
+            "point": point, "cells": cells, "variables": variables, "stack": stack,
+            "dropped": sorted(dropped)}
 
 
 # A string, because an upgrade may replace this file while a kernel runs.

@@ -14,7 +14,7 @@ from reitos.state.frames import comprehensions, definitions
 from reitos.state.frames.code_map import CodeMap, slot_names
 from reitos.state.frames.definitions import Definition
 from reitos.state.frames.remainder import ENTRY, Remainder
-from reitos.state.frames.syntax import Point, located, walk_scope
+from reitos.state.frames.syntax import Point, clone, located, walk_scope
 
 RECEIVER = ".receiver"  # the first parameter, for super(), if the original one is a closure cell
 
@@ -163,10 +163,14 @@ def entry_of(code: types.CodeType) -> Entry | None:
 
 
 class FunctionCopy:
-    """A function's remainder from `point`. All closure cells of the original are free variables of it."""
+    """A function's remainder from `point`. All closure cells of the original are free variables of it.
 
-    def __init__(self, definition: Definition, point: Point, cells: tuple[str, ...]) -> None:
-        self.definition, self._cells = definition, cells
+    preamble: the numbers of statements that run first, such as an import that a correction has added.
+    """
+
+    def __init__(self, definition: Definition, point: Point, cells: tuple[str, ...],
+                 preamble: tuple[int, ...] = ()) -> None:
+        self.definition, self.point, self._cells = definition, point, cells
         original, remainder = definition.code, Remainder(definition.body, point)
         self._parameters: list[str] = []
         if original.co_argcount and original.co_varnames[0] not in cells:
@@ -174,8 +178,9 @@ class FunctionCopy:
         elif "__class__" in cells:
             self._parameters.append(RECEIVER)
         self._statements = [located(node, definition.node) for node in self._prologue(remainder)]
+        self._statements += [clone(definition.body.paths[number][-1]) for number in preamble]  # type: ignore[misc]
         self._statements += remainder.statements
-        for node in walk_scope(ast.Module(remainder.statements, [])):
+        for node in walk_scope(ast.Module(self._statements, [])):
             if isinstance(node, ast.AnnAssign):
                 node.simple = 0  # a nonlocal variable cannot be annotated
         self._code = self._compile(self._statements)

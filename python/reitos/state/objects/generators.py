@@ -21,11 +21,25 @@ from reitos.state.frames import NotResumable, definitions, frame_reader, reentry
 from reitos.state.frames.code_map import slot_names
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.syntax import BEFORE, Point
+from reitos.state.objects import spare_locals
+
+Place = tuple[types.CodeType, str, Point]  # a function, its text and a point in it
 
 START: Point = BEFORE, 1
 
 _trial: list[object] | None = None
 _retained: list[object] = []
+_translations: dict[Place, Place] = {}
+
+
+@contextlib.contextmanager
+def translating(places: dict[Place, Place]) -> Iterator[None]:
+    """A generator that was saved at one of the keys is restored at its value, in code with the same cells."""
+    _translations.update(places)
+    try:
+        yield
+    finally:
+        _translations.clear()
 
 
 @contextlib.contextmanager
@@ -66,9 +80,10 @@ def read(generator: types.GeneratorType[object, object, object]) -> SavedFunctio
             return _read_expression(frame, has_started)
         definition, code_map = frame_reader.source_of(frame.f_code)
         if has_started:
-            return frame_reader.read_function(frame, definition, code_map.yields[frame.f_lasti])
+            point = code_map.yields[frame.f_lasti]
+            return frame_reader.read_function(frame, definition, point, spare_locals.select)
         entry = reentry.entry_of(frame.f_code)
-        saved = frame_reader.read_function(frame, definition, START)
+        saved = frame_reader.read_function(frame, definition, START, spare_locals.select)
         if entry is not None:  # it was restored, and has not taken its arguments yet
             saved["variables"] = dict(entry.variables)
         return saved
@@ -104,6 +119,7 @@ def create(code: types.CodeType, namespace: dict[str, object], text: str, point:
     frame_reader.require_supported_interpreter()
     if not text:
         return types.FunctionType(code, namespace, None, None, tuple(cells.values()))(Source())
+    code, text, point = _translations.get((code, text, point), (code, text, point))
     copy = reentry.copy_of(definitions.from_text(code, text), point, tuple(cells))
     return copy.instantiate(namespace, cells)[0]()
 
@@ -113,12 +129,14 @@ def fill(generator: Any, point: Point, variables: dict[str, object], stack: list
     if entry is None:
         [frame_reader.read_variables(generator.gi_frame)[".0"].iterator] = stack
         return
-    entry.variables, entry.stack = dict(variables), list(stack)
+    assert entry.copy is not None
+    own = {reentry.RECEIVER, *entry.copy.definition.variables}  # translated code may have fewer
+    entry.variables = {name: value for name, value in variables.items() if name in own}
+    entry.stack = list(stack)
     if point == START:
         return
     next(generator)
-    assert entry.copy is not None
-    path = entry.copy.definition.body.paths[point[1]]
+    path = entry.copy.definition.body.paths[entry.copy.point[1]]
     if _trial is not None and any(isinstance(node, (ast.Try, ast.With)) for node in path):
         _trial.append(generator)
 

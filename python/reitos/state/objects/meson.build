@@ -47,6 +47,7 @@ state_files = files(
   'save.py',
   'saved_as.py',
   'shared_memory.py',
+  'spare_locals.py',
   'sqlite_settings.py',
   'standard_objects.py',
   'substitutes.py',

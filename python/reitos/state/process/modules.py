@@ -57,6 +57,7 @@ COMM, OPTION, COLORS = "open comm", "option ", "colormap "  # older images have 
 MADE, REGISTRY, KEY = "module made by the notebook: ", "registry ", "key "
 TREES = (REGISTRY + "jax",)  # it holds nothing but classes, and changes by a new one only
 WIDGET_CONTROL = "jupyter.widget.control"
+TEXTS_MAX = 8  # earlier sources of a module
 LARGE = 100  # modules of a package
 
 
@@ -85,6 +86,7 @@ class Start:
         self.made, self.cells = set(), 0  # names of modules without files; cells that were looked at for them
         self.comms = {}       # id -> the entry that comms() gave
         self.loaded = {}      # name of an own module -> (its spec, when its file was written last, its sum)
+        self.texts = {}       # name of an own or listed module -> the sources that it has had, the last now
         self.magics = {}      # kind -> (all magics when they were looked at, those of the notebook)
         shell = traits.shell_now()
         tables = shell.magics_manager.magics.values() if shell else ()
@@ -223,8 +225,46 @@ def written_at(module):
 
 
 def sum_of(module):
+    text = text_of(module)
+    return None if text is None else zlib.crc32(text)
+
+
+def text_of(module):
     with contextlib.suppress(OSError, KeyError, TypeError), open(vars(module)["__file__"], "rb") as f:
-        return zlib.crc32(f.read())
+        return f.read()
+
+
+def note_text(name, text):
+    earlier = [known for known in start.texts.get(name, ()) if known != text]
+    start.texts[name] = [*earlier[-TEXTS_MAX:], text]
+
+
+def note_loaded(name, module):
+    """Remembers the source of a module that was just imported, and returns its sum."""
+    text = text_of(module)
+    if text is not None and str(module.__file__).endswith(".py"):
+        note_text(name, text)
+    return None if text is None else zlib.crc32(text)
+
+
+def known_texts(name):
+    return start.texts.get(name, [])
+
+
+def edited():
+    """By module, the source of those that have changed since this process loaded them."""
+    list(variables())
+    texts = {name: text_of(sys.modules[name]) for name in start.texts if name in sys.modules}
+    return {name: text for name, text in texts.items() if text not in (None, start.texts[name][-1])}
+
+
+def note_updated(name, text):
+    """The module was changed in place to match `text`, which its file has."""
+    note_text(name, text)
+    if name in start.loaded:
+        start.loaded[name] = start.loaded[name][0], written_at(start.own[name]), zlib.crc32(text)
+    else:
+        start.listed[name] = start.listed[name][0], zlib.crc32(text)
 
 
 def outdated():
@@ -287,7 +327,7 @@ def sum_listed_modules():
     for name, (known_spec, _) in start.listed.items():
         module = sys.modules.get(name)
         if type(module) is types.ModuleType and vars(module).get("__spec__") is not known_spec:
-            start.listed[name] = vars(module).get("__spec__"), sum_of(module)
+            start.listed[name] = vars(module).get("__spec__"), note_loaded(name, module)
 
 
 def variables():
@@ -305,7 +345,7 @@ def variables():
         if sys.modules.get(name) is module:
             spec = vars(module).get("__spec__")
             if start.loaded.get(name, (None,))[0] is not spec:
-                start.loaded[name] = spec, written_at(module), sum_of(module)
+                start.loaded[name] = spec, written_at(module), note_loaded(name, module)
             for attribute, v in list(vars(module).items()):
                 if attribute.startswith("__"):
                     continue

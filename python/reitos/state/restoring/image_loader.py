@@ -5,7 +5,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from reitos.state.common.restored import Report
+from reitos.state.common.restored import RUNNING_CELL, Report
 from reitos.state.objects import displaced, tensors
 from reitos.state.process import ambient, library_state, modules, packages, traits
 from reitos.state.restoring import reloaded, starting_values
@@ -77,6 +77,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
     live = shell or traits.shell_now()
     if into is not None:  # what other cells have left in this process
         said += modules.reset({*report, *(stay or ())}, ambient.libraries(state), namespace, live)
+        if RUNNING_CELL in target:  # the cell continues with the modules that this process has
+            said += reloaded.keep_new_values(state, target)
     else:
         said += packages.changes_since(state.get("packages")) + reloaded.keep_new_values(state, target)
     said += report.note_unplaced(modules.place_all(list(report), target, live))  # with options that are objects

@@ -63,6 +63,13 @@ class NotebookCells:
             path = None
         return _locate(path or session)
 
+    def read_if_newer(self, than: float) -> list[Entry]:
+        """The cells, unless they were last saved or sent before the time.time() `than`."""
+        path = self.path()
+        if max(self._client_time, path.stat().st_mtime if path.is_file() else 0) <= than:
+            return []
+        return self.read()[0]
+
     def read(self, name: str | None = None, may_be_old: bool = False) -> tuple[list[Entry], str]:
         """Returns the cells and a description of where they come from. `name`: of another file."""
         path = Path(name or self.path(may_be_old))

@@ -1,0 +1,38 @@
+"""Finds in the notebook's input history how later cells changed a class."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import warnings
+from collections.abc import Iterator, Sequence
+
+from reitos.state.frames.syntax import walk_scope
+
+
+def _statements(sources: Sequence[object], word: str) -> Iterator[ast.AST]:
+    for source in sources:
+        if isinstance(source, str) and word in source:
+            with contextlib.suppress(SyntaxError, ValueError), warnings.catch_warnings():  # it never ran
+                warnings.simplefilter("ignore")
+                yield from walk_scope(ast.parse(source))
+
+
+def class_statement(sources: Sequence[object], name: str) -> ast.ClassDef | None:
+    """The last one."""
+    found = [node for node in _statements(sources, name)
+             if isinstance(node, ast.ClassDef) and node.name == name]
+    return found[-1] if found else None
+
+
+def assigned_attributes(sources: Sequence[object], name: str) -> frozenset[str]:
+    """Of the variable `name`, as in `name.rate = 0.1` or `name.rates[0] = 0.1`."""
+    found = set()
+    for node in _statements(sources, name):
+        if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
+            target: ast.expr = node
+            while isinstance(target, ast.Subscript):
+                target = target.value
+            if isinstance(target, ast.Attribute) and getattr(target.value, "id", "") == name:
+                found.add(target.attr)
+    return frozenset(found)

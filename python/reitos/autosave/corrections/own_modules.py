@@ -1,0 +1,37 @@
+"""Corrects the user's modules whose files have changed since a savepoint.
+
+A module that this process imported from the new file already has new functions, but the savepoint may hold old
+ones, such as closures and running frames. A module that was edited after its import is updated in place.
+"""
+
+from __future__ import annotations
+
+import linecache
+import os
+import sys
+import zlib
+
+from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.revision import Revision
+from reitos.autosave.corrections.units import Correction, Unit
+from reitos.state.process import modules
+
+
+def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None) -> None:
+    """saved_sum: of its text at the savepoint. edited: its file's text, if this process has an older one."""
+    namespace, texts = vars(sys.modules[name]), modules.known_texts(name)
+    if not texts:  # it is native code
+        return
+    path = namespace["__file__"]
+    label = os.path.basename(path)
+    where = f" of {label}"
+    linecache.checkcache(path)
+    text = texts[-1] if edited is None else edited
+    new = Unit.parse(text, path, where)
+    for old in texts:
+        if old != text and (old is texts[-1] or zlib.crc32(old) == saved_sum):
+            Correction(Unit.parse(old, path, where), new, namespace, where, plan).reload()
+    if edited is not None:
+        plan.defer(modules.note_updated, name, edited)
+    plan.revisions.append(Revision(namespace, None, new.source, path))
+    plan.changed.append(label)

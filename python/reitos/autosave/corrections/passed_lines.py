@@ -1,0 +1,119 @@
+"""Decides what becomes of edits above the saved place of a frame.
+
+Imports and definitions there still run, and so does the assignment of a new variable whose value does not
+depend on when it is computed. Other edits have no effect, and are named. If the rest of the code reads a
+variable that only such an edit would assign, the frame cannot continue.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable
+
+from reitos.autosave.corrections import edits
+from reitos.autosave.corrections.edits import Definition, Line, Regions
+from reitos.autosave.corrections.plan import Plan
+from reitos.state.frames import NotResumable, frame_reader
+from reitos.state.frames.syntax import Body, Point
+
+Import = ast.Import | ast.ImportFrom
+TIMELESS = (ast.Constant, ast.Name, ast.Tuple, ast.List, ast.Set, ast.Dict, ast.UnaryOp, ast.BinOp,
+            ast.operator, ast.unaryop, ast.expr_context)
+
+
+def _origins(lines: list[Line]) -> dict[str, str]:
+    """Of imported names."""
+    return {edits.bindings(alias)[0]: f"{getattr(line.node, 'module', '')}:{alias.name}"
+            for line in lines if isinstance(line.node, Import) for alias in line.node.names}
+
+
+def _is_literal_call(node: ast.AST) -> bool:
+    """Such as float("inf") or set()."""
+    if not isinstance(node, ast.Call) or getattr(node.func, "id", "") not in ("float", "set", "list", "dict"):
+        return False
+    return not node.keywords and all(isinstance(argument, ast.Constant) for argument in node.args)
+
+
+class FrameEdit:
+    """The edit of one frame's code. `where` completes "line 3", as " of train()" does."""
+
+    def __init__(self, old: Body, old_point: Point, new: Body, point: Point, where: str,
+                 repeats_call: bool = False) -> None:
+        self.old, self.new = Regions(old, old_point, repeats_call), Regions(new, point, repeats_call)
+        self._body, self._point, self.where = new, point, where
+        self._passed = edits.compare(self.old.passed, self.new.passed)
+        self._repeating = edits.compare(self.old.repeating, self.new.repeating)
+
+    def is_empty(self) -> bool:
+        return not (self._passed.lines or self._repeating.lines
+                    or edits.compare(self.old.ahead, self.new.ahead).lines)
+
+    def definitions(self) -> list[tuple[ast.AST | None, Definition]]:
+        """Those above the saved place whose variables still hold them, each after its old statement."""
+        old = {line.node.name: line.node for line in self.old.passed + self.old.repeating
+               if isinstance(line.node, Definition)}
+        lines = self.new.passed + [line for line in self.new.repeating if line.is_certain]
+        found: list[tuple[ast.AST | None, Definition]] = []
+        for index, line in enumerate(lines):
+            later = [name for other in lines[index + 1:] for name in edits.bindings(other.header)]
+            if isinstance(line.node, Definition) and line.is_certain and line.node.name not in later:
+                found.append((old.get(line.node.name), line.node))
+        return found
+
+    def _is_new_constant(self, node: ast.AST, is_bound: Callable[[str], bool]) -> bool:
+        if not isinstance(node, (ast.Assign, ast.AnnAssign)) or node.value is None:
+            return False
+        targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+        if not all(isinstance(part, TIMELESS) for target in targets for part in ast.walk(target)):
+            return False
+        if any(map(is_bound, edits.bindings(node))):
+            return False
+        if not all(isinstance(part, TIMELESS) or _is_literal_call(part) for part in ast.walk(node.value)):
+            return False
+        assigned = edits.bindings(self._body.root)
+        in_loop = {name for line in self.new.repeating for name in edits.bindings(line.header)}
+        return all(assigned.count(name) <= 1 and name not in in_loop for name in edits.names_in([node.value]))
+
+    def select(self, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> list[ast.stmt]:
+        """Returns the edited statements to run before continuing, and reports the others to `plan`."""
+        definitions = [node for _, node in self.definitions()]
+        old_origins = _origins(self.old.passed + self.old.repeating)
+        selected: list[ast.stmt] = []
+        for line in self._passed.written + self._repeating.written:
+            node, text = line.node, edits.quote(line.node) + self.where
+            if isinstance(node, Import) and line.is_certain:
+                selected.append(node)
+                plan.edited_names.update((name, text) for name, origin in _origins([line]).items()
+                                         if is_bound(name) and old_origins.get(name) != origin)
+            elif isinstance(node, Definition) and node in definitions:
+                selected.append(node)
+                plan.edited_names[node.name] = text
+            elif line.is_certain and self._is_new_constant(node, is_bound):
+                assert isinstance(node, ast.stmt)
+                selected.append(node)
+                plan.notes.append(f"The new {text} runs now, and not where it stands.")
+            else:
+                self._skip(line, plan, is_bound, is_called_again)
+        for line in self._passed.removed + self._repeating.removed:
+            if not isinstance(line.node, Import | Definition):
+                text = f"the removed {edits.quote(line.node)}{self.where}"
+                plan.edits_that_ran.append(text)
+                if line in self.old.passed and not is_called_again:
+                    plan.ineffective.append(text)
+        plan.lines_that_ran += self.old.passed + self.old.repeating
+        plan.lines_to_run += self.new.repeating + self.new.ahead
+        return selected
+
+    def _skip(self, line: Line, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> None:
+        text, has_passed = edits.quote(line.node) + self.where, line in self.new.passed
+        plan.edits_that_ran.append(text)
+        if has_passed and not is_called_again:
+            plan.ineffective.append(text)
+        if not has_passed and not line.is_certain:
+            return
+        known = {name for old in self.old.passed + self.old.repeating for name in edits.bindings(old.header)}
+        live = frame_reader.live_at(self._body, self._point)
+        for name in edits.bindings(line.header):
+            if name in live and name not in known and not is_bound(name):
+                raise NotResumable(f"{text} is above the saved place, so {name} would have no value. Move that "
+                                   f"line to just before the one that uses {name}")

@@ -1,0 +1,107 @@
+"""Corrects the top-level frames of a position: the cell, the bodies of its magics, and a script under %run."""
+
+from __future__ import annotations
+
+import __future__
+
+import ast
+import importlib.util
+import linecache
+import os
+import zlib
+from collections.abc import Callable
+from typing import Any
+
+from reitos.autosave.cell_code import shape_of
+from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.units import Correction, Unit
+from reitos.autosave.position import SavedTopLevel
+from reitos.autosave.run_magic import SavedScript
+from reitos.state.frames import NotResumable, definitions
+from reitos.state.frames.syntax import Body, Point
+
+
+def _read(script: SavedScript) -> bytes:
+    try:
+        with open(script["path"], "rb") as file:
+            return file.read()
+    except OSError as error:
+        raise NotResumable(f"{script['path']} cannot be read: {error.strerror}") from error
+
+
+def edited_scripts(top_levels: list[SavedTopLevel]) -> list[SavedScript]:
+    scripts = [level["script"] for level in top_levels if "script" in level]
+    return [script for script in scripts if zlib.crc32(_read(script)) != script["sum"]]
+
+
+def _magic_body(unit: Unit, point: Point) -> str:
+    call = Body(unit.tree.body).paths[point[1]][-1]
+    assert isinstance(call, ast.Call)
+    return str(getattr(call.args[-1], "value", ""))
+
+
+def _magic_name(unit: Unit, point: Point) -> object:
+    return getattr(getattr(Body(unit.tree.body).paths[point[1]][-1], "args", [None])[0], "value", None)
+
+
+class RunningCode:
+    """transform(tree) applies the shell's own transformers of syntax trees."""
+
+    def __init__(self, shell: Any, transform: Callable[[ast.Module], ast.Module], plan: Plan) -> None:
+        self._shell, self._transform, self._plan = shell, transform, plan
+        self._is_script = getattr(shell, "is_script", False)
+        self.is_in_loop = False
+
+    def _parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
+        """is_about_to_run: its functions get the cell's file name, under which tracebacks find their source."""
+        shell = self._shell
+        if self._is_script:
+            return Unit.parse(source, shell.user_ns["__file__"], "")
+        try:
+            text = shell.transform_cell(source)
+        except SyntaxError as error:
+            raise NotResumable(f"line {error.lineno} has a syntax error: {error.msg}") from error
+        definitions.add_source(text)
+        file = "<cell>"
+        if is_about_to_run:
+            file = shell.compile.cache(text, shell.execution_count, raw_code=source)
+        flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT | shell.compile.flags & __future__.annotations.compiler_flag
+        return Unit.parse(text, file, "", flags, self._transform)
+
+    def _parse_script(self, script: SavedScript) -> tuple[Unit, Unit, SavedScript]:
+        path, data = script["path"], _read(script)
+        if zlib.crc32(data) != script["sum"] and "text" not in script:
+            raise NotResumable(f"{path} has changed since the savepoint")
+        linecache.checkcache(path)
+        where = f" of {os.path.basename(path)}"
+        new = Unit.parse(data, path, where)
+        text = importlib.util.decode_source(data)
+        return (Unit.parse(script.get("text", text), path, where), new,
+                {**script, "sum": zlib.crc32(data), "text": text})
+
+    def correct(self, top_levels: list[SavedTopLevel], old_source: str, source: str) -> list[SavedTopLevel]:
+        corrected: list[SavedTopLevel] = []
+        namespace, label, where = self._shell.user_ns, "the cell", ""
+        for index, level in enumerate(top_levels):
+            result: SavedTopLevel = {**level}
+            if "script" in level:
+                old, new, result["script"] = self._parse_script(level["script"])
+                namespace = level["script"]["owner"].__globals__
+                label = os.path.basename(level["script"]["path"])
+                where = f" of {label}"
+            else:
+                old, new = self._parse_cell(old_source), self._parse_cell(source, index == 0)
+            if shape_of(Body(old.tree.body)) != level["shape"]:
+                raise NotResumable("its code is no longer compiled in the same way")
+            is_magic = index + 1 < len(top_levels)
+            point, is_in_loop = Correction(old, new, namespace, where, self._plan).continue_at(
+                level["point"], label, is_magic, self.is_in_loop)
+            self.is_in_loop |= is_in_loop
+            result["point"], result["shape"] = point, shape_of(Body(new.tree.body))
+            corrected.append(result)
+            if is_magic:
+                old_source, source = _magic_body(old, level["point"]), _magic_body(new, point)
+                runs_other = "script" in top_levels[index + 1] and old_source != source
+                if _magic_name(old, level["point"]) != _magic_name(new, point) or runs_other:
+                    raise NotResumable("the line of the magic in which it was saved has changed")
+        return corrected

@@ -1,0 +1,214 @@
+"""`%reitos continue` runs corrected code, or refuses and changes nothing."""
+
+import json
+import os
+import re
+
+import pytest
+from correction_programs import PROGRAMS, SETUP, corrected, faulty
+from daemon import VENV
+from jupyter_ws import Result
+from long_cells import CUES, LongCellNotebook, start_daemon
+
+CELL = """rate = 1
+for i in range(8):
+    done.append(i * rate); save_if(i == 2)
+    assert i < 6, "late"
+"""
+FIXED = CELL.replace("i < 6", "i < 8")
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    started = start_daemon(preload="json", python=os.environ.get("REITOS_STATE_PYTHON", VENV / "bin/python"))
+    yield started
+    started.close()
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))
+    notebook.run(SETUP)
+    yield notebook
+    notebook.close()
+
+
+def continue_with(nb, source, status="ok", **metadata):
+    content = {"code": "%reitos continue", "silent": False, "store_history": True, "user_expressions": {},
+               "allow_stdin": False}
+    request = nb.c.request("execute_request", content, metadata={"reitos_source": source, **metadata})
+    result = Result(nb.c.collect(request, 120))
+    assert result.status == status, [message["content"] for message in result.messages]
+    return result
+
+
+def in_plain_python(*sources):
+    namespace = {"save_if": bool, "kill_if": bool, "KILL": False}
+    for source in sources:
+        exec(source.replace("%%time", ""), namespace)
+    return repr(namespace["done"])
+
+
+PLACES = [(name, place) for name, (definitions, _) in PROGRAMS.items()
+          for place in (("cell", "later", "module") if definitions else ("cell",))]
+
+
+@pytest.mark.parametrize("kill", [False, True], ids=["raised", "killed"])
+@pytest.mark.parametrize(("name", "place"), PLACES)
+def test_result_is_that_of_the_corrected_program(nb, name, place, kill):
+    definitions, cell = PROGRAMS[name]
+    expected = in_plain_python(SETUP, corrected(definitions), corrected(cell))
+    module, header = nb.folder / "parts.py", f"{CUES}\nKILL = {kill}\n"
+    nb.run(f"KILL = {kill}")
+    if place == "cell":
+        cell = definitions + cell
+    elif place == "later":
+        nb.run(faulty(definitions))
+    else:
+        module.write_text(header + faulty(definitions))
+        nb.run("import parts\nfrom parts import *")
+        cell = cell.replace("final(", "parts.final(")  # a new decorator applies where the module's name is read
+    if kill:
+        nb.run_until_killed(faulty(cell))
+    else:
+        nb.run(faulty(cell), "error")
+    if place == "later":
+        nb.run(corrected(definitions))
+    elif place == "module":
+        nb.run("parts")  # the restore has imported it
+        module.write_text(header + corrected(definitions))
+    shown = nb.shown(continue_with(nb, corrected(cell)))
+    assert nb.value("done") == expected
+    assert "With your changes to " in shown and "no effect" not in shown
+
+
+def test_second_correction_after_a_kill(nb):
+    first = ("def train():\n    for i in range(9):\n        done.append(i)\n"
+             "        save_if(i in (1, 5), i); kill_if(i == 6)\n"
+             "        assert i != 3\n        assert i != 8\ntrain()")
+    nb.run(first, "error")
+    second = "# Corrected\n" + first.replace("i != 3", "True")
+    nb.run_until_killed("%reitos continue\n" + second)
+    assert "AssertionError" in nb.run("%reitos continue", "error").reply["ename"]
+    nb.run("%reitos continue\n" + second.replace("i != 8", "True"))
+    assert nb.value("done") == repr(list(range(9)))
+
+
+def test_edits_to_lines_that_have_run_are_named(nb):
+    nb.run("def load():\n    return 1\nclass Model:\n    def __init__(self):\n        self.size = 1")
+    nb.run("load(); model = Model()\n" + CELL, "error")
+    nb.run("def load():\n    return 2\nclass Model:\n    def __init__(self):\n        self.size = 2")
+    edited = "load(); model = Model()\n" + FIXED.replace("rate = 1", "rate = 2").replace("range(8)", "range(7)")
+    shown = nb.shown(continue_with(nb, edited))
+    [line] = [line for line in shown.splitlines() if "no effect" in line]
+    for named in "line 2 (`rate = 2`)", "line 3 (`for i in range(7):`)", "load()", "Model.__init__()":
+        assert named in line
+    assert nb.value("done, model.size") == repr((list(range(8)), 1))
+
+
+@pytest.mark.parametrize(("edited", "reason"), [
+    ("print(1)", "line 2 (`for i in range(8):`), which the corrected code no longer has"),
+    (FIXED.replace("for i in range(8)", "for i, x in enumerate('ab')"), "line 2 (`for i in range(8):`)"),
+    (FIXED + FIXED, "cannot be told from a similar line"),
+    ("size = len(done)\n" + FIXED + "print(size)", "line 1 (`size = len(done)`) is above the saved place"),
+    ("import missing_package\n" + FIXED, "line 1 (`import missing_package`) raised ModuleNotFoundError"),
+], ids=["gone", "other_items", "ambiguous", "needs_a_passed_line", "import_fails"])
+def test_refusal_names_the_line_and_changes_nothing(nb, edited, reason):
+    nb.run("def helper():\n    return 1")
+    nb.run(CELL, "error")
+    nb.run("old_helper = helper\ndef helper():\n    return 2")
+    error = continue_with(nb, edited, "error").reply["evalue"]
+    assert reason in error and "--as-saved" in error
+    assert nb.value("done, helper(), old_helper(), 'size' in globals()") == repr((list(range(7)), 2, 1, False))
+    continue_with(nb, FIXED)
+    assert nb.value("done, helper()") == repr((list(range(8)), 2))
+
+
+def test_syntax_error_leaves_the_cell_unfinished(nb):
+    nb.run(CELL, "error")
+    assert continue_with(nb, FIXED + "print(", "error").reply["ename"] == "SyntaxError"
+    continue_with(nb, FIXED)
+    assert nb.value("done") == repr(list(range(8)))
+
+
+def test_large_local_that_was_left_out_is_named(nb):
+    text = ("def train():\n    data = list(range(5000))\n    for i in range(5):\n        save_if(i == 1)\n"
+            "    return 1 / 0")
+    nb.run(text + "\ntrain()", "error")
+    error = continue_with(nb, text.replace("1 / 0", "len(data)") + "\ntrain()", "error").reply["evalue"]
+    assert "line 5 of train() reads data, which the savepoint lacks" in error
+
+
+def test_dead_credential_is_not_saved(nb):
+    nb.run("def train():\n    api_token = 'x7Qp' + 'Lm92ZkRt4VbN8sYw'[::1]\n    for i in range(5):\n"
+           "        save_if(i == 1)\n    1 / 0")
+    nb.run("train()", "error")
+    nb.run("def train():\n    api_token = ''\n    for i in range(5):\n        pass\n    print(api_token)")
+    assert "reads api_token" in nb.run("%reitos continue", "error").reply["evalue"]
+
+
+def save_notebook(nb, source, time=None):
+    path = nb.folder / "a.ipynb"
+    cell = {"cell_type": "code", "id": "train", "metadata": {}, "source": source, "outputs": [],
+            "execution_count": None}
+    path.write_text(json.dumps({"cells": [cell], "metadata": {}, "nbformat": 4, "nbformat_minor": 5}))
+    os.utime(path, time and (time, time))
+
+
+def test_cell_comes_from_the_notebook_if_that_was_saved_since(nb):
+    cell = CELL.replace("save_if(i == 2)", "save_if(i in (2, 6), i)").replace("range(8)", "range(10)")
+    nb.run(cell, "error", cell_id="train")
+    save_notebook(nb, cell.replace("i < 6", "i < 8"), time=1e9)
+    nb.run("%reitos continue", "error", cell_id="other")
+    assert nb.value("i") == "6"
+    save_notebook(nb, cell.replace("i < 6", "i < 8"))
+    nb.run("%reitos continue --as-saved", "error", cell_id="other")
+    assert nb.value("i") == "6"
+    save_notebook(nb, cell.replace("i < 6", "i < 8").replace("(2, 6)", "(2, 7)"))
+    nb.run("%reitos continue", "error", cell_id="other")
+    assert nb.value("i") == "8"
+    save_notebook(nb, cell.replace("i < 6", "i < 10"))
+    nb.run("%reitos continue", cell_id="other")
+    assert nb.value("done") == repr(list(range(10)))
+
+
+def test_automatic_continuing_ignores_an_edited_cell(nb):
+    nb.run(CELL, "error")
+    result = continue_with(nb, FIXED, "error", reitos_automatic={"time": 0, "crashes": 1, "reason": "killed"})
+    assert result.reply["evalue"] == "late"
+
+
+def test_script_under_run_is_corrected(nb):
+    script = nb.folder / "train.py"
+    text = f"{CUES}\ndef main():\n    done = []\n" + "".join(f"    {line}\n" for line in CELL.splitlines())
+    script.write_text(text + "    return done\nresult = main()")
+    nb.c.execute("%run train.py")
+    script.write_text("# Corrected\n" + script.read_text().replace("i < 6", "i < 8"))
+    assert "With your changes to main()" in nb.shown(nb.run("%reitos continue"))
+    assert nb.value("result") == repr(list(range(8)))
+
+
+def test_module_constant_and_state(nb):
+    module = nb.folder / "parts.py"
+    module.write_text("SIZE = 0\nHALF = SIZE / 2\nseen = []\ndef step(i):\n    seen.append(i)\n"
+                      "    return i if i < 6 else i / HALF")
+    nb.run("from parts import step\nimport parts")
+    nb.run("for i in range(8):\n    done.append(step(i)); save_if(i == 2)", "error")
+    module.write_text(module.read_text().replace("SIZE = 0", "SIZE = 1"))
+    nb.run("%reitos continue")
+    assert nb.value("done[-1], parts.seen") == repr((14.0, list(range(8))))
+
+
+def test_module_edits_survive_a_second_failure_and_a_new_import(nb):
+    module = nb.folder / "parts.py"
+    text = f"{CUES}\nSIZE = 0\ndef train(done):\n" + "".join(f"    {line}\n" for line in CELL.splitlines())
+    module.write_text(text.replace("i < 6", "i < 6 or SIZE") + "    done.append(SIZE + 1 / 0)")
+    nb.run("import parts\nparts.train(done)", "error")
+    module.write_text(module.read_text().replace("SIZE = 0", "SIZE = 1"))
+    assert nb.run("%reitos continue", "error").reply["ename"] == "ZeroDivisionError"
+    module.write_text(module.read_text().replace("1 / 0", "10 / 0"))
+    assert nb.run("%reitos continue", "error").reply["ename"] == "ZeroDivisionError"
+    module.write_text("# Corrected\n" + module.read_text().replace("10 / 0", "10"))
+    nb.run("import importlib; _ = importlib.reload(parts)")
+    nb.run("%reitos continue")
+    assert nb.value("done") == repr([*range(8), 11])
