@@ -47,6 +47,18 @@ static bool writes(PyObject *args)
     return open_flags(args) & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC);
 }
 
+/* shutil.rmtree() removes each entry by its name in an open folder, which is no path. The removal
+ * of the folder itself has one. */
+static bool removes_entry(const char *event, PyObject *args)
+{
+    if (strcmp(event, "os.remove") != 0 && strcmp(event, "os.rmdir") != 0)
+        return false;
+    if (PyTuple_GET_SIZE(args) != 2 || !PyLong_Check(PyTuple_GET_ITEM(args, 1)))
+        return false;
+    int overflow;
+    return PyLong_AsLongAndOverflow(PyTuple_GET_ITEM(args, 1), &overflow) >= 0;
+}
+
 static void add(const char *event, PyObject *what)
 {
     PyObject *type, *value, *trace;
@@ -129,7 +141,7 @@ static int hook(const char *event, PyObject *args, void *arg)
         return 0; /* sys.*, object.* */
     if (write_watcher && report_write(event, args) < 0)
         return -1;
-    if (!notes)
+    if (!notes || removes_entry(event, args))
         return 0;
     for (size_t i = 0; i < sizeof known / sizeof *known; i++) {
         if (strcmp(event, known[i].event) != 0)

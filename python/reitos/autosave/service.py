@@ -95,6 +95,7 @@ class Autosaver:
         self.interval = 0.0  # seconds; 0: no autosaves
         files = WrittenFiles(link.path, app.iopub_thread, notices, shell.user_ns)
         self._file_recorder = cells.watch.files = FileRecorder(shell, files.data)
+        cells.watch.data = os.path.join(files.data, "")
         self.savepoints = Savepoints(link, cells, saver, files)
         self.info: Any = None  # IPython's, of the running cell
         self._armed: Autosave | None = None  # the next cell continues from it

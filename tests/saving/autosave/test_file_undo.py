@@ -327,3 +327,9 @@ def test_database_of_a_crash_in_a_transaction_returns_with_several_savepoints(nb
     nb.run_until_killed("for i in range(6):\n    add(i); save_if(i in (1, 2), f'save{i}')")
     assert "NOT" not in nb.shown(nb.run("%reitos continue"))
     assert nb.value("[i for i, in sql('select * from t')]") == str(sorted([*range(6)] * 2))
+
+
+def test_undo_cell_names_only_the_files_of_the_cell(nb):
+    nb.run("for i in range(4):\n    save_if(i == 1)\n    with open('rows', 'a') as f:\n        f.write('row')")
+    folder = nb.folder.resolve()
+    assert f"as the cell left them: {folder}/rows, {folder}/cue-save.\n" in nb.run("%reitos undo").text

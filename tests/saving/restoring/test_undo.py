@@ -121,3 +121,12 @@ def test_a_copy_reaches_the_versions_of_its_original(daemon):
     copy.run("%reitos tag first a.ipynb:1")
     copy.run("%reitos forget a.ipynb:3")
     assert (original.log()["tags"], original.log()["count"], original.log()["head"]) == ({"first": 1}, 2, 2)
+
+
+def test_undo_names_a_database_that_keeps_its_rows(daemon):
+    nb = Notebook(daemon, "rows.ipynb")
+    nb.run("import sqlite3; con = sqlite3.connect('rows.db'); con.execute('CREATE TABLE t (x)'); n = 0")
+    nb.run("con.execute('INSERT INTO t VALUES (1)'); con.commit(); n = 1")
+    said = nb.text("%reitos undo")
+    assert "Reverted variables: n." in said and re.search(r"Not reverted: con\..* stays in .*rows\.db", said)
+    assert nb.text("print(con.execute('SELECT x FROM t').fetchall(), n)") == "[(1,)] 0"

@@ -4,6 +4,7 @@ state_files = files(
   'creating_statement.py',
   'deferral.py',
   'image_loader.py',
+  'lasting_effects.py',
   'late.py',
   'notebook_cells.py',
   'other_histories.py',

@@ -16,6 +16,7 @@ from reitos.state.common.record import GAP_MARK
 from reitos.state.common.restored import abridged, counted, excerpt
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient
+from reitos.state.restoring import lasting_effects
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.other_histories import Ask
 
@@ -66,12 +67,12 @@ def undo_cell(checkout: Checkout) -> list[str]:
         is_empty = not checkout.queue.version and not checkout.queue.complaint and not checkout.saver.off
         raise Refusal(message("undo-nothing") if is_empty else message("undo-unsaved"))
     cell, before = _find_last_cell(ask, head)
-    reverted = list(filter(counted, _differing(ask, before, head)))
+    changed = list(filter(counted, _differing(ask, before, head)))
     missing, _, notes = checkout.run(before)
+    reverted, lasting = lasting_effects.describe(cell, changed, checkout.shell.user_ns)
     lines: list[str] = [message("undone", count=cell["execution_count"], source=excerpt(cell["cell"]["source"]),
                                 names=abridged(reverted) or "none", version=head)]
-    if files := cell.get("effects", {}).get("files"):
-        lines.append(f"Files stay as the cell left them: {abridged(files)}.")
+    lines += lasting
     if excluded := sorted(ambient.excluded.intersection(checkout.shell.user_ns)):
         lines.append(f"Excluded from saving, and so not reverted: {abridged(excluded)}.")
     lines += [f"{name or 'The state of the process'} is missing: {why}" for name, why in missing.items()]

@@ -172,15 +172,17 @@ def address(value):
     return text(value)
 
 
-def effects_of(notes):
-    """{files, programs, network} of what the audit hook has noted; only those that there are."""
+def effects_of(notes, data=""):
+    """{files, programs, network} of what the audit hook has noted; only those that there are. Paths that start
+    with `data` are left out: savepoints write their undo logs there while the cell runs."""
     found = {"files": {}, "programs": {}, "network": {}}
     for event, what in notes:
         if event == READ:
             continue
         try:
             if event in FILES:
-                if not NO_FILE.match(text(what)):
+                is_ours = data and text(what).startswith(data)
+                if not is_ours and not NO_FILE.match(text(what)):
                     found["files"][os.path.abspath(text(what))] = None
             elif event == "socket.connect":
                 found["network"][address(what)] = None
@@ -199,6 +201,7 @@ class Watch:
     def __init__(self, shell):
         self.shell, self.info, self.before, self.notes, self.active = shell, None, {}, {}, False
         self.files = None  # the kernel's FileRecorder (reitos.autosave.files.cell_record)
+        self.data = ""  # the data folder with a final slash, once it is known
         tempfile.gettempdir()  # writes a file when it is asked first: ipykernel would do it in a cell
 
     def begin(self, info):
@@ -253,7 +256,7 @@ class Watch:
             reads, bound = names_of(code, ns) if code else ({ANYTHING}, ())
             changed, gone = _state.rebound(ns, before)
             writes = {*changed, *gone, *bound}
-            done = effects_of(self.notes)
+            done = effects_of(self.notes, self.data)
             optional = {"effects": done, "settings": setting_changes.changes_since(self.settings, ambient),
                         "cell_id": text(str(getattr(self.info, "cell_id", None) or ""))}
             optional = {name: value for name, value in optional.items() if value}
