@@ -176,6 +176,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         notes += cell.execution.rewind_files(running.get("written"))
+        notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
     notes = corrections.apply() + later.notes + notes
     checkout.saver.coalescer.note_continued(running.get("includes", []))
     output.begin(autosave, running.get("transcript"), notes)

@@ -18,6 +18,7 @@ from reitos.autosave.before_pause import PauseDelay
 from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
+from reitos.autosave.configuration_files import ConfigurationFiles
 from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.interrupts import Interrupts
 from reitos.autosave.pause import Pause
@@ -69,6 +70,7 @@ class RunningCell:
         self.shell = shell
         self.namespace: dict[str, Any] = shell.user_ns
         self.code = CellCode()
+        self.configuration = ConfigurationFiles(cells.watch)
         self.resumption: Resumes | None = None
         self.saving = False
         self.capturing: Event[[]] = Event()  # it is at a boundary; a subscriber may raise NotResumable
@@ -309,6 +311,7 @@ class RunningCell:
                 if frames is not None:
                     self.namespace[VARIABLE] = {"frames": frames, "where": where,
                                                 "includes": list(self._saver.coalescer.cells),
+                                                "configuration": self.configuration.capture(),
                                                 "transcript": self.execution.capture_output(),
                                                 "written": self.execution.capture_files()}
                 self._saver.state.note_code(self.source)
