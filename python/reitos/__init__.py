@@ -20,6 +20,22 @@ def savepoint(wait=60.0):
     return kernel.keeper.saver.savepoint(wait)
 
 
+def load(source, name):
+    """Returns a saved variable, with its own copy of the globals that its code reads. No server is needed.
+
+        model = reitos.load("train.ipynb", "model")
+
+    source: a notebook, a script whose run is unfinished, or that run's file. The default is its latest state;
+        append `:VERSION` for a number or tag, as in "train.ipynb:12".
+    name: a variable, or else a local variable in a savepoint. "train.model" is that of the function train().
+
+    Raises LookupError if the source, version or variable does not exist, and RuntimeError if the variable was
+    not saved or cannot be rebuilt here. A RuntimeWarning names anything that differs from the saved state.
+    """
+    from reitos.loading import load_variable
+    return load_variable(source, name)
+
+
 def lent():
     """What the shim says of the running cell's devices: `devices`, `cores` and, when they are held, `until`."""
     import sys

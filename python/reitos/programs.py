@@ -24,6 +24,20 @@ def find_library(name: str) -> str:
     return os.path.normpath(os.path.join(os.path.realpath(__file__), "../../..", name))
 
 
+def provide_extension() -> None:
+    """Imports reitos._state, and first builds it for this Python if need be. Raises ImportError."""
+    import importlib.util
+    import subprocess
+    if importlib.util.find_spec("reitos._state") is None:
+        folders = sys.modules["reitos"].__path__
+        builder = os.path.join(folders[0], "extension.py")  # it limits the compiler's time
+        built = subprocess.run([sys.executable, "-E", builder], capture_output=True, text=True, check=False)
+        if built.returncode:
+            raise ImportError(built.stderr.strip())
+        folders.append(built.stdout.strip())
+    importlib.import_module("reitos._state")
+
+
 def exec_program(name: str) -> NoReturn:
     """Replace this process, so that signals and the process ID belong to the program."""
     for number in signal.SIGPIPE, signal.SIGXFSZ:  # Python ignores these, and exec would preserve that

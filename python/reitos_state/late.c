@@ -85,17 +85,23 @@ static bool is_large(const struct state_image *img, unsigned long long least)
     return n >= least;
 }
 
+static PyObject *new_context(PyObject *globals)
+{
+    PyObject *module = PyImport_ImportModule("reitos.state.objects.load");
+    PyObject *context = module ? PyObject_CallMethod(module, "Context", "O", globals) : NULL;
+    Py_XDECREF(module);
+    return context;
+}
+
 /* 1 when it is done, 0 when the state is small. */
-static int begin(struct late *l, PyObject *globals, unsigned long long least)
+static int begin(struct late *l, PyObject *globals, unsigned long long least, PyObject *context)
 {
     if (open_image(l, l->d.fd) < 0)
         return -1;
     if (!is_large(l->d.img, least))
         return 0;
     prepare(l);
-    PyObject *module = PyImport_ImportModule("reitos.state.objects.load");
-    l->d.ctx = module ? PyObject_CallMethod(module, "Context", "O", globals) : NULL;
-    Py_XDECREF(module);
+    l->d.ctx = context ? Py_NewRef(context) : new_context(globals);
     l->d.nothing = PyTuple_New(0);
     l->d.late = l->d.ctx ? PyObject_GetAttrString(l->d.ctx, "late") : NULL;
     if (!l->d.segs)
@@ -107,13 +113,13 @@ PyObject *state_late(PyObject *self, PyObject *args)
 {
     int fd;
     unsigned long long least;
-    PyObject *globals, *packs, *buffers;
+    PyObject *globals, *packs, *buffers, *context = NULL;
     (void)self;
-    if (!PyArg_ParseTuple(args, "iO!O!OK:late", &fd, &PyDict_Type, &globals, &PyTuple_Type, &packs,
-                          &buffers, &least))
+    if (!PyArg_ParseTuple(args, "iO!O!OK|O:late", &fd, &PyDict_Type, &globals, &PyTuple_Type,
+                          &packs, &buffers, &least, &context))
         return NULL;
-    struct buffers *known = buffers_of(buffers);
-    struct late *l = known ? xcalloc(1, sizeof *l) : NULL;
+    struct buffers *known = buffers == Py_None ? NULL : buffers_of(buffers);
+    struct late *l = known || buffers == Py_None ? xcalloc(1, sizeof *l) : NULL;
     PyObject *v = l ? PyCapsule_New(l, CAPSULE, late_free) : NULL;
     if (!v) {
         free(l);
@@ -121,7 +127,7 @@ PyObject *state_late(PyObject *self, PyObject *args)
     }
     l->buffers = Py_NewRef(buffers);
     l->d = (struct dec){.fd = fd, .packs = packs, .known = known};
-    int rc = begin(l, globals, least);
+    int rc = begin(l, globals, least, context);
     l->d.packs = NULL;
     if (rc > 0)
         return v;

@@ -7,8 +7,9 @@
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 
-/* late(fd, globals, packs, buffers, least) -> what the next ones take; None for a state of fewer
- * objects than `least`. The descriptors are not needed any longer. */
+/* late(fd, globals, packs, buffers, least[, context]) -> what the next ones take; None for a state
+ * of fewer objects than `least`. The descriptors are not needed any longer. `buffers` may be None.
+ * `context` makes the objects; the default is reitos.state.objects.load.Context(globals). */
 PyObject *state_late(PyObject *self, PyObject *args);
 
 /* contents(late) -> (segments, libraries). A segment is (name or None for the ambient state, place

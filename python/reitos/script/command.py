@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
-import subprocess
 import sys
 from typing import NoReturn
 
-import reitos
+from reitos import programs
 from reitos.script import Refused
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 
 
 def _provide_extension() -> None:
-    if importlib.util.find_spec("reitos._state") is None:
-        builder = os.path.join(reitos.__path__[0], "extension.py")  # it limits the compiler's time
-        built = subprocess.run([sys.executable, "-E", builder], capture_output=True, text=True, check=False)
-        if built.returncode:
-            raise Refused(f"cannot take savepoints in {sys.executable}: {built.stderr.strip()}")
-        reitos.__path__.append(built.stdout.strip())
     try:
-        importlib.import_module("reitos._state")
+        programs.provide_extension()
     except ImportError as error:
         raise Refused(f"cannot take savepoints in {sys.executable}: {error}") from error
 

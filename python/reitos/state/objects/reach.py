@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 import types
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from reitos.state.common.reflection import MRO, class_name, own_modules, python_class
@@ -38,6 +38,27 @@ def _reader_for(tp: type) -> Callable[[Any], list[Any]]:
     if ("numpy", "ndarray") in names:
         return _of_array
     return _of_function if tp is types.FunctionType else _of_class if type in MRO(tp) else gc.get_referents
+
+
+class Traversal:
+    """Yields each object once, over all calls. The caller may fill in an object before it is looked into."""
+
+    def __init__(self) -> None:
+        self._readers: dict[int, Callable[[Any], list[Any]]] = {}  # by id() of a type
+        self.seen: dict[int, object] = {}
+
+    def visit(self, root: object) -> Iterator[Any]:
+        todo = [root]
+        while todo:
+            v = todo.pop()
+            tp = type(v)
+            if (type(tp) is type and tp in ATOMS) or id(v) in self.seen:
+                continue
+            self.seen[id(v)] = v
+            yield v
+            if id(tp) not in self._readers:
+                self._readers[id(tp)] = _reader_for(tp)
+            todo += self._readers[id(tp)](v)
 
 
 class _Search:

@@ -1,4 +1,8 @@
-"""`%reitos restore`: takes single variables from a version. Raises Refusal or Closed."""
+"""`%reitos restore`: takes single variables from a version. Raises Refusal or Closed.
+
+Code from this notebook's history reads the notebook's present variables. Code from another history gets its own
+copies of those that it read there, which are saved with it.
+"""
 
 from __future__ import annotations
 
@@ -12,46 +16,75 @@ from reitos.state.common.restored import abridged, counted, missing_of
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
 from reitos.state.objects import displaced, tensors
-from reitos.state.restoring import placement
+from reitos.state.restoring import extraction, global_reads, placement
 from reitos.state.restoring.checkout import Checkout
-
-
-def _unchanged(checkout: Checkout, version: int, head: int) -> dict[str, Any]:
-    """The variables whose objects a restored one may refer to, instead of getting copies."""
-    diff = checkout.saver.ask("diff", **{"from": version, "to": head})[0]
-    differing = {row["name"] for change in ("changed", "added", "removed") for row in diff[change]}
-    return {name: value for name, value in checkout.saver.variables().items() if name not in differing}
 
 
 def _holds_data(value: object) -> bool:
     return not (inspect.isclass(value) or inspect.isfunction(value) or inspect.ismodule(value))
 
 
+def _take_from_other(image: list[int], names: Sequence[str], notes: list[str]) -> dict[str, Any]:
+    found = extraction.extract(image, names, extraction.new_namespace())
+    if copied := [name for name, value in found.globals.items() if _holds_data(value)]:
+        notes.append(f"Its code reads its own copies of that notebook's {abridged(copied)}.")
+    notes += found.notes
+    return found.values
+
+
+def _take_from_own(checkout: Checkout, image: list[int], version: int, head: int | None, names: Sequence[str],
+                   separated: set[str], notes: list[str]) -> dict[str, Any]:
+    """Adds the variables whose objects had to be copied to `separated`."""
+    ask, namespace = checkout.saver.ask, checkout.shell.user_ns
+    differing: set[str] = set()
+    live: dict[str, Any] = {}  # a restored variable may refer to these, instead of getting copies
+    if head:
+        diff = ask("diff", **{"from": version, "to": head})[0]
+        differing = {row["name"] for change in ("changed", "added", "removed") for row in diff[change]}
+        live = {name: value for name, value in checkout.saver.variables().items()
+                if name not in differing and name not in names}
+    values: dict[str, Any] = {}
+    only = set(filter(str.isidentifier, names))
+    report = _state.decode(image[0], values, {"globals": namespace, "packs": tuple(image[1:]), "only": only,
+                                              "live": live, "copied": separated})
+    if others := [name for name in names if name not in report]:
+        values.update(extraction.extract_locals(image, others, namespace))
+    notes += tensors.take_notes(values)
+    for name in names:
+        if name not in values:
+            raise extraction.Unavailable(name, missing_of(report).get(name, "it has no such variable"))
+    read = global_reads.read_by(list(values.values()), namespace)
+    if changed := sorted(filter(counted, read.intersection(differing).difference(names))):
+        notes.insert(0, f"Its code reads variables that have changed since: {abridged(changed)}. "
+                        "To restore them too, add their names.")
+    return values
+
+
 def restore_variables(checkout: Checkout, version: str, names: Sequence[str]) -> list[str]:
     """Assigns all of `names` or none. The running cell's save records that."""
     ask, namespace = checkout.saver.ask, checkout.shell.user_ns
     checkout.changes.load_all()
-    values: dict[str, Any] = {}
     separated: set[str] = set()
+    notes: list[str] = []
     answer, image = ask("checkout", version=version)
     try:
         head = checkout.settled()
-        live = _unchanged(checkout, answer["version"], head) if head and "other_lineage" not in answer else {}
-        live = {name: value for name, value in live.items() if name not in names}
         with displaced.overflowing(True, may_queue=True):
-            report = _state.decode(image[0], values, {"globals": namespace, "packs": tuple(image[1:]),
-                                                      "only": set(names), "live": live, "copied": separated})
+            if "other_lineage" in answer:
+                values = _take_from_other(image, names, notes)
+            else:
+                values = _take_from_own(checkout, image, answer["version"], head, names, separated, notes)
+    except extraction.Unavailable as error:
+        raise Refusal(message("variable-not-in-version", name=error.name, version=version,
+                              why=error.why)) from None
     finally:
         close_all(image)
-    notes = tensors.take_notes(values) + placement.describe_waiting()
-    for name in names:
-        if name not in values or not name.isidentifier():
-            why = missing_of(report).get(name, "it has no such variable")
-            raise Refusal(message("variable-not-in-version", name=name, version=version, why=why))
+    notes += placement.describe_waiting()
+    assigned = {name.rpartition(".")[2]: values[name] for name in names}  # train.model becomes model
     if head:
-        sharing = ask("sharing", version=head, names=names)[0]["names"]
+        sharing = ask("sharing", version=head, names=list(assigned))[0]["names"]
         separated.update(name for name in sharing if _holds_data(namespace.get(name)))
-    namespace.update((name, values[name]) for name in names)
-    if others := sorted(filter(counted, separated.intersection(namespace).difference(names))):
+    namespace.update(assigned)
+    if others := sorted(filter(counted, separated.intersection(namespace).difference(assigned))):
         notes.insert(0, f"These may no longer share objects with what was restored: {abridged(others)}.")
-    return [message("variable-restored", names=abridged(list(names)), version=version), *notes]
+    return [message("variable-restored", names=abridged(list(assigned)), version=version), *notes]

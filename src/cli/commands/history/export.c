@@ -52,7 +52,7 @@ const struct cli_command cli_export = {
     .operands = "NOTEBOOK|KERNEL [VERSION]",
     .summary = "write the variables of a version to a file",
     .description = "The image goes to standard output, which must be an empty file. "
-                   "reitos.sticky() uses it to load a notebook's version in a script or on Dask. "
+                   "reitos.load() and reitos.sticky() use it to load a version in another process. "
                    "VERSION is a number, tag or branch (default: head).",
     .examples = "reitos export train.ipynb trained > trained.image",
     .options = options,

@@ -136,7 +136,7 @@ static void find_lineage(struct reader *r, const struct cli *c, const char *of)
 {
     autojson json_t *kernels = NULL;
     served_find(c, of, &r->at);
-    if (!versions_is_notebook(of) && (!r->at.path || access(of, F_OK) < 0)) {
+    if (!versions_is_notebook(of) && access(of, F_OK) < 0) { /* nor a script's run file */
         r->id = of;
         lineage_of_kernel(r->lineages, of, on_kernel_or_history, r);
         return;

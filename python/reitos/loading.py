@@ -1,0 +1,151 @@
+"""reitos.load(): chooses a version, has `reitos export` copy it to a temporary file, and takes a variable out.
+
+The command reads the data folder directly and without a lock, so it works with or without a server. The store
+may prune a savepoint between the choice and the copy, which is reported like any version that is missing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import warnings
+from dataclasses import dataclass
+from typing import IO, Any
+
+from reitos import programs
+from reitos.script import run_file
+
+COMMAND_TIMEOUT_S = 3600
+
+
+@dataclass
+class Source:
+    path: str  # of the notebook or run file
+    version: str | None
+    run: dict[str, Any] | None = None  # the record in the run file
+
+    @property
+    def script(self) -> str | None:
+        return os.path.join(self.run["folder"], self.run["script"]) if self.run else None
+
+
+def _find_run_file(script: str) -> str:
+    """`reitos run` creates it in the folder in which it was started."""
+    name = os.path.basename(script).removesuffix(".py") + ".resume"
+    for path in name, os.path.join(os.path.dirname(script), name):
+        if not os.path.isfile(path):
+            continue
+        started = Source(path, None, _read_run_file(path)).script
+        if started and os.path.realpath(started) == os.path.realpath(script):
+            return path
+    raise LookupError(f"{script} has no unfinished run: its {name} is neither here nor beside it. A run keeps "
+                      "variables only with --resume, and until it succeeds. If it was started elsewhere or "
+                      "with -o, pass its run file.")
+
+
+def _read_run_file(path: str) -> dict[str, Any] | None:
+    with open(path, "rb") as file:
+        return run_file.parse(file.read(run_file.BYTES_MAX))
+
+
+def _parse_source(text: str) -> Source:
+    path, version = text, None
+    if not os.path.exists(text):
+        if ".ipynb:" in text:  # a tag may contain a colon
+            stem, _, version = text.partition(".ipynb:")
+            path = stem + ".ipynb"
+        elif ":" in text:
+            path, _, version = text.rpartition(":")
+    if path.endswith(".ipynb"):  # the history of a deleted notebook is kept for a while
+        return Source(path, version)
+    if not os.path.isfile(path):
+        raise LookupError(f"{path} is not a file. Pass a notebook, a script or a run file.")
+    if path.endswith(".py"):
+        path = _find_run_file(path)
+    run = _read_run_file(path)
+    if run is None:
+        raise LookupError(f"{path} is not a notebook, a script or a run file.")
+    return Source(path, version, run)
+
+
+def _run_command(verb: str, *arguments: str, output: IO[bytes] | int = subprocess.PIPE) -> bytes:
+    command = [programs.find_program("reitos")]
+    if keeper := getattr(sys.modules.get("reitos.kernel.kernel"), "keeper", None):
+        command += ["--data", os.path.dirname(os.path.dirname(keeper.link.path))]
+    done = subprocess.run([*command, verb, *arguments], stdin=subprocess.DEVNULL, stdout=output,
+                          stderr=subprocess.PIPE, timeout=COMMAND_TIMEOUT_S, check=False)
+    if done.returncode:
+        raise LookupError(done.stderr.decode(errors="replace").strip().removeprefix(f"reitos {verb}: "))
+    return done.stdout
+
+
+def _read_log(source: Source, count: int) -> Any:
+    return json.loads(_run_command("log", "--output=json", f"--lines={count}", "--", source.path))
+
+
+def _show(source: Source, version: str | int) -> Any:
+    try:
+        return json.loads(_run_command("show", "--output=json", "--", source.path, str(version)))
+    except LookupError as error:
+        log = _read_log(source, 10)  # raises if the source has no versions at all
+        known = [*(log["tags"] or ()), *(str(entry["version"]) for entry in log["versions"])]
+        raise LookupError(f"{source.path}: {error}. Its tags and latest versions: {', '.join(known)}") from None
+
+
+def _choose_version(source: Source, name: str) -> tuple[int, bool]:
+    """The version, and whether it is a savepoint that only stands in for a later state that has no frames."""
+    from reitos.state.common.restored import RUNNING_CELL
+    if source.version is not None:
+        return _show(source, source.version)["version"], False
+    log = _read_log(source, 1)
+    named = log.get("autosaves") or {}
+    if source.run:
+        named = {key: number for key, number in named.items() if key.startswith(source.run["reitos_run"])}
+        if not named:
+            raise LookupError(f"The run of {source.run['script']} has no savepoint in this data folder.")
+    savepoints = sorted(set(named.values()), reverse=True)
+    is_in_cell = bool(savepoints) and savepoints[0] == log["versions"][0]["version"]
+    latest = _show(source, savepoints[0] if source.run or is_in_cell else "head")
+    if {name, RUNNING_CELL}.isdisjoint(entry["name"] for entry in latest["names"]):
+        for number in savepoints[:2]:  # the first may have been taken where the frames could not be read
+            if any(entry["name"] == RUNNING_CELL for entry in _show(source, number)["names"]):
+                return number, True
+    return latest["version"], False
+
+
+def load_variable(source_name: str | os.PathLike[str], name: str) -> Any:
+    if not isinstance(name, str):
+        raise TypeError(f"the name of the variable must be a string, not {type(name).__name__}")
+    source = _parse_source(os.fsdecode(source_name))
+    try:
+        programs.provide_extension()
+    except ImportError as error:
+        raise RuntimeError(f"Cannot load saved variables in {sys.executable}: {error}") from error
+    from reitos.state.restoring import extraction
+
+    version, only_locals = _choose_version(source, name)
+    namespace, place = extraction.new_namespace(), f"{source.path}:{version}"
+    if source.script:
+        namespace["__file__"] = source.script
+    folder = os.path.dirname(os.path.abspath(source.script or source.path))
+    with tempfile.TemporaryFile(prefix="reitos-version-") as image:
+        try:
+            _run_command("export", "--", source.path, str(version), output=image)
+        except LookupError as error:
+            raise RuntimeError(f"Cannot copy {place} to {tempfile.gettempdir()}: {error}") from None
+        try:
+            found = extraction.extract([image.fileno()], [name], namespace, folder, only_locals)
+        except extraction.Unavailable as error:
+            why = error.why
+            if only_locals and error.is_absent:
+                why = f"it is not in the latest state. In that earlier savepoint, {why}"
+            kind = LookupError if error.is_absent else RuntimeError
+            raise kind(f"Cannot load {name} from {place}: {why}.") from None
+    if only_locals:
+        found.notes.insert(0, "It is a local variable, taken from the last savepoint that has any.")
+    for note in found.notes:
+        warnings.warn(f"{name} from {place}: {note}", RuntimeWarning, stacklevel=3)
+    return found.values[name]

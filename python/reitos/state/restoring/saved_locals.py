@@ -1,0 +1,38 @@
+"""Looks up a local variable in the frames of a savepoint, as NAME or FUNCTION.NAME."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+
+class Local(NamedTuple):
+    function: str
+    name: str
+    value: object
+    is_users: bool  # and not in a library's frame
+
+    @property
+    def path(self) -> str:
+        return f"{self.function}.{self.name}"
+
+
+def read_all(running_cell: dict[str, Any], is_users: Callable[[dict[str, Any]], bool]) -> Iterator[Local]:
+    """Outermost first. `is_users` takes a function's globals. Savepoints of release 0.2.0 have no frames."""
+    for frame in running_cell.get("frames", {}).get("functions", ()):
+        function, variables = frame["function"], dict(frame["variables"])
+        for name, cell in frame["cells"].items():
+            with contextlib.suppress(ValueError):  # it is not bound yet
+                variables[name] = cell.cell_contents
+        for name in filter(str.isidentifier, variables):
+            yield Local(function.__code__.co_name, name, variables[name], is_users(function.__globals__))
+
+
+def find(found: list[Local], name: str) -> list[Local]:
+    """The distinct objects that `name` may mean. The user's frames hide those of libraries."""
+    matches = [local for local in found if name in (local.name, local.path)]
+    if any(local.is_users for local in matches):
+        matches = [local for local in matches if local.is_users]
+    innermost = {local.path: local for local in matches}  # of a recursive function
+    return list({id(local.value): local for local in innermost.values()}.values())
