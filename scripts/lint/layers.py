@@ -141,7 +141,6 @@ PYTHON_ALLOWED = {
     "autosave/files": f"modules {STATE_BASE}",
     "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge",
-    "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files",
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules {STATE_BASE} state/saving state/restoring state/idling autosave",

@@ -173,6 +173,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             cell.resumption = corrections.resume(running["frames"], later.redefined)
         else:
             from reitos.autosave.legacy.positions import LegacyResumption
+            corrections.require_unedited()
             cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         notes += cell.execution.rewind_files(running.get("written"))

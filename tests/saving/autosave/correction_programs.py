@@ -127,6 +127,14 @@ for i in range(8):
     done.append(score(i)); CUE
 done.append(final(1))
 """),
+    "lambdas": ("", """
+FAULT<|unused = 1
+>score = lambda x: x if x < 6 else FAULT<y|-x>
+other = lambda x: 2 * x
+for i in range(8):
+    done.append((score(i), other(i))); CUE
+FAULT<|done.append(max(done, key=lambda pair: pair[0]))>
+"""),
     "generator": ("""
 def batches(scale):
     for x in range(8):

@@ -212,3 +212,9 @@ def test_module_edits_survive_a_second_failure_and_a_new_import(nb):
     nb.run("import importlib; _ = importlib.reload(parts)")
     nb.run("%reitos continue")
     assert nb.value("done") == repr([*range(8), 11])
+
+
+def test_lambda_of_a_replaced_line_keeps_its_code(nb):
+    nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
+    shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))
+    assert "no effect" in shown and nb.value("done") == repr(list(range(8)))

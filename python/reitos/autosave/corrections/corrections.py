@@ -21,7 +21,16 @@ from typing import Any
 
 from reitos import resource_requests
 from reitos.autosave.constants import Constants
-from reitos.autosave.corrections import frames, functions, history, own_modules, review, running_code, suspended
+from reitos.autosave.corrections import (
+    compiled,
+    frames,
+    functions,
+    history,
+    own_modules,
+    review,
+    running_code,
+    suspended,
+)
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions, unify_classes
 from reitos.autosave.corrections.revision import differs
@@ -194,6 +203,8 @@ class Corrections:
         if plan.classes:
             plan.defer(unify_classes, plan.classes, objects)
         self._name_functions(position, own, {type(value).__qualname__ for value in objects})
+        if plan.changed:
+            compiled.refresh(plan, list(namespaces.values()))
 
     def _name_functions(self, position: Position, own: list[types.FunctionType], kinds: set[str]) -> None:
         """kinds: the names of the classes that have objects."""

@@ -35,6 +35,15 @@ def outline(node: ast.AST) -> str:
     return ast.dump(copy)
 
 
+def without_lambdas(node: ast.AST) -> str:
+    """A statement's header, apart from the bodies of its lambdas. Those are corrected like other functions."""
+    copy = clone(without_blocks(node))
+    for inner in ast.walk(copy):
+        if isinstance(inner, ast.Lambda):
+            inner.body = ast.Constant(None)
+    return ast.dump(copy)
+
+
 def quote(node: ast.AST) -> str:
     """Names a statement for the user."""
     node = getattr(node, "pattern", node)  # a `case` has no line number

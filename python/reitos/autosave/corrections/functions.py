@@ -76,6 +76,13 @@ def _new_defaults(function: types.FunctionType, code: types.CodeType, revision: 
     return values
 
 
+def _are_same(new: dict[str, Any], old: dict[str, Any]) -> bool:
+    if new.keys() != old.keys():
+        return False
+    pairs = [(value, old[name]) for name, value in new.items() if value is not old[name]]
+    return all(is_plain(pair) and pair[0] == pair[1] for pair in pairs)
+
+
 def _replace_code(function: types.FunctionType, code: types.CodeType, defaults: dict[str, Any]) -> None:
     names = parameter_names(code)
     function.__code__ = code
@@ -128,6 +135,8 @@ def update(plan: Plan, functions: list[types.FunctionType], variables: dict[str,
             defaults = default_values(function)  # they may have been restored, with their state
         else:
             defaults = _new_defaults(function, new, revision, present, variables)
+        if present and not _are_same(defaults, default_values(function)):
+            plan.changed.append(f"{function.__qualname__}()")
         plan.defer(_replace_code, function, new, defaults)
     for function in reachable(roots, stuck, plan.superseded) if stuck else ():
         code = function.__code__

@@ -1,5 +1,6 @@
 corrections_files = files(
   '__init__.py',
+  'compiled.py',
   'corrections.py',
   'edited_cell.py',
   'edits.py',

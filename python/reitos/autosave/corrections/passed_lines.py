@@ -104,10 +104,16 @@ class FrameEdit:
         plan.lines_to_run += self.new.repeating + self.new.ahead
         return selected
 
+    def _old_forms(self) -> set[str]:
+        """Of the passed lines that have lambdas."""
+        return {edits.without_lambdas(line.node) for line in self.old.passed
+                if any(isinstance(node, ast.Lambda) for node in ast.walk(line.header))}
+
     def _skip(self, line: Line, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> None:
         text, has_passed = edits.quote(line.node) + self.where, line in self.new.passed
         plan.edits_that_ran.append(text)
-        if has_passed and not is_called_again:
+        is_in_lambda = edits.without_lambdas(line.node) in self._old_forms()
+        if has_passed and not is_called_again and not is_in_lambda:
             plan.ineffective.append(text)
         if not has_passed and not line.is_certain:
             return

@@ -48,6 +48,11 @@ class Plan:
         self._bindings.append((namespace, name, namespace.get(name, ABSENT)))
         namespace[name] = value
 
+    def has_bound(self, namespace: dict[str, Any], name: str) -> bool:
+        """Whether the variable has another value than before drafting()."""
+        earlier = [value for bound, key, value in self._bindings if bound is namespace and key == name]
+        return bool(earlier) and earlier[0] is not namespace.get(name, ABSENT)
+
     def run(self, statement: ast.stmt, namespace: dict[str, Any], like: types.CodeType, where: str) -> None:
         """Runs a new or edited line, as bind() would assign. `like` has its file name and compiler flags."""
         before = dict(namespace)

@@ -15,7 +15,7 @@ import types
 from collections.abc import Iterator
 from typing import Any
 
-from reitos.autosave.corrections import edits
+from reitos.autosave.corrections import compiled, edits
 from reitos.autosave.corrections.functions import is_plain
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.revision import Revision, Source
@@ -113,7 +113,7 @@ class Redefinitions:
         olds, news = (defined_functions(each, name, self._namespace) for each in (old, new))
         if not olds or len(olds) != len(news) or any("<locals>" in each.__qualname__ for each in olds + news):
             return False
-        is_equivalent = type(old) is type(new)
+        is_equivalent = type(old) is type(new) and not compiled.is_compiled(old)
         for saved, present in zip(olds, news, strict=True):
             outer = tuple(saved.__qualname__.split(".")[:-1])
             sources = Source.of_function(saved.__code__, outer), Source.of_function(present.__code__, outer)

@@ -9,6 +9,8 @@ import types
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.autosave.corrections import edits
+from reitos.autosave.corrections.places import without_blocks
 from reitos.state.frames import NotResumable, definitions
 
 Name = tuple[str, ...]  # a qualified name, without "<locals>"
@@ -67,6 +69,15 @@ class Source:
     def named(self, name: str) -> list[types.CodeType]:
         return [code for path, alike in self.functions.items() if path[-1] == name for code in alike]
 
+    def statement_of(self, code: types.CodeType) -> str | None:
+        """For a lambda: the form of the statement that creates it."""
+        statements = [node for node in ast.walk(self._tree) if isinstance(node, ast.stmt)] if self._tree else []
+        for statement in statements:
+            if any(isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno
+                   for node in ast.walk(without_blocks(statement))):
+                return edits.without_lambdas(statement)
+        return None
+
     def node_of(self, code: types.CodeType) -> Function | None:
         found = []
         for node in ast.walk(self._tree) if self._tree else ():
@@ -107,6 +118,11 @@ class Revision:
         if place:
             name, alike, index = place
             candidates = self.new.functions.get(name, [])
+            if self.old and code.co_name == "<lambda>":  # it has no name, so its statement must be the same
+                form, known = self.old.statement_of(alike[index]), alike[index]
+                alike = [each for each in alike if self.old.statement_of(each) == form]
+                candidates = [each for each in candidates if self.new.statement_of(each) == form]
+                index = next(number for number, each in enumerate(alike) if each is known)
             if len(candidates) == len(alike):
                 return candidates[index]
         elif hasattr(code, "co_qualname"):

@@ -9,7 +9,7 @@ import warnings
 from dataclasses import dataclass
 from typing import Any
 
-from reitos.autosave.corrections import edits, frames, redefinitions
+from reitos.autosave.corrections import compiled, edits, frames, redefinitions
 from reitos.autosave.corrections.passed_lines import FrameEdit
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions
@@ -66,6 +66,8 @@ class Correction:
         if ast.dump(old) == ast.dump(new):
             return False
         value = self._namespace.get(new.name)
+        if compiled.is_compiled(value):
+            return True
         return not all(map(self._takes_code, redefinitions.functions_in(value, new.name, self._namespace)))
 
     def _run(self, statement: ast.stmt, old_statement: ast.AST | None, is_later: bool = False) -> None:
