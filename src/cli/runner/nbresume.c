@@ -171,7 +171,8 @@ uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_
     int64_t start = skip_idle_versions(index, (int64_t)version);
     json_array_foreach(versions, i, v)
     {
-        int resumable = json_get_bool(json_object_get(v, "autosave"), "resumable", 0);
+        int resumable = json_get_bool(json_object_get(v, "autosave"), "resumable", 0) &&
+                        !json_get_bool(v, "superseded", 0);
         if (resumable && done < c.n && json_get_int(v, "execution_count", 0) == count &&
             has_source(c.list[done], json_get_str(v, "source", "")) &&
             skip_idle_versions(index, version_before_cell(index, v, count)) == start)

@@ -17,6 +17,7 @@ struct budget_plan {
     struct allowance allowance;
     uint64_t used;      /* bytes on disk */
     uint64_t wanted;    /* bytes of a save that was refused; 0: none */
+    bool is_full;       /* the disk or the quota has refused a save */
     bool spares_closed; /* the user of the refused save has yet to see the warning */
     /* Results. */
     const struct history_item *at_risk[BUDGET_AT_RISK_MAX]; /* of notebooks, the next to go first */

@@ -9,6 +9,7 @@
 #include "base/sys.h"
 #include "history/budget_warnings.h"
 #include "history/statecodes.h"
+#include "history/timeline_space.h"
 #include "mirror/mirror.h"
 #include "store/ceiling.h"
 #include "store/remote.h"
@@ -28,6 +29,7 @@ struct budget_watch {
     uint64_t lowest_used;    /* since the last run */
     uint64_t last_budget;    /* at the last run */
     uint64_t mirror_wanted;  /* that a run has been started for */
+    uint64_t lowest_stored;  /* since the last run; see struct timeline_space */
     uint64_t caches;
     int64_t caches_due_us; /* monotonic: when to measure them again */
     json_t *warnings;      /* history/budget_warnings.h */
@@ -206,6 +208,17 @@ static bool is_due(const struct budget_watch *w)
     return w->plan.wanted || (budget_is_tight(&w->plan) && change > budget / CHECKS_PER_BUDGET);
 }
 
+/* The quota or the disk may be smaller than the budget. */
+static bool are_timelines_due(struct budget_watch *w)
+{
+    struct timeline_space space = timeline_space_measure(w->conf.store, &w->plan);
+    w->lowest_stored = space_min(w->lowest_stored, space.stored);
+    if (space.is_refused)
+        return true;
+    return timeline_space_is_tight(&space) &&
+           space.stored - w->lowest_stored > space.total / CHECKS_PER_BUDGET;
+}
+
 static void on_pruned(void *arg, const struct err *e, const json_t *result)
 {
     (void)arg, (void)result;
@@ -241,9 +254,10 @@ void budget_watch_note_stream(struct budget_watch *w)
 
 void budget_watch_note_full(struct budget_watch *w)
 {
-    if (!w || !w->collections_left)
+    if (!w)
         return;
-    w->must_collect = true;
+    w->plan.is_full = true;
+    w->must_collect = w->collections_left > 0;
     schedule(w, 0);
 }
 
@@ -260,7 +274,7 @@ static void on_timer(void *arg)
     }
     budget_watch_measure(w);
     send_notices(w);
-    if (is_due(w)) {
+    if (are_timelines_due(w) || is_due(w)) {
         struct retention_conf c = {.loop = w->conf.loop,
                                    .store = w->conf.store,
                                    .lineages = w->conf.lineages,
@@ -309,6 +323,8 @@ struct budget_plan budget_watch_begin(struct budget_watch *w)
         plan.spares_closed = true;
     }
     w->plan.wanted = 0;
+    w->plan.is_full = false;
+    w->lowest_stored = timeline_space_measure(w->conf.store, &plan).stored;
     w->warning_sent &= !w->plan.spares_closed;
     w->plan.spares_closed = false;
     w->lowest_used = plan.used;

@@ -37,7 +37,7 @@ void budget_watch_measure(struct budget_watch *w);
 void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned);
 /* A stream begins. If it fails or is abandoned beside another save, its pieces stay as garbage. */
 void budget_watch_note_stream(struct budget_watch *w);
-/* The disk or quota refused a save. Collects such garbage soon, and prunes no version. */
+/* The disk or quota refused a save. Collects such garbage soon, and prunes the timelines. */
 void budget_watch_note_full(struct budget_watch *w);
 /* A kernel works with the lineage, which withdraws the warning about it. */
 void budget_watch_note_opened(struct budget_watch *w, const char *lineage);

@@ -365,6 +365,10 @@ static int rewrite_one(struct forgetting *g, size_t i, struct err *e)
         json_array_append_new(g->mentioned, json_integer((json_int_t)g->v[i].number));
     if (mentions && g->conf.sources)
         blank(old.record);
+    if (mentions) { /* they may show its value */
+        json_object_del(json_object_get(old.record, "autosave"), "output");
+        json_object_del(json_object_get(old.record, "autosave"), "counters");
+    }
     if (rc > 0 || (rc == 0 && mentions && g->conf.sources)) {
         rc = version_put(g->batch, old.record, &tree, &g->v[i].body, e);
         g->changed[i] = rc >= 0;

@@ -36,6 +36,7 @@ enum history_rank {
     RANK_CLOSED,  /* the latest state of a notebook without a kernel, even if its file is missing */
     RANK_REMOVED, /* the same, of a notebook that the user deleted through the server */
     RANK_HISTORY,
+    RANK_TIMELINE, /* see history/timeline_space.h */
 };
 
 struct history_item {
@@ -46,6 +47,9 @@ struct history_item {
     bool exempt;
     bool is_overdue; /* a warning named its notebook at least a day ago */
     bool excess;     /* the result: the version does not fit */
+    /* Of RANK_TIMELINE. */
+    uint64_t spacing;       /* see timeline_spacing() */
+    size_t parent_distance; /* how many items earlier its parent is; 0: none */
 };
 
 /* Sets `excess`. Items are grouped by lineage, oldest first. Errors: those of store_get(). */

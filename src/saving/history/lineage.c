@@ -235,6 +235,8 @@ static void on_naming_read(void *arg, int rc, const struct meta_kv *kv, size_t n
         naming_end(g, rc ? &e : NULL);
         return;
     }
+    if (!json_object_get(g->r.value, g->kind)) /* only `autosaves` is optional */
+        json_object_set_new(g->r.value, g->kind, json_object());
     json_t *names = json_object_get(g->r.value, g->kind);
     if (!g->number && !json_object_get(names, g->name)) {
         err_set(&e, ERR_NOT_FOUND, "no %s is called %s", *g->kind == 't' ? "tag" : "branch",

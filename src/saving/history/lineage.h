@@ -7,7 +7,7 @@
  *
  * An autosave is a version from inside a running cell. It is a child of the kernel's head and moves
  * neither the head nor a branch. It is current while a name in the lineage's `autosaves` refers to
- * it, and garbage afterwards.
+ * it. Afterwards it is garbage, unless it is in a timeline (history/timeline.h).
  *
  * Control records (meta/meta.h), JSON:
  *   kernel/<kernel id>    {lineage, path, head, branch, process, seq, covered, node, taker, ended}
@@ -18,7 +18,7 @@
  *   file/<lineage id>     the notebook's file, as it was last seen (history/notebook_index.h)
  *   notebook/<path>       {lineage}, instead of file/ in a cluster and in earlier releases
  *   lineage/<id>          {next, branches: {name: number}, tags: {name: number}, deleted,
- *                         autosaves: {name: number}}
+ *                         autosaves: {name: number}, timeline: {name: number}, finished}
  *                         deleted: when its notebook was, in microseconds
  *                         budget_since: earlier versions are from a release without a budget
  *                         evicted: when its latest state was removed to free space
@@ -134,10 +134,11 @@ enum publish_flags {
 typedef void (*publish_cb)(void *arg, const struct err *e, uint64_t version);
 void head_publish(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
                   publish_cb cb, void *arg);
-/* The same, and updates the lineage's names of autosaves. `autosaves` is borrowed and may be NULL:
- * {name: true} assigns the name to this autosave, and {name: false} removes it. */
+/* The same, and updates the lineage's names of autosaves. `save`, the kernel's message, is borrowed
+ * and may be NULL. In its `autosaves`, {name: true} assigns the name to this autosave, and
+ * {name: false} removes it. Its `timeline` is a name of history/timeline.h. */
 void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
-                       json_t *autosaves, publish_cb cb, void *arg);
+                       json_t *save, publish_cb cb, void *arg);
 /* The field `origin` of the next version's chunk, from which a repair rebuilds its records. `save`
  * is the kernel's message. New reference. */
 json_t *head_origin(const struct head *h, const json_t *save);
@@ -175,7 +176,7 @@ void lineage_version(struct lineages *ls, const char *lineage, uint64_t number, 
 /* {next, branches, tags}; borrowed. */
 typedef void (*lineage_cb)(void *arg, const struct err *e, const json_t *record);
 void lineage_get(struct lineages *ls, const char *lineage, lineage_cb cb, void *arg);
-/* Names a version: `kind` is "tags" or "branches"; number 0 takes the name away. */
+/* Names a version: `kind` is "tags", "branches" or "autosaves"; number 0 takes the name away. */
 void lineage_name(struct lineages *ls, const char *lineage, const char *kind, const char *name,
                   uint64_t number, lineage_cb cb, void *arg);
 /* The lineage of a notebook, or of the one kernel whose id begins with `prefix` and its head there

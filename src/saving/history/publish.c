@@ -8,6 +8,7 @@
 #include "base/sys.h"
 #include "history/head_own.h"
 #include "history/last_run.h"
+#include "history/timeline.h"
 
 #define TRACK_US 10000000
 #define AUTOSAVES_MAX 16 /* names per lineage */
@@ -19,7 +20,7 @@ struct publish {
     int tries, flags, revives;
     char *branch;
     json_t *lineage, *kernel; /* as they will be */
-    json_t *autosaves;        /* see head_publish_save(); may be NULL */
+    json_t *save;             /* see head_publish_save(); may be NULL */
     publish_cb cb;
     void *arg;
 };
@@ -31,7 +32,7 @@ static void publish_end(struct publish *p, const struct err *e)
     head_release(h);
     json_decref(p->lineage);
     json_decref(p->kernel);
-    json_decref(p->autosaves);
+    json_decref(p->save);
     free(p->branch);
     free(p);
 }
@@ -115,13 +116,14 @@ static void remove_oldest(json_t *autosaves)
 
 static void plan_autosave_names(struct publish *p)
 {
-    if (!json_object_size(p->autosaves))
+    json_t *changes = json_object_get(p->save, "autosaves");
+    if (!json_object_size(changes))
         return;
     if (!json_is_object(json_object_get(p->lineage, "autosaves")))
         json_object_set_new(p->lineage, "autosaves", json_object());
     json_t *names = json_object_get(p->lineage, "autosaves"), *assigned;
     const char *name;
-    json_object_foreach(p->autosaves, name, assigned)
+    json_object_foreach(changes, name, assigned)
     {
         json_object_del(names, name);
         if (json_is_true(assigned) && (p->flags & PUBLISH_AUTOSAVE))
@@ -161,6 +163,7 @@ static void plan(struct publish *p)
     if (!json_object_get(p->lineage, "budget_since"))
         json_object_set_new(p->lineage, "budget_since", json_integer(sys.wall_us()));
     plan_autosave_names(p);
+    timeline_apply_save(p->lineage, p->save, p->number, sys.wall_us());
     if (p->flags & PUBLISH_AUTOSAVE) {
         p->kernel = head_record(h, h->at, h->branch, p->seq, h->covered);
         json_object_set_new(p->kernel, "autosave", json_integer((json_int_t)p->number));
@@ -181,6 +184,7 @@ json_t *head_origin(const struct head *h, const json_t *save)
                                (json_int_t)h->at, "time", (json_int_t)sys.wall_us(), "autosave",
                                json_object_get(save, "autosave"), "autosaves",
                                json_object_get(save, "autosaves"));
+    json_object_set(origin, "timeline", json_object_get(save, "timeline"));
     json_object_set_new(origin, "notebook",
                         json_string(file ? file : h->path)); /* if it is UTF-8 */
     if (!h->ls->notebooks)
@@ -331,11 +335,11 @@ static void publish_try(struct publish *p)
 }
 
 void head_publish_save(struct head *h, const struct chunk_id *body, uint64_t seq, int flags,
-                       json_t *autosaves, publish_cb cb, void *arg)
+                       json_t *save, publish_cb cb, void *arg)
 {
     struct publish *p = xcalloc(1, sizeof *p);
     *p = (struct publish){.h = h, .body = *body, .seq = seq, .flags = flags, .cb = cb, .arg = arg};
-    p->autosaves = json_incref(autosaves);
+    p->save = json_incref(save);
     h->users++;
     publish_try(p);
 }

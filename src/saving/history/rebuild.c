@@ -9,6 +9,7 @@
 #include "history/lineage_own.h"
 #include "history/notebook_index.h"
 #include "history/survey.h"
+#include "history/timeline.h"
 #include "state/image.h"
 #include "state/tree.h"
 #include "state/version.h"
@@ -271,6 +272,7 @@ static void name_autosaves(const struct family *f)
             if (json_is_true(assigned) && item->v.autosave)
                 json_object_set_new(names, name, json_integer((json_int_t)item->v.number));
         }
+        timeline_apply_save(f->record, item->origin, item->v.number, item->v.time_us);
     }
 }
 

@@ -9,6 +9,8 @@
 #include "base/sys.h"
 #include "history/budget_watch.h"
 #include "history/lineage_own.h"
+#include "history/timeline.h"
+#include "history/timeline_space.h"
 #include "history/undo_logs.h"
 #include "store/ceiling.h"
 #include "store/remote.h"
@@ -65,6 +67,7 @@ struct run {
     json_t *keys;   /* of `items` */
     json_t *excess; /* set of the keys of versions beyond the limit */
     struct budget_plan plan;
+    struct timeline_space space;
     json_t *places;  /* see lineages_locate(); NULL while space is ample */
     json_t *evicted; /* paths of the notebooks that lose their latest state */
     size_t dropped, writing;
@@ -412,10 +415,7 @@ static bool is_of_latest_execution(const struct family *f, json_t *autosaves, ui
             named > (latest ? json_get_int(autosaves, latest, 0) : 0))
             latest = name;
     }
-    if (!own || !latest)
-        return false;
-    size_t length = strcspn(own, "-");
-    return length == strcspn(latest, "-") && !strncmp(own, latest, length);
+    return own && latest && timeline_same_execution(own, latest);
 }
 
 static bool is_current_autosave(const struct run *r, const struct family *f,
@@ -429,8 +429,27 @@ static bool is_current_autosave(const struct run *r, const struct family *f,
             is_of_latest_execution(f, json_object_get(record, "autosaves"), v->number));
 }
 
+/* The version's name in a timeline that has not expired, or NULL. */
+static const char *timeline_point(const struct run *r, const struct family *f,
+                                  const struct version_ref *v)
+{
+    const json_t *record = json_object_get(r->names, f->lineage);
+    const char *point = v->autosave ? timeline_name_of(record, v->number) : NULL, *name;
+    json_t *number;
+    if (!point || timeline_has_just_finished(record, point, sys.wall_us()))
+        return point;
+    json_object_foreach(json_object_get(record, "autosaves"), name, number)
+    {
+        const struct version_ref *last =
+            version_ref_find(f->v, f->n, (uint64_t)json_integer_value(number));
+        if (last && timeline_same_execution(name, point) && is_current_autosave(r, f, last))
+            return point;
+    }
+    return NULL;
+}
+
 /* Heap. A pinned version that is coalesced also pins its ancestors up to one with state, and a
- * pinned autosave the state before its cell. */
+ * pinned autosave the state before its cell. Timelines count with the `ended_runs`. */
 static unsigned char *find_pinned(const struct run *r, const struct family *f, bool ended_runs)
 {
     unsigned char *pinned = xcalloc(f->n + 1, 1);
@@ -442,7 +461,8 @@ static unsigned char *find_pinned(const struct run *r, const struct family *f, b
         bool counts_runs = ended_runs || f->v[i].time_us < r->conf.limit.runs_since_us;
         pinned[i] = pinned[i] || f->v[i].keep ||
                     is_pinned(r, f->lineage, f->v[i].number, counts_runs) ||
-                    is_current_autosave(r, f, &f->v[i]);
+                    is_current_autosave(r, f, &f->v[i]) ||
+                    (ended_runs && timeline_point(r, f, &f->v[i]));
         const struct version_ref *parent = version_ref_find(f->v, i, f->v[i].parent);
         if (pinned[i] && (f->v[i].coalesced || f->v[i].autosave) && parent)
             pinned[parent - f->v] = 1;
@@ -647,6 +667,29 @@ static void add_damaged_items(struct run *r, const struct family *f)
     }
 }
 
+/* Whether an autosave is pinned by a timeline alone. `kept` as in find_ranks(). */
+static bool is_only_point(const struct run *r, const struct family *f, size_t i,
+                          const unsigned char *kept)
+{
+    return !kept[i] && timeline_point(r, f, &f->v[i]) &&
+           !is_pinned(r, f->lineage, f->v[i].number, true);
+}
+
+/* It stays out of the versions' selections. `positions`: in r->items, of the earlier versions. */
+static struct history_item point_item(const struct run *r, const struct family *f, size_t i,
+                                      const size_t *positions)
+{
+    const struct version_ref *v = &f->v[i], *parent = version_ref_find(f->v, i, v->parent);
+    return (struct history_item){
+        .body = v->body,
+        .lineage = positions[0],
+        .time_us = v->time_us,
+        .rank = RANK_TIMELINE,
+        .excess = true,
+        .spacing = timeline_spacing(timeline_point(r, f, v)),
+        .parent_distance = parent ? positions[i] - positions[parent - f->v] : 0};
+}
+
 static void add_items(struct run *r, const struct family *f)
 {
     autofree unsigned char *pinned = find_pinned(r, f, true);
@@ -656,21 +699,44 @@ static void add_items(struct run *r, const struct family *f)
     bool is_overdue = budget_watch_is_overdue(r->conf.budget, f->lineage, f->v[f->n - 1].time_us);
     size_t first = json_array_size(r->keys);
     r->items = xrealloc(r->items, (first + f->n) * sizeof *r->items);
+    autofree size_t *positions = xcalloc(f->n, sizeof *positions);
     for (size_t i = 0; i < f->n; i++) {
+        positions[i] = json_array_size(r->keys);
         if (f->v[i].autosave && !pinned[i]) { /* it goes anyway, and must not displace others */
             json_object_set_new(r->excess, f->kv[i].key, json_true());
             continue;
         }
         bool counts = !kept[i] || (ranks[i] != RANK_KEPT && is_limited);
         int exempt = !counts || f->v[i].time_us < r->conf.limit.since_us;
-        r->items[json_array_size(r->keys)] = (struct history_item){.body = f->v[i].body,
+        struct history_item *item = &r->items[positions[i]];
+        *item = (struct history_item){.body = f->v[i].body,
                                                                    .lineage = first,
                                                                    .time_us = f->v[i].time_us,
                                                                    .rank = ranks[i],
-                                                                   .exempt = exempt,
-                                                                   .is_overdue = is_overdue};
+                                                                   .exempt = exempt};
+        if (is_only_point(r, f, i, kept))
+            *item = point_item(r, f, i, positions);
+        item->is_overdue = is_overdue;
         json_array_append_new(r->keys, json_string(f->kv[i].key));
     }
+}
+
+/* The default limit would leave a large model no timeline, so only a limit that was set applies.
+ * A cluster has no budget that could take its place. */
+static uint64_t limit_of_timelines(const struct run *r)
+{
+    bool is_explicit = !r->conf.limit.since_us;
+    return is_explicit || r->conf.lineages->node ? r->conf.limit.bytes : 0;
+}
+
+/* The packs of pruned points may be too full to be rewritten otherwise. */
+static bool must_compact_points(const struct run *r)
+{
+    bool is_short = r->space.is_refused || r->space.stored > r->space.total / 4 * 3;
+    for (size_t i = 0; i < json_array_size(r->keys) && is_short; i++)
+        if (r->items[i].rank == RANK_TIMELINE && r->items[i].excess)
+            return true;
+    return false;
 }
 
 static void measure_items(void *arg)
@@ -682,6 +748,9 @@ static void measure_items(void *arg)
         return;
     if (budget_is_tight(&r->plan) && budget_select(r->conf.store, &r->plan, r->items, n, &r->e) < 0)
         return;
+    if (timeline_select(r->conf.store, &r->space, limit_of_timelines(r), r->items, n, &r->e) < 0)
+        return;
+    r->plan.compacts |= must_compact_points(r);
     for (size_t i = 0; i < n; i++)
         if (r->items[i].excess)
             json_object_set_new(r->excess, json_string_value(json_array_get(r->keys, i)),
@@ -872,6 +941,8 @@ void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
     }
     running = r;
     r->plan = budget_watch_begin(c->budget);
-    r->measuring = c->limit.bytes > 0 || budget_is_tight(&r->plan);
+    r->space = timeline_space_measure(c->store, &r->plan);
+    r->measuring = c->limit.bytes > 0 || budget_is_tight(&r->plan) || c->only_budget ||
+                   (!c->keep && timeline_space_is_tight(&r->space));
     pairing_check(&c->lineages->pairing, c->lineages->m, c->store, on_paired, r);
 }

@@ -14,6 +14,7 @@
 #include "history/lineage_own.h"
 #include "history/statecodes.h"
 #include "history/version_names.h"
+#include "history/timeline.h"
 #include "mirror/mirror.h"
 #include "state/tree.h"
 #include "state/version.h"
@@ -187,6 +188,12 @@ static char *summary(const char *source)
     return xstrndup(source, n);
 }
 
+static bool is_named_in(const json_t *names, uint64_t number)
+{
+    autojson json_t *found = names_of(names, number);
+    return json_array_size(found) > 0;
+}
+
 static json_t *describe(struct ask *a, const struct version_ref *v, const json_t *record)
 {
     const json_t *cell = json_object_get(record, "cell");
@@ -213,6 +220,8 @@ static json_t *describe(struct ask *a, const struct version_ref *v, const json_t
         json_object_set_new(o, "coalesced", json_true());
     json_object_set(o, "includes", json_object_get(record, "includes"));
     json_object_set(o, "autosave", json_object_get(record, "autosave"));
+    if (v->autosave && !is_named_in(json_object_get(a->names, "autosaves"), v->number))
+        json_object_set_new(o, "superseded", json_true());
     return o;
 }
 
@@ -230,10 +239,12 @@ static json_t *describe_ref(struct ask *a, const struct version_ref *v)
     return o;
 }
 
-/* A superseded autosave only awaits pruning, unless a kernel has checked it out. */
+/* A superseded autosave only awaits pruning, unless it is in a timeline or was checked out. */
 static int is_listed(const struct ask *a, const struct version_ref *v)
 {
     if (!version_ref_is_superseded(v, a->names) || v->number == a->at)
+        return 1;
+    if (timeline_name_of(a->names, v->number))
         return 1;
     for (const struct version_ref *later = v + 1; later < a->refs + a->nrefs; later++)
         if (later->parent == v->number)
@@ -254,6 +265,7 @@ static void do_log(struct ask *a)
                           a->branch, "branches", json_object_get(a->names, "branches"), "tags",
                           json_object_get(a->names, "tags"), "count", count, "versions", list);
     json_object_set(a->answer, "autosaves", json_object_get(a->names, "autosaves"));
+    json_object_set(a->answer, "timeline", json_object_get(a->names, "timeline"));
 }
 
 static const char *const kind_names[] = {"", "name", "ambient", "missing"};
@@ -719,7 +731,7 @@ static const struct {
                  {"why", do_why},         {"verify", do_verify}, {"checkout", do_checkout},
                  {"tag", NULL},           {"branch", NULL},      {"history", do_history},
                  {"sharing", do_sharing}, {"cells", do_cells},   {"forget", NULL},
-                 {"flush", do_flush}};
+                 {"flush", do_flush}, {"autosave", NULL}};
 
 static void work(void *arg)
 {
@@ -881,6 +893,8 @@ static void on_versions(void *arg, const struct err *e, const struct version_ref
         resolve_from(a);
     else if (!strcmp(what, "tag") || !strcmp(what, "branch"))
         name_version(a, *what == 't' ? "tags" : "branches");
+    else if (!strcmp(what, "autosave"))
+        name_version(a, "autosaves");
     else if (!strcmp(what, "forget"))
         forget(a);
     else if (!strcmp(what, "checkout") || !strcmp(what, "verify"))

@@ -2,7 +2,7 @@
  *
  * A question is a JSON object with `what`; versions in it are numbers, tags, branches, `head`, each
  * with `~N` behind it for the N-th ancestor. docs/reference/openapi.yaml has the details:
- *   log       {limit}          -> {head, branch, branches, tags, autosaves, count,
+ *   log       {limit}          -> {head, branch, branches, tags, autosaves, timeline, count,
  *                                  versions: [newest first]}
  *   show      {version}        -> one version, with all names
  *   diff      {from, to}       -> {from, to, added, removed, changed: [{name, type, bytes, kind}]}
@@ -15,6 +15,7 @@
  *   checkout  {version, here}  -> {version, same} and an image. `same`: names that a kernel which
  *                                 has the state of version `here` need not take from it
  *   tag, branch {name, version} -> names a version; without a version: takes the name away
+ *   autosave  {name, version}  -> the same for `autosaves`, when a kernel's run goes back
  *   flush                      -> {}: over REST, once the cells completed so far are durable
  *   forget    {name, sources, force} or {version} -> erases; see history/forget.h
  *

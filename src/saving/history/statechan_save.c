@@ -124,8 +124,7 @@ static void on_spread(void *arg, const struct err *e)
         flags |= PUBLISH_AUTOSAVE;
     if (json_get_bool(j->question, "unchanged", 0))
         flags |= PUBLISH_UNCHANGED;
-    head_publish_save(c->head, &j->body, j->seq, flags, json_object_get(j->question, "autosaves"),
-                      on_published, j);
+    head_publish_save(c->head, &j->body, j->seq, flags, j->question, on_published, j);
 }
 
 static void on_published(void *arg, const struct err *e, uint64_t version)

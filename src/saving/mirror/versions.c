@@ -7,7 +7,7 @@
 
 #define DIGITS 10
 
-static const char *const name_kinds[] = {"branches", "tags", "autosaves"};
+static const char *const name_kinds[] = {"branches", "tags", "autosaves", "timeline"};
 
 char *versions_key(const char *lineage, int64_t number)
 {
@@ -128,7 +128,7 @@ static void unite_name(struct family f, const char *kind, json_t *names, const c
     bool is_branch = !strcmp(kind, "branches");
     if (number == other || (is_branch && descends_from(f, number, other)))
         return;
-    bool is_autosave = !strcmp(kind, "autosaves");
+    bool is_autosave = !strcmp(kind, "autosaves") || !strcmp(kind, "timeline");
     bool supersedes = (is_branch && descends_from(f, other, number)) ||
                       (is_autosave && time_of(f, other) > time_of(f, number));
     if (!number || supersedes)
@@ -247,6 +247,7 @@ bool versions_fall_back(const json_t *versions, const char *key, json_t *value,
     if (strncmp(key, "lineage/", 8) != 0)
         return false;
     map_names(json_object_get(value, "autosaves"), key + 8, keep_if_whole, &f);
+    map_names(json_object_get(value, "timeline"), key + 8, keep_if_whole, &f);
     json_t *run = json_object_get(value, "last_run");
     if (!move_back(&f, key + 8, run, "version"))
         return false;

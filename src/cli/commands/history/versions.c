@@ -355,6 +355,18 @@ static void join(struct buf *b, const json_t *names)
         buf_add(b, "%s%s", b->len ? " " : "", json_string_value(name));
 }
 
+/* Heap. An automatic savepoint shows how far its cell had come. */
+static char *summary_of(const json_t *v)
+{
+    const json_t *autosave = json_object_get(v, "autosave");
+    if (!autosave)
+        return xstrdup(json_get_str(v, "summary", ""));
+    const char *place = json_get_str(autosave, "counters", json_get_str(autosave, "where", ""));
+    const char *output = json_get_str(autosave, "output", "");
+    return xasprintf("[%lld] %s%s%s", (long long)json_get_int(v, "execution_count", 0), place,
+                     *output ? " | " : "", output);
+}
+
 static json_t *version_row(const json_t *v, int64_t head)
 {
     struct buf names = BUF_INIT(1 << 16);
@@ -364,7 +376,9 @@ static json_t *version_row(const json_t *v, int64_t head)
     snprintf(seconds, sizeof seconds, "%.3f", json_number_value(json_object_get(v, "seconds")));
     join(&names, json_object_get(v, "branches"));
     join(&names, json_object_get(v, "tags"));
-    const char *started = json_get_str(v, "started", "");
+    const json_t *autosave = json_object_get(v, "autosave");
+    const char *started = json_get_str(autosave, "time", json_get_str(v, "started", ""));
+    autofree char *summary = summary_of(v);
     autofree char *when = xstrndup(started, 19);
     int is_savepoint = !strcmp(json_get_str(v, "kind", ""), "savepoint");
     autofree char *status =
@@ -374,7 +388,7 @@ static json_t *version_row(const json_t *v, int64_t head)
         json_pack("{s:s,s:O?,s:s,s:s,s:s,s:s,s:s}", "version", mark, "parent",
                   json_object_get(v, "parent"), "started", when, "seconds", seconds, "status",
                   json_get_str(v, "damaged", NULL) ? "DAMAGED" : status, "names", buf_str(&names),
-                  "summary", json_get_str(v, "damaged", json_get_str(v, "summary", "")));
+                  "summary", json_get_str(v, "damaged", summary));
     buf_free(&names);
     return row;
 }
