@@ -236,7 +236,8 @@ class Commands:
         rows = [self.log_row(v, answer["head"]) for v in answer["versions"]]
         titles = "VERSION", "PARENT", "STARTED(UTC)", "SECONDS", "STATUS", "NAMES", "CELL"
         used = sum(max(map(len, column)) + 2 for column in zip(titles, *[row[:-1] for row in rows]))
-        rows = [(*row[:-1], row[-1][:max(WIDTH - used, 20)]) for row in rows]
+        rows = [row if "autosave" in v else (*row[:-1], row[-1][:max(WIDTH - used, 20)])
+                for row, v in zip(rows, answer["versions"])]
         table(rows, titles, ("VERSION", "PARENT", "SECONDS"))
 
     def log_row(self, v, head):
@@ -246,8 +247,12 @@ class Commands:
         names = " ".join([*v.get("branches", ()), *v.get("tags", ())])
         status = "savepoint" if v["kind"] == "savepoint" else v["status"]
         status += ", coalesced" * v.get("coalesced", False)
-        return (*where, v["started"][:16].replace("T", " "), f"{v['seconds']:.3f}", status, names,
-                v["summary"])
+        when, summary = v["started"][:16], v["summary"]
+        if details := v.get("autosave"):
+            when = details.get("time", v["started"])[:19]
+            summary = f"[{v['execution_count']}] {details.get('counters', details['where'])}"
+            summary += f" | {details['output']}" if "output" in details else ""
+        return *where, when.replace("T", " "), f"{v['seconds']:.3f}", status, names, summary
 
     def names(self, rows, title=None):
         titles = ("NAME", "TYPE", "SIZE", "") if title is None else ("NAME", title, "TYPE", "SIZE", "VALUE")

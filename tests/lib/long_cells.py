@@ -78,6 +78,10 @@ class LongCellNotebook(Notebook):
         return self.run(f"print('value:', repr(({expression})))").text.rpartition("value: ")[2].strip()
 
     def autosaves(self):
+        """The last ones of unfinished runs."""
+        return [version for version in self.timeline() if "superseded" not in version]
+
+    def timeline(self):
         return [version for version in self.log()["versions"] if "autosave" in version]
 
     def running(self):

@@ -1,6 +1,7 @@
 unit_tests += {
   'tests/saving/history/test_forget.c': history,
   'tests/saving/history/test_retention.c': history,
+  'tests/saving/history/test_timeline.c': history,
   'tests/saving/mirror/test_mirror_merge.c': mirror,
   'tests/saving/state/test_pages.c': state,
   'tests/saving/state/test_state_diff.c': state,

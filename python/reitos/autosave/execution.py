@@ -6,16 +6,20 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.obstacles import Inexact
+from reitos.autosave.timeline import Point, Timeline
 from reitos.autosave.transcript import Transcript
-from reitos.state.common.record import Savepoint
+from reitos.state.common.record import Savepoint, moment
 from reitos.state.common import native_files
 from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
+
+if TYPE_CHECKING:
+    from reitos.autosave.going_back import GoingBack
 
 
 def savepoint_names(key: str) -> tuple[str, str, str]:
@@ -25,6 +29,11 @@ def savepoint_names(key: str) -> tuple[str, str, str]:
     Release d2ba73c7 used the first and the last, with a digest of the source as the key.
     """
     return key, key + "-other", key + "-snapshot"
+
+
+def left_name(key: str) -> str:
+    """Of the savepoint that was the last when the execution went back. Nothing offers it."""
+    return key + "-left"
 
 
 def key_of(name: str) -> str:
@@ -50,6 +59,10 @@ class Execution:
         self.has_progressed = False  # this run has taken a savepoint that it can continue from
         self.obstacle: str | None = None  # why there is no later one
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
+        self.timeline = Timeline()
+        self.point: Point | None = None  # of the savepoint that is being taken
+        self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
+        self.going_back: GoingBack | None = None  # if it continues from an earlier savepoint than its last
 
     def decline(self, obstacle: str) -> None:
         """From any thread: a savepoint is due and cannot be taken. Completes "cannot continue because"."""
@@ -76,12 +89,18 @@ class Execution:
         try:
             yield
         finally:
-            open_files.saved = self._written = None
+            open_files.saved = self._written = self.point = self.counters = None
             native_files.is_rewindable = False
             self._on_change()
 
     def capture_output(self) -> bytes | None:
         return self._transcript.capture() if self._transcript else None
+
+    def describe_progress(self) -> dict[str, str]:
+        """For the record of the savepoint that is being taken."""
+        output = self._transcript.last_line() if self._transcript else ""
+        details = {"time": moment(time.time()), "counters": self.counters, "output": output}
+        return {field: text for field, text in details.items() if text}
 
     def capture_files(self) -> Written:
         self._written = self._files.capture(self.key)
@@ -90,7 +109,13 @@ class Execution:
     def rewind_files(self, written: Written | None) -> list[str]:
         """Takes the result of capture_files(), which older savepoints lack. Returns notices."""
         reopening, open_files.reopening = open_files.reopening, None
-        notices = self._files.rewind(written, reopening.files if reopening else []) if written else []
+        reopened, notices = reopening.files if reopening else [], []
+        if written:
+            notices = self._files.rewind(written, reopened, goes_back=self.going_back is not None)
+        if self.going_back:
+            exact, _, inexact = savepoint_names(self.key)
+            self.last_name = inexact if self.inexact else exact
+            notices.insert(0, self.going_back.complete(self.key, self.last_name))
         self._files.watch()
         return notices
 
@@ -98,11 +123,14 @@ class Execution:
         """Returns the names that the savepoint takes (True) and releases (False)."""
         first, second, snapshot = savepoint_names(self.key)
         self.obstacle = obstacle
+        if obstacle is not None or self.counters is not None:  # not one between statements, for a GPU job
+            self.point = self.timeline.add_point(self.key, is_exact=obstacle is None)
         if obstacle is not None and not isinstance(obstacle, Inexact):
             return {} if self.inexact else {snapshot: True}
         self.inexact = obstacle
         if self._written:
-            self._files.start_log(self._written, open_files.saved or {}, is_exact=not obstacle)
+            point = self.point if self._transcript else None  # a script cannot go back
+            self._files.start_log(self._written, open_files.saved or {}, not obstacle, point)
         if obstacle:
             return {snapshot: True}
         self.where, self.time = where, time.strftime("%H:%M")
@@ -122,12 +150,14 @@ class AutosaveRecord(Savepoint):
         super().__init__(execution.source, execution.began, execution.count, shell)
         self._execution, self._where, self._find_obstacle = execution, where, find_obstacle
         self.resumable = False
+        self._progress = execution.describe_progress()
 
     def record(self, notes: list[str]) -> dict[str, Any]:
         obstacle = self._find_obstacle()
         self.resumable = obstacle is None
         self.autosave_names = self._execution.on_encoded(self._where, obstacle)
-        details = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle}
+        self.timeline_name = str(self._execution.point or "")
+        details = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle, **self._progress}
         if isinstance(obstacle, Inexact):
             details["inexact"] = True
         if self._execution.in_gpu_job:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from reitos import _state
-from reitos.autosave import NotResumable, call_stack, obstacles, position, run_magic
+from reitos.autosave import NotResumable, call_stack, obstacles, position, progress, run_magic
 from reitos.autosave.before_pause import PauseDelay
 from reitos.autosave.boundaries import Boundaries, Site, site_of
 from reitos.autosave.call_stack import Level
@@ -235,6 +235,7 @@ class RunningCell:
             if self._awaits_backward(levels):
                 return
             self.capturing.emit()
+            self.execution.counters = progress.describe_counters(levels)
             frames = position.capture(levels, self.namespace)
         except NotResumable as error:
             self._obstacles[site] = str(error)
@@ -248,6 +249,7 @@ class RunningCell:
                 self._saver.status_changed.emit()  # also with the cost of the save
             if site in self._obstacles and len(levels) > 1:  # the obstacle may end with this call
                 self.schedule.allow_retry()
+        self.execution.counters = None
         self._boundaries.skip(frame)
         if not self.schedule.resumable_is_due():
             self._boundaries.stop()

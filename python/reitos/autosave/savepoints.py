@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from reitos import resource_requests
 from reitos.autosave.command import INEXACT, is_command
-from reitos.autosave.execution import Execution, key_of, savepoint_names
+from reitos.autosave.execution import Execution, key_of, left_name, savepoint_names
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.merge import markers
+from reitos.autosave.going_back import Ask, GoingBack
+from reitos.autosave.timeline import Point
 from reitos.autosave.transcript import Transcript
 from reitos.state.common import continue_options
 from reitos.state.daemon.channel import Closed
@@ -20,8 +21,6 @@ from reitos.state.daemon.link import Link, Refusal
 from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.saver import Saver
-
-Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 
 ANCESTORS_MAX = 10_000
 
@@ -40,7 +39,7 @@ class Autosave:
     where: str
     obstacle: str | None  # why the cell cannot continue from it
     time: str
-    name: str = ""  # see savepoint_names(); empty once it is released
+    name: str = ""  # see savepoint_names(); only the key of an earlier one; empty once nothing keeps it
     previous: int | None = None  # the version of the execution's savepoint before it
     cell_id: str = ""  # in the notebook, if the client sent it
     in_gpu_job: bool = False  # it was taken in one
@@ -49,6 +48,9 @@ class Autosave:
     inexact: str | None = None  # the obstacle, if `--inexact` accepts it
     accepts_inexact: bool = False  # the user has given that option
     later: Autosave | None = None  # an inexact savepoint of the same execution
+    is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
+    point: Point | None = None  # in the timeline, if it is the last of its series
+    log: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)  # when it was read
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -58,15 +60,21 @@ class Autosave:
         started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00"))
         saved = (started + datetime.timedelta(seconds=shown["seconds"])).astimezone()
         same_day = saved.date() == datetime.date.today()
-        names = current_names(ask)
-        name = next((name for name in names if names[name] == version), "")
-        earlier = [names[other] for other in savepoint_names(key_of(name))[:2]
-                   if names.get(other, version) < version]
+        log = ask("log", limit=1)[0]
+        names, timeline = log.get("autosaves") or {}, log.get("timeline") or {}
+        point_name = next((name for name in timeline if timeline[name] == version), "")
+        key = key_of(next((name for name in names if names[name] == version), point_name))
+        name = _name_as_last(names, key, version)
+        point = Point.parse(point_name)
+        if point and point.later_among(map(Point.parse, timeline)):
+            point = None
+        earlier = [names[other] for other in savepoint_names(key)[:2] if names.get(other, version) < version]
         return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
                    shown["autosave"]["where"], shown["autosave"]["obstacle"],
-                   saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name, max(earlier, default=None),
-                   shown.get("cell_id", ""), shown["autosave"].get("gpu_job", False),
-                   inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None)
+                   saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name or key,
+                   max(earlier, default=None), shown.get("cell_id", ""), shown["autosave"].get("gpu_job", False),
+                   inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None,
+                   is_earlier=not name, point=point, log=log)
 
     def accepting_inexact(self) -> Autosave:
         """What `--inexact` continues from."""
@@ -107,6 +115,13 @@ class Autosave:
         if self.obstacle:
             return f"Run {command} to restore the variables of {self.describe()}"
         return f"Run {command} to resume it at {self.describe()}"
+
+
+def _name_as_last(names: dict[str, int], key: str, version: int) -> str:
+    """The name of the execution's last exact savepoint, or of its snapshot, if that is `version`."""
+    *exact, snapshot = savepoint_names(key)
+    last = max(exact, key=lambda name: names.get(name, 0))
+    return next((name for name in (last, snapshot) if names.get(name) == version), "")
 
 
 def current_names(ask: Ask) -> dict[str, int]:
@@ -183,6 +198,7 @@ class Savepoints:
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
         self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self._is_continued = False
+        self._offered_before: Autosave | None = None  # the running cell continued
         self._is_overtaken = False  # the latest savepoint is not that of the latest long or lost cell
         self._sources: dict[str, str] = {}  # of the unfinished executions that this process knows, by key
         self._finished: set[str] = set()  # keys that the next save releases
@@ -193,8 +209,13 @@ class Savepoints:
         execution = Execution(self._cells, self.files, self._saver.status_changed.emit,
                               continued.name if continued else "", transcript)
         self.running, self._is_continued = execution, continued is not None
-        self.files.begin(execution.source)
+        self.files.begin(execution.source, execution.key if continued else "")
         if continued:
+            self._offered_before = self.offered
+            if continued.is_earlier:
+                execution.going_back = GoingBack(self._link.ask, continued.version, continued.log)
+            elif continued.point:
+                execution.timeline.extend(continued.point, is_exact=not continued.inexact)
             self.offered, open_files.reopening = continued, open_files.Reopening(self.files.locate)
             execution.inexact = continued.inexact
             if not continued.inexact:
@@ -211,6 +232,12 @@ class Savepoints:
         finished = succeeded and not self.interrupted_by_stop and not self.has_stopped_early
         self.has_stopped_early = False
         self.files.end(finished)
+        if execution.going_back and not execution.going_back.is_done:  # it was refused
+            self.offered = self._offered_before
+            return
+        if execution.going_back:
+            self.unfinished = None
+            self._finished.discard(execution.key)
         has_savepoint = execution.has_saved or self._is_continued
         self.has_just_finished = has_savepoint and finished
         if has_savepoint or execution.obstacle:
@@ -241,6 +268,8 @@ class Savepoints:
 
     def on_snapshot_restored(self, autosave: Autosave) -> None:
         """Its variables become an ordinary version."""
+        if autosave.is_earlier:
+            return
         if autosave.previous is None:
             self._finished.add(key_of(autosave.name))
         self.offered = self.unfinished = None
@@ -248,7 +277,8 @@ class Savepoints:
     def retire_with(self, record: Any) -> None:
         """The save that holds the finished work releases its savepoints, so a crash cannot lose both."""
         if record.error is None and self._finished and self.running is None:
-            record.autosave_names = {name: False for key in self._finished for name in savepoint_names(key)}
+            record.autosave_names = {name: False for key in self._finished
+                                     for name in (*savepoint_names(key), left_name(key))}
             self._finished.clear()
 
     # ---- offers; `%reitos continue` asks the daemon again, and reports its errors ----

@@ -18,6 +18,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.autosave import progress
 from reitos.state.process import secret_values
 
 Output = dict[str, Any]  # the content of a `stream` message, which has "text", or of `display_data`
@@ -165,6 +166,12 @@ class Transcript:
         with self._lock:
             self._parse_pending()
             return secret_values.masked_json(self._outputs.shown, self._namespace).encode()
+
+    def last_line(self) -> str:
+        self._flush()
+        with self._lock:
+            self._parse_pending()
+            return progress.last_line(self._outputs.shown, self._namespace)
 
     def adopt(self, outputs: list[Output]) -> None:
         """They are shown already, and only later savepoints need them."""

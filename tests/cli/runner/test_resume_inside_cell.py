@@ -1,5 +1,7 @@
 """`reitos run --resume` continues a long cell at its last autosave."""
 
+import json
+
 import pytest
 from cli import Cli, code, text_of
 from long_cells import CUES, install_cues
@@ -46,7 +48,7 @@ def test_run_continues_inside_the_cell(cli, stop, first_cell):
     assert streams.count("2\n") == 1
     assert "error" not in [output["output_type"] for output in long_cell["outputs"]]
     assert (text_of(last), last["execution_count"]) == ("29\n", 3 - first_cell)
-    assert "savepoint" not in cli("log", "a.out.ipynb").out
+    assert not json.loads(cli("log", "a.out.ipynb", "--json").out)["autosaves"]
     assert f"after cell {3 - first_cell}" in cli("run", "a.ipynb", "--resume").err
 
 

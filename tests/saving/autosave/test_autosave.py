@@ -351,7 +351,7 @@ def test_history_is_the_same_as_without_autosaves(nb):
     nb.run("x = 0")
     nb.run("for i in range(5):\n    x += 1\n    save_if(i == 1, 'a'); save_if(i == 3, 'b')")
     nb.calm()
-    cell, before = nb.log()["versions"][:2]
+    cell, before = [version for version in nb.log()["versions"] if "autosave" not in version][:2]
     assert (cell["kind"], cell["parent"], cell["version"]) == ("cell", before["version"], before["version"] + 3)
     assert list(nb.log()["branches"]) == ["run-1"]
     assert "0 variables missing" in nb.text("%reitos verify")
@@ -359,14 +359,14 @@ def test_history_is_the_same_as_without_autosaves(nb):
     assert nb.value("x") == "0"
 
 
-def test_only_the_last_two_autosaves_survive_pruning(nb):
-    nb.run_until_killed("for i in range(9):\n    save_if(1 <= i <= 3, i); kill_if(i == 5)")
-    [_, previous] = nb.autosaves()
-    superseded = f"%reitos verify {previous['version'] - 1}"
+def test_autosaves_outside_the_timeline_do_not_survive_pruning(nb):
+    nb.run_until_killed("for i in range(12):\n    save_if(1 <= i <= 9, i); kill_if(i == 11)")
+    [last, _] = nb.autosaves()
+    superseded = f"%reitos verify {last['version'] - 6}"
     nb.run(superseded)
     subprocess.run([BUILD / "reitos", "store", "gc", "--data", nb.d.data], check=True, env=nb.d.env)
     nb.run(superseded, status="error")
-    assert re.search(after_iteration(4), nb.shown(nb.run("%reitos continue")))
+    assert re.search(after_iteration(10), nb.shown(nb.run("%reitos continue")))
 
 
 def test_daemon_restart_between_autosaves(nb):

@@ -300,6 +300,39 @@ static void test_latest_savepoints_stay(void **state)
     place_close(&p);
 }
 
+static void put_timeline(struct place *p, const char *lineage, const char *fields)
+{
+    autofree char *key = xasprintf("lineage/%s", lineage);
+    autofree char *record =
+        xasprintf(NO_NAMES ",\"timeline\":{\"k-s-1\":2,\"k-s-2\":3}%s}", fields);
+    put(p, key, record);
+    for (int i = 1; i <= 3; i++) {
+        autofree char *version = xasprintf("version/%s/%010d", lineage, i);
+        put_version(p, version, i == 1 ? "" : AUTOSAVE ",\"parent\":1", 9 * DAY);
+    }
+}
+
+static void test_timelines_expire(void **state)
+{
+    struct place p;
+    (void)state;
+    place_open(&p);
+    autofree char *today =
+        xasprintf(",\"finished\":{\"k\":%lld}", (long long)(sys.wall_us() - 23 * HOUR));
+    autofree char *yesterday =
+        xasprintf(",\"finished\":{\"k\":%lld}", (long long)(sys.wall_us() - 25 * HOUR));
+    put_timeline(&p, "unfinished", ",\"autosaves\":{\"k-other\":3}");
+    put_timeline(&p, "abandoned", ",\"autosaves\":{\"k\":3},\"transient\":true");
+    put_timeline(&p, "today", today);
+    put_timeline(&p, "yesterday", yesterday);
+    thin(&p);
+    assert_int_equal(count(&p, "version/unfinished/"), 3);
+    assert_int_equal(count(&p, "version/abandoned/"), 1);
+    assert_int_equal(count(&p, "version/today/"), 3);
+    assert_int_equal(count(&p, "version/yesterday/"), 1);
+    place_close(&p);
+}
+
 static void test_damaged_records(void **state)
 {
     static const struct lineages_ops ops = {.lives = lives};
@@ -382,6 +415,7 @@ int main(void)
         cmocka_unit_test(test_stable),          cmocka_unit_test(test_one_at_a_time),
         cmocka_unit_test(test_deleted),         cmocka_unit_test(test_latest_savepoints_stay),
         cmocka_unit_test(test_damaged_records), cmocka_unit_test(test_undo_logs),
+        cmocka_unit_test(test_timelines_expire),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -90,6 +90,17 @@ export interface KernelStatus {
   devices_error?: string;
 }
 
+/** Of a version that is an automatic savepoint. The optional texts are absent in those of earlier releases. */
+export interface SavepointDetails {
+  resumable: boolean;
+  where: string;
+  obstacle: string | null;
+  inexact?: boolean;
+  time?: string;
+  counters?: string;
+  output?: string;
+}
+
 export interface Version {
   version: number;
   parent: number | null;
@@ -105,6 +116,7 @@ export interface Version {
   branches?: string[];
   coalesced?: boolean;
   restore?: string;
+  autosave?: SavepointDetails;
 }
 
 export interface Log {

@@ -5,6 +5,7 @@ import type { Version } from './api';
 
 const LANE_PX = 12;
 const ROW_PX = 44;
+const OUTPUT_PX = 16; // for a savepoint's line of output
 const MAX_LANES = 6; // further lanes share the last column
 
 /** The lines of one row, as lane numbers. */
@@ -15,6 +16,7 @@ export interface GraphRow {
   /** Lanes of other branches, which pass through. */
   passing: number[];
   hasParent: boolean;
+  height: number;
 }
 
 /** A cell, with the number of the last version before the next cell. */
@@ -40,13 +42,15 @@ export function foldIdleSaves(versions: Version[], head: number | null): Step[] 
 export function layOutGraph(versions: Version[]): GraphRow[] {
   const awaited: (number | null)[] = []; // per lane, the version that it leads to
   const findLanes = (test: (version: number | null) => boolean) => awaited.flatMap((v, lane) => (test(v) ? [lane] : []));
-  return versions.map(({ version, parent }) => {
+  return versions.map(({ version, parent, autosave }) => {
     const children = findLanes(v => v === version);
     const passing = findLanes(v => v !== null && v !== version);
-    const lane = children[0] ?? findLanes(v => v === null)[0] ?? awaited.length;
+    // A run's savepoints share a parent, and lie on one line.
+    const shared = autosave && parent !== null ? findLanes(v => v === parent).pop() : undefined;
+    const lane = children[0] ?? shared ?? findLanes(v => v === null)[0] ?? awaited.length;
     for (const child of children) awaited[child] = null;
     awaited[lane] = parent;
-    return { lane, children, passing, hasParent: parent !== null };
+    return { lane, children, passing, hasParent: parent !== null, height: ROW_PX + (autosave?.output ? OUTPUT_PX : 0) };
   });
 }
 
@@ -55,14 +59,14 @@ const laneClass = (lane: number) => `reitos-lane-${lane % 3}`;
 
 export function Graph({ row, lanes, current }: { row: GraphRow; lanes: number; current: boolean }): JSX.Element {
   const x = laneX(row.lane);
-  const y = ROW_PX / 2;
+  const y = row.height / 2;
   return (
-    <svg className="reitos-Graph" width={laneX(lanes - 1) + LANE_PX} height={ROW_PX} aria-hidden="true">
-      {row.passing.map(lane => <path key={lane} className={laneClass(lane)} d={`M${laneX(lane)} 0V${ROW_PX}`} />)}
+    <svg className="reitos-Graph" width={laneX(lanes - 1) + LANE_PX} height={row.height} aria-hidden="true">
+      {row.passing.map(lane => <path key={lane} className={laneClass(lane)} d={`M${laneX(lane)} 0V${row.height}`} />)}
       {row.children.map(lane => (
         <path key={lane} className={laneClass(lane)} d={`M${laneX(lane)} 0Q${laneX(lane)} ${y} ${x} ${y}`} />
       ))}
-      {row.hasParent && <path className={laneClass(row.lane)} d={`M${x} ${y}V${ROW_PX}`} />}
+      {row.hasParent && <path className={laneClass(row.lane)} d={`M${x} ${y}V${row.height}`} />}
       <circle className={laneClass(row.lane)} cx={x} cy={y} r={current ? 5 : 3.5} data-current={current} />
     </svg>
   );

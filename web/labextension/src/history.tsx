@@ -10,6 +10,7 @@ import { type Diff, type Log, requestKernel, type Variable, type Version } from 
 import { foldIdleSaves, Graph, layOutGraph, type Step } from './graph';
 import type { StatusMonitor } from './monitor';
 import { Note } from './note';
+import { ContinueFromHere, savepointTime } from './savepoint';
 import { describeMirror } from './status';
 import { DiskUse } from './storage';
 import { UnfinishedOffer } from './unfinished';
@@ -136,6 +137,7 @@ function Details({ kernel, monitor, entry, log }: KernelProps & { entry: Step; l
           Check Out
         </Button>
       </div>
+      {entry.autosave && <ContinueFromHere monitor={monitor} version={version} details={entry.autosave} />}
       {!entry.damaged && <Source kernelId={kernel.id} version={entry.ownVersion ?? version} />}
       {problem ? <Note>{problem}</Note> : (
         <>
@@ -161,16 +163,19 @@ function Summary({ entry, current }: { entry: Version; current: boolean }): JSX.
   // A button's command has no count of its own.
   const count = entry.kind !== 'idle' && !/^%reitos (checkout|restore|recompute|undo)/.test(entry.summary ?? '') &&
     entry.execution_count;
+  const { autosave } = entry;
+  const title = autosave ? autosave.counters ?? autosave.where : entry.summary ?? 'Damaged version';
   return (
     <span className="reitos-Version-text">
-      <code>{count ? <span className="reitos-Count">[{count}] </span> : null}{entry.summary ?? 'Damaged version'}</code>
+      <code>{count ? <span className="reitos-Count">[{count}] </span> : null}{title}</code>
+      {autosave?.output && <samp title={autosave.output}>{autosave.output}</samp>}
       <small>
         <b>v{entry.version}</b>
         {current && <span className="reitos-Badge" data-kind="current">current</span>}
         {entry.tags?.map(tag => <span key={tag} className="reitos-Badge" data-kind="tag">{tag}</span>)}
         {entry.status === 'running' && <span className="reitos-Badge">savepoint</span>}
         {entry.status === 'error' && <span className="reitos-Badge" data-kind="error">failed</span>}
-        {entry.started && <span>{formatTime(entry.started)} · {formatDuration(entry.seconds ?? 0)}</span>}
+        {entry.started && <span>{autosave ? savepointTime(entry) : formatTime(entry.started)} · {formatDuration(entry.seconds ?? 0)}</span>}
         {entry.branches?.filter(branch => !AUTOMATIC_BRANCH.test(branch))
           .map(branch => <span key={branch} className="reitos-Badge">{branch}</span>)}
       </small>

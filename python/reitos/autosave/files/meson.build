@@ -13,6 +13,7 @@ autosave_files = files(
   'reopening.py',
   'rewind.py',
   'skipping.py',
+  'spare_logs.py',
   'undo_log.py',
   'unseen_changes.py',
   'without_log.py',

@@ -14,10 +14,13 @@ from collections.abc import Callable
 from reitos.autosave.files import databases
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
 from reitos.autosave.files.kept_copies import SUFFIX, KeptCopies
-from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, is_folder, node_at
+from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.plan import CUT, Plan, kept_link
 from reitos.autosave.files.records import Changes, Original
 from reitos.state.common.restored import abridged
+
+LATER_FILES_MAX = 100
+LATER_FREE_SHARE = 4
 
 
 def shown(path: str) -> str:
@@ -38,6 +41,7 @@ class Rewind:
         self._homes = {inode: list(paths) for inode, paths in plan.homes.items()}
         self._spare: dict[str, list[str]] = {}  # inode -> names of it that must go, and may be renamed
         self._kept: list[str] = []
+        self._not_copied: list[str] = []
 
     def run(self) -> None:
         plan = self._plan
@@ -57,6 +61,26 @@ class Rewind:
         for path in sorted(plan.modes, reverse=True):
             self._set_mode(path, plan.modes[path])
 
+    def copy_later_files(self) -> None:
+        """After a partial plan: copies the changed files that stay, newest first, as far as they fit."""
+        plan, names = self._plan, self._changes.names
+        if not plan.obstacles:
+            return
+        staying = survey((plan.obstacles.keys() | names.keys()) - plan.content.keys() - plan.fill.keys())
+        later = {path: node for path, node in staying.items()
+                 if node and node.kind == FILE and node.size and (path not in names or names[path].was != node)}
+        copied_bytes = 0
+        for index, path in enumerate(sorted(later, key=lambda path: -later[path].mtime_ns)):
+            allowance = (free_bytes(path) + copied_bytes) // LATER_FREE_SHARE
+            if index >= LATER_FILES_MAX or copied_bytes + later[path].size > allowance:
+                self._not_copied.append(path)
+                continue
+            try:
+                self._keep(path, 0)
+                copied_bytes += later[path].size
+            except OSError:  # a read-only folder or a quota; the notice names the file
+                self._not_copied.append(path)
+
     def notices(self) -> list[str]:
         plan = self._plan
         kept = f"What was written after it is kept in {_list(self._kept)}." if self._kept else ""
@@ -68,7 +92,10 @@ class Rewind:
                  f"because of {causes}."]
         parts += [f"Brought back: {_list([*plan.fill])}."] * bool(plan.fill)
         parts += [f"Cut to the savepoint: {_list([*plan.content])}."] * bool(plan.content)
-        return [" ".join([*parts, kept]).strip()]
+        parts += [kept] * bool(kept)
+        if self._not_copied:
+            parts.append(f"No copy could be kept of {_list(self._not_copied)}, which the cell may overwrite.")
+        return [" ".join(parts)]
 
     # ---- names ----
 
@@ -170,10 +197,14 @@ class Rewind:
         kept, mode = self._kept_copies.name_for(path), os.stat(path).st_mode & 0o777
         with open(path, "rb") as source, \
                 open(kept, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as copy:
-            source.seek(start)
-            shutil.copyfileobj(source, copy)
-            copy.flush()
-            os.fsync(copy.fileno())
+            try:
+                source.seek(start)
+                shutil.copyfileobj(source, copy)
+                copy.flush()
+                os.fsync(copy.fileno())
+            except OSError:
+                os.unlink(kept)  # a part would pass for the whole
+                raise
         self._kept.append(kept)
 
     def _restore_content(self, path: str, original: Original, remedy: str) -> None:

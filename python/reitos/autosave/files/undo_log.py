@@ -6,6 +6,8 @@ other files are copies of overwritten content, and hard links to deleted files. 
 
 What cannot be kept becomes an obstacle, and never fails the cell's call. Methods raise OSError only if the log
 itself cannot be read or written. Paths are resolved. The caller serializes access.
+
+Empty files mark a log's point in the timeline (`point-NAME`), and that it is `spare` (spare_logs.py).
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from reitos.autosave.files import databases, events, format_1, records, unseen_changes
 from reitos.autosave.files.kept_copies import SUFFIX
@@ -32,10 +34,12 @@ from reitos.autosave.files.records import (
     Place,
     Run,
 )
+from reitos.autosave.timeline import Point
 from reitos.state.common import file_prefix
 
 COPIES_BYTES_MAX = 256 << 20  # per log
-NAMES_MAX = 100_000
+NAMES_MAX, SPARE_NAMES_MAX = 100_000, 1000
+POINT_MARK, SPARE_MARK = "point-", "spare"
 PLACES_MAX = 1000  # of each role
 HORIZON_NS = 2 * 10 ** 9  # ahead of the last heartbeat
 OVERFLOW = "/further files"  # the name that stands for those beyond NAMES_MAX
@@ -76,17 +80,34 @@ class UndoLog:
         self.in_use: set[str] = set()
         self._copied_bytes = self._linked_bytes = 0
         self._unread_databases: list[Name] = []
+        self.point: Point | None = None
+        self.is_spare = False
+        self.record_bytes = 0
+        taken = folder.rpartition("-")[2]
+        self.time_ns = int(taken) if taken.isdecimal() else 0  # of its savepoint
+
+    @property
+    def held_bytes(self) -> int:
+        return self._copied_bytes + self._linked_bytes
+
+    @property
+    def _names_max(self) -> int:
+        return SPARE_NAMES_MAX if self.is_spare else NAMES_MAX
 
     @classmethod
-    def create(cls, folder: str, start_ns: int) -> UndoLog:
+    def create(cls, folder: str, start_ns: int, point: Point | None = None) -> UndoLog:
         log = cls(folder)
         os.makedirs(folder, 0o700)
+        if point:
+            log.point = point
+            log._mark(f"{POINT_MARK}{point}")
         log.begin_run(start_ns)
         return log
 
     @classmethod
-    def load(cls, folder: str, crashed_ns: int | None = None) -> UndoLog:
-        """Ends the run that a dead process left open; see end_run(). crashed_ns: when it died, if known."""
+    def load(cls, folder: str, crashed_ns: int | None = None, leaders: Iterable[UndoLog] = ()) -> UndoLog:
+        """Ends the run that a dead process left open; see end_run(). crashed_ns: when it died, if known.
+        leaders: see follow()."""
         log = cls(folder)
         try:
             if not os.path.exists(log._path):
@@ -99,10 +120,16 @@ class UndoLog:
                     file.truncate(text.rindex("\n") + 1)
         except ValueError as error:
             raise OSError(f"{log._path} is damaged: {error}") from error
+        log.record_bytes = len(text)
+        for entry in os.listdir(folder):
+            log.is_spare |= entry == SPARE_MARK
+            if entry.startswith(POINT_MARK):
+                log.point = Point.parse(entry.removeprefix(POINT_MARK))
         for original in log.changes.originals.values():
             log._copied_bytes += original.node.size * bool(original.copy)
             log._linked_bytes += original.node.size * bool(original.link)
         log.in_use = {path for path, name in log.changes.names.items() if name.in_use}
+        log.follow(leaders)
         is_same_crash = crashed_ns is not None and crashed_ns > horizon - HORIZON_NS
         log.end_run(min(horizon, crashed_ns) if crashed_ns and is_same_crash else horizon)
         return log
@@ -121,6 +148,7 @@ class UndoLog:
             self.changes.add(record)
         with open(self._path, "a") as file:
             size = file.write("".join(map(records.encode, changed)))  # ASCII
+        self.record_bytes += size
         appends.calls += 1
         appends.size += size
         self.extend_horizon()
@@ -131,6 +159,35 @@ class UndoLog:
 
     def remove(self) -> None:
         shutil.rmtree(self.folder, ignore_errors=True)  # the daemon removes what remains
+
+    # ---- spare logs ----
+
+    def _mark(self, name: str) -> None:
+        os.close(os.open(os.path.join(self.folder, name), os.O_CREAT | os.O_WRONLY, 0o600))
+
+    def set_spare(self, is_spare: bool) -> None:
+        if is_spare and not self.is_spare:
+            self._mark(SPARE_MARK)
+        elif self.is_spare and not is_spare:
+            os.unlink(os.path.join(self.folder, SPARE_MARK))
+        self.is_spare = is_spare
+
+    def is_led_by(self, other: UndoLog) -> bool:
+        return self.is_spare and not other.is_spare and other.time_ns > self.time_ns
+
+    def follow(self, logs: Iterable[UndoLog]) -> None:
+        """A spare log leaves close_except() to the later logs of the cell, and now copies what they found."""
+        for leader in filter(self.is_led_by, logs):
+            closed = []
+            for path in self.in_use & leader.changes.names.keys():
+                name, theirs = self.changes.names[path], leader.changes.names[path]
+                if theirs.obstacle == OTHER_WRITER:
+                    self.note_other_writer(path)
+                if not theirs.in_use:
+                    name.left, name.in_use = theirs.left, False
+                    closed.append(name)
+            self.in_use = self.in_use - {name.path for name in closed}
+            self._write(*closed)
 
     # ---- runs ----
 
@@ -150,11 +207,12 @@ class UndoLog:
         unread = (name for name in self.changes.names.values() if name.is_database and not name.left_digest)
         self._unread_databases = list(filter(self._is_small_database, unread))
 
-    def note_databases(self) -> None:
-        """Reading a database recovers its journal, which a log that has yet to end would take for a write."""
+    def note_databases(self, digest: Callable[[str], str]) -> None:
+        """Reading a database recovers its journal, which a log that has yet to end would take for a write.
+        digest: that of databases.py, with one cache for all logs."""
         names, self._unread_databases = self._unread_databases, []
         for name in names:
-            name.left_digest = databases.digest(name.path)
+            name.left_digest = digest(name.path)
         self._write(*names)
 
     @staticmethod
@@ -182,8 +240,8 @@ class UndoLog:
     def before_naming(self, path: str) -> Name:
         """The cell is about to give the path to something, or to link to its file."""
         name = self.changes.names.get(path)
-        if name is None and len(self.changes.names) >= NAMES_MAX:
-            name = Name(OVERFLOW, None, in_use=False, obstacle=f"the cell changed over {NAMES_MAX}")
+        if name is None and len(self.changes.names) >= self._names_max:
+            name = Name(OVERFLOW, None, in_use=False, obstacle=f"the cell changed over {self._names_max}")
             self._write(*[name] * (OVERFLOW not in self.changes.names))
             return name
         if name is None:
@@ -359,7 +417,7 @@ class UndoLog:
 
     def before_rename(self, source: str, target: str | None) -> None:
         """A folder's entries are recorded one by one. target: None if it is not followed."""
-        for suffix in _tree(source, NAMES_MAX + 1 - len(self.changes.names)):
+        for suffix in _tree(source, self._names_max + 1 - len(self.changes.names)):
             self.before_naming(source + suffix)
             if target is None:
                 self._keep_file(source + suffix)

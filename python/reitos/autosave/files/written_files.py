@@ -1,8 +1,9 @@
 """Follows the files that a running cell changes, and keeps an undo log for each of its savepoints.
 
 Logs are in DATA/undo/LINEAGE/CELL/EXECUTION-TIME. Every run of a cell writes to all the logs of that cell, so a
-savepoint survives a rerun that overwrites its files. They are removed when the cell finishes, or by the daemon
-with the notebook's last savepoint.
+savepoint survives a rerun that overwrites its files. The logs of a run's last savepoints are protected. Earlier
+ones, and all of a finished cell, are spare (spare_logs.py). The daemon removes what is left with the notebook's
+last savepoint.
 
 An audit event precedes each change, and the logs record what it would destroy. A heartbeat notes how the cell
 left the files that it has closed, so that a later change is known to be somebody else's. A log that cannot be
@@ -12,6 +13,7 @@ written is removed, which never fails the cell: `%reitos continue` then says tha
 from __future__ import annotations
 
 import contextlib
+import functools
 import glob
 import hashlib
 import os
@@ -25,15 +27,25 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos import _state
-from reitos.autosave.files import events, other_writers, reopening, skipping, unseen_changes, without_log
+from reitos.autosave.files import (
+    databases,
+    events,
+    other_writers,
+    reopening,
+    skipping,
+    spare_logs,
+    unseen_changes,
+    without_log,
+)
 from reitos.autosave.files.events import Change
 from reitos.autosave.files.kept_copies import KeptCopies
 from reitos.autosave.files.nodes import is_folder
 from reitos.autosave.files.plan import Plan, Planner
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
-from reitos.autosave.files.undo_log import UndoLog, file_time_barrier
+from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog, file_time_barrier
 from reitos.autosave.files.without_log import Written
+from reitos.autosave.timeline import Point
 from reitos.state.common import continue_options
 from reitos.state.common.notices import Notices
 from reitos.state.frames import NotResumable
@@ -45,6 +57,7 @@ LOGS_PER_EXECUTION = 3  # two savepoints, and one that is not durable yet
 INEXACT_LOGS = 2  # likewise, for its one inexact savepoint
 LOGS_PER_CELL = 6
 PATH_MAX = 4096
+EXPIRY_CHECK_S = 3600
 
 
 class WrittenFiles:
@@ -70,6 +83,7 @@ class WrittenFiles:
         self._recorded: set[Change] = set()  # opens since the last heartbeat, which all logs have
         self._closes = other_writers.CloseCounter()
         self._heartbeat_is_set = False
+        self._expiry_due = 0.0  # monotonic
 
     @contextlib.contextmanager
     def _exclusive(self) -> Iterator[None]:
@@ -81,12 +95,25 @@ class WrittenFiles:
                 self._is_inside = was_inside
 
     def _for_each_log(self, action: Callable[..., object], *args: object) -> None:
-        for log in list(self._logs):
+        """The protected logs come first, and so get the disk space."""
+        for log in sorted(self._logs, key=lambda log: log.is_spare):
+            if log not in self._logs:
+                continue
+            held_bytes = log.held_bytes
             try:
                 action(log, *args)
             except OSError:
                 self._log_error(f"cannot write the undo log {log.folder}")
                 self._remove([log])
+            if log.is_spare and log.held_bytes > held_bytes:
+                self._remove_surplus()
+
+    def _remove_surplus(self) -> None:
+        self._remove(spare_logs.find_surplus(self._logs))
+
+    def _make_spare(self, logs: list[UndoLog]) -> None:
+        self._for_each_log(lambda log: log.set_spare(log.is_spare or log in logs))
+        self._remove_surplus()
 
     def _remove(self, logs: list[UndoLog]) -> None:
         for log in logs:
@@ -94,18 +121,21 @@ class WrittenFiles:
             log.remove()
 
     def _load(self, pattern: str, crashed_ns: int | None = None) -> list[UndoLog]:
-        logs = []
-        for folder in sorted(glob.glob(pattern), key=lambda name: name.rpartition("-")[2]):
+        logs: list[UndoLog] = []
+        folders = glob.glob(pattern)
+        for folder in sorted(folders, key=lambda name: os.path.exists(os.path.join(name, SPARE_MARK))):
+            leaders = [log for log in logs if os.path.dirname(log.folder) == os.path.dirname(folder)]
             try:
-                logs.append(UndoLog.load(folder, crashed_ns))
+                logs.append(UndoLog.load(folder, crashed_ns, leaders))
             except OSError:
                 self._log_error(f"cannot read the undo log {folder}")
+        digest = functools.cache(databases.digest)
         for log in logs:
             try:
-                log.note_databases()
+                log.note_databases(digest)
             except OSError:
                 self._log_error(f"cannot write the undo log {log.folder}")
-        return logs
+        return sorted(logs, key=lambda log: log.time_ns)
 
     def on_crash(self, crashed_ns: int | None) -> None:
         """Call it before the notebook's variables are loaded, which may open their databases."""
@@ -114,9 +144,13 @@ class WrittenFiles:
 
     # ---- a running cell ----
 
-    def begin(self, source: str) -> None:
+    def begin(self, source: str, continued: str = "") -> None:
+        """continued: the key of an execution. Its logs stay where they are, though its code may differ now."""
         cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
         self._source, self._folder = source, os.path.join(self._root, self.lineage, cell)
+        if continued:
+            for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
+                self._folder = os.path.dirname(log)
         if os.path.exists(self._folder):
             with self._exclusive():
                 self._logs = self._load(glob.escape(self._folder) + "/*")
@@ -141,17 +175,32 @@ class WrittenFiles:
     def end(self, finished: bool) -> None:
         _state.watch_writes(None)
         with self._exclusive():
-            if self._logs and finished:
-                shutil.rmtree(self._folder, ignore_errors=True)  # the daemon removes what remains
-            elif self._logs:  # a buffer that is written later would count as another writer's
+            has_logs = bool(self._logs)
+            self._for_each_log(UndoLog.follow, self._logs)
+            if finished:
+                self._make_spare(self._logs)
+            if self._logs:  # a buffer that is written later would count as another writer's
                 in_use = {path for log in self._logs for path in log.in_use}
                 events.flush(in_use & events.open_for_writing())
                 self._note_other_writers(self._closes.closed_by_others())
                 self._for_each_log(UndoLog.end_run, file_time_barrier())
-                self._for_each_log(UndoLog.note_databases)
+                self._for_each_log(UndoLog.note_databases, functools.cache(databases.digest))
+            if has_logs and finished or time.monotonic() >= self._expiry_due:
+                self._expire_logs(has_logs and finished)
             self._logs = []
             self._recorded.clear()
             self._closes.stop()
+
+    def _expire_logs(self, has_finished: bool) -> None:
+        self._expiry_due = time.monotonic() + EXPIRY_CHECK_S
+        try:
+            if has_finished and self._logs:
+                spare_logs.mark_finished(self._folder)
+            elif has_finished:
+                shutil.rmtree(self._folder, ignore_errors=True)  # the daemon removes what remains
+            spare_logs.remove_expired(os.path.dirname(self._folder))
+        except OSError:
+            self._log_error("cannot remove the undo logs of finished cells")
 
     def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
         if os.getpid() != self._pid or not self._logs and event != "open":
@@ -253,13 +302,18 @@ class WrittenFiles:
                 self._set_heartbeat()
                 self._note_other_writers(self._closes.closed_by_others())
                 if any(log.in_use for log in self._logs):
-                    self._for_each_log(UndoLog.close_except, events.open_for_writing() | self._just_changed)
+                    self._for_each_log(self._close_except, events.open_for_writing() | self._just_changed)
+                self._remove_surplus()
                 self._for_each_log(UndoLog.release_links_if_short)
                 self._for_each_log(UndoLog.extend_horizon)
                 self._just_changed.clear()
                 self._recorded.clear()
         finally:
             self._lock.release()
+
+    def _close_except(self, log: UndoLog, paths: set[str]) -> None:
+        if not any(map(log.is_led_by, self._logs)):
+            log.close_except(paths)
 
     # ---- savepoints ----
 
@@ -271,38 +325,43 @@ class WrittenFiles:
         return {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
                 "signatures": {path: without_log.signature(path) for path in paths}}
 
-    def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True) -> None:
+    def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True,
+                  point: Point | None = None) -> None:
         """Call it once the savepoint is encoded, which flushes files. writers: see open_files.saved."""
         if continue_options.KEEP_FILES in continue_options.chosen():
             return
         folder = os.path.join(self._folder, written["log"])
         with self._exclusive():
             try:
-                log = self._create_log(folder, writers)
+                spare_logs.mark_unfinished(self._folder)
+                log = self._create_log(folder, writers, point)
             except OSError:
                 self._log_error(f"cannot write the undo log {folder}")
                 UndoLog(folder).remove()
                 return
             self._note_other_writers(self._closes.closed_by_others())
+            self._for_each_log(UndoLog.follow, self._logs)
             self._logs.append(log)
             for path in log.in_use:
                 self._closes.watch(path)
             self._note_other_writers(other_writers.held_by_others(log.in_use))
             self._recorded.clear()
-            own = [other for other in self._logs if other.folder.startswith(folder.rpartition("-")[0])]
+            protected = [other for other in self._logs if not other.is_spare]
+            own = [other for other in protected if other.folder.startswith(folder.rpartition("-")[0])]
             self._inexact = [other for other in self._inexact if other in own] + [log] * (not is_exact)
-            self._remove([other for other in own if other not in self._inexact][:-LOGS_PER_EXECUTION])
-            self._remove(self._inexact[:-INEXACT_LOGS])
-            self._remove(self._logs[:-LOGS_PER_CELL])
+            earlier = [other for other in own if other not in self._inexact][:-LOGS_PER_EXECUTION]
+            earlier += self._inexact[:-INEXACT_LOGS]
+            earlier += [other for other in protected if other not in earlier][:-LOGS_PER_CELL]
+            self._make_spare(earlier)
             self._set_heartbeat()
 
-    def _create_log(self, folder: str, writers: dict[str, bool]) -> UndoLog:
-        log = UndoLog.create(folder, file_time_barrier())
+    def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
+        log = UndoLog.create(folder, file_time_barrier(), point)
         opened = {os.path.realpath(path) for path in self._recent if self._is_followed(path)}
-        databases = set(filter(self._is_followed, events.open_databases()))
-        for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - databases):
+        connected = set(filter(self._is_followed, events.open_databases()))
+        for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
             log.hold(path, writers.get(path, False))
-        for path in databases:
+        for path in connected:
             self._before_connect(log, path)
         return log
 
@@ -313,19 +372,26 @@ class WrittenFiles:
         with self._exclusive():
             return reopening.locate(content, reversed(self._logs))
 
-    def rewind(self, written: Written, reopened: list[Reopened]) -> list[str]:
-        """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable."""
+    def rewind(self, written: Written, reopened: list[Reopened], goes_back: bool = False) -> list[str]:
+        """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable.
+        goes_back: the cell may not produce its later files again, so those that stay are copied."""
         folder, writers = os.path.join(self._folder, written["log"]), [file for file in reopened if file.writes]
         with self._exclusive():
             log = next((log for log in self._logs if log.folder == folder), None)
             changes = log.changes if log else without_log.changes_since(written, writers)
             try:
+                spare_logs.mark_unfinished(self._folder)
+                if log:  # its savepoint is the run's last again
+                    log.set_spare(False)
+                    self._logs.sort(key=lambda other: other is log)
                 plan = self._plan(changes, folder)
                 leaving = {path for path, node in plan.vacate.items() if is_folder(node)}
                 kept = KeptCopies(leaving, {*changes.places[LISTED], *changes.names}, self._source)
                 rewind = Rewind(plan, changes, folder, kept, self._record)
                 self._begin_run()
                 rewind.run()
+                if goes_back and continue_options.KEEP_FILES not in continue_options.chosen():
+                    rewind.copy_later_files()
                 for file in reopened:
                     reopening.bind(file, self._root)
             except OSError as error:

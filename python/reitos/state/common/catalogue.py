@@ -27,6 +27,7 @@ TEXTS = {
     "ended-shut-down": "The kernel was shut down",
     "ended-unknown": "The kernel stopped",
     "flush-failed": "Cannot flush {files}: {why}",
+    "going-back-unrecorded": "Going back was not recorded ({why}), so the later variables may be pruned. Until the next savepoint, continue with `%reitos continue {version}`.",
     "gpu-data-destroyed": "{error} has destroyed the GPU's data. Restart the kernel, then run `%reitos checkout head` before any other cell.\nVariables with GPU data return as last saved before the error. Others are still saved.",
     "gpu-hidden": "cuda:{visible} is hidden and not counted, because this host's GPUs are shared. To use all {installed}, run the cell again with `%%reitos gpu={installed}` as its first line.",
     "job-detection-off": "Only cells with a request get a GPU job: {why}. Restart the server.",
@@ -72,4 +73,5 @@ TEXTS = {
     "variable-missing": "{name} is missing: {why}.",
     "variable-not-in-version": "Cannot restore {name} from version {version}: {why}. No variable was replaced.",
     "variable-restored": "Restored {names} from version {version}.",
+    "went-back": "This goes back in the run. Its later variables stay in {places}.",
 }

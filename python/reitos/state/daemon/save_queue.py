@@ -108,8 +108,10 @@ class SaveQueue:
             self.drop(save.seq, "its file descriptor was closed by the notebook")
             return
         message = {"op": "save", "seq": save.seq, "covered": save.covered, "streamed": save.streamed}
-        if save.cell.autosave_names:
+        if save.cell.autosave or save.cell.autosave_names:
             message.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
+        if save.cell.timeline_name:
+            message["timeline"] = save.cell.timeline_name
         if save.cell.unchanged:
             message["unchanged"] = True
         if save.base is not None:

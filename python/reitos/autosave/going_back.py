@@ -1,0 +1,77 @@
+"""Makes an earlier savepoint the last of its run, and keeps the later results.
+
+It happens once the savepoint and its files are in place, so a refusal changes nothing. The run is unfinished
+from then on, and continues from that savepoint even if it fails before its next one. The savepoint that was
+the last stays protected until the run finishes. The variables of a run that had finished get a tag: they may
+exceed the size limit of the history, and would then be pruned at once.
+
+If the daemon does not answer, the cell still continues, and the notice says what is not protected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from reitos.autosave.execution import left_name, savepoint_names
+from reitos.state.common.messages import message
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import Refusal
+
+Ask = Callable[..., tuple[dict[str, Any], list[int]]]
+
+TAG = "before-going-back"
+SAVES_MAX = 10  # that loading a savepoint can add to the log
+
+
+class GoingBack:
+    """`log`: the daemon's answer when the savepoint `version` was chosen, with the newest version."""
+
+    def __init__(self, ask: Ask, version: int, log: dict[str, Any]) -> None:
+        self._ask, self._version, self._log = ask, version, log
+        self.is_done = False
+
+    def complete(self, key: str, name: str) -> str:
+        """name: the one of savepoint_names(key) that the savepoint takes. Returns a notice."""
+        assert name in savepoint_names(key)
+        self.is_done = True
+        try:
+            log = self._ask("log", limit=SAVES_MAX)[0]
+            present = self._find_present(log)
+            last = self._move_names(log.get("autosaves") or {}, key, name)
+            if present and not last:
+                self._ask("tag", name=TAG, version=present)
+        except (Refusal, Closed) as error:
+            return message("going-back-unrecorded", why=error, version=self._version)
+        places = []
+        if present:
+            places.append(f"version {present}" + f" (tag {TAG})" * (not last))
+        if last:
+            places.append(f"savepoint {last}")
+        return message("went-back", places=" and ".join(places) or "the log")
+
+    def _find_present(self, log: dict[str, Any]) -> int | None:
+        """The version of the variables before the command. Loading first saves what had changed in them."""
+        present: int | None = self._log["head"]
+        newest = max((entry["version"] for entry in self._log["versions"]), default=0)
+        for entry in reversed(log["versions"]):
+            if entry["version"] > newest and entry["parent"] == present and "autosave" not in entry:
+                present = entry["version"]
+        return present
+
+    def _move_names(self, names: dict[str, int], key: str, name: str) -> int:
+        """Returns the run's last savepoint, or 0 if it had finished. Each step leaves it continuable."""
+        own = [each for each in savepoint_names(key) if each in names]
+        last = max((names.get(each, 0) for each in (*own, left_name(key))), default=0)
+        if last:
+            try:
+                self._ask("autosave", name=left_name(key), version=last)
+            except Refusal as error:
+                if not error.is_absence:
+                    raise
+                last = 0  # it has expired, or was erased
+        self._ask("autosave", name=name, version=self._version)
+        for other in own:
+            if other != name:
+                self._ask("autosave", name=other)
+        return last

@@ -1,0 +1,58 @@
+/** An automatic savepoint in the history panel: how far its cell had come, and Continue from Here. */
+import { Button } from '@jupyterlab/ui-components';
+import React from 'react';
+
+import { formatTime } from '../../common/format';
+import { reportFailure } from './actions';
+import { requestKernel, type SavepointDetails, type Version } from './api';
+import { continueCell } from './continue';
+import type { StatusMonitor } from './monitor';
+import { Note } from './note';
+
+const MAX_SOURCE_CHARACTERS = 2000; // as in continue.ts
+/** As in python/reitos/resource_requests.py: the first line that is not blank or a comment. */
+const REQUEST = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*((?:%%reitos|%reitos[ \t]+(?:need|hold))\b.*)/i;
+
+/** Earlier releases recorded only the start of the cell, and its duration. */
+export function savepointTime({ autosave, started, seconds }: Version): string {
+  if (autosave?.time) return formatTime(autosave.time);
+  return started ? formatTime(new Date(Date.parse(started) + 1000 * (seconds ?? 0)).toISOString()) : '';
+}
+
+async function continueFrom(monitor: StatusMonitor, version: number, details: SavepointDetails): Promise<void> {
+  const { kernel, panel } = monitor;
+  if (!kernel || !panel) throw new Error('The notebook has no kernel.');
+  const { cell, cell_id } = await requestKernel<{ cell: { source: string }; cell_id?: string }>(
+    kernel.id, `versions?what=show&version=${version}`
+  );
+  const lines = [REQUEST.exec(cell.source)?.[1], `%reitos continue ${version}${details.inexact ? ' --inexact' : ''}`];
+  await continueCell(panel, {
+    command: lines.filter(Boolean).join('\n'),
+    source: [...cell.source].slice(0, MAX_SOURCE_CHARACTERS).join(''),
+    where: details.where,
+    resumable: true,
+    cell_id
+  });
+}
+
+interface Props {
+  monitor: StatusMonitor;
+  version: number;
+  details: SavepointDetails;
+}
+
+export function ContinueFromHere({ monitor, version, details }: Props): JSX.Element {
+  if (!details.resumable && !details.inexact) return <Note>The cell cannot continue from here because {details.obstacle}.</Note>;
+  const isBusy = monitor.status?.state === 'busy';
+  const onClick = () => reportFailure('Cannot continue', continueFrom(monitor, version, details)).then(() => monitor.refresh());
+  return (
+    <>
+      <p className="reitos-Continue-from">
+        <Button small disabled={isBusy} title={isBusy ? 'Pause or interrupt the running cell first' : details.where} onClick={onClick}>
+          Continue from Here
+        </Button>
+      </p>
+      {details.inexact && <Note>Results may differ because {details.obstacle}.</Note>}
+    </>
+  );
+}
