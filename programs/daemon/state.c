@@ -171,7 +171,8 @@ static int read_question(struct http_req *r, json_t **ret, struct err *e)
 static int changes(const json_t *question)
 {
     const char *what = json_get_str(question, "what", "");
-    return !strcmp(what, "tag") || !strcmp(what, "branch") || !strcmp(what, "forget") || !strcmp(what, "autosave");
+    return !strcmp(what, "tag") || !strcmp(what, "branch") || !strcmp(what, "forget") ||
+           !strcmp(what, "autosave");
 }
 
 static struct ask_call *ask_new(struct gw *gw, struct http_req *r)

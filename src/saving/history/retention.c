@@ -459,10 +459,9 @@ static unsigned char *find_pinned(const struct run *r, const struct family *f, b
     pinned[newest] = !f->v[newest].autosave && (ended_runs || !is_transient(r, f->lineage));
     for (size_t i = f->n; i-- > 0;) {
         bool counts_runs = ended_runs || f->v[i].time_us < r->conf.limit.runs_since_us;
-        pinned[i] = pinned[i] || f->v[i].keep ||
-                    is_pinned(r, f->lineage, f->v[i].number, counts_runs) ||
-                    is_current_autosave(r, f, &f->v[i]) ||
-                    (ended_runs && timeline_point(r, f, &f->v[i]));
+        pinned[i] =
+            pinned[i] || f->v[i].keep || is_pinned(r, f->lineage, f->v[i].number, counts_runs) ||
+            is_current_autosave(r, f, &f->v[i]) || (ended_runs && timeline_point(r, f, &f->v[i]));
         const struct version_ref *parent = version_ref_find(f->v, i, f->v[i].parent);
         if (pinned[i] && (f->v[i].coalesced || f->v[i].autosave) && parent)
             pinned[parent - f->v] = 1;
@@ -680,14 +679,14 @@ static struct history_item point_item(const struct run *r, const struct family *
                                       const size_t *positions)
 {
     const struct version_ref *v = &f->v[i], *parent = version_ref_find(f->v, i, v->parent);
-    return (struct history_item){
-        .body = v->body,
-        .lineage = positions[0],
-        .time_us = v->time_us,
-        .rank = RANK_TIMELINE,
-        .excess = true,
-        .spacing = timeline_spacing(timeline_point(r, f, v)),
-        .parent_distance = parent ? positions[i] - positions[parent - f->v] : 0};
+    return (struct history_item){.body = v->body,
+                                 .lineage = positions[0],
+                                 .time_us = v->time_us,
+                                 .rank = RANK_TIMELINE,
+                                 .excess = true,
+                                 .spacing = timeline_spacing(timeline_point(r, f, v)),
+                                 .parent_distance =
+                                     parent ? positions[i] - positions[parent - f->v] : 0};
 }
 
 static void add_items(struct run *r, const struct family *f)
@@ -710,10 +709,10 @@ static void add_items(struct run *r, const struct family *f)
         int exempt = !counts || f->v[i].time_us < r->conf.limit.since_us;
         struct history_item *item = &r->items[positions[i]];
         *item = (struct history_item){.body = f->v[i].body,
-                                                                   .lineage = first,
-                                                                   .time_us = f->v[i].time_us,
-                                                                   .rank = ranks[i],
-                                                                   .exempt = exempt};
+                                      .lineage = first,
+                                      .time_us = f->v[i].time_us,
+                                      .rank = ranks[i],
+                                      .exempt = exempt};
         if (is_only_point(r, f, i, kept))
             *item = point_item(r, f, i, positions);
         item->is_overdue = is_overdue;
@@ -729,12 +728,12 @@ static uint64_t limit_of_timelines(const struct run *r)
     return is_explicit || r->conf.lineages->node ? r->conf.limit.bytes : 0;
 }
 
-/* The packs of pruned points may be too full to be rewritten otherwise. */
+/* Points keep the packs around them too full to be rewritten otherwise. */
 static bool must_compact_points(const struct run *r)
 {
-    bool is_short = r->space.is_refused || r->space.stored > r->space.total / 4 * 3;
+    bool is_short = r->space.is_refused || r->space.stored > r->space.total / 3 * 2;
     for (size_t i = 0; i < json_array_size(r->keys) && is_short; i++)
-        if (r->items[i].rank == RANK_TIMELINE && r->items[i].excess)
+        if (r->items[i].rank == RANK_TIMELINE && (r->items[i].excess || r->conf.only_budget))
             return true;
     return false;
 }

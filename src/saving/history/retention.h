@@ -10,7 +10,8 @@
  * unfinished execution, and otherwise for RETENTION_AUTOSAVE_US. Only the space budget
  * (history/budget.h) removes the latest state of a closed notebook, which includes those autosaves.
  * Earlier autosaves stay while they are in the timeline of such an execution, or of one that has
- * just finished, and fit (history/timeline_space.h). Undo logs follow the autosaves (history/undo_logs.h).
+ * just finished, and fit (history/timeline_space.h). Undo logs follow the autosaves
+ * (history/undo_logs.h).
  *
  * A lineage with a damaged record keeps all its versions, and the others are pruned as usual. If
  * the record named a chunk, the collection frees only what this run has pruned.

@@ -13,8 +13,8 @@
 #include "history/forget.h"
 #include "history/lineage_own.h"
 #include "history/statecodes.h"
-#include "history/version_names.h"
 #include "history/timeline.h"
+#include "history/version_names.h"
 #include "mirror/mirror.h"
 #include "state/tree.h"
 #include "state/version.h"
@@ -731,7 +731,7 @@ static const struct {
                  {"why", do_why},         {"verify", do_verify}, {"checkout", do_checkout},
                  {"tag", NULL},           {"branch", NULL},      {"history", do_history},
                  {"sharing", do_sharing}, {"cells", do_cells},   {"forget", NULL},
-                 {"flush", do_flush}, {"autosave", NULL}};
+                 {"flush", do_flush},     {"autosave", NULL}};
 
 static void work(void *arg)
 {

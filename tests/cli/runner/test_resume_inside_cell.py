@@ -48,7 +48,7 @@ def test_run_continues_inside_the_cell(cli, stop, first_cell):
     assert streams.count("2\n") == 1
     assert "error" not in [output["output_type"] for output in long_cell["outputs"]]
     assert (text_of(last), last["execution_count"]) == ("29\n", 3 - first_cell)
-    assert not json.loads(cli("log", "a.out.ipynb", "--json").out)["autosaves"]
+    assert not json.loads(cli("log", "a.out.ipynb", "-o", "json").out)["autosaves"]
     assert f"after cell {3 - first_cell}" in cli("run", "a.ipynb", "--resume").err
 
 

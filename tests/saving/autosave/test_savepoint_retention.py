@@ -33,4 +33,9 @@ def test_savepoint_is_offered_after_a_holiday_and_its_undo_logs_go_last(tmp_path
         collect_garbage(other)
         assert logs.is_dir()
         nb.server.stop_kernel(nb.kid)
+        collect_garbage(other)
+        assert logs.is_dir()  # for the timeline
+        daemon.stop()
+        clock.later(2 * 86400)
+        other = Opened(daemon.start(), other.name)
         wait_until(lambda: collect_garbage(other) or not any(logs.parent.iterdir()), "the removal of the logs")

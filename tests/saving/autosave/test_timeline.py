@@ -62,7 +62,7 @@ def test_finished_run_keeps_a_thinned_series_and_its_logs(nb):
     marks = Path(nb.d.data, "undo", nb.log()["lineage"]).glob("*/*/point-*")
     assert sorted(int(mark.name.rpartition("-")[2]) for mark in marks) == kept
     assert nb.autosaves() == []
-    assert "Nothing to continue" in nb.run("%reitos continue").text
+    assert "Nothing to continue" in nb.run("%reitos continue", "error").text
 
 
 def test_logs_show_time_counters_and_output_without_secrets(nb):
@@ -155,10 +155,10 @@ def test_timeline_gives_way_to_versions(option):
         nb.run(loop("data = os.urandom(2 << 20)", steps=32))
         nb.calm()
         collect_garbage(nb)
-        assert "not saved" not in str(nb.text("%reitos show head"))
+        assert "data" in nb.saved_names("head")
         assert versions <= {each["version"] for each in nb.log()["versions"]}
-        assert 2 <= len(nb.timeline()) <= 5
+        assert 2 <= len(nb.timeline()) <= 6  # of 14; the last shares its data with the result
         nb.run("more = os.urandom(26 << 20)")
         wait_until(lambda: nb.run("pass") and "more" in nb.saved_names("head"), "the large save")
         collect_garbage(nb)
-        assert len(nb.timeline()) <= 1
+        assert len(nb.timeline()) <= 2

@@ -410,11 +410,11 @@ static void test_undo_logs(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_recent_stay),     cmocka_unit_test(test_newest_stay),
-        cmocka_unit_test(test_thinned),         cmocka_unit_test(test_pinned_stay),
-        cmocka_unit_test(test_stable),          cmocka_unit_test(test_one_at_a_time),
-        cmocka_unit_test(test_deleted),         cmocka_unit_test(test_latest_savepoints_stay),
-        cmocka_unit_test(test_damaged_records), cmocka_unit_test(test_undo_logs),
+        cmocka_unit_test(test_recent_stay),      cmocka_unit_test(test_newest_stay),
+        cmocka_unit_test(test_thinned),          cmocka_unit_test(test_pinned_stay),
+        cmocka_unit_test(test_stable),           cmocka_unit_test(test_one_at_a_time),
+        cmocka_unit_test(test_deleted),          cmocka_unit_test(test_latest_savepoints_stay),
+        cmocka_unit_test(test_damaged_records),  cmocka_unit_test(test_undo_logs),
         cmocka_unit_test(test_timelines_expire),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
