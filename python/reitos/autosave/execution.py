@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.obstacles import Inexact
-from reitos.autosave.timeline import Point, Timeline
 from reitos.autosave.transcript import Transcript
-from reitos.state.common.record import Savepoint, moment
 from reitos.state.common import native_files
+from reitos.state.common.record import Savepoint, moment
+from reitos.state.common.timeline import Point, Timeline
 from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
 

@@ -25,7 +25,6 @@ autosave_files = files(
   'savepoints.py',
   'schedule.py',
   'service.py',
-  'timeline.py',
   'transcript.py',
   'watcher.py',
 )

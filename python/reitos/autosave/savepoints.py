@@ -13,9 +13,9 @@ from reitos.autosave.execution import Execution, key_of, left_name, savepoint_na
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.merge import markers
 from reitos.autosave.going_back import Ask, GoingBack
-from reitos.autosave.timeline import Point
 from reitos.autosave.transcript import Transcript
 from reitos.state.common import continue_options
+from reitos.state.common.timeline import Point
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.objects import open_files
@@ -72,7 +72,8 @@ class Autosave:
         return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
                    shown["autosave"]["where"], shown["autosave"]["obstacle"],
                    saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name or key,
-                   max(earlier, default=None), shown.get("cell_id", ""), shown["autosave"].get("gpu_job", False),
+                   max(earlier, default=None), shown.get("cell_id", ""),
+                   shown["autosave"].get("gpu_job", False),
                    inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None,
                    is_earlier=not name, point=point, log=log)
 

@@ -5,7 +5,7 @@
 
 #include "base/alloc.h"
 
-#define SPACINGS_KEPT 6 /* as in python/reitos/autosave/timeline.py */
+#define SPACINGS_KEPT 6 /* as in python/reitos/state/common/timeline.py */
 #define NAME_BYTES_MAX 80
 #define ORDINAL_MAX ((uint64_t)1 << 40)
 

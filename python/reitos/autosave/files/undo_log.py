@@ -34,8 +34,8 @@ from reitos.autosave.files.records import (
     Place,
     Run,
 )
-from reitos.autosave.timeline import Point
 from reitos.state.common import file_prefix
+from reitos.state.common.timeline import Point
 
 COPIES_BYTES_MAX = 256 << 20  # per log
 NAMES_MAX, SPARE_NAMES_MAX = 100_000, 1000

@@ -45,9 +45,9 @@ from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog, file_time_barrier
 from reitos.autosave.files.without_log import Written
-from reitos.autosave.timeline import Point
 from reitos.state.common import continue_options
 from reitos.state.common.notices import Notices
+from reitos.state.common.timeline import Point
 from reitos.state.frames import NotResumable
 from reitos.state.objects.open_files import Content, Reopened
 

@@ -24,6 +24,7 @@ state_files = files(
   'restored.py',
   'stored_names.py',
   'tensor_bytes.py',
+  'timeline.py',
   'timers.py',
   'visibility.py',
 )

@@ -34,7 +34,7 @@ class Cell:
     unchanged = False  # it changed no variable, so it does not displace another kernel's state as the latest
     autosave = False   # it does not become the kernel's current version (reitos.autosave)
     autosave_names = {}  # {name: whether it refers to this version from now on, or is removed}
-    timeline_name = ""  # of an autosave: reitos.autosave.timeline
+    timeline_name = ""  # of an autosave: reitos.state.common.timeline
 
     def __init__(self, source, began, result, shell):
         ended = time.time(), time.monotonic()
