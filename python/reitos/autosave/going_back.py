@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.autosave.execution import left_name, savepoint_names
+from reitos.autosave.merge import markers
 from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -21,14 +22,14 @@ from reitos.state.daemon.link import Refusal
 Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 
 TAG = "before-going-back"
-SAVES_MAX = 10  # that loading a savepoint can add to the log
+VERSIONS_SEARCHED = 200
 
 
 class GoingBack:
-    """`log`: the daemon's answer when the savepoint `version` was chosen, with the newest version."""
+    """To the savepoint `version`."""
 
-    def __init__(self, ask: Ask, version: int, log: dict[str, Any]) -> None:
-        self._ask, self._version, self._log = ask, version, log
+    def __init__(self, ask: Ask, version: int) -> None:
+        self._ask, self._version = ask, version
         self.is_done = False
 
     def complete(self, key: str, name: str) -> str:
@@ -36,7 +37,7 @@ class GoingBack:
         assert name in savepoint_names(key)
         self.is_done = True
         try:
-            log = self._ask("log", limit=SAVES_MAX)[0]
+            log = self._ask("log", limit=VERSIONS_SEARCHED)[0]
             present = self._find_present(log)
             last = self._move_names(log.get("autosaves") or {}, key, name)
             if present and not last:
@@ -48,15 +49,19 @@ class GoingBack:
             places.append(f"version {present}" + f" (tag {TAG})" * (not last))
         if last:
             places.append(f"savepoint {last}")
-        return message("went-back", places=" and ".join(places) or "the log")
+        return message("went-back", places=" and ".join(places) or "the versions of `%reitos log`")
 
-    def _find_present(self, log: dict[str, Any]) -> int | None:
-        """The version of the variables before the command. Loading first saves what had changed in them."""
-        present: int | None = self._log["head"]
-        newest = max((entry["version"] for entry in self._log["versions"]), default=0)
-        for entry in reversed(log["versions"]):
-            if entry["version"] > newest and entry["parent"] == present and "autosave" not in entry:
+    def _find_present(self, log: dict[str, Any]) -> int:
+        """The marker that holds the variables from before this savepoint was opened or continued, or 0."""
+        entries = {entry["version"]: entry for entry in log["versions"]}
+        entry, present = entries.get(log["head"]), 0
+        while entry and entry["version"] > self._version:
+            if marker := markers.read(entry):
+                is_earlier_attempt = marker.verb == markers.CONTINUE and entry["version"] != log["head"]
+                if marker.savepoint != self._version or is_earlier_attempt:
+                    break
                 present = entry["version"]
+            entry = entries.get(entry["parent"])
         return present
 
     def _move_names(self, names: dict[str, int], key: str, name: str) -> int:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from reitos import resource_requests
 from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, left_name, savepoint_names
 from reitos.autosave.files.written_files import WrittenFiles
-from reitos.autosave.merge import markers
 from reitos.autosave.going_back import Ask, GoingBack
+from reitos.autosave.merge import markers
 from reitos.autosave.transcript import Transcript
 from reitos.state.common import continue_options
 from reitos.state.common.timeline import Point
@@ -50,7 +50,6 @@ class Autosave:
     later: Autosave | None = None  # an inexact savepoint of the same execution
     is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
     point: Point | None = None  # in the timeline, if it is the last of its series
-    log: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)  # when it was read
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -60,7 +59,7 @@ class Autosave:
         started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00"))
         saved = (started + datetime.timedelta(seconds=shown["seconds"])).astimezone()
         same_day = saved.date() == datetime.date.today()
-        log = ask("log", limit=1)[0]
+        log = ask("log", limit=0)[0]
         names, timeline = log.get("autosaves") or {}, log.get("timeline") or {}
         point_name = next((name for name in timeline if timeline[name] == version), "")
         key = key_of(next((name for name in names if names[name] == version), point_name))
@@ -75,7 +74,7 @@ class Autosave:
                    max(earlier, default=None), shown.get("cell_id", ""),
                    shown["autosave"].get("gpu_job", False),
                    inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None,
-                   is_earlier=not name, point=point, log=log)
+                   is_earlier=not name, point=point)
 
     def accepting_inexact(self) -> Autosave:
         """What `--inexact` continues from."""
@@ -214,7 +213,7 @@ class Savepoints:
         if continued:
             self._offered_before = self.offered
             if continued.is_earlier:
-                execution.going_back = GoingBack(self._link.ask, continued.version, continued.log)
+                execution.going_back = GoingBack(self._link.ask, continued.version)
             elif continued.point:
                 execution.timeline.extend(continued.point, is_exact=not continued.inexact)
             self.offered, open_files.reopening = continued, open_files.Reopening(self.files.locate)

@@ -102,6 +102,30 @@ def test_going_back_in_a_finished_run_keeps_its_variables_and_files(nb):
     assert nb.value("seen") == str(steps("first", 9))
 
 
+def test_going_back_keeps_a_later_setting_and_can_go_forward_again(nb):
+    nb.run("rate = 1")
+    nb.run(loop("seen[-1] = rate", "Path('best').write_text(str(seen))"))
+    nb.run("rate = 2")
+    last = after_step(nb, 7)
+    go_back(nb, 3)
+    assert nb.value("seen") == str([1] * 4 + [2] * 5)
+    nb.run("rate = 3")
+    assert "Files returned" in nb.shown(nb.run(f"%reitos continue {last}"))
+    assert nb.value("seen") == str([1] * 8 + [3])
+    assert {path.read_text() for path in nb.folder.glob("best*")} == {
+        str([1] * 9), str([1] * 4 + [2] * 5), str([1] * 8 + [3])}
+
+
+def test_tag_has_the_variables_from_before_the_savepoint_was_opened(nb):
+    nb.run(loop())
+    nb.run(f"%reitos open {after_step(nb, 3)}")
+    (nb.folder / "mode").write_text("second")
+    nb.run("%reitos continue")
+    assert nb.value("seen") == str(steps("first", 4) + steps("second", 4, 9))
+    nb.run("%reitos checkout before-going-back")
+    assert nb.value("seen") == str(steps("first", 9))
+
+
 def test_files_that_cannot_return_are_copied_before_the_cell_overwrites_them(nb):
     nb.run(loop("subprocess.run(['sh', '-c', f'echo {seen[-1]} > weights'])"))
     notice = go_back(nb, 3)
