@@ -201,7 +201,9 @@ const identify = (step: Step) => step.ownVersion ?? step.version;
 function History({ kernel, monitor }: KernelProps): JSX.Element {
   const [limit, setLimit] = useState(PAGE_VERSIONS);
   const [chosen, setChosen] = useState<number>();
-  const revision = `${monitor.revision} ${monitor.status?.versions?.version} ${monitor.error}`;
+  const { versions, report } = monitor.status ?? {};
+  const progress = report?.running && JSON.stringify([report.running, versions?.pending]); // a savepoint moves no head
+  const revision = `${monitor.revision} ${versions?.version} ${progress} ${monitor.error}`;
   const { value, error } = useQuery<Log>(kernel.id, `limit=${limit}`, revision);
   const log = value && { ...value, versions: foldIdleSaves(value.versions, value.head) };
   if (log?.count === 0 || (error instanceof HttpError && error.status === 404)) return NO_VERSIONS;
