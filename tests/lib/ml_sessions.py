@@ -7,7 +7,9 @@ from waiting import scaled, wait_until
 
 REPORTED = {case["name"]: (case["cells"], case["check"])
             for case in json.loads((REPO / "tests/lib/data/ml-training.json").read_text())}
-PRELOAD = "numpy,torch,torch._dynamo,transformers.trainer,transformers.models.gpt2.modeling_gpt2"
+# A zygote rejects Transformers, whose import uses the shell, and pandas, whose Arrow starts a thread. Each
+# rejection makes it start again and import PyTorch once more.
+PRELOAD = "numpy,torch,torch._dynamo"
 ENVIRONMENT = {"OMP_NUM_THREADS": "1", "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1",
                "MLFLOW_DISABLE_TELEMETRY": "true"}
 
