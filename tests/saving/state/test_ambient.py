@@ -260,6 +260,23 @@ print(mark.import_module("colorsys").__name__)
         "endless was not imported within 0.2 s", "endless was not imported in time", "colorsys"]
 
 
+def test_an_import_gets_two_minutes_by_default(tmp_path):
+    """The module reads the armed timer, so that the test need not wait for it."""
+    (tmp_path / "timed.py").write_text("import signal\nleft_s, _ = signal.getitimer(signal.ITIMER_REAL)")
+    done = python("-c", """
+import os, signal, sys, time
+from reitos.state.common import mark
+mark.mark = mark.Mark("", False)
+sys.path.insert(0, os.getcwd())
+started = time.monotonic()
+left_s = mark.import_module("timed").left_s
+print(left_s, time.monotonic() - started, signal.getitimer(signal.ITIMER_REAL)[0])
+""", cwd=tmp_path)
+    left_s, elapsed_s, afterwards_s = map(float, done.stdout.split())
+    assert 119.9 - elapsed_s <= left_s <= 120
+    assert afterwards_s == 0
+
+
 def test_what_metaclasses_of_libraries_remember(tmp_path):
     """Also where they keep a class by other weak references: nothing would be saved if one were in the way."""
     (tmp_path / "lib.py").write_text("""
