@@ -10,8 +10,8 @@ cd "$(dirname "$0")/.."
 light_stages="light-setup style unit light-integration"
 heavy_stages="setup lint docs integration linux thirdparty sanitize fuzz serial e2e"
 extended_stages="extended-setup extended-unit extended-fuzz extended-integration extended-serial
-    extended-linux extended-kubernetes extended-thirdparty extended-e2e extended-pythons
-    extended-oldest extended-aarch64"
+    extended-shuffled extended-linux extended-kubernetes extended-thirdparty extended-e2e
+    extended-pythons extended-oldest extended-aarch64"
 gpu_stages="gpu-detect gpu-setup gpu-integration"
 changed_stages="changed-tests changed-scenarios"
 results=build/check

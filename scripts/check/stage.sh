@@ -172,7 +172,11 @@ stage_fuzz() {
 }
 
 stage_serial() {
-    run_pytest "$stage" -m "serial and not extended"
+    status=0
+    workers=$(((workers + 1) / 2)) # one per core, so that no node waits long for the CPU
+    run_parallel "$stage-multinode" -m "multinode and not extended" || status=1
+    run_pytest "$stage" -m "serial and not multinode and not extended" || status=1
+    return "$status"
 }
 
 stage_e2e() {
@@ -221,6 +225,11 @@ stage_extended_integration() {
 
 stage_extended_serial() {
     run_pytest "$stage" -m "extended and serial"
+}
+
+stage_extended_shuffled() {
+    seed=${SHUFFLE_SEED:-1}
+    run_parallel "$stage" --shuffle="$seed" -m "sharing and not serial and not linux and not extended"
 }
 
 stage_extended_linux() {

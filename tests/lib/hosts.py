@@ -2,10 +2,10 @@
 its own address for the cluster, and one by which the test reaches it, so that it can be cut off from the others
 while a page is still connected to it."""
 
-import itertools
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 
@@ -14,7 +14,23 @@ from cluster import Cluster
 from daemon import BUILD, Daemon, signal_processes
 from waiting import DEADLINE, wait_until
 
-numbers = itertools.count(os.getpid() % 200)
+
+def claim_numbers():
+    """Numbers for subnets and interfaces. The name of a socket keeps each from other test processes."""
+    claims = []
+    for step in range(250):
+        number = (os.getpid() + step) % 250  # a killed run may have left its interfaces behind
+        claim = socket.socket(socket.AF_UNIX)
+        try:
+            claim.bind(f"\0reitos-test-network-{number}")
+        except OSError:
+            claim.close()
+            continue
+        claims.append(claim)
+        yield number
+
+
+numbers = claim_numbers()
 
 
 def ip(*words):
@@ -116,7 +132,7 @@ class Hosts:
     """n hosts, each with a member of etcd, that serve one folder."""
 
     def __init__(self, n=3, **options):
-        self.net, self.home = next(numbers) % 250, tempfile.mkdtemp(prefix="reitos-hosts-")
+        self.net, self.home = next(numbers), tempfile.mkdtemp(prefix="reitos-hosts-")
         self.root = f"{self.home}/root"
         os.mkdir(self.root)
         add_bridges(self.net)

@@ -11,6 +11,7 @@ from failure_report import FailureReport
 from gpu_lab import GpuLab
 from ledger import Ledger
 from longest_first import LongestFirst
+from shuffled import Shuffled, shares_a_fixture
 from time_profile import TimeProfile
 from waiting import TIME_SCALE, scaled
 
@@ -27,6 +28,7 @@ LIGHT_TESTS = set((Path(__file__).parents[1] / "light.txt").read_text().splitlin
 def pytest_addoption(parser):
     parser.addoption("--durations-file", help="write the wall and CPU seconds of each test to this file")
     parser.addoption("--longest-first", metavar="HISTORY", help="order the files by the durations in this file")
+    parser.addoption("--shuffle", metavar="SEED", help="reorder the files, and the tests of each")
     parser.addoption("--ledger", help="skip the test files that this file lists, and add those that pass")
     parser.addoption("--ledger-stage", default="pytest", help="the stage whose lines of the ledger apply")
     parser.addoption("--ledger-commit", default="unknown", help="the commit to record in the ledger")
@@ -39,6 +41,8 @@ def pytest_configure(config):
         config.pluginmanager.register(TimeProfile(config, path))
     if path := config.getoption("--longest-first"):
         config.pluginmanager.register(LongestFirst(config, path))
+    if seed := config.getoption("--shuffle"):
+        config.pluginmanager.register(Shuffled(seed))
     if path := config.getoption("--ledger"):
         stage, commit = config.getoption("--ledger-stage"), config.getoption("--ledger-commit")
         config.pluginmanager.register(Ledger(config, path, stage, commit))
@@ -59,12 +63,16 @@ def pytest_collection_modifyitems(items):
     """Cluster tests are serial: a node that is starved of CPU looks like a failed one."""
     for item in items:
         if CLUSTER_TESTS in item.path.parents:
+            item.add_marker(pytest.mark.multinode)
+        if item.get_closest_marker("multinode"):
             item.add_marker(pytest.mark.serial)
         if KUBERNETES_TESTS in item.path.parents:  # the first one also waits for the wheel and the image
             for marker in pytest.mark.kubernetes, pytest.mark.extended, pytest.mark.timeout(1800):
                 item.add_marker(marker)
         if LIGHT_TESTS & {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]}:
             item.add_marker(pytest.mark.light)
+        if shares_a_fixture(item):
+            item.add_marker(pytest.mark.sharing)
         if TIME_SCALE != 1:
             scale_time_limit(item)
 

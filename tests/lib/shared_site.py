@@ -190,7 +190,7 @@ class Site:
         self.broker_options = {"simulated_devices": 2, **broker_options}
         self.in_memory = Path(tempfile.mkdtemp(prefix="reitos-site-", dir="/dev/shm"))
         self.in_memory.chmod(0o755)
-        self.net = next(hosts.numbers) % 250
+        self.net = next(hosts.numbers)
         hosts.add_bridges(self.net)
         self.hosts = [SiteHost(self, i) for i in range(3)]
         # Last, so that its mount namespace includes the network namespaces.

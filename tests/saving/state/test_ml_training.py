@@ -9,6 +9,8 @@ from ml_cases import CASES, MID_TRAINING
 from ml_sessions import ENVIRONMENT, PRELOAD, REPORTED, crash, run_cells, sleep
 from waiting import scaled, wait_until
 
+pytestmark = pytest.mark.sharing  # `nb` requests its server at run time
+
 ALL = REPORTED | CASES
 # case -> (why the kernel stays awake, the notice after a crash)
 UNSAVED = {

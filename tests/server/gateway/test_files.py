@@ -8,7 +8,7 @@ from jupyter_ws import Server
 from live_notebook import Notebook
 from waiting import wait_until
 
-pytestmark = pytest.mark.serial
+pytestmark = pytest.mark.multinode
 
 
 @pytest.fixture(scope="module")

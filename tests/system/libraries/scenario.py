@@ -6,9 +6,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import drivers
 from daemon import REPO
 from drivers import PlainKernel, ReitosKernel, ReitosServer
 from ml_sessions import ENVIRONMENT
+from plain_cache import plain_result
 
 PYTHON = str(REPO / "build/venv-ml/bin/python")
 CUES = "from autosave_cues import save_if, kill_if"
@@ -87,17 +89,31 @@ def run_killed(scenario, env):
         return printed, kernel.notices
 
 
+def cached_plain(scenario, env, folder):
+    harness = [Path(file).read_text() for file in (__file__, drivers.__file__)]
+    source = [scenario.before, scenario.training, scenario.after, env, harness]
+    environments = [REPO / f"build/venv-{name}" for name in ("ml", scenario.overlay) if name]
+    return plain_result(lambda: run_plain(scenario, env, folder), source, environments)
+
+
+def compare_killed(scenario, env, expected):
+    assert any(expected), "the cells after the kill print nothing"
+    printed, notices = run_killed(scenario, env)
+    assert printed == expected, notices
+    return notices
+
+
 def compare(scenario, folder: Path):
     """Returns the notices of the killed run, having asserted that it equals the plain one."""
-    start_service = scenario.service or contextlib.nullcontext
-    with start_service() as plain_service:
+    if not scenario.service:
+        env = environment(scenario, None)
+        with cached_plain(scenario, env, folder) as expected:
+            return compare_killed(scenario, env, expected)
+    with scenario.service() as plain_service:  # not cached, because the mock also decides the result
         expected = run_plain(scenario, environment(scenario, plain_service), folder)
-    assert any(expected), "the cells after the kill print nothing"
-    with start_service() as service:
-        printed, notices = run_killed(scenario, environment(scenario, service))
-    assert printed == expected, notices
-    if service:
-        assert service.requests == plain_service.requests
+    with scenario.service() as service:
+        notices = compare_killed(scenario, environment(scenario, service), expected)
+    assert service.requests == plain_service.requests
     return notices
 
 

@@ -1,12 +1,14 @@
 """scripts/check.sh and its pytest plugins resume, order and time the tests; changed.py selects them."""
 
 import importlib.util
+import itertools
 import os
 import re
 import shutil
 import subprocess
 import sys
 
+import plain_cache
 import pytest
 from cpu_clock import CpuClock
 from daemon import REPO
@@ -23,6 +25,20 @@ def test_it():
     with open("ran", "a") as file:
         print(__name__, file=file)
     assert not os.path.exists(__name__ + ".fails")
+"""
+SHARING_TESTS = """
+import pytest
+def log(word):
+    with open("ran", "a") as file:
+        print(word, file=file)
+@pytest.fixture(scope="module")
+def server():
+    log("start")
+@pytest.mark.parametrize("number", range(10))
+def test_shared(server, number):
+    log(f"{__name__}-{number}")
+def test_alone(tmp_path):
+    log("alone")
 """
 DETACHED_WORK = """
 import subprocess, sys
@@ -100,6 +116,41 @@ def test_files_resume_and_the_longest_starts_first(tmp_path, workers):
     assert run_pytest(tmp_path, *options, "--ledger-commit=2") == (0, ["test_b"])
     assert (tmp_path / "ledger").read_text() == "s\ttest_c.py\t1\ns\ttest_a.py\t1\ns\ttest_b.py\t2\n"
     assert run_pytest(tmp_path, *options) == (0, [])
+
+
+def test_a_seed_shuffles_the_tests_that_share_a_fixture(tmp_path):
+    for name in "test_a", "test_b":
+        (tmp_path / f"{name}.py").write_text(SHARING_TESTS)
+
+    def order(*options):
+        status, ran = run_pytest(tmp_path, "-m", "sharing", *options)
+        assert status == 0
+        return ran
+
+    first, second = order("--shuffle=1"), order("--shuffle=2")
+    assert first != second and sorted(first) == sorted(second)
+    assert len(first) == 22 and first[0] == first[11] == "start"
+    assert order("--shuffle=1", "-n", "1") == first
+
+
+def test_plain_results_are_reused_until_an_input_changes_or_a_test_fails(tmp_path, monkeypatch):
+    monkeypatch.setattr(plain_cache, "FOLDER", tmp_path / "cache")
+    packages = tmp_path / "lib/python3/site-packages"
+    (packages / "a-1.dist-info").mkdir(parents=True)
+    (tmp_path / "pyvenv.cfg").touch()
+    runs = itertools.count()
+
+    def result(source, passes=True):
+        with plain_cache.plain_result(lambda: next(runs), source, [tmp_path]) as number:
+            assert passes
+            return number
+
+    assert [result("x"), result("y"), result("x")] == [0, 1, 0]
+    with pytest.raises(AssertionError):
+        result("x", passes=False)
+    assert [result("x"), result("y")] == [2, 1]
+    (packages / "a-1.dist-info").rename(packages / "a-2.dist-info")
+    assert result("y") == 3
 
 
 def test_skipped_tests_neither_satisfy_a_strict_stage_nor_count_as_passed(tmp_path):
