@@ -23,6 +23,7 @@ class Command:
     as_saved: bool = False  # later changes to variables and code are not taken over
     source: str | None = None  # the corrected cell, if the command is a line above its code
     rerun: tuple[int, ...] = ()  # later cells to run again on the savepoint
+    earlier_cells: Sequence[tuple[int, Sequence[str], str]] = ()  # see corrections/earlier_cells.py
 
 
 def parse_words(words: Sequence[str]) -> Command | None:

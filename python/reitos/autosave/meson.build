@@ -1,5 +1,6 @@
 autosave_files = files(
   '__init__.py',
+  'batch.py',
   'before_pause.py',
   'boundaries.py',
   'call_stack.py',

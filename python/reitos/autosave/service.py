@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from reitos import resource_requests
-from reitos.autosave import NotResumable, before_pause, cell_code, command, continuation
+from reitos.autosave import NotResumable, batch, before_pause, cell_code, command, continuation
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
@@ -360,6 +360,7 @@ class Autosaver:
         policy = self._policy(self._command, self._request_part("metadata"))
         corrections = Corrections(self._shell, self._transform_ast, self._constants, policy, autosave.count,
                                   autosave.source, cell.source)
+        corrections.earlier_cells = self._command.earlier_cells
         load = functools.partial(continuation.load, self._checkout, self._output, self._constants, autosave,
                                  cell, self._command, corrections)
         try:
@@ -374,6 +375,9 @@ class Autosaver:
             if corrections.has_refused and policy is Policy.ALL:
                 hint = f". To continue with the saved code, add `{command.AS_SAVED}`{hint}"
             self.failure = f"cannot continue the cell because {error}{hint}"
+            is_edited = cell.source != autosave.source or corrections.earlier_cells
+            if is_edited and BATCH in self._request_part("metadata"):
+                self.failure = batch.describe_refusal(error)
         except Exception as error:
             self._notices.log_error("cannot load an autosave")
             self.failure = f"cannot load the savepoint: {text_of(error)}{autosave.previous_hint()}"

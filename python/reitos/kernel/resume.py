@@ -9,14 +9,15 @@ from reitos.state.common.messages import coded
 ARRIVAL_S = 10  # a save that takes longer has arrived, and is completed when the store is closed
 
 
-def resume(version, autosave=0):
+def resume(version, autosave=0, earlier_cells=()):
     """Takes over a version: names, In[], Out[], the count of cells, the state of the process. `autosave`: the
-    version from which the next cell continues. Either may be 0."""
+    version from which the next cell continues. Either may be 0. `earlier_cells`: corrections to apply to it."""
     keeper = kernel.keeper
     if keeper is None:
         raise RuntimeError("no state is kept in this kernel: see its stderr.log")
     if autosave:
-        keeper.autosave.arm(Autosave.read(keeper.ask, autosave), Command(as_saved=True))
+        keeper.autosave.arm(Autosave.read(keeper.ask, autosave),
+                            Command(as_saved=True, earlier_cells=earlier_cells))
     if not version:
         return
     notes = []

@@ -90,10 +90,14 @@ static int is_line(const struct cells *c, const json_t *versions, const json_t *
                    const json_t *v)
 {
     int64_t count = json_get_int(v, "execution_count", 0);
-    while (v) {
+    for (const json_t *last = v; v;) {
         int64_t n = json_get_int(v, "execution_count", 0), parent = json_get_int(v, "parent", 0);
-        if (n < 1 || n > count || (size_t)n > c->n ||
-            !has_source(c->list[n - 1], json_get_str(v, "source", "")))
+        /* The cell may have been edited after it called savepoint(), and then continued. */
+        bool is_inside =
+            v != last && n == count && !strcmp(json_get_str(v, "kind", ""), "savepoint");
+        if (n < 1 || n > count || (size_t)n > c->n)
+            return 0;
+        if (!is_inside && !has_source(c->list[n - 1], json_get_str(v, "source", "")))
             return 0;
         if (!parent || by_number(verified, json_get_int(v, "version", 0)))
             return 1;
@@ -159,12 +163,21 @@ static int64_t version_before_cell(const json_t *index, const json_t *v, int64_t
     return parent;
 }
 
+/* A cell that has only moved, because another was inserted before it, was not edited. */
+static bool is_in_cells(const struct cells *c, size_t first, const char *source)
+{
+    for (size_t i = first; i < c->n; i++)
+        if (has_source(c->list[i], source))
+            return true;
+    return false;
+}
+
 uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_t done,
-                           uint64_t version)
+                           uint64_t version, bool takes_edits)
 {
     struct cells c = cells_of(notebook);
     autojson json_t *index = json_object();
-    int64_t best = 0, count = (int64_t)done + 1;
+    int64_t best = 0, edited = 0, count = (int64_t)done + 1;
     size_t i;
     json_t *v;
     json_array_foreach(versions, i, v) add_to_index(index, v);
@@ -173,13 +186,22 @@ uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_
     {
         int resumable = json_get_bool(json_object_get(v, "autosave"), "resumable", 0) &&
                         !json_get_bool(v, "superseded", 0);
-        if (resumable && done < c.n && json_get_int(v, "execution_count", 0) == count &&
-            has_source(c.list[done], json_get_str(v, "source", "")) &&
-            skip_idle_versions(index, version_before_cell(index, v, count)) == start)
+        if (done >= c.n || json_get_int(v, "execution_count", 0) != count ||
+            skip_idle_versions(index, version_before_cell(index, v, count)) != start)
+            continue;
+        const char *source = json_get_str(v, "source", "");
+        if (resumable && has_source(c.list[done], source)) {
             best = json_get_int(v, "version", 0);
+            edited = 0;
+        } else if (resumable && takes_edits && !is_in_cells(&c, done, source)) {
+            edited = json_get_int(v, "version", 0);
+        } else if (!strcmp(json_get_str(v, "kind", ""), "cell") &&
+                   !strcmp(json_get_str(v, "status", ""), "ok")) {
+            edited = 0; /* that run of the cell has finished */
+        }
     }
     free(c.list);
-    return (uint64_t)best;
+    return (uint64_t)(edited ? edited : best);
 }
 
 json_t *nbresume_partial_outputs(const json_t *old, size_t done)
@@ -256,9 +278,21 @@ void nbresume_take(json_t *notebook, const json_t *old, size_t n)
 void nbresume_mark(json_t *notebook, size_t done)
 {
     json_t *metadata = json_object_get(notebook, "metadata");
-    json_t *record = json_object_get(json_object_get(metadata, "reitos"), "record");
+    const json_t *own = json_object_get(metadata, "reitos");
     json_object_set_new(metadata, "reitos",
-                        json_pack("{s:I,s:O*}", "done", (json_int_t)done, "record", record));
+                        json_pack("{s:I,s:O*,s:O*}", "done", (json_int_t)done, "record",
+                                  json_object_get(own, "record"), "corrections",
+                                  json_object_get(own, "corrections")));
+}
+
+void nbresume_mark_corrections(json_t *notebook, json_t *corrections)
+{
+    nbresume_mark(notebook, 0);
+    json_t *own = json_object_get(json_object_get(notebook, "metadata"), "reitos");
+    if (json_array_size(corrections))
+        json_object_set(own, "corrections", corrections);
+    else
+        json_object_del(own, "corrections");
 }
 
 void nbresume_widgets(json_t *notebook, const json_t *before)

@@ -7,6 +7,7 @@
 #ifndef REITOS_CLI_NBRESUME_H
 #define REITOS_CLI_NBRESUME_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -26,9 +27,9 @@ size_t nbresume_same(const json_t *notebook, const json_t *old, int allow_errors
 uint64_t nbresume_version(const json_t *notebook, const json_t *versions, size_t most,
                           int allow_errors, size_t *ret);
 /* The newest autosave at which the cell after the first `done` can continue, given that they left
- * `version`. 0: there is none. */
+ * `version`. 0: there is none. With `takes_edits`, the cell may have had another source. */
 uint64_t nbresume_autosave(const json_t *notebook, const json_t *versions, size_t done,
-                           uint64_t version);
+                           uint64_t version, bool takes_edits);
 /* What that cell had output in `old` before it was stopped, without its error. New reference. */
 json_t *nbresume_partial_outputs(const json_t *old, size_t done);
 /* Names that the last version of a history lacks, since they could not be kept and no cell has made
@@ -39,6 +40,8 @@ void nbresume_take(json_t *notebook, const json_t *old, size_t n);
 
 /* The notebook tells how many cells are done; kept in its metadata. */
 void nbresume_mark(json_t *notebook, size_t done);
+/* Likewise its corrections (resume_plan.h), which are borrowed. */
+void nbresume_mark_corrections(json_t *notebook, json_t *corrections);
 /* Models of widgets that earlier cells show and this run does not know; `before`: metadata's
  * `widgets` as it was, borrowed. */
 void nbresume_widgets(json_t *notebook, const json_t *before);

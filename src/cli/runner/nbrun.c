@@ -20,6 +20,10 @@
 #define INTERRUPT_MS 10000 /* for a cell to end after an interrupt */
 #define TICK_MS 200        /* of the progress line */
 
+/* The start and end of the kernel's UsageError; see python/reitos/autosave/batch.py. */
+#define EDIT_REFUSED "cannot continue with the edited code"
+#define STARTS_AGAIN "It starts again."
+
 struct run_cell {
     json_t *partial_outputs; /* see struct nbrun_conf; NULL for all other cells */
     json_t *cell;            /* borrowed from the notebook */
@@ -35,6 +39,7 @@ struct nbrun {
     struct run_cell *cells; /* code cells that hold code */
     size_t ncells, at, done;
     int usage_error; /* IPython reports this exception on stderr, without an error output */
+    char *refusal;   /* why the edited cell has not continued, or NULL */
     enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_TOOL } step; /* of the request */
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
@@ -137,6 +142,7 @@ struct nbrun *nbrun_free(struct nbrun *r)
     nb_widgets_free(r->widgets);
     free(r->cells);
     free(r->headline);
+    free(r->refusal);
     free(r);
     return NULL;
 }
@@ -274,7 +280,7 @@ static void on_tick(void *arg)
 static void send_request(struct nbrun *r, const char *type, json_t *content, json_t *needs)
 {
     autojmsg struct jmsg *plain = jmsg_make(JCHAN_SHELL, type, r->session, NULL, content);
-    autojson json_t *metadata = needs ? json_pack("{s:O}", "reitos", needs) : NULL;
+    autojson json_t *metadata = json_pack("{s:O*,s:b}", "reitos", needs, "reitos_batch", 1);
     jmsg_unref(r->request);
     r->request = jmsg_with(plain, metadata, NULL);
     r->replied = r->idle = r->failed = 0;
@@ -434,6 +440,16 @@ static void tell_captured(struct nbrun *r)
     }
 }
 
+/* Nothing has run, so no tolerance applies, and the cell keeps the output of its earlier run. */
+static void end_refused(struct nbrun *r, struct run_cell *c)
+{
+    autofree char *text = xasprintf("Cell %zu %s", r->at + 1, r->refusal);
+    progress_note(&r->progress, text);
+    nb_cell_free(c->fold);
+    c->fold = nb_cell_new();
+    r->ending = 1;
+}
+
 /* Reply and idle have both arrived. */
 static void cell_ended(struct nbrun *r)
 {
@@ -444,6 +460,8 @@ static void cell_ended(struct nbrun *r)
     int exited = r->failed && !r->ending && is_clean_exit(r, c);
     if (exited)
         skip_remaining_cells(r);
+    else if (r->refusal && !r->ending)
+        end_refused(r, c);
     else if (r->failed && !r->ending)
         r->ending = judge_failure(r, c);
     if (!r->ending && !exited) /* --resume must evaluate the exit condition again */
@@ -526,8 +544,11 @@ static void take_reply(struct nbrun *r, const struct jmsg *m)
     int rc = jmsg_json(m, JPART_CONTENT, &content, NULL);
     r->failed = rc < 0 || strcmp(json_get_str(content, "status", ""), "ok") != 0;
     r->usage_error = !strcmp(json_get_str(content, "ename", ""), "UsageError");
+    const char *text = json_get_str(content, "evalue", "");
     if (r->failed && r->step != RUN_CELLS)
-        progress_note(&r->progress, json_get_str(content, "evalue", ""));
+        progress_note(&r->progress, text);
+    else if (r->usage_error && !r->refusal && !strncmp(text, EDIT_REFUSED, strlen(EDIT_REFUSED)))
+        r->refusal = xstrdup(text);
     r->replied = 1;
 }
 
@@ -622,6 +643,12 @@ bool nbrun_suspend(struct nbrun *r, int code)
     progress_note(&r->progress, "Received SIGTERM; saving the cell's progress if possible. Repeat "
                                 "the command to resume.");
     return true;
+}
+
+bool nbrun_has_lost_place(const struct nbrun *r)
+{
+    size_t length = r->refusal ? strlen(r->refusal) : 0, ending = strlen(STARTS_AGAIN);
+    return length >= ending && !strcmp(r->refusal + length - ending, STARTS_AGAIN);
 }
 
 void nbrun_lost(struct nbrun *r, const struct err *why)

@@ -52,6 +52,8 @@ void nbrun_stop(struct nbrun *r, int code);
  * takes a savepoint. No further cell starts; call nbrun_stop() once the kernel has stopped. Returns
  * false, and does nothing, if no cell is running or the run is already ending. */
 bool nbrun_suspend(struct nbrun *r, int code);
+/* Whether the run has ended because its edited cell no longer has the place of its savepoint. */
+bool nbrun_has_lost_place(const struct nbrun *r);
 /* The kernel is lost. */
 void nbrun_lost(struct nbrun *r, const struct err *why);
 

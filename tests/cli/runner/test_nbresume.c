@@ -10,6 +10,7 @@
 
 #include "base/alloc.h"
 #include "cli/runner/nbresume.h"
+#include "cli/runner/resume_plan.h"
 
 static json_t *parse(const char *text)
 {
@@ -121,7 +122,7 @@ static uint64_t autosave(const char *more, uint64_t version)
     autojson json_t *notebook = parse(NOTEBOOK(ABC));
     autofree char *text = xasprintf("[%s,%s]", before, more);
     autojson json_t *list = parse(text);
-    return nbresume_autosave(notebook, list, 1, version);
+    return nbresume_autosave(notebook, list, 1, version, false);
 }
 
 static void test_autosave(void **state)
@@ -148,10 +149,23 @@ static void test_take(void **state)
     assert_null(json_object_get(json_array_get(cells, 2), "outputs"));
 }
 
+static void test_only_defines(void **state)
+{
+    (void)state;
+    assert_true(resume_plan_only_defines("import a\n\n# x; y\n@b\ndef f(\n  x\n):\n  g(); h()\n"));
+    assert_true(resume_plan_only_defines("class A:\n\tx = 1"));
+    assert_false(resume_plan_only_defines("def f(): pass\nf()"));
+    assert_false(resume_plan_only_defines("import a; a.seed(1)"));
+    assert_false(resume_plan_only_defines("default = 1"));
+    assert_false(resume_plan_only_defines("  x = 1"));
+    assert_false(resume_plan_only_defines("\n  x = 1"));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_same), cmocka_unit_test(test_version), cmocka_unit_test(test_failed),
+        cmocka_unit_test(test_same),     cmocka_unit_test(test_only_defines),
+        cmocka_unit_test(test_version),  cmocka_unit_test(test_failed),
         cmocka_unit_test(test_autosave), cmocka_unit_test(test_take)};
     json_setup();
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -74,10 +74,66 @@ print(i > 3, seen == list(range(i + 1)))"""
     assert "".join(outputs[-1]["text"]) == "True True\n"
 
 
-def test_edited_cell_starts_again(cli):
-    loop = LOOP.replace("STOP", "kill_if(True)")
-    cli.notebook("a.ipynb", code(SETUP), code(loop))
-    run_until_stopped(cli, 1)
-    cli.notebook("a.ipynb", code(SETUP), code(loop.replace("+= i", "+= 2 * i")))
-    assert "Resuming after cell 1" in cli("run", "a.ipynb", "--resume").err
-    assert text_of(cli.read("a.out.ipynb")["cells"][1]).split() == [*"01234567", "total", "56"]
+KILLED = LOOP.replace("STOP", "kill_if(True)")
+
+
+def printed(cli, index):
+    outputs = cli.read("a.out.ipynb")["cells"][index]["outputs"]
+    return "".join("".join(output.get("text", "")) for output in outputs).split()
+
+
+def resume(cli, *sources, word="", rc=0, options=()):
+    cli.notebook("a.ipynb", *map(code, sources))
+    return cli("run", "a.ipynb", "--resume", *options, rc=rc, env={**cli.env, "REITOS_CONTINUE": word}).err
+
+
+def test_comments_and_later_lines_change_freely(cli):
+    loop = "import reitos; reitos.savepoint()\n" + LOOP.replace("STOP", "pass")
+    resume(cli, SETUP, loop.replace("', total", "', totl"), rc=1)
+    assert "Resuming inside cell 2" in resume(cli, SETUP, "# Sums.\n" + loop)
+    assert printed(cli, 1)[-7:] == [*"34567", "total", "28"] and printed(cli, 1).count("0") == 1
+    assert "Resuming after cell 2" in resume(cli, SETUP, "# Sums.\n" + loop)
+    assert "Resuming after cell 1" in resume(cli, SETUP, loop.replace("+= i", "+= 1"))
+
+
+@pytest.mark.parametrize(("word", "total"), [("changed-code", "53"), ("start-again", "56")])
+def test_an_edit_to_code_that_has_run_needs_an_option(cli, word, total):
+    resume(cli, SETUP, KILLED, rc=1)
+    edited = KILLED.replace("+= i", "+= 2 * i")
+    refusal = resume(cli, SETUP, edited, "total", rc=1, options=["--allow-errors"])
+    assert "set REITOS_CONTINUE=changed-code" in refusal and "set REITOS_CONTINUE=start-again" in refusal
+    resume(cli, SETUP, edited, word=word)
+    assert printed(cli, 1)[-2:] == ["total", total] and "UsageError:" not in printed(cli, 1)
+
+
+def test_a_cell_without_the_saved_place_starts_again(cli):
+    resume(cli, SETUP, KILLED, rc=1)
+    said = resume(cli, SETUP, "total += sum(range(5))\nprint(total)")
+    assert "no longer has. It starts again." in said and "Resuming after cell 1" in said
+    assert printed(cli, 1) == ["10"] and cli.read("a.out.ipynb")["cells"][1]["execution_count"] == 2
+
+
+HELPER = "def term(i):\n    return i\nclass Scale:\n    def of(self, i):\n        return i"
+USES_HELPER = KILLED.replace("+= i", "+= scale.of(term(i))").replace(
+    "    if i == 4", "    save_if(i == 5, 'later')\n    kill_if(i == 6, 'second')\n    if i == 4")
+
+
+def test_a_corrected_helper_reaches_the_running_loop(cli):
+    def cells(helper):
+        return SETUP, helper, "scale = Scale()", USES_HELPER, "kill_if(True, 'last')\nprint(term(1), total)"
+
+    resume(cli, *cells(HELPER), rc=1)
+    both = HELPER.replace("return i", "return 10 * i")
+    assert "inside cell 4" in resume(cli, *cells(both), word="changed-code", rc=1)
+    method = HELPER.replace("        return i", "        return 10 * i")
+    assert "inside cell 4" in resume(cli, *cells(method), word="changed-code", rc=1)
+    assert "after cell 4" in resume(cli, *cells(method))
+    assert printed(cli, 4) == ["1", str(3 + 100 * 12 + 10 * 13)]
+
+
+def test_a_helper_runs_again_without_the_option(cli):
+    resume(cli, SETUP, HELPER, "scale = Scale()", USES_HELPER, rc=1)
+    (cli.work / "cue-second").touch()
+    edited = HELPER.replace("return i", "return 10 * i", 1)
+    assert "after cell 1" in resume(cli, SETUP, edited, "scale = Scale()", USES_HELPER)
+    assert printed(cli, 3)[-1] == "280"

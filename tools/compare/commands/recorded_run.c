@@ -53,6 +53,10 @@ int run_command(const struct cli *c, int (*execute)(struct run *, const struct c
     struct run_files files = run_files(r);
     recorder_clear(files.notebook);
     rc = cli_given(c, "prepare-only") ? run_write_prepared(r, e) : execute(r, c, e);
+    if (run_has_lost_place(r)) {
+        recorder_clear(files.notebook);
+        rc = execute(r, c, e);
+    }
     if (rc >= 0 && !cli_given(c, "plan"))
         fprintf(stderr, "%s: %s\n", rc == 0 ? "Done" : "Stopped",
                 strcmp(files.out, "-") != 0 ? files.out : "standard output");

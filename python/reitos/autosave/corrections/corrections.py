@@ -16,13 +16,14 @@ import linecache
 import re
 import sys
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from reitos import resource_requests
 from reitos.autosave.constants import Constants
 from reitos.autosave.corrections import (
     compiled,
+    earlier_cells,
     frames,
     functions,
     history,
@@ -84,6 +85,7 @@ class Corrections:
         self._count, self._saved_source, self._source = count, saved_source, source
         self._plan = Plan()
         self._is_second_load = False
+        self.earlier_cells: Sequence[earlier_cells.EarlierCell] = ()  # of a batch run
         self.has_refused = False  # because of an edit
 
     def require_unedited(self) -> None:
@@ -103,6 +105,8 @@ class Corrections:
         with self._plan.drafting():
             self._correct_modules(position)
             self._adopt(redefined)
+            parse = running_code.RunningCode(self._shell, self._transform, self._plan).parse_cell
+            earlier_cells.correct(self.earlier_cells, self._count, parse, self._shell.user_ns, self._plan)
             is_in_loop = self._correct_top_levels(position, bool(self._plan.revisions))
             preambles = self._correct_frames(position, is_in_loop)
             if self._plan.revisions or self._plan.classes:

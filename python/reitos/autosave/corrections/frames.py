@@ -18,14 +18,19 @@ from reitos.state.frames.reentry import RECEIVER
 from reitos.state.frames.syntax import Body, Point, number_of
 
 
+class PlaceGone(NotResumable):
+    """The corrected code no longer has the statement in which the cell was saved."""
+
+
 def relocate(old: Body, point: Point, new: Body, where: str) -> Point:
     try:
         return places.relocate(old, point, new)
     except places.Lost as lost:
+        kind: type[NotResumable] = PlaceGone
         fate = "the corrected code no longer has"
         if lost.is_ambiguous:
-            fate = "cannot be told from a similar line of the corrected code"
-        raise NotResumable(f"it was saved in {edits.quote(lost.node)}{where}, which {fate}") from None
+            kind, fate = NotResumable, "cannot be told from a similar line of the corrected code"
+        raise kind(f"it was saved in {edits.quote(lost.node)}{where}, which {fate}") from None
 
 
 def text_of(code: types.CodeType) -> str:
@@ -55,12 +60,13 @@ def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
     revision = plan.revision_of(saved["function"].__globals__, code)
     if revision is None:
         return None
+    kind: type[NotResumable] = NotResumable
     with contextlib.suppress(Ambiguous):
-        new = revision.successor(code)
+        new, kind = revision.successor(code), PlaceGone
         if new and not (new.co_flags ^ code.co_flags) & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
             return new
-    raise NotResumable(f"it was saved in {code.co_name}() on line {code.co_firstlineno}, which has no clear "
-                       "counterpart in the corrected code")
+    raise kind(f"it was saved in {code.co_name}() on line {code.co_firstlineno}, which has no clear "
+               "counterpart in the corrected code")
 
 
 class CorrectedFrame:

@@ -2,6 +2,7 @@ corrections_files = files(
   '__init__.py',
   'compiled.py',
   'corrections.py',
+  'earlier_cells.py',
   'edited_cell.py',
   'edits.py',
   'frames.py',

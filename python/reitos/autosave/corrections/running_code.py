@@ -52,7 +52,7 @@ class RunningCode:
         self._is_script = getattr(shell, "is_script", False)
         self.is_in_loop = False
 
-    def _parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
+    def parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
         """is_about_to_run: its functions get the cell's file name, under which tracebacks find their source."""
         shell = self._shell
         if self._is_script:
@@ -90,7 +90,7 @@ class RunningCode:
                 label = os.path.basename(level["script"]["path"])
                 where = f" of {label}"
             else:
-                old, new = self._parse_cell(old_source), self._parse_cell(source, index == 0)
+                old, new = self.parse_cell(old_source), self.parse_cell(source, index == 0)
             if shape_of(Body(old.tree.body)) != level["shape"]:
                 raise NotResumable("its code is no longer compiled in the same way")
             is_magic = index + 1 < len(top_levels)

@@ -13,7 +13,8 @@ CHANGED_MODULES = "changed-modules"  # the user's modules may differ, except in 
 CHANGED_CODE = "changed-code"  # a script or batch notebook takes edits to code that has run, and to modules
 IF_SAVED = "if-saved"  # having no savepoint is not an error
 INEXACT = "inexact"  # objects that are not restored exactly are no obstacle
-WORDS = KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, IF_SAVED, INEXACT
+START_AGAIN = "start-again"  # a batch notebook's edited cell does not continue; the runner acts on it
+WORDS = KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, IF_SAVED, INEXACT, START_AGAIN
 
 
 def chosen() -> set[str]:

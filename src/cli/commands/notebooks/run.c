@@ -12,6 +12,7 @@
 #include "base/files/fs.h"
 #include "base/io/loop.h"
 #include "base/process/stop_cause.h"
+#include "base/sys.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
 #include "cli/runner/keep.h"
@@ -21,6 +22,7 @@
 #include "cli/runner/params.h"
 #include "cli/runner/placement.h"
 #include "cli/runner/resume_log.h"
+#include "cli/runner/resume_plan.h"
 #include "cli/runner/run_io.h"
 #include "wire/nb.h"
 
@@ -32,7 +34,8 @@ struct run {
     struct kern *kern;
     struct nbrun *nbrun;
     bool takes_savepoints;
-    struct keep *keep; /* NULL: no state is kept */
+    bool has_lost_place; /* the edited cell could not continue, so the run starts it again */
+    struct keep *keep;   /* NULL: no state is kept */
     struct run_steps steps;
     json_t *notebook;
     json_t *partial_outputs; /* see struct nbrun_conf */
@@ -199,42 +202,59 @@ static int tell_missing(struct run *r, uint64_t version, struct err *e)
     return rc;
 }
 
+/* The code that takes a fresh kernel to the plan's start. Heap. */
+static char *restore_code(const struct resume_plan *plan)
+{
+    bool corrects = json_array_size(plan->pending) > 0;
+    autofree char *pending = json_text(plan->pending); /* which is also Python */
+    return xasprintf(
+        "__import__('reitos.state.resume', fromlist=['resume']).resume(%llu, %llu%s%s)",
+        (unsigned long long)plan->version, (unsigned long long)plan->autosave, corrects ? ", " : "",
+        corrects ? pending : "");
+}
+
+static int follow_plan(struct run *r, const struct resume_plan *plan, const json_t *old,
+                       struct nbrun_conf *nc, char **restore, struct err *e)
+{
+    nbresume_mark_corrections(r->notebook, plan->corrections);
+    if (!plan->done && !plan->autosave) {
+        fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
+        return 0;
+    }
+    nbresume_take(r->notebook, old, plan->done);
+    nc->skip = plan->done;
+    *restore = restore_code(plan);
+    if (plan->autosave) {
+        json_decref(r->partial_outputs);
+        nc->partial_outputs = r->partial_outputs = nbresume_partial_outputs(old, plan->done);
+        fprintf(stderr, "Resuming inside cell %zu (version %llu).\n", plan->done + 1,
+                (unsigned long long)plan->autosave);
+    } else {
+        fprintf(stderr, "Resuming after cell %zu (version %llu).\n", plan->done,
+                (unsigned long long)plan->version);
+    }
+    return plan->done ? tell_missing(r, plan->version, e) : 0;
+}
+
 /* Fills nc->skip and *restore (heap); leaves them when there is nothing to go on with. */
 static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, struct err *e)
 {
     autojson json_t *old = NULL, *answer = NULL;
-    size_t same = 0, done = 0;
-    if (run_io_read_notebook(r->out, &old, NULL) >= 0) {
-        int rc = resume_log_replay(r->out, old, e);
-        if (rc < 0)
-            return rc;
-        same = nbresume_same(r->notebook, old, nc->allow_errors);
-    }
-    if (old) {
-        int rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
-        if (rc < 0)
-            return rc;
-    }
-    const json_t *versions = json_object_get(answer, "versions");
-    unsigned long long version =
-        nbresume_version(r->notebook, versions, same, nc->allow_errors, &done);
-    unsigned long long autosave = nbresume_autosave(r->notebook, versions, done, version);
-    if (!done && !autosave) {
-        fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
-        return 0;
-    }
-    nbresume_take(r->notebook, old, done);
-    nc->skip = done;
-    *restore =
-        xasprintf("__import__('reitos.state.resume', fromlist=['resume']).resume(%llu, %llu)",
-                  version, autosave);
-    if (autosave) {
-        nc->partial_outputs = r->partial_outputs = nbresume_partial_outputs(old, done);
-        fprintf(stderr, "Resuming inside cell %zu (version %llu).\n", done + 1, autosave);
-    } else {
-        fprintf(stderr, "Resuming after cell %zu (version %llu).\n", done, version);
-    }
-    return done ? tell_missing(r, version, e) : 0;
+    int rc = 0;
+    if (run_io_read_notebook(r->out, &old, NULL) >= 0)
+        rc = resume_log_replay(r->out, old, e);
+    if (old && rc >= 0)
+        rc = keep_ask(r->keep, json_pack("{s:s}", "what", "cells"), &answer, e);
+    if (rc < 0)
+        return rc;
+    struct resume_rules rules = resume_rules_parse(sys.env("REITOS_CONTINUE"));
+    rules.allow_errors = nc->allow_errors;
+    rules.starts_edited_again |= r->has_lost_place;
+    struct resume_plan plan =
+        resume_plan_make(r->notebook, old, json_object_get(answer, "versions"), rules);
+    rc = follow_plan(r, &plan, old, nc, restore, e);
+    resume_plan_free(&plan);
+    return rc;
 }
 
 static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
@@ -403,6 +423,7 @@ static void run_until_stopped(struct run *r)
 int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, struct err *e)
 {
     r->steps = steps;
+    r->code = 0;
     struct nbrun_conf nc = {.notebook = r->notebook,
                             .out = r->out,
                             .allow_errors = cli_given(c, "allow-errors"),
@@ -434,9 +455,10 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
         run_until_stopped(r);
         rc = r->code;
     }
+    r->has_lost_place = rc == 1 && nbrun_has_lost_place(r->nbrun);
     kern_close(STEAL(r->kern));
     r->nbrun = nbrun_free(r->nbrun);
-    keep_close(r->keep);
+    keep_close(STEAL(r->keep));
     loop_fini(&r->loop);
     return rc;
 }
@@ -451,6 +473,11 @@ int run_open(const struct cli *c, struct run **ret, struct err *e)
     }
     *ret = r;
     return 0;
+}
+
+bool run_has_lost_place(const struct run *r)
+{
+    return r->has_lost_place;
 }
 
 struct run_files run_files(const struct run *r)

@@ -1,0 +1,45 @@
+"""Corrects the finished cells of a batch notebook that only define functions and classes."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from reitos.autosave.corrections import edits
+from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.units import Correction, Unit
+from reitos.state.common import names
+from reitos.state.frames import NotResumable
+
+# Its execution count, each source that the savepoint's code may stem from, and its present source.
+EarlierCell = tuple[int, Sequence[str], str]
+
+
+def _edited_names(old: Unit, new: Unit) -> set[str]:
+    known = set(map(ast.dump, old.tree.body))
+    return {name for node in new.tree.body if ast.dump(node) not in known for name in edits.bindings(node)}
+
+
+def _require_last_binding(edited: set[str], count: int, sources: Sequence[str]) -> None:
+    """Otherwise the correction would replace what a later cell has put there."""
+    for later in range(count + 1, len(sources)):
+        bound: set[str] = set()
+        with contextlib.suppress(SyntaxError):  # the cell did not run
+            statements = ast.parse(sources[later]).body
+            bound = {name for node in statements for name in edits.bindings(node)}
+        if again := edited & bound:
+            raise NotResumable(f"{min(again)} was edited in cell [{count}], and cell [{later}] binds it again")
+
+
+def correct(cells: Sequence[EarlierCell], saved_count: int, parse: Callable[[str, bool], Unit],
+            namespace: dict[str, Any], plan: Plan) -> None:
+    """As for an edited module, only statements that differ take effect. `saved_count` is the long cell's."""
+    for count, earlier, source in cells:
+        new = parse(source, True)
+        for old in (parse(text, False) for text in earlier if text != source):
+            _require_last_binding(_edited_names(old, new), count, names.cell_sources(namespace)[:saved_count])
+            Correction(old, new, namespace, f" of cell [{count}]", plan).reload()
+        if count + 1 < saved_count:
+            plan.notes.append(f"The cells after [{count}] did not run again, and keep what its old code gave.")
