@@ -155,14 +155,18 @@ def test_a_global_that_has_changed_is_named(daemon):
 
 def test_a_local_variable_of_a_cell(daemon):
     with closing(LongCellNotebook(daemon, "local")) as notebook:
-        notebook.run("def fit():\n    seen = []\n    for i in range(9):\n        seen.append(i)\n"
+        notebook.run("data = list(range(100_000))\ndef fit(rows=data):\n    copy, seen = rows[:], []\n"
+                     "    for i in range(9):\n        seen.append(i)\n"
                      "        save_if(i == 2)\n        assert i < 4\n    return seen")
         notebook.run("fit()", "error")
         notebook.calm(compared=False)
         version = wait_until(notebook.autosaves, "the savepoint")[0]["version"]
         lines = run_python(f"print(reitos.load('a.ipynb:{version}', 'fit.seen'))\n"
-                           "print(reitos.load('a.ipynb', 'seen'))", notebook.folder, daemon.data)
+                           "print(reitos.load('a.ipynb', 'seen'))\n"
+                           f"print(len(reitos.load('a.ipynb:{version}', 'rows')))\n"
+                           f"fails('a.ipynb:{version}', 'copy')", notebook.folder, daemon.data)
         assert lines[0] == lines[2] == "[0, 1, 2]" and "taken from the last savepoint" in lines[1]
+        assert lines[3] == "100000" and "fit() no longer needed it" in lines[4]
         notebook.run(f"%reitos restore {version} fit.seen")
         assert notebook.value("seen") == "[0, 1, 2]"
 

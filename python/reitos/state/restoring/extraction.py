@@ -100,9 +100,14 @@ class _Extraction:
         if not found:
             paths = list(dict.fromkeys(local.path for local in saved if local.is_users))
             raise Unavailable(name, describe_absence(self._names, paths), is_absent=True)
-        if type(found[0].value) is substitutes.Lost:
-            raise Unavailable(name, found[0].value._lost_reason)
-        return found[0].value
+        value = found[0].value
+        if type(value) is substitutes.Lost:
+            raise Unavailable(name, value._lost_reason)
+        if type(value) is not saved_locals.LeftOut:
+            return value
+        if value.alias is None:
+            raise Unavailable(name, f"it was not saved, because {found[0].function}() no longer needed it")
+        return self.value_of(value.alias, only_local=False)
 
     def bind_globals(self, values: list[Any], names: Sequence[str] = ()) -> None:
         """Binds `names`, and whatever they and `values` read, directly or not."""

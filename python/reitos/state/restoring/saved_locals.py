@@ -7,6 +7,12 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 
+class LeftOut(NamedTuple):
+    """In place of a value that the function no longer needed."""
+
+    alias: str | None  # a global variable that has it
+
+
 class Local(NamedTuple):
     function: str
     name: str
@@ -22,6 +28,8 @@ def read_all(running_cell: dict[str, Any], is_users: Callable[[dict[str, Any]], 
     """Outermost first. `is_users` takes a function's globals. Savepoints of release 0.2.0 have no frames."""
     for frame in running_cell.get("frames", {}).get("functions", ()):
         function, variables = frame["function"], dict(frame["variables"])
+        for name in set(frame.get("dropped", ())).difference(variables):
+            variables[name] = LeftOut(frame.get("aliases", {}).get(name))
         for name, cell in frame["cells"].items():
             with contextlib.suppress(ValueError):  # it is not bound yet
                 variables[name] = cell.cell_contents
