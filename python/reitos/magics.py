@@ -380,6 +380,8 @@ class Commands:
             print(*continuation.open_savepoint(self.keeper.checkout, found, request), sep="\n")
         except NotResumable as error:
             raise UsageError(f"cannot open the savepoint because {error}") from None
+        if found.inexact or not found.obstacle:
+            self.keeper.status_file.unfinished.offer_opened(found)
 
     # ---- devices: src/kernels/shim/kernel_need.c reads these lines before the kernel does ----
 

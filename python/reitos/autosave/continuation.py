@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import textwrap
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -18,13 +19,13 @@ from reitos.autosave.running_cell import BEFORE_LINE, VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.state.common import continue_options, losses
 from reitos.state.common.messages import message
-from reitos.state.common.restored import abridged
 from reitos.state.objects import displaced, findings, generators
 from reitos.state.process import torch_options
 from reitos.state.restoring import placement
 from reitos.state.restoring.checkout import Checkout
 
 ACCEPT = "To accept results that may differ, run `%reitos continue --inexact`"
+LOCALS_WIDTH = 200  # characters that list the variables of one function
 
 
 def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
@@ -105,7 +106,8 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
     checkout.shell.user_ns.update(later.redefined)
     lines: list[str] = [message("savepoint-opened", count=autosave.count, savepoint=autosave.describe())]
     for name, holder in later.frames.holders.items():
-        lines.append(f"  {name}: {abridged(list(vars(holder))) or 'no variables'}")
+        listed = ", ".join(vars(holder)) or "no variables"
+        lines.append(f"  {name}: {textwrap.shorten(listed, LOCALS_WIDTH, placeholder=' ...')}")
     return lines + later.notes + notes + placement.after_checkout(checkout.shell)
 
 

@@ -133,6 +133,14 @@ class Unfinished:
         self._entry = Entry(execution.key, record, execution.source, cell_id)
         self._write(execution.key, record)
 
+    def offer_opened(self, savepoint: Autosave) -> None:
+        """After `%reitos open`, the cell continues from there, and not from its last savepoint."""
+        earlier = self._entry.record if self._entry and self._entry.source == savepoint.source else {}
+        record = {"queued": [], **earlier, "cause": "pause", "version": savepoint.version}
+        self._entry = Entry(key_of(savepoint.name), record, savepoint.source, savepoint.cell_id)
+        self._complete(self._entry, replace(savepoint, needs_number=True))
+        self._write(self._entry.key, record)
+
     def is_expecting(self) -> bool:
         return self._entry is not None and self._entry.savepoint is None
 

@@ -186,6 +186,30 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
     assert "widgets" not in nb.text("import gc; gc.collect()\n%reitos status")  # finished progress bars
 
 
+def test_inspecting_leaves_the_run_exact_and_a_new_rate_needs_a_rerun(nb):
+    setup = PLAIN + """rate = 0.001
+optimizer = torch.optim.AdamW(model.parameters(), lr=rate)
+schedule = torch.optim.lr_scheduler.StepLR(optimizer, 99)
+dropout, noise = model[1], torch.Generator()"""
+    lower = "for group in optimizer.param_groups: group['lr'] = 0.0005"
+    same = nb.undisturbed(setup, EPOCHS, WEIGHTS)
+    lowered = nb.undisturbed(setup, f"{EPOCHS}        if len(seen) == 8:\n            {lower}", WEIGHTS)
+    nb.run(setup)
+    nb.run_until_killed(EPOCHS)
+    savepoint = nb.autosaves()[0]["version"]
+    nb.run("model.eval(); x = torch.randn(3, 4, generator=noise); model(x).sum().backward(); torch.rand(9)\n"
+           "torch.set_grad_enabled(False); torch.set_printoptions(precision=2); rate = 0.0005\n"
+           "first = model[0].weight")
+    shown = nb.shown(nb.run("%reitos continue"))
+    assert nb.value(WEIGHTS) == same
+    assert nb.value("first is model[0].weight, torch.ones(1) / 3") == "(True, tensor([0.33]))"
+    assert re.search(r"rate was already passed to optimizer.* `optimizer.param_groups\[0\]\['lr'\]`", shown)
+
+    count = nb.run(lower).reply["execution_count"]
+    nb.run(f"%reitos continue {savepoint} --rerun {count}")
+    assert nb.value(WEIGHTS) == lowered
+
+
 def test_training_below_native_code_is_saved_at_an_optimizer_step(nb):
     nb.run(PLAIN + "def train(_):\n    for epoch in range(3):\n        for x, y in loader: step(x, y)")
     nb.run_until_killed("with torch.autocast('cpu'):\n    list(map(train, [0]))")

@@ -1,10 +1,12 @@
 """`%reitos continue` keeps what later cells changed, and `%reitos open` shows a savepoint."""
 
+import json
 import random
 import re
 
 import pytest
 from long_cells import LongCellNotebook, start_daemon
+from waiting import wait_until
 
 FAILS = "assert i < 6 or os.path.exists('fixed')"
 DIES = "kill_if(i == 6)"
@@ -72,7 +74,7 @@ def test_what_only_later_cells_changed_is_kept(nb, ending):
     assert nb.value("state, 'spare' in globals(), analysis[0] is done, string.digits[1], sys.path[-1]") == str(
         ({"step": 9, "scale": 2}, False, True, "1", "/more"))
     assert "Kept from later cells: " in shown and "rate" in shown
-    assert "without the later changes: i, x, rng, state['step']." in shown
+    assert "without the later changes: state['step'], i, x, rng." in shown
 
 
 @both_endings
@@ -197,12 +199,15 @@ def test_open_shows_and_changes_local_variables(nb, crashes):
            "    return optimizer")
     nb.stop("result = train(1)")
     nb.run("analysis = 'kept'")
-    shown = nb.text(f"%reitos open {nb.autosaves()[-1]['version']}")
-    assert re.search("train_locals: .*optimizer", shown)
+    earlier = nb.autosaves()[-1]["version"]
+    assert re.search("train_locals: .*optimizer", nb.text(f"%reitos open {earlier}"))
     assert nb.value("train_locals.optimizer.steps, len(done), analysis") == "(4, 8, 'kept')"
     nb.run("train_locals.optimizer.lr = 2; train_locals.lr = 3; train_locals.typo = 0; done[0] = 0")
     if crashes:
         nb.run_until_killed("kill_if(True, 'other')")
+    nb.calm(compared=False)
+    offer = json.loads(nb.file("status").read_bytes().partition(b"\0")[0])["unfinished"]
+    assert offer["command"] == f"%reitos continue {earlier}"
     assert "no effect: train_locals.typo" in nb.go_on()
     assert nb.value("done, result.steps, analysis, 'train_locals' in globals()") == str(
         ([0] + [1] * 7 + [2, 3] * 5, 9, "kept", False))
@@ -214,3 +219,72 @@ def test_a_snapshot_keeps_later_changes(nb):
     nb.run("rate, analysis = 2, 'kept'")
     assert "Kept from later cells: rate, analysis." in nb.run("%reitos continue", "error").text
     assert nb.value("done, rate, analysis") == str(([1] * 4, 2, "kept"))
+
+
+def test_changes_survive_automatic_continuing(nb):
+    nb.run("optimizer = Optimizer(1)")
+    nb.stop("for i in range(9):\n    END\n    optimizer.step(); done.append(rate); kill_if(i == 7)")
+    count = nb.count_of("optimizer.lr = 3")
+    nb.run("rate = 2")
+    nb.server.api("POST", "reitos/api/auto-continue", {"on": True})
+    try:
+        nb.c.execute(f"%reitos continue --rerun {count}")
+        wait_until(lambda: nb.value("len(done)") == "18", "the end of the continued cell")
+    finally:
+        nb.server.api("POST", "reitos/api/auto-continue", {"on": False})
+    assert nb.value("done") == str([1, 1] * 4 + [3, 2] * 5)
+
+
+def test_settings_and_code_change_together(nb):
+    setup = """import functools
+class Config: offset = 0
+class Model:
+    steps = 0
+    def step(self): self.steps += 1; return 1
+@functools.lru_cache
+def cached(): return 1
+def plus(x): return x + 1
+def minus(x): return x - 1
+pick, scale = plus, lambda x: x
+"""
+    nb.run(setup + "model = Model()")
+    nb.stop("%%time\nsize = 1\nfor i in range(9):\n"
+            "    done.append((model.step(), cached(), Config.offset, pick(0), scale(1), size)); END")
+    nb.run(setup.replace("return 1", "return 2") + "model, other = Model(), Model()")
+    nb.run("Config.offset = 2; pick = minus; scale = lambda x: 2 * x; size = 2")
+    shown = nb.go_on()
+    assert nb.value("done") == str([(1, 1, 0, 1, 1, 1)] * 4 + [(2, 2, 2, -1, 2, 2)] * 5)
+    assert nb.value("model.steps, type(model) is type(other) is Model, plus(0)") == "(9, True, 1)"
+    assert "With your changes to" in shown and "without the later changes: model." in shown
+
+
+def test_a_change_that_was_taken_back_stays_so(nb):
+    nb.run("config = {'lr': 1}")
+    nb.stop("for i in range(9):\n    done.append(config['lr']); assert config['lr'] == 1; END")
+    nb.run("config['lr'] = 2")
+    nb.run("%reitos continue", "error")
+    nb.run("config['lr'] = 1")
+    nb.go_on()
+    assert nb.value("done") == str([1] * 9)
+
+
+def test_changes_that_cannot_be_saved_are_not_dropped(nb):
+    nb.stop("for i in range(9):\n    done.append(rate); END")
+    nb.run("import socket\nconnection = socket.socket(); os.environ['HF_TOKEN'] = 'hf_' + 'aB3' * 11")
+    nb.run("%reitos off")
+    nb.run("rate = 2")
+    assert "--as-saved" in nb.run("%reitos continue", "error").text
+    nb.run("%reitos on")
+    nb.go_on()
+    assert nb.value("done, connection.fileno() > 0, len(os.environ['HF_TOKEN'])") == str(
+        ([1] * 4 + [2] * 5, True, 36))
+
+
+def test_a_restarted_kernel_keeps_new_variables_and_plain_values(nb):
+    nb.run("data = [1]")
+    nb.stop("for i in range(9):\n    done.append(rate + data[0]); END", DIES)
+    savepoint = nb.autosaves()[0]["version"]
+    nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
+    nb.run("done, rate, data, analysis = [], 2, [5], 'kept'")
+    assert "without the later changes: data, done." in nb.go_on(savepoint)
+    assert nb.value("done, analysis") == str(([2] * 4 + [3] * 5, "kept"))

@@ -38,6 +38,11 @@ class Cells:
     def assigned(self) -> set[str]:
         return {name for version in self.executed() for name in version.get("writes", ())}
 
+    def touched(self) -> set[str]:
+        """Without the variables that are only stored differently since the kernel was restored."""
+        return {name for version in self.versions for name in (*version["changed"], *version["removed"])
+                if name not in version.get("restored", ())}
+
     def counts_for(self, name: str) -> list[int]:
         """The cells that changed the variable."""
         return [version["execution_count"] for version in self.executed()

@@ -33,7 +33,10 @@ INSIDE = re.compile(r"(\._|\['_).*")  # the private part of a path
 
 
 def _label(path: str) -> str:
-    return INSIDE.sub("", path)
+    public, last = INSIDE.sub("", path), no_effect.LAST_KEY.search(path)
+    if public == path or last is None or INSIDE.match(last[0]):
+        return public
+    return f"{public}...{last[0].removeprefix('.')}"
 
 
 class LaterChanges:
@@ -115,6 +118,15 @@ class LaterChanges:
         present, self._present = self._present, None
         if present is None:
             return
+        try:
+            self._merge(present, position)
+        except NotResumable:
+            raise
+        except Exception as error:
+            raise NotResumable(f"the later changes could not be applied ({text_of(error)}). To do without "
+                               f"them, add `{markers.AS_SAVED}`") from error
+
+    def _merge(self, present: Present, position: Position | None) -> None:
         checkout, saved = self._checkout, self._checkout.saver.variables()
         code = LoopCode(self._savepoint["cell"]["source"], position, self._shell)
         self.frames = FrameLocals(position["functions"] if position else [], saved)
@@ -133,7 +145,7 @@ class LaterChanges:
             for name in self.frames.holders:
                 self._shell.user_ns.pop(name, None)
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
-        self.notes = self._describe(outcome) + self._process.notes
+        self.notes = self._describe(outcome) + outcome.notes + self._process.notes
         if unknown:
             self.notes.append(f"No such local variable, so it has no effect: {abridged(unknown)}.")
         if position:
@@ -153,7 +165,7 @@ class LaterChanges:
             self._process.apply(stored.process(step.base), stored.process(step.end))
             cells = [version["execution_count"] for version in step.executed()]
             for label in self._process.conflicts[conflicts:]:
-                variables.outcome.conflicts[label] = cells
+                variables.outcome.conflicts[label] = variables.outcome.intended[label] = cells
             for version in step.executed():
                 is_random = any(name.endswith(" generator") for name in version.get("settings", ()))
                 if is_random and SEEDING.search(version["cell"]["source"]):
@@ -175,7 +187,7 @@ class LaterChanges:
             self.notes.append(f"Ran cell [{count}] again: {excerpt(version['cell']['source'])}")
         for name, saved in before.items():
             new = namespace.get(name, ABSENT)
-            if new is not saved and is_redefinition(saved, new):
+            if new is not saved and is_redefinition(name, saved, new):
                 outcome.redefined[name], namespace[name] = new, saved
             elif name in code.targets:
                 namespace[name] = saved
@@ -186,15 +198,17 @@ class LaterChanges:
 
     def _describe(self, outcome: Outcome) -> list[str]:
         lines = [*self.notes]
-        kept = ["del " * (change.new is ABSENT) + _label(change.path) for change in outcome.kept]
+        kept = [f"del {path}" if new is ABSENT and _label(path) == path else _label(path)
+                for path, _, new in outcome.kept]
         added = [name for name in outcome.added if not inspect.ismodule(self._shell.user_ns.get(name))]
         if names := list(dict.fromkeys([*kept, *self._process.kept, *added])):
             lines.append(message("later-changes-kept", names=abridged(names)))
         if not outcome.conflicts:
             return lines
-        paths = list(dict.fromkeys(map(_label, outcome.conflicts)))
+        paths = list(dict.fromkeys(map(_label, outcome.intended | outcome.conflicts)))
         paths = [path for path in paths if path == variable_in(path) or variable_in(path) not in paths]
-        counts = sorted({count for counts in outcome.conflicts.values() for count in counts})
+        counts = sorted({count for counts in outcome.intended.values() for count in counts})
+        counts = counts or sorted({count for counts in outcome.conflicts.values() for count in counts})[-1:]
         conflict, offer = message("later-changes-conflict", names=abridged(paths)), ""
         if counts and self._verb:
             listed = ",".join(map(str, counts))

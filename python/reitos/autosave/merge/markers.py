@@ -45,13 +45,15 @@ def read(version: dict[str, Any]) -> Marker | None:
 def find_pending(log: dict[str, Any], after: int) -> tuple[int, Marker] | None:
     """The kernel's last marker and its version, if that is later than `after` and its cell has not finished."""
     entries = {entry["version"]: entry for entry in log["versions"]}
-    entry, finished = entries.get(log["head"]), set()
+    entry, finished = entries.get(log["head"]), {}  # type: Any, dict[str, str]
     while entry and entry["version"] > after:
         if marker := read(entry):
             if marker.verb == CONTINUE and entry["started"] in finished:
                 return None
+            if entries.get(marker.savepoint, {}).get("summary") in finished.values():  # it ran from its start
+                return None
             return entry["version"], marker
         if entry.get("kind") == "cell" and entry["status"] == "ok":
-            finished.add(entry["started"])
+            finished[entry["started"]] = entry["summary"]
         entry = entries.get(entry["parent"])
     return None

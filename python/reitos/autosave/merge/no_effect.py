@@ -49,18 +49,20 @@ def _find_optimizers(path: str, value: object, depth: int) -> Iterator[tuple[str
 
 
 def _place_in(path: str, holder: Any, old: object) -> str | None:
-    """Where the holder has its copy of a plain value, if assigning there is known to work."""
+    """Names the holder's copy of a plain value, if assigning to it is known to work."""
     def is_old(value: object) -> bool:
         return type(value) is type(old) and values.is_scalar(old) and value == old
 
     if values.has_base(holder, values.OPTIMIZER):
         for index, group in enumerate(values.entries(holder).get("param_groups", ())):
             if keys := [key for key, value in group.items() if is_old(value)]:
-                return f"{path}.param_groups[{index}][{keys[0]!r}]"
+                place = f"`{path}.param_groups[{index}][{keys[0].removeprefix('initial_')!r}]`"
+                has_schedule = keys[0].endswith("lr") and "initial_lr" in group
+                return place + " and the `base_lrs` of its scheduler" * has_schedule
     elif values.is_settings(holder) or values.has_only_attributes(holder) and is_users(type(holder)):
         keys = [key for key, value in values.entries(holder).items() if is_old(value)]
         if len(keys) == 1:
-            return values.path_to(path, holder, keys[0])
+            return f"`{values.path_to(path, holder, keys[0])}`"
     return None
 
 
@@ -71,7 +73,6 @@ class Search:
                  earlier_cells: list[str], outcome: Outcome) -> None:
         self._shell, self._code, self._frames = shell, code, frames
         self._functions, self._earlier_cells = position["functions"], earlier_cells
-        self._touched = {variable_in(path) for path in (*outcome.conflicts, *(c.path for c in outcome.kept))}
         self._changed = [change.path for change in outcome.kept]
         self._kept = outcome.kept
 
@@ -127,20 +128,20 @@ class Search:
                                 if _place_in(*found, change.old))
 
     def _is_updated(self, path: str) -> bool:
-        return path in self._touched or any(changed == path or changed.startswith((path + ".", path + "["))
-                                            for changed in self._changed)
+        return any(changed == path or changed.startswith((path + ".", path + "[")) for changed in self._changed)
 
     def _explain(self, change: Change) -> str | None:
-        holders = {path: value for path, value in self._holders(change) if not self._is_updated(path)}
+        holders = dict(self._holders(change))
         if not self._is_assigned_in_loop(change):
             for path, value in holders.items():
-                if place := _place_in(path, value, change.old):
+                if path != variable_in(change.path) and (place := _place_in(path, value, change.old)):
                     return self._advice(change, f"passed to {path}", place)
         for scope, inner in zip(self._code.scopes, self._code.scopes[1:], strict=False):
             if inner.function is not None and (place := self._find_argument(scope, inner, change)):
                 name = self._functions[inner.function]["function"].__name__
-                return self._advice(change, f"passed to {name}()", place)
-        stale = [path for path, value in holders.items() if not values.has_base(value, values.OPTIMIZER)]
+                return self._advice(change, f"passed to {name}()", f"`{place}`")
+        stale = [path for path, value in holders.items()
+                 if not values.has_base(value, values.OPTIMIZER) and not self._is_updated(path)]
         if stale:
             listed = ", ".join(stale[:HOLDERS_MAX])
             return f"The new {change.path} has no effect on what was made from the old one: change {listed}."
@@ -149,7 +150,7 @@ class Search:
     @staticmethod
     def _advice(change: Change, use: str, place: str) -> str:
         return (f"{change.path} was already {use}, so the new value has no effect there. "
-                f"To change it, interrupt the cell, run `%reitos open`, set `{place}`, and continue.")
+                f"To change it, interrupt the cell, run `%reitos open`, set {place}, and continue.")
 
     def _is_assigned_in_loop(self, change: Change) -> bool:
         """As in `group["lr"] = lr`."""

@@ -43,6 +43,7 @@ class ObjectMerge:
         self._active: set[int] = set()  # the saved objects that are being merged
         self.kept: list[Change] = []
         self.conflicts: list[str] = []
+        self.incidental: set[str] = set()  # conflicts that come from looking at an object, or drawing from it
 
     def _is_same(self, a: object, b: object) -> bool:
         """Of two entries. A variable is merged by itself, and not as a part of its holder."""
@@ -89,8 +90,14 @@ class ObjectMerge:
                              for name in (old.keys() | theirs.keys()) - names):
                 return saved
         if not self._comparison.are_equal(saved, new):
-            self.conflicts.append(path)
+            is_use = self._comparison.are_equal(base, new, ignores_use=True)
+            self._note_conflict(path, is_use or values.is_random_generator(saved))
         return saved
+
+    def _note_conflict(self, path: str, is_incidental: bool) -> None:
+        self.conflicts.append(path)
+        if is_incidental:
+            self.incidental.add(path)
 
     @staticmethod
     def _has_plain_keys(*holders: object) -> bool:
@@ -139,12 +146,12 @@ class ObjectMerge:
     def take(self, path: str, saved: Any, new: Any) -> object:
         """Gives `saved` the contents of `new`, or else returns what replaces it."""
         if values.is_random_generator(saved):
-            self.conflicts.append(path)
+            self._note_conflict(path, True)
             return saved
         if not values.is_same_kind(saved, new):
             return self.replace(path, saved, new)
         if values.has_base(saved, values.MODULE) and self._comparison.are_equal(saved, new, ignores_use=True):
-            self.conflicts.append(path)
+            self._note_conflict(path, True)
             return saved
         if is_a(saved, list):
             self._take_list(path, saved, new)
@@ -173,7 +180,7 @@ class ObjectMerge:
         ours, theirs = values.entries(saved), values.entries(new)
         if values.has_base(saved, values.MODULE) and ours["training"] != theirs["training"]:
             theirs["training"] = ours["training"]
-            self.conflicts.append(path)
+            self._note_conflict(path, True)
         for key in ours | theirs:
             entry = ours.get(key, ABSENT)
             taken = self._take_part(values.path_to(path, saved, key), entry, theirs.get(key, ABSENT))

@@ -15,7 +15,7 @@ from reitos.autosave.merge.stored import UNKNOWN, Stored
 from reitos.state.common.names import is_result
 from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.common.restored import RUNNING_CELL, counted
-from reitos.state.objects import reach
+from reitos.state.objects import attributes, reach
 from reitos.state.process import library_state, modules
 
 COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
@@ -37,17 +37,24 @@ class Outcome:
     kept: list[Change] = field(default_factory=list)
     added: list[str] = field(default_factory=list)
     conflicts: dict[str, list[int]] = field(default_factory=dict)  # by path, the later cells that changed it
+    intended: dict[str, list[int]] = field(default_factory=dict)  # those that are more than a look or scratch
     redefined: dict[str, object] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
 
 
-def is_notebook_code(value: Any) -> bool:
-    return values.is_code(value) and value.__module__ == "__main__"
+def _definition_of(value: Any) -> tuple[bool, str] | None:
+    """For the notebook's own code, also below a decorator: whether it is a class, and its name."""
+    if not values.is_code(value) and not values.is_scalar(value):
+        value = attributes.instance_dict(value).get("__wrapped__")
+    if values.is_code(value) and value.__module__ == "__main__":
+        return is_a(value, type), value.__name__
+    return None
 
 
-def is_redefinition(saved: Any, new: Any) -> bool:
-    if not is_notebook_code(saved) or not is_notebook_code(new):
-        return False
-    return is_a(saved, type) == is_a(new, type) and saved.__name__ == new.__name__
+def is_redefinition(name: str, saved: object, new: object) -> bool:
+    """`loss = other_loss` is none: it must not change the function that `loss` was before."""
+    definition = _definition_of(saved)
+    return definition is not None and definition == _definition_of(new) and definition[1] == name
 
 
 def variable_in(path: str) -> str:
@@ -77,8 +84,8 @@ class VariableMerge:
         self._saved.update(saved)
         self._values.update(saved)
         present, pairs = self._present.variables, []
-        for name in saved.keys() & present.keys():
-            if name in assigned and not is_redefinition(saved[name], present[name]):
+        for name in sorted(saved.keys() & present.keys(), key=lambda name: (name in assigned, name)):
+            if name in assigned and not is_redefinition(name, saved[name], present[name]):
                 continue
             if values.is_same_kind(present[name], saved[name]) and not library_state.is_entry(name):
                 self.references.link(present[name], saved[name])
@@ -98,13 +105,13 @@ class VariableMerge:
                 self._shell.user_ns.pop(name, None)
             else:
                 left = modules.collect(self._shell.user_ns, self._shell).keys() - {name}
-                modules.reset(left, (), self._shell.user_ns, self._shell)
+                self.outcome.notes += modules.reset(left, (), self._shell.user_ns, self._shell)
             return
         self._values[name] = value
         if modules.is_variable(name):
             self._shell.user_ns[name] = value
         else:
-            modules.place(name, value, self._shell)
+            self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
         if is_result(name) and isinstance(results := self._shell.user_ns.get("_oh"), dict):
             results[int(name[1:])] = value
 
@@ -132,22 +139,34 @@ class VariableMerge:
 
     def apply(self, step: Cells) -> None:
         rows, assigned = self._stored.differing(step.base, step.end), step.assigned()
-        names = [name for name in sorted(rows.keys() | assigned) if not name.startswith(LEFT_IN_PLACE)]
+        names = sorted(filter(self._can_merge, rows.keys() & step.touched() | assigned))
         merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
         added = [name for name in names if name not in self._values]
         # Assignments come first: they decide which of the present objects stand for the savepoint's.
         for name in sorted(set(names).difference(added), key=lambda name: (name not in assigned, name)):
-            if name in self._present.bound and name not in self._present.variables:
-                continue  # it was only excluded from saving
             kept, conflicts = len(merge.kept), len(merge.conflicts)
             self._bind(name, self._merge(merge, step, name, name in rows))
             if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
                 del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
             for path in merge.conflicts[conflicts:]:
                 self.outcome.conflicts.setdefault(path, []).extend(step.counts_for(name))
+                is_scratch = name in self._code.targets or name in self._code.assigned - self._code.needs
+                if path not in merge.incidental and not is_scratch:
+                    self.outcome.intended.setdefault(path, []).extend(step.counts_for(name))
         self.outcome.kept += merge.kept
         for name in added:
             self._add(name)
+
+    def _can_merge(self, name: str) -> bool:
+        present = self._present.variables.get(name, ABSENT)
+        if name.startswith(LEFT_IN_PLACE):
+            return False
+        if library_state.is_entry(name):
+            return type(present) is tuple and present[2] != "random"
+        if present is ABSENT:
+            return name not in self._present.bound  # otherwise it was only excluded from saving
+        # An object that is the same now and in the savepoint was not loaded again, and has all later changes.
+        return present is not self._saved.get(name) or values.is_immutable(present)
 
     def _add(self, name: str) -> None:
         if name not in self._present.variables:
@@ -163,7 +182,7 @@ class VariableMerge:
         saved, present = self._values[name], self._present.variables.get(name, ABSENT)
         if name in self.outcome.added:
             return saved  # it has its present value
-        if modules.is_variable(name) and is_redefinition(saved, present):
+        if is_redefinition(name, saved, present):
             if present is not saved and self.references.variable_of(present) is saved:
                 self.outcome.redefined[name] = present
                 return saved
@@ -172,6 +191,8 @@ class VariableMerge:
             new = present
         if new is saved:
             return saved
+        if new is ABSENT and modules.is_variable(name) and name not in step.assigned():
+            return saved  # a crash lost it
         if name in step.assigned() or new is ABSENT or values.is_immutable(saved):
             return self._merge_assignment(merge, step, name, new, differs)
         if self._history.is_restarted or name in self._code.assigned and not step.is_on_savepoint:
