@@ -130,14 +130,16 @@ def test_a_rerun_that_fails_changes_nothing(nb):
 
 
 def test_a_change_that_comes_too_late_is_named(nb):
-    nb.run("lr, size, epochs = 0.1, 8, 9\noptimizer = Optimizer(lr)\n"
+    nb.run("lr, size, epochs, width = 0.1, 8, 9, 2\noptimizer = Optimizer(lr)\n"
+           "def build(): return [0] * width\nlayers = build()\n"
            "def train(batch):\n    for i in range(epochs):\n"
-           f"        optimizer.step(); save_if(i == 3); {FAILS}; last = batch")
+           f"        optimizer.step(); save_if(i == 3); {FAILS}; last = batch, layers")
     nb.stop("train(size)")
-    nb.run("lr, size, epochs = 0.01, 4, 20")
+    nb.run("lr, size, epochs, width = 0.01, 4, 20, 3")
     shown = nb.go_on()
     assert re.search("lr was already passed to optimizer.* set `optimizer.lr`", shown)
     assert re.search(r"size was already passed to train\(\).* set `train_locals.batch`", shown)
+    assert "The new width has no effect on what was made from the old one: change layers." in shown
     assert "`range(epochs)` began with the earlier epochs" in shown
 
 
@@ -288,3 +290,28 @@ def test_a_restarted_kernel_keeps_new_variables_and_plain_values(nb):
     nb.run("done, rate, data, analysis = [], 2, [5], 'kept'")
     assert "without the later changes: data, done." in nb.go_on(savepoint)
     assert nb.value("done, analysis") == str(([2] * 4 + [3] * 5, "kept"))
+
+
+@both_endings
+def test_objects_that_pickle_cannot_compare(nb, ending):
+    nb.run("""import sqlite3, threading
+def database(value):
+    made = sqlite3.connect(':memory:'); made.execute(f'create table t as select {value}'); made.commit()
+    return made
+edited, replaced, config = database(1), database(1), {'db': database(1), 'lock': threading.Lock()}
+""")
+    nb.stop("log = open('log', 'w')\nfor i in range(9):\n    print(i, file=log, flush=True); END\n"
+            "    done.append([db.execute('select * from t').fetchone()[0] "
+            "for db in (edited, replaced, config['db'])])", ending)
+    nb.run("edited.execute('update t set \"1\" = 2'); edited.commit()\n"
+           "replaced, config['db'], log = database(2), database(2), open('other', 'w')")
+    shown = nb.go_on()
+    assert nb.value("done, log.name") == str(([[1] * 3] * 4 + [[2] * 3] * 5, "log"))
+    assert "without the later changes: log." in shown and "lock" not in shown
+
+
+def test_the_variable_of_a_scratch_loop_is_no_setting(nb):
+    nb.stop("n = 1\nfor i in range(9):\n    done.append(n + rate); END")
+    nb.run("for n in range(5): pass\ndel rate")
+    assert "without the later changes: rate, n." in nb.go_on()
+    assert nb.value("done") == str([2] * 9)

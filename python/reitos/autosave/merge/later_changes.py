@@ -87,8 +87,8 @@ class LaterChanges:
         if self.has_steps:
             changes, variables = checkout.changes, checkout.saver.variables()
             sharing = {name for name in changes.names if changes.names[name].imports or changes.users.get(name)}
-            sharing |= changes.unsaved_names()
-            self._present = Present(version, variables, set(self._shell.user_ns), sharing)
+            unsaved = changes.unsaved_names()
+            self._present = Present(version, variables, set(self._shell.user_ns), unsaved, sharing | unsaved)
 
     def _save_present(self, last: int) -> int | None:
         checkout = self._checkout

@@ -64,6 +64,14 @@ def _stored_by(nodes: Iterable[ast.AST]) -> set[str]:
     return names
 
 
+def find_scratch(statements: list[ast.stmt]) -> set[str]:
+    """The variables that the statements assign only as those of a `for` loop."""
+    nodes = [node for statement in statements for node in walk_scope(statement)]
+    targets = {id(part) for node in nodes if isinstance(node, ast.For) for part in ast.walk(node.target)}
+    stored = [node for node in nodes if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load)]
+    return {node.id for node in stored} - {node.id for node in stored if id(node) not in targets}
+
+
 def _functions_in(value: Any) -> Iterator[types.FunctionType]:
     for each in DICT(value).values() if is_a(value, type) else [value]:
         if type(each) is types.FunctionType and each.__module__ == "__main__":

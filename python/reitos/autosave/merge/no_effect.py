@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -16,10 +17,12 @@ from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.frames.syntax import walk_scope
 from reitos.state.objects import reach
 from reitos.state.objects.fingerprint import is_users
+from reitos.state.saving.effects import Walk
 
 LAST_KEY = re.compile(r"(\.\w+|\['\w+'\])$")
 RATE = re.compile(r"(?<![a-z])(lr|learning_rate)\W*$", re.I)
 CHANGES_MAX = 20  # that are examined
+CELLS_MAX = 500  # before the saved one, that are searched
 HOLDERS_MAX = 3  # that are named for one change
 OPTIMIZER_DEPTH = 3  # as in `self.optimizer.optimizer`
 
@@ -76,6 +79,10 @@ class Search:
         self._changed = [change.path for change in outcome.kept]
         self._kept = outcome.kept
 
+    @functools.cached_property
+    def _earlier_statements(self) -> list[ast.stmt]:
+        return [node for source in self._earlier_cells[-CELLS_MAX:] for node in parse(source, self._shell)]
+
     def notes(self) -> list[str]:
         changes = [change for change in self._kept if change.old is not ABSENT and change.new is not ABSENT]
         found = (self._explain(change) for change in changes[:CHANGES_MAX])
@@ -106,12 +113,19 @@ class Search:
                 return False
         unpacked = {ast.unparse(part.value) for part in walk_scope(node)
                     if isinstance(part, ast.keyword) and part.arg is None}
-        return path in read or LAST_KEY.sub("", path) in unpacked
+        if path in read or LAST_KEY.sub("", path) in unpacked:
+            return True
+        if path in self._code.needs:  # a function may read it each time that it is called
+            return False
+        called = Walk(self._shell.user_ns)
+        for name in read & self._shell.user_ns.keys():
+            if values.is_code(self._shell.user_ns[name]):
+                called.value(self._shell.user_ns[name])
+        return path in called.names
 
     def _holders(self, change: Change) -> Iterator[tuple[str, object]]:
         """The variables that were computed from the earlier value."""
-        mentioning = [source for source in self._earlier_cells if variable_in(change.path) in source]
-        statements: list[ast.AST] = [node for source in mentioning for node in parse(source, self._shell)]
+        statements: list[ast.AST] = [*self._earlier_statements]
         for top_level in self._code.scopes:
             if top_level.function is None:
                 statements += top_level.finished()

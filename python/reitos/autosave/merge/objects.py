@@ -139,6 +139,8 @@ class ObjectMerge:
     # ---- objects that only later cells changed ----
 
     def replace(self, path: str, saved: object, new: object) -> object:
+        if self._references.variable_of(new) is saved:  # it could not be changed in place
+            self._references.unlink(new)
         adopted = new if new is ABSENT else self._references.adopt(new)
         self.kept.append(Change(path, saved, adopted))
         return adopted

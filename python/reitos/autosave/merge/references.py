@@ -22,6 +22,8 @@ PAIRS_MAX = 200_000  # of objects inside variables. The nearest come first; the 
 
 
 def _parts(value: Any) -> dict[Any, Any]:
+    if type(value) in (list, tuple, dict) and len(value) > PAIRS_MAX:
+        return {}
     if is_a(value, (list, tuple)):
         return {} if values.are_scalars(value) else dict(enumerate(value))
     if is_a(value, dict):
@@ -57,7 +59,7 @@ class References:
     """The savepoint's counterpart of each present object that has one."""
 
     def __init__(self, namespace: dict[str, Any]) -> None:
-        self.comparison = Comparison(self.variable_of)
+        self.comparison = Comparison(namespace, self.variable_of)
         self._variables: dict[int, tuple[object, object]] = {}  # id(present) -> (present, saved)
         self._inner: dict[int, tuple[object, object]] = {}
         self._split: set[int] = set()  # saved objects that correspond to several present ones
@@ -73,6 +75,7 @@ class References:
 
     def unlink(self, present: object) -> None:
         self._variables.pop(id(present), None)
+        self._inner.pop(id(present), None)
 
     def explore(self, pairs: list[tuple[object, object]]) -> None:
         """Pairs the objects that lie at the same place in a present and a saved value."""
@@ -86,6 +89,8 @@ class References:
             if present is saved or id(present) in self._inner:
                 continue
             self._inner[id(present)] = present, saved
+            if len(todo) > PAIRS_MAX:
+                continue
             ours, theirs = _parts(present), _parts(saved)
             if len(ours) == len(theirs) or not is_a(present, (list, tuple)):
                 todo += ((ours[key], theirs[key]) for key in ours if key in theirs)

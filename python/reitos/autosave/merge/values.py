@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import collections
 import functools
+import hashlib
+import os
 import sys
 import types
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from reitos import _state
 from reitos.autosave.merge.stored import UNKNOWN
 from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
+from reitos.state.daemon.channel import memory_file
 from reitos.state.objects import attributes, substitutes
 from reitos.state.objects.fingerprint import has_own_pickling
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
+SCALAR_IDS = frozenset(map(id, SCALARS))  # a metaclass may refuse to be hashed
 MODULE, TENSOR = ("torch.nn.modules.module", "Module"), ("torch", "Tensor")
 PARAMETER, OPTIMIZER = ("torch.nn.parameter", "Parameter"), ("torch.optim.optimizer", "Optimizer")
 ARRAY = "numpy", "ndarray"
@@ -28,11 +33,11 @@ Pairs = Iterable[tuple[Any, Any]]
 
 
 def is_scalar(value: object) -> bool:
-    return type(type(value)) is type and type(value) in SCALARS
+    return id(type(value)) in SCALAR_IDS
 
 
 def are_scalars(values: Iterable[object]) -> bool:
-    return set(map(id, map(type, values))) <= set(map(id, SCALARS))
+    return SCALAR_IDS.issuperset(map(id, map(type, values)))
 
 
 def has_base(value: object, *names: tuple[str, str]) -> bool:
@@ -144,9 +149,28 @@ def cell_content(cell: types.CellType) -> object:
 
 def _reduced(value: object) -> list[object]:
     parts = value.__reduce_ex__(4)
-    if isinstance(parts, str):
-        return [parts]
+    if isinstance(parts, str):  # the name of a global, which may have been defined again
+        return [parts, attributes.instance_dict(value).get("__wrapped__", id(value))]
     return [*parts[:3], *(part and list(part) for part in parts[3:5])]
+
+
+def _are_same_rows(a: Any, b: Any) -> bool:
+    """A shortcut for lists and tuples of plain values. False leaves the question open."""
+    if type(a) is not type(b) or (type(a) is not tuple and type(a) is not list) or len(a) != len(b):
+        return False
+    return are_scalars(a) and are_scalars(b) and a == b and list(map(type, a)) == list(map(type, b))
+
+
+def _digest(value: object, namespace: dict[str, Any]) -> bytes | None:
+    """Of the value as it would be saved; None if it cannot be."""
+    with os.fdopen(memory_file("compared"), "rb") as image:
+        if _state.encode({"value": value}, image.fileno(), {"globals": namespace})["value"][0] == "missing":
+            return None
+        image.seek(0)
+        digest = hashlib.sha256()
+        while chunk := image.read(CHUNK_BYTES):
+            digest.update(chunk)
+        return digest.digest()
 
 
 class Comparison:
@@ -155,13 +179,15 @@ class Comparison:
     Such a value counts as equal to the savepoint's: its changes are its own, and not those of its holders.
     """
 
-    def __init__(self, variable_of: Callable[[object], object]) -> None:
-        self._variable_of = variable_of
-        self.has_skipped = False  # something could not be compared, and counted as equal
+    def __init__(self, namespace: dict[str, Any], variable_of: Callable[[object], object]) -> None:
+        self._namespace, self._variable_of = namespace, variable_of
+        self.has_skipped = False  # two objects that cannot be saved counted as equal
         self._pickles: Callable[[type], bool] = functools.cache(has_own_pickling)
 
     def are_equal(self, a: object, b: object, ignores_use: bool = False) -> bool:
         """Compares the contents of `a` and `b` themselves, even if they are variables."""
+        if _are_same_rows(a, b):
+            return True
         todo, seen = [(a, b)], {}  # type: list[tuple[Any, Any]], dict[tuple[int, int], object]
         while todo:
             x, y = todo.pop()
@@ -174,6 +200,8 @@ class Comparison:
             if is_scalar(x) or is_scalar(y):
                 if type(x) is not type(y) or (x != y and (x == x or y == y)):  # NaN equals NaN
                     return False
+                continue
+            if _are_same_rows(x, y):
                 continue
             seen[id(x), id(y)] = x, y  # keeps temporary parts alive
             parts = self._parts(x, y, ignores_use)
@@ -202,8 +230,6 @@ class Comparison:
         if is_a(a, (list, tuple, collections.deque)):
             if len(a) != len(b):
                 return None
-            if are_scalars(a) and are_scalars(b) and list(a) == list(b):
-                return () if list(map(type, a)) == list(map(type, b)) else None
             return zip(a, b, strict=True)
         if is_a(a, (set, frozenset)) and are_scalars(a) and are_scalars(b):
             return () if set(a) == set(b) else None
@@ -212,8 +238,11 @@ class Comparison:
         except Exception:  # a library may refuse to read or pickle an object in any way
             if has_only_attributes(a):
                 return self._attribute_parts(entries(a), entries(b))
+        digests = _digest(a, self._namespace), _digest(b, self._namespace)
+        if None in digests:
             self.has_skipped = True
             return ()
+        return () if digests[0] == digests[1] else None
 
     def _object_parts(self, a: Any, b: Any, ignores_use: bool) -> Pairs | None:
         if class_name(type(a)) == ARRAY:

@@ -8,7 +8,7 @@ from typing import Any
 
 from reitos.autosave.merge import values
 from reitos.autosave.merge.history import Cells, History
-from reitos.autosave.merge.loop_code import LoopCode
+from reitos.autosave.merge.loop_code import LoopCode, find_scratch, parse
 from reitos.autosave.merge.objects import Change, ObjectMerge
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
@@ -29,6 +29,7 @@ class Present:
     version: int
     variables: dict[str, Any]  # as the saver collects them
     bound: set[str]  # also those that are excluded from saving
+    unsaved: set[str]
     sharing: set[str]  # those that share objects with another
 
 
@@ -44,7 +45,7 @@ class Outcome:
 
 def _definition_of(value: Any) -> tuple[bool, str] | None:
     """For the notebook's own code, also below a decorator: whether it is a class, and its name."""
-    if not values.is_code(value) and not values.is_scalar(value):
+    if not values.is_immutable(value):  # lru_cache() is assigned instead, which discards the old results
         value = attributes.instance_dict(value).get("__wrapped__")
     if values.is_code(value) and value.__module__ == "__main__":
         return is_a(value, type), value.__name__
@@ -74,6 +75,8 @@ class VariableMerge:
         self._savepoint, self._code, self._present = savepoint, code, present
         self._saved = saved  # as loaded, and never rebound: copies of earlier versions refer to these
         self._values = dict(saved)
+        self._assigned: set[str] = set()  # by the step that is being applied
+        self._scratch: set[str] = set()  # the variables of the running loops, and of the loops in a step
         self.references, self.outcome = References(shell.user_ns), Outcome()
         self._comparison = self.references.comparison
         assigned = {name for step in history.steps if isinstance(step, Cells) for name in step.assigned()}
@@ -141,16 +144,19 @@ class VariableMerge:
         rows, assigned = self._stored.differing(step.base, step.end), step.assigned()
         names = sorted(filter(self._can_merge, rows.keys() & step.touched() | assigned))
         merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
+        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._shell)]
+        self._assigned = assigned
+        self._scratch = self._code.targets | find_scratch(statements) & self._code.needs
         added = [name for name in names if name not in self._values]
         # Assignments come first: they decide which of the present objects stand for the savepoint's.
         for name in sorted(set(names).difference(added), key=lambda name: (name not in assigned, name)):
             kept, conflicts = len(merge.kept), len(merge.conflicts)
-            self._bind(name, self._merge(merge, step, name, name in rows))
+            self._bind(name, self._merge(merge, step, name, name in rows or name in self._present.unsaved))
             if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
                 del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
             for path in merge.conflicts[conflicts:]:
                 self.outcome.conflicts.setdefault(path, []).extend(step.counts_for(name))
-                is_scratch = name in self._code.targets or name in self._code.assigned - self._code.needs
+                is_scratch = name in self._scratch or name in self._code.assigned - self._code.needs
                 if path not in merge.incidental and not is_scratch:
                     self.outcome.intended.setdefault(path, []).extend(step.counts_for(name))
         self.outcome.kept += merge.kept
@@ -191,37 +197,16 @@ class VariableMerge:
             new = present
         if new is saved:
             return saved
-        if new is ABSENT and modules.is_variable(name) and name not in step.assigned():
+        if new is ABSENT and modules.is_variable(name) and name not in self._assigned:
             return saved  # a crash lost it
-        if name in step.assigned() or new is ABSENT or values.is_immutable(saved):
+        if name not in self._assigned and values.is_immutable(saved):  # it may only be stored differently
+            if self._comparison.are_equal(self._compared_value(step.base, name), new):
+                return saved
+        if name in self._assigned or new is ABSENT or values.is_immutable(saved):
             return self._merge_assignment(merge, step, name, new, differs)
         if self._history.is_restarted or name in self._code.assigned and not step.is_on_savepoint:
             return self._refuse(merge, step, name, new)
-        reported, self._comparison.has_skipped = len(merge.kept) + len(merge.conflicts), False
-        base = self._compared_value(step.base, name)
-        merged = merge.merge(name, saved, self._before(name), base, new)
-        is_read = any(name in version.get("reads", ()) for version in step.executed())
-        if self._comparison.has_skipped and is_read and reported == len(merge.kept) + len(merge.conflicts):
-            if not values.has_only_attributes(saved) and not _is_data(saved):  # such as a database in memory
-                return self._merge_opaque(merge, step, name, new)
-        if merged is not saved:
-            self.references.unlink(new)
-            return self._rebind(merge, name, new)
-        return saved
-
-    def _rebind(self, merge: ObjectMerge, name: str, new: object) -> object:
-        """For an object that cannot be changed in place."""
-        merge.kept[:] = [change for change in merge.kept if change.path != name]
-        return merge.replace(name, self._values[name], new)
-
-    def _merge_opaque(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
-        saved = self._values[name]
-        if any(name in self._stored.differing(version, self._savepoint)
-               for version in (self._history.parent, step.base)) or hasattr(type(saved), "__next__"):
-            merge.conflicts.append(name)
-            return saved
-        self.references.unlink(new)
-        return self._rebind(merge, name, new)
+        return merge.merge(name, saved, self._before(name), self._compared_value(step.base, name), new)
 
     def _refuse(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
         saved = self._values[name]
@@ -235,7 +220,9 @@ class VariableMerge:
         saved = self._values[name]
         if self.references.variable_of(new) is saved:
             return saved
-        if self._comparison.are_equal(saved, new):
+        self._comparison.has_skipped = False
+        is_other_class = is_a(saved, type) and differs  # the comparison knows classes only by name
+        if self._comparison.are_equal(saved, new) and not self._comparison.has_skipped and not is_other_class:
             self._stand_in(name, new)
             return saved
         if not differs:  # the cells assigned the value that it had, which only the cell itself had replaced
@@ -263,7 +250,7 @@ class VariableMerge:
     def _is_loops(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
         """Whether the loop's value of a variable wins over a later assignment or `del`."""
         saved, code = self._values[name], self._code
-        if name in code.targets or new is ABSENT and name in code.needs:
+        if name in self._scratch or new is ABSENT and name in code.needs:
             return True
         if step.is_on_savepoint:
             return False
