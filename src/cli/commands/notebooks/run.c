@@ -218,7 +218,8 @@ static int follow_plan(struct run *r, const struct resume_plan *plan, const json
 {
     nbresume_mark_corrections(r->notebook, plan->corrections);
     if (!plan->done && !plan->autosave) {
-        fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
+        if (!r->has_lost_place) /* which has been reported */
+            fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
         return 0;
     }
     nbresume_take(r->notebook, old, plan->done);
