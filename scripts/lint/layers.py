@@ -146,7 +146,7 @@ PYTHON_ALLOWED = {
     "demand": f"modules {STATE_BASE} state/saving state/restoring state/idling autosave",
     "kernel": "modules analysis state autosave demand",
     "script": "modules state autosave kernel",
-    "stale": "modules analysis state",
+    "stale": "modules analysis state autosave autosave/merge",
     "tasks": "modules analysis audit",
     "repro": "modules audit",
     "repeat": "modules analysis audit launch state kernel tasks repro",

@@ -1,6 +1,7 @@
 stale_files = files(
   '__init__.py',
   'analysis.py',
+  'continued.py',
   'matching.py',
   'model.py',
   'plan.py',

@@ -15,8 +15,10 @@ from pathlib import PurePath
 from typing import Any
 
 from reitos import magics
+from reitos.autosave import command
 from reitos.resource_requests import without_request
 from reitos.stale.analysis import analyze
+from reitos.stale.continued import join_continued
 from reitos.stale.model import Cell, Execution, Namespace
 from reitos.stale.settings import LIBRARY_STATE
 from reitos.stale.syntax import CellSyntax, parse_cell
@@ -47,6 +49,8 @@ class StaleCells:
     def parse_source(self, source: str) -> CellSyntax:
         if magics.ONLY.fullmatch(source):
             return CellSyntax("")
+        if (continuing := command.parse(source)) and continuing.source:  # the history has only the code below
+            source = continuing.source
         return parse_cell(without_request(source), self.shell.input_transformer_manager.transform_cell)
 
     def fetch_versions(self) -> list[dict[str, Any]]:
@@ -72,7 +76,8 @@ class StaleCells:
 
         changes, history = self.keeper.changes, []
         partial = set(filter(changes.has_vital_loss, changes.lost))  # no version shows what happens in those
-        for run in recompute.cells_of(self.fetch_versions()):
+        runs = recompute.cells_of(self.fetch_versions())
+        for run in join_continued(runs, self.versions):
             version = self.versions[run.version]
             started = datetime.fromisoformat(version["started"].replace("Z", "+00:00"))
             # Cells that share a save are each credited with all of its changes.

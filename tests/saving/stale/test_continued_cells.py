@@ -24,3 +24,21 @@ def test_cells_that_only_the_savepoint_includes_count_as_run():
         path = nb.folder / "a.ipynb"
         path.write_text(json.dumps({**json.loads(path.read_text()), "cells": cells}))
         assert ": 0 of 5." in nb.text("%reitos stale")
+
+
+def test_the_failed_run_of_a_corrected_cell_is_not_its_input():
+    typo = "for i in range(6):\n    seen.append(i); save_if(i == 2)\n    if i == 4: lenn(seen)"
+    corrected = "%reitos continue\n" + typo.replace("lenn", "len")
+    with closing(start_daemon(preload="json")) as daemon:
+        nb = LongCellNotebook(daemon, "training")
+        nb.run("seen = []")
+        nb.run(typo, "error")
+        nb.run(corrected.replace("len(", "size("), "error")
+        nb.run(corrected)
+        nb.run("total = sum(seen)")
+        cells = [{"id": f"c{n}", "cell_type": "code", "metadata": {}, "source": source, "outputs": [],
+                  "execution_count": None}
+                 for n, source in enumerate([CUES, "seen = []", corrected, "total = sum(seen)"])]
+        path = nb.folder / "a.ipynb"
+        path.write_text(json.dumps({**json.loads(path.read_text()), "cells": cells}))
+        assert ": 0 of 4." in nb.text("%reitos stale")
