@@ -92,7 +92,7 @@ int notebook_index_load(struct notebook_index *x, const char *lineage, const cha
     n->legacy = decode_path(json_object_get(v, "legacy"));
     n->former = decode_path(json_object_get(v, "former"));
     n->shared = xstrdup(json_get_str(v, "shared", NULL));
-    n->shared_is_latest = json_get_bool(v, "shared_is_latest", 0);
+    n->shared_us = json_get_int(v, "shared_time", 0);
     n->doubtful = json_get_bool(v, "doubtful", 0);
     n->seen_us = json_get_int(v, "seen", 0);
     for (size_t i = 0; i < COUNTOF(state_names); i++)
@@ -113,10 +113,10 @@ char *notebook_entry_text(const struct notebook_index *x, const struct notebook_
         "folder_birth", (json_int_t)f->folder.birth_ns, "size", (json_int_t)f->size, "mtime",
         (json_int_t)f->mtime_ns, "ids", f->ids, "sources", f->sources);
     json_object_set_new(v, "former", encode_path(n->former));
-    if (n->shared)
+    if (n->shared) {
         json_object_set_new(v, "shared", json_string(n->shared));
-    if (n->shared_is_latest)
-        json_object_set_new(v, "shared_is_latest", json_true());
+        json_object_set_new(v, "shared_time", json_integer(n->shared_us));
+    }
     if (n->doubtful)
         json_object_set_new(v, "doubtful", json_true());
     return json_text(v);
@@ -395,8 +395,8 @@ void notebook_index_track(struct notebook_index *x, const char *lineage, const c
 {
     struct notebook_entry *n = notebook_index_get(x, lineage);
     struct notebook_file f;
-    if (n && (n->doubtful || n->shared_is_latest) && revive) {
-        n->doubtful = n->shared_is_latest = false;
+    if (n && n->doubtful && revive) {
+        n->doubtful = false;
         n->dirty = true;
     }
     if (n && n->state == NOTEBOOK_PRESENT) {
@@ -421,7 +421,8 @@ void notebook_index_share(struct notebook_index *x, const char *lineage, const c
         return;
     free(n->shared);
     n->shared = xstrdup(lineage);
-    n->shared_is_latest = n->dirty = true;
+    n->shared_us = sys.wall_us();
+    n->dirty = true;
 }
 
 bool notebook_index_follow(struct notebook_index *x, struct notebook_entry *n)

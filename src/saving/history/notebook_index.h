@@ -23,7 +23,7 @@ struct notebook_entry {
     char *legacy; /* the relative path that an earlier release knew, until a file is found */
     char *former; /* its path before another program renamed it; may be NULL */
     char *shared; /* the lineage of a kernel of another notebook that it has used; may be NULL */
-    bool shared_is_latest; /* it has saved no version since */
+    int64_t shared_us; /* since when */
     int64_t seen_us;
     enum notebook_state state;
     bool doubtful;    /* most cells were replaced while no kernel ran, and none has saved since */

@@ -264,8 +264,9 @@ static json_t *describe_shared(const struct notebook_index *x, const struct note
     const struct notebook_entry *n = own && own->shared ? notebook_index_get(x, own->shared) : NULL;
     if (!n)
         return NULL;
-    return json_pack("{s:s,s:s,s:b}", "lineage", n->lineage, "path", n->file.path, "is_latest",
-                     own->shared_is_latest);
+    char since[SYS_TIME_MAX];
+    return json_pack("{s:s,s:s,s:s}", "lineage", n->lineage, "path", n->file.path, "since",
+                     sys_time_iso(own->shared_us, since));
 }
 
 static json_t *describe_notebook(struct op *op)

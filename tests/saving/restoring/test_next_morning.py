@@ -212,22 +212,15 @@ def test_a_command_decides_and_reports_once(daemon_factory):
 
 
 def test_a_notebook_that_shared_a_kernel_is_told_where_its_variables_are(daemon_factory):
-    def shared_by(nb):
-        return nb.server.api("GET", f"reitos/api/kernels/{nb.kid}/versions?what=notebook").json()["shared"]
-
     d = daemon_factory(spares=0)
     owner = work(d, "model = 1", name="train.ipynb", prefix="id-of-cell-t")
     guest = work(d, "own = 1", name="plots.ipynb")
-    guest.calm()
     guest.server.api("PATCH", f"api/sessions/{guest.session['id']}", {"kernel": {"id": owner.kid}}, expect=200)
     owner.run("figure = model + 2")
     owner.calm()
 
     guest = reopen(night(d), "plots.ipynb")
-    hidden(guest, PROBE)
-    assert shared_by(guest)["path"].endswith("/train.ipynb") and shared_by(guest)["is_latest"]
     guest.run("import json")
-    wait_until(lambda: not shared_by(guest)["is_latest"], "its own version to count")
     hint = guest.shown(guest.run("figure", status="error"))
     assert "figure is in train.ipynb, whose kernel this notebook has used" in hint
     guest.run(hint.split("`")[1])

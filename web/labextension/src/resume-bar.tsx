@@ -23,8 +23,12 @@ interface Offer {
 interface Relative {
   lineage: string;
   path: string;
-  /** Of a shared kernel: this notebook has saved no version of its own since. */
-  is_latest?: boolean;
+}
+
+interface Related {
+  copies?: Relative[];
+  /** The notebook whose kernel this one has used. */
+  shared?: Relative & { since: string };
 }
 
 /** For variables in the history of another notebook. */
@@ -63,9 +67,19 @@ async function offerFirst(
   return null;
 }
 
-async function search(kernel: Kernel.IKernelConnection, result: Search): Promise<void> {
-  const { copies = [], shared } = await requestKernel<{ copies?: Relative[]; shared?: Relative }>(kernel.id, 'versions?what=notebook');
-  result.shared = await offerFirst(kernel, 'shared-kernel-offer', shared?.is_latest ? [shared] : []);
+/** By the start of its cell, because a kernel that was replaced may have saved it afterwards. */
+async function hasOwnVersionSince(kernel: Kernel.IKernelConnection, status: KernelStatus, time: string): Promise<boolean> {
+  const version = status.restorable?.version ?? status.report?.recovery?.version;
+  if (!version) return false;
+  const { started = '' } = await requestKernel<Version>(kernel.id, `versions?what=show&version=${version}`);
+  return Date.parse(started) > Date.parse(time);
+}
+
+async function search(kernel: Kernel.IKernelConnection, status: KernelStatus, result: Search): Promise<void> {
+  const { copies = [], shared } = await requestKernel<Related>(kernel.id, 'versions?what=notebook');
+  if (shared && !(await hasOwnVersionSince(kernel, status, shared.since))) {
+    result.shared = await offerFirst(kernel, 'shared-kernel-offer', [shared]);
+  }
   result.original = await offerFirst(kernel, 'copy-offer', copies);
 }
 
@@ -106,7 +120,7 @@ export class ResumeBar extends ReactWidget {
     if (!own && !status.empty_history) return this.setOffer(null);
     if (this.search?.kernelId !== kernel.id) {
       this.search = { kernelId: kernel.id };
-      search(kernel, this.search).then(() => this.follow(),
+      search(kernel, status, this.search).then(() => this.follow(),
         error => console.warn('REITOS cannot look for variables in related notebooks:', error));
     }
     const { shared, original } = this.search;
