@@ -5,7 +5,7 @@
  * the savepoint and goes on, or refuses. After a refusal the cell gets its output and its number back.
  */
 import { Notification } from '@jupyterlab/apputils';
-import { CodeCell } from '@jupyterlab/cells';
+import { CodeCell, type CodeCellModel } from '@jupyterlab/cells';
 import type { NotebookPanel } from '@jupyterlab/notebook';
 import { type Kernel, KernelMessage } from '@jupyterlab/services';
 
@@ -48,13 +48,14 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
   if (!cell) throw new Error(`The cell was deleted. Undo that, or continue its old code with: ${autosave.command}`);
   if (submitted.has(cell)) return;
   const { model, outputArea } = cell;
+  const source = model.sharedModel.getSource();
   const before = { outputs: model.outputs.toJSON(), count: model.executionCount, trusted: model.trusted };
   const earlier = before.outputs.filter(({ output_type }) => output_type !== 'error');
   const future = kernel.requestExecute({ code: autosave.command, stop_on_error: true }, false, {
     ...model.metadata,
     cellId: model.id,
     reitos_in_place: true,
-    reitos_source: model.sharedModel.getSource()
+    reitos_source: source
   });
   submitted.add(cell);
   outputArea.future = future; // clears the output
@@ -68,6 +69,8 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
       model.trusted = true;
     } else if (announcesContinuing(received)) {
       hasBegun = true;
+      (model as CodeCellModel).isDirty = model.sharedModel.getSource() !== source;
+      delete cell.node.dataset.reitosStale; // of the run that failed; see stale.ts
       removeContinueHints(codeCells(panel).filter(other => other !== cell));
     }
     return true;

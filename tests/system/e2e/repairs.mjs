@@ -1,0 +1,117 @@
+// A training cell fails for ordinary reasons, and the user repairs it without starting again.
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { menu, notebook, startBrowser, takePicture, waitForKernel } from './browser.mjs';
+import { Daemon, until } from './daemon.mjs';
+import { assertAccessible, Lab, press } from './interface.mjs';
+
+const SETUP = `import os, time
+lr, seen = 3.0, []
+def wait(name):
+    while not os.path.exists(name): time.sleep(0.02)`;
+const TYPO = `for epoch in range(1, 5):
+    seen.append(epoch); print("epoch", epoch)
+    if epoch == 3: wait("go3")
+    if epoch == 4: print("evaluated", lenn(seen))`;
+const DIVERGING = `weight = 1.0
+for epoch in range(1, 7):
+    weight -= (lr if epoch > 2 else 0.25) * 2 * weight
+    print("epoch", epoch, "loss", weight ** 2)
+    if epoch in (2, 5): wait(f"go{epoch}")`;
+
+const release = (daemon, name) => writeFileSync(join(daemon.root, name), '');
+const offerOf = (lab, cell, hasText) => lab.cell(cell).locator('.reitos-Unfinished', { hasText });
+
+async function awaitSavepoint(daemon, output) {
+  const [{ id }] = (await daemon.api('GET', 'reitos/api/kernels')).kernels;
+  await until(`a savepoint after "${output}"`, async () => {
+    const { versions } = await daemon.api('GET', `reitos/api/kernels/${id}/versions`);
+    return versions.some(({ autosave }) => autosave?.resumable && autosave.output === output);
+  }, 240);
+}
+
+async function correctTypo(daemon, lab, picture) {
+  await lab.run(1);
+  await awaitSavepoint(daemon, 'epoch 3');
+  release(daemon, 'go3');
+  const offer = offerOf(lab, 1, 'Cell [2] raised an exception');
+  await offer.waitFor();
+  await picture('failed');
+
+  await lab.edit(1, 'print("no loop")');
+  await press(offer, 'Continue');
+  await offer.getByRole('alert').waitFor();
+  await lab.output(1, "name 'lenn' is not defined").waitFor();
+  await lab.output(1, 'epoch 1').waitFor();
+  await assertAccessible(lab.page, '.reitos-Unfinished');
+  await picture('refused');
+
+  await lab.edit(1, TYPO.replace('lenn', 'len'));
+  await press(offer, 'Continue');
+  await lab.output(1, /^epoch 1\s+epoch 2\s+epoch 3\s+epoch 4\s+evaluated 4\s*$/).waitFor();
+  await offer.waitFor({ state: 'detached' });
+  assert.doesNotMatch(await lab.cell(1).innerText(), /NameError|\[2\]|`/);
+  await lab.cell(1).and(lab.page.locator(':not(.jp-mod-dirty)')).waitFor();
+  await picture('corrected');
+}
+
+async function lowerRate(daemon, lab, picture) {
+  await lab.run(2);
+  await awaitSavepoint(daemon, 'epoch 2 loss 0.0625');
+  release(daemon, 'go2');
+  await lab.output(2, 'epoch 5 loss 976.5625').waitFor();
+  await lab.page.locator('[data-command="reitos:pause"]').click();
+  await offerOf(lab, 2, 'was paused').waitFor();
+  await picture('paused');
+
+  await lab.run(3, 'print("diverged to", weight)\nlr = 0.25'); // without a question
+  await lab.output(3, 'diverged to -31.25').waitFor();
+  release(daemon, 'go5');
+  await lab.indicator(/^Cell \[\d+\] paused/).click();
+  await lab.version('epoch 2 loss').first().click();
+  await picture('earlier point');
+  await press(lab.details, 'Continue from Here');
+  await lab.output(2, /^epoch 1 .*epoch 3 loss 0\.015625.*epoch 6 loss 0\.000244140625\s*$/s).waitFor();
+  assert.doesNotMatch(await lab.cell(2).innerText(), /loss 976/);
+  await lab.indicator(/^Saved v\d+$/).waitFor();
+  await picture('lower rate');
+}
+
+async function restart(lab, picture) {
+  await lab.run(3, 'import socket\npid, link = os.getpid(), socket.socket()');
+  await lab.indicator(/except link$/).waitFor();
+  await lab.page.waitForFunction(() => window.jupyterapp.commands.isEnabled('reitos:restart'));
+  await menu(lab.page, 'Kernel', 'Restart and Keep Variables');
+  await lab.dialog.getByText('link is not saved').waitFor();
+  await picture('restart question');
+  await press(lab.dialog, 'Restart');
+  await lab.page.getByText('The kernel was restarted and restored').first().waitFor();
+  await picture('restarted');
+  if (await lab.dialog.count()) await press(lab.dialog, 'Close');
+  await lab.run(3, 'print("new process", pid != os.getpid(), seen)');
+  await lab.output(3, 'new process True [1, 2, 3, 4]').waitFor();
+}
+
+/** `flags` are the daemon's. */
+export async function repairAndContinue(context, ...flags) {
+  const daemon = new Daemon();
+  context.after(() => daemon.stop());
+  writeFileSync(join(daemon.root, 'train.ipynb'), notebook(SETUP, TYPO, DIVERGING, ''));
+  await daemon.start('--preload', '', ...flags);
+  const { page, errors, close } = await startBrowser(daemon, 'lab/tree/train.ipynb');
+  const lab = new Lab(page);
+  const picture = name => takePicture(page, { name: `repairs ${name}` });
+  try {
+    await waitForKernel(page);
+    await lab.run(0);
+    await correctTypo(daemon, lab, picture);
+    await lowerRate(daemon, lab, picture);
+    await restart(lab, picture);
+    assert.deepEqual(errors, []);
+  } finally {
+    await takePicture(page, context);
+    await close();
+  }
+}
