@@ -87,9 +87,8 @@ async function restart(lab, picture) {
   await lab.dialog.getByText('link is not saved').waitFor();
   await picture('restart question');
   await press(lab.dialog, 'Restart');
-  await lab.page.getByText('The kernel was restarted and restored').first().waitFor();
+  await lab.toast(/^The kernel was restarted and restored .* Not restored: link/).waitFor();
   await picture('restarted');
-  if (await lab.dialog.count()) await press(lab.dialog, 'Close');
   await lab.run(3, 'print("new process", pid != os.getpid(), seen)');
   await lab.output(3, 'new process True [1, 2, 3, 4]').waitFor();
 }

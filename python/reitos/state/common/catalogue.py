@@ -50,7 +50,7 @@ TEXTS = {
     "not-clean": "The first cell runs with the restored variables, modules and working directory. For a clean run, restart the kernel first.",
     "not-restarted": "The kernel was not restarted: {why}.",
     "nothing-to-continue": "Nothing to continue: no unfinished cell has a savepoint. {why}",
-    "restart-would-lose": "the kernel was not restarted, because a new process would lack these:{losses}\nTo restart anyway, run `%reitos restart --force`.",
+    "restart-would-lose": "The kernel was not restarted, because a new process would lack these:{losses}\nTo restart anyway, run `%reitos restart --force`.",
     "restore-crashed": "The kernel crashed while loading the notebook's saved state, and starts empty. The saved versions are unchanged (see `%reitos log`).",
     "resume-failed": "Resuming failed; the kernel's log has the cause. The saved versions are unchanged (see `%reitos log`).",
     "save-failed": "State not saved after [{count}]: {why}.{advice}",
