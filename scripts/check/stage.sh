@@ -10,7 +10,8 @@ export CCACHE_NOHASHDIR=1 # the package tests compile the same sources in anothe
 other_pythons="3.10 3.12 3.14"
 # The tests that read REITOS_STATE_PYTHON, and so are worth repeating with another interpreter.
 state_tests="$(grep -l lib_state tests/saving/*/test_*.py) tests/saving/state/test_state.py
-    tests/saving/autosave/test_autosave.py tests/system/differential/test_generated.py"
+    tests/saving/autosave/test_autosave.py tests/saving/autosave/test_corrections.py
+    tests/system/differential/test_generated.py"
 results=build/check
 history=${XDG_CACHE_HOME:-$HOME/.cache}/reitos/test-durations
 # Most tests spend about half of their time waiting.

@@ -196,6 +196,7 @@ class Savepoints:
         self.interrupted_by_stop = False  # from any thread: a cell that catches this interrupt has not finished
         self.has_stopped_early = False  # the cell that is ending has not finished, even if it succeeds
         self.has_just_finished = False  # the last cell had a savepoint, and succeeded
+        self.lost_key = ""  # of the execution that the previous process was running, whose cell may be edited
         self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self._is_continued = False
         self._offered_before: Autosave | None = None  # the running cell continued
@@ -299,7 +300,8 @@ class Savepoints:
             found = self._find_latest(ask)
             self._is_overtaken = True
             # After a failover, the source is that of the request, before on_request() has replaced it.
-            is_same_cell = found and (found.source.startswith(source) or is_command(source))
+            is_same_cell = found and (found.source.startswith(source) or is_command(source)
+                                      or "" != self.lost_key == key_of(found.name))
             if found and is_same_cell and belongs_to_head(ask, found):
                 # A continued cell has a new count, and starts from the same version.
                 is_same_start = (found.parent or None) == version and first in (found.count, last)

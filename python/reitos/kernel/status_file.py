@@ -47,13 +47,17 @@ def _describe_savepoint(execution: Execution, cell: RunningCell | None) -> dict[
             **(cell.schedule.describe_progress() if cell else {})}
 
 
-def _read_obstacle(memory: mmap.mmap) -> str:
-    """Why the cell that the previous process was running had no savepoint, if its status says so."""
+def _read_running(memory: mmap.mmap) -> tuple[str, str]:
+    """Of the cell that the previous process was running: its execution's key, or why it had no savepoint."""
     try:
         running = json.loads(memory[:memory.find(b"\0")]).get("running")
     except ValueError:  # there was no such process, or it died while it wrote
-        return ""
-    return str(running["detail"]) if running and not running["can_continue"] else ""
+        running = None
+    if not running:
+        return "", ""
+    if running["can_continue"]:
+        return str((running.get("savepoint") or {}).get("execution", "")), ""
+    return "", str(running["detail"])
 
 
 class StatusFile:
@@ -82,7 +86,7 @@ class StatusFile:
                 os.posix_fallocate(fd, 0, FILE_BYTES)
                 self._memory = mmap.mmap(fd, FILE_BYTES)
                 if recovery.state.pending:
-                    autosave.savepoints.why_none = _read_obstacle(self._memory)
+                    autosave.savepoints.lost_key, autosave.savepoints.why_none = _read_running(self._memory)
                 self._memory[0] = 0  # discard the status of the previous process
             finally:
                 os.close(fd)

@@ -94,6 +94,14 @@ def test_second_correction_after_a_kill(nb):
     assert nb.value("done") == repr(list(range(9)))
 
 
+def test_kill_before_the_corrected_cell_has_saved(nb):
+    nb.run(CELL, "error")
+    command = "%reitos continue\n" + FIXED + "    kill_if(i == 4)"
+    nb.run_until_killed(command)
+    nb.run(command)
+    assert nb.value("done") == repr(list(range(8)))
+
+
 def test_edits_to_lines_that_have_run_are_named(nb):
     nb.run("def load():\n    return 1\nclass Model:\n    def __init__(self):\n        self.size = 1")
     nb.run("load(); model = Model()\n" + CELL, "error")
@@ -112,7 +120,8 @@ def test_edits_to_lines_that_have_run_are_named(nb):
     (FIXED + FIXED, "cannot be told from a similar line"),
     ("size = len(done)\n" + FIXED + "print(size)", "line 1 (`size = len(done)`) is above the saved place"),
     ("import missing_package\n" + FIXED, "line 1 (`import missing_package`) raised ModuleNotFoundError"),
-], ids=["gone", "other_items", "ambiguous", "needs_a_passed_line", "import_fails"])
+    (FIXED.replace("rate", "speed"), "line 1 (`speed = 1`) seems to rename rate"),
+], ids=["gone", "other_items", "ambiguous", "needs_a_passed_line", "import_fails", "renamed"])
 def test_refusal_names_the_line_and_changes_nothing(nb, edited, reason):
     nb.run("def helper():\n    return 1")
     nb.run(CELL, "error")

@@ -41,6 +41,7 @@ class FrameEdit:
                  repeats_call: bool = False) -> None:
         self.old, self.new = Regions(old, old_point, repeats_call), Regions(new, point, repeats_call)
         self._body, self._point, self.where = new, point, where
+        self._no_longer_read = frame_reader.live_at(old, old_point) - edits.names_in([new.root])
         self._passed = edits.compare(self.old.passed, self.new.passed)
         self._repeating = edits.compare(self.old.repeating, self.new.repeating)
 
@@ -74,6 +75,14 @@ class FrameEdit:
         in_loop = {name for line in self.new.repeating for name in edits.bindings(line.header)}
         return all(assigned.count(name) <= 1 and name not in in_loop for name in edits.names_in([node.value]))
 
+    def _old_variables(self) -> set[str]:
+        return {name for line in self.old.passed + self.old.repeating for name in edits.bindings(line.header)}
+
+    def _require_no_rename(self, text: str) -> None:
+        """A new variable would silently lose what the loop has accumulated in the old one."""
+        for name in sorted(self._old_variables() & self._no_longer_read):
+            raise NotResumable(f"{text} seems to rename {name}. Keep that name until the cell has finished")
+
     def select(self, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> list[ast.stmt]:
         """Returns the edited statements to run before continuing, and reports the others to `plan`."""
         definitions = [node for _, node in self.definitions()]
@@ -90,6 +99,7 @@ class FrameEdit:
                 plan.edited_names[node.name] = text
             elif line.is_certain and self._is_new_constant(node, is_bound):
                 assert isinstance(node, ast.stmt)
+                self._require_no_rename(text)
                 selected.append(node)
                 plan.notes.append(f"The new {text} runs now, and not where it stands.")
             else:
@@ -117,7 +127,7 @@ class FrameEdit:
             plan.ineffective.append(text)
         if not has_passed and not line.is_certain:
             return
-        known = {name for old in self.old.passed + self.old.repeating for name in edits.bindings(old.header)}
+        known = self._old_variables()
         live = frame_reader.live_at(self._body, self._point)
         for name in edits.bindings(line.header):
             if name in live and name not in known and not is_bound(name):
