@@ -9,6 +9,7 @@ import math
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -49,6 +50,16 @@ TRAINERS = "transformers.trainer", "lightning.pytorch.trainer", "pytorch_lightni
 ITERATORS = "generator", "DataLoader iterator"
 
 
+def _free_failed_run() -> None:
+    """The traceback of a run that lacked memory holds its local variables, so the savepoint's might not fit.
+
+    After other errors they stay for `%debug`, because continuing may yet be refused.
+    """
+    error = getattr(sys, "last_value", None)
+    if isinstance(error, MemoryError):
+        traceback.clear_frames(error.__traceback__)
+
+
 class Resumes(Protocol):
     def is_finished(self) -> bool: ...
     def remainder_of(self, body: Body) -> list[ast.stmt]: ...
@@ -85,6 +96,8 @@ class RunningCell:
         self._lost_before = {path for parts in changes.lost.values() for path in parts}
         self._obstacles: dict[Site, str] = {}
         self._last_obstacle = call_stack.NO_LOOP
+        if execution.continued_from:
+            _free_failed_run()
 
     def transform(self, tree: ast.Module) -> None:
         """Called before the cell, or the body of one of its magics, is compiled."""

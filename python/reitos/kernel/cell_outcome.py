@@ -11,6 +11,8 @@ the kernel knows, and the status follows later.
 from __future__ import annotations
 
 import asyncio
+import re
+import sys
 from typing import Any
 
 from reitos import resource_requests
@@ -20,15 +22,18 @@ from reitos.autosave.running_cell import BEFORE_LINE, RunningCell
 from reitos.autosave.savepoints import INEXACT, quote_command
 from reitos.autosave.service import Autosaver
 from reitos.kernel.status_file import StatusFile
+from reitos.state.common.event_loop import runs_on
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of
 from reitos.state.daemon.link import Link
+from reitos.state.objects import temporary_folders
 from reitos.state.saving.saver import Saver
 
 MARK = "reitos_unfinished"  # as in src/kernels/shim/kernel_continue.c
 QUEUED_REQUEST, QUEUED_REPLY = "reitos_queued_request", "reitos_queued_reply"
 POLL_S = 0.25
+CAPTURE = re.compile(r"^%%capture\b", re.MULTILINE)  # it shows the error of its body, and succeeds
 
 
 def _can_continue(execution: Execution) -> bool:
@@ -72,6 +77,7 @@ class CellOutcome:
         self._saver, self._autosave, self._status_file = saver, autosave, status_file
         self._unfinished = status_file.unfinished
         self._info: Any = None  # IPython's, of the running cell
+        self._has_inner_cell_failed = False  # the last one that it has run
         self._marked: tuple[str, str] | None = None  # the request's ID and the execution's key, until the reply
         self._timer: asyncio.TimerHandle | None = None
 
@@ -95,7 +101,7 @@ class CellOutcome:
         cell = self._autosave.running
         if cell is not None and info is not self._autosave.info:
             return  # the running cell runs another one
-        self._info = info
+        self._info, self._has_inner_cell_failed = info, False
         self._unfinished.forget_dismissal()
         if self._autosave.failure:
             return
@@ -114,14 +120,17 @@ class CellOutcome:
         """Also ends the cell for reitos.autosave."""
         cell, is_refused = self._autosave.running, self._autosave.failure is not None
         if result is None or result.info is not self._info:
+            if cell is not None and result is not None and runs_on(self._loop):
+                self._has_inner_cell_failed = not result.success
             self._autosave.on_cell_end(result)
             return
         self._info = None
-        cause = self._find_cause(cell, result) if cell is not None and not is_refused else None
-        if cell is not None and _can_continue(cell.execution):
-            self._autosave.savepoints.has_stopped_early = cause is not None
-        else:
-            cause = None
+        cause = None
+        if cell is not None and not is_refused and _can_continue(cell.execution):
+            cause = self._find_cause(cell, result)
+        if cause is not None:
+            self._autosave.savepoints.has_stopped_early = True
+            temporary_folders.keep_saved()
         self._autosave.on_cell_end(result)
         if is_refused or result.error_before_exec is not None:
             self._unfinished.undo_dismissal()
@@ -134,14 +143,19 @@ class CellOutcome:
         if paused is not None:
             if result.success:  # its last statement has swallowed the error
                 result.error_in_exec = paused
-                self._app.shell.showtraceback((type(paused), paused, paused.__traceback__))
+                if getattr(sys, "last_value", None) is not paused:  # %run and %%capture have shown it
+                    self._app.shell.showtraceback((type(paused), paused, paused.__traceback__))
             return "pause"
         cell.interrupts.check()
         if isinstance(result.error_in_exec, KeyboardInterrupt):
             return "interrupt"
         if cell.interrupts.has_arrived:
             return "interrupt"
-        return None if result.success and not self._autosave.has_script_failed else "error"
+        if not result.success or self._autosave.has_script_failed:
+            return "error"
+        if self._has_inner_cell_failed and CAPTURE.search(cell.source):
+            return "error"
+        return None
 
     def _leave_unfinished(self, execution: Execution, cause: str, result: Any) -> None:
         if self._autosave.savepoints.interrupted_by_stop:

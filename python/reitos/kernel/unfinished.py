@@ -67,8 +67,12 @@ class Unfinished:
         entry = self._entry
         if entry is None or entry.savepoint is None:
             return None
-        state = STATES.get(entry.record.get("cause", ""), "did not finish")
-        return f"Cell [{entry.savepoint.count}] {state}. {entry.savepoint.offer()}."
+        savepoint, cause = entry.savepoint, entry.record.get("cause", "")
+        offer = savepoint.offer()
+        if cause and not savepoint.obstacle and not savepoint.later:  # later cells may be long ones
+            command = replace(savepoint, needs_number=True).quoted_command()
+            offer = f"Run {command} to resume it at {savepoint.describe()}"
+        return f"Cell [{savepoint.count}] {STATES.get(cause, 'did not finish')}. {offer}."
 
     def _read(self, key: str) -> dict[str, Any]:
         try:
@@ -105,7 +109,8 @@ class Unfinished:
             self._complete(entry, self._continued_from(record) or found)
             self._entry = entry
         except (Refusal, Closed) as error:
-            self._notices.log(f"cannot look for an unfinished cell: {error}")
+            if not (isinstance(error, Refusal) and error.is_absence):  # a new notebook has no history
+                self._notices.log(f"cannot look for an unfinished cell: {error}")
 
     def _find_recorded(self) -> Autosave | None:
         latest = find_all(self._link.ask, set())[:1] if self._folder.exists() else []

@@ -5,7 +5,7 @@ import re
 
 import pytest
 from daemon import REPO
-from long_cells import LongCellNotebook, start_daemon
+from long_cells import LongCellNotebook, pause, start_daemon
 from ml_cases import GPT2, TOKENIZER
 from ml_sessions import ENVIRONMENT, PRELOAD
 from waiting import scaled
@@ -208,6 +208,25 @@ dropout, noise = model[1], torch.Generator()"""
     count = nb.run(lower).reply["execution_count"]
     nb.run(f"%reitos continue {savepoint} --rerun {count}")
     assert nb.value(WEIGHTS) == lowered
+
+
+@pytest.mark.parametrize(("name", "stop"), [
+    ("lightning", "pause"), pytest.param("lightning", "interrupt", marks=pytest.mark.extended),
+    *(pytest.param(name, "pause", marks=pytest.mark.extended) for name in ("trainer", "persistent_workers"))])
+def test_stopped_training_continues_in_its_process_with_the_same_weights(nb, name, stop):
+    setup, cell = (QUICK | EXTENDED)[name]
+    setup = setup.replace("kill_if", "hold_if")
+    expected = nb.undisturbed(setup, cell, WEIGHTS)
+    nb.run(setup, timeout=scaled(300))
+    request = nb.run_until_held(cell)
+    if stop == "pause":
+        stopped = pause(nb, request)
+    else:
+        nb.server.api("POST", f"api/kernels/{nb.kid}/interrupt")
+        stopped = nb.collect(request)
+    assert "Run `%reitos continue`" in nb.shown(stopped)
+    nb.run("%reitos continue", timeout=scaled(300))
+    assert nb.value(WEIGHTS) == expected
 
 
 def test_training_below_native_code_is_saved_at_an_optimizer_step(nb):

@@ -28,6 +28,7 @@ class Stopped(LongCellNotebook):
         count = unfinished["count"] if unfinished else 0
         wait_until(lambda: self.model()["unfinished"] == count, "the dashboard to agree")
         assert not unfinished or re.search(rf"Cell \[{count}\] .*`%reitos continue", said), said
+        assert unfinished or "Cell [" not in said, said
         return unfinished
 
     def interrupt(self, code):
@@ -84,9 +85,36 @@ def test_exception_offers_the_savepoint_and_the_queue_until_the_cell_finishes(nb
     assert nb.unfinished() is None and "autosave" not in nb.report()
 
 
-def test_cell_is_still_unfinished_after_a_restart(nb):
+def test_corrected_cell_that_finishes_is_unfinished_nowhere(nb):
+    nb.run(FAILS, "error", cell_id="long")
+    assert "line" in nb.run("%reitos continue\npass", "error", cell_id="long").reply["evalue"]
+    assert nb.unfinished()["cause"] == "error"
+    nb.run("%reitos continue\n" + FAILS.replace("i < 3", "i < 9"), cell_id="long")
+    assert nb.unfinished() is None and "autosave" not in nb.report()
+
+
+def test_error_that_capture_swallows_leaves_the_cell_unfinished(nb):
+    assert "%reitos continue" in nb.shown(nb.run("%%capture\n" + FAILS))
+    assert nb.unfinished()["cause"] == "error"
+
+
+def test_status_follows_the_reply_while_a_large_save_is_written(nb):
+    nb.run("from reitos.kernel import kernel\n"
+           "type(kernel.keeper.saver).writing_large = lambda _: os.path.exists('large')")
+    assert "%reitos continue" in nb.shown(nb.run("os.mkdir('large')\n" + FAILS, "error"))
+    assert "unfinished" not in nb.report()
+    (nb.folder / "large").rmdir()
+    wait_until(lambda: "unfinished" in nb.report(), "the status")
+    assert nb.unfinished()["cause"] == "error"
+
+
+def test_cell_is_still_unfinished_after_sleep_and_after_a_restart(nb):
     nb.run(FAILS, "error", cell_id="long")
     before = nb.unfinished()
+    nb.server.api("POST", f"reitos/api/kernels/{nb.kid}/sleep")
+    wait_until(lambda: nb.model()["state"] == "asleep", "the kernel to sleep", details=nb.model)
+    assert nb.model()["unfinished"] == before["count"]
+    assert nb.unfinished() == before
     nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
     assert nb.unfinished() == before
     (nb.folder / "fixed").touch()
@@ -162,6 +190,26 @@ def test_paused_cell_ends_like_an_undisturbed_one(nb, name):
     assert nb.unfinished()["cause"] == "pause"
     nb.run("%reitos continue")
     assert nb.value(outcome) == expected
+
+
+@pytest.mark.parametrize("opening", ["with tempfile.TemporaryDirectory() as name:",
+                                     "if name := (folder := tempfile.TemporaryDirectory()).name:"])
+def test_temporary_folder_has_its_files_after_a_pause(nb, opening):
+    body = f"open(name + '/a', 'w').close()\n{LOOP}__import__('gc').collect(); print(os.listdir(name))\n"
+    nb.pause(f"def train():\n    {opening}\n{indented(indented(body))}train()")
+    nb.run("__import__('gc').collect()")
+    continued = nb.run("%reitos continue")
+    assert continued.text == "['a']\n", nb.shown(continued)
+    assert "Not restored" not in nb.shown(continued)
+
+
+def test_continuing_frees_the_locals_of_a_run_that_lacked_memory(nb):
+    nb.run("class Batch:\n    def __del__(self): print('freed')\n"
+           "def evaluate():\n    batch = Batch()\n    raise MemoryError")
+    cell = LOOP.replace("hold_if(i == 3)", "i < 3 or os.path.exists('fixed') or evaluate()")
+    assert nb.run(cell, "error").text == ""
+    (nb.folder / "fixed").touch()
+    assert nb.run("%reitos continue").text == "freed\n"
 
 
 def test_cell_that_cannot_pause_says_why_and_keeps_running(nb):

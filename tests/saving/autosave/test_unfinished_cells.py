@@ -133,6 +133,31 @@ def test_automatic_continuing_stops_after_two_crashes_without_progress(nb):
     assert nb.unfinished()["queued"] == ["c2"]
 
 
+# Each run takes a new savepoint, and crashes 1,000 simulated seconds later. The fifth run finishes.
+CREEPS = """from reitos.autosave import service
+for i in range(10):
+    schedule, run = service._active.schedule, len(os.listdir(RUNS))
+    if i == 2 * run:
+        assert schedule._last_cost == (7 if run else 0), 'the cost of a save was forgotten'
+        save_if(True, f'save{run}')
+    elif i == 2 * run + 1 and run < 4:
+        schedule._last_resumable, schedule._last_cost = time.monotonic() - 1000, 7
+        schedule._started = schedule._last_resumable - WORKED
+        service._active._saver.status_changed.emit()
+        os.mkdir(f'{RUNS}/{run}')
+        kill_if(True, f'kill{run}')
+"""
+
+
+@pytest.mark.parametrize(("worked", "crashes", "status"), [(500, 3, "error"), (2000, 4, "ok")])
+def test_only_a_savepoint_beyond_the_last_crash_is_progress(nb, tmp_path, worked, crashes, status):
+    nb.choose(True)
+    nb.run(f"WORKED, RUNS, os.environ['REITOS_CONTINUE'] = {worked}, {str(tmp_path)!r}, 'keep-files'")
+    nb.calm(compared=False)
+    nb.run(CREEPS, status)
+    assert len(os.listdir(tmp_path)) == crashes
+
+
 @pytest.mark.parametrize("action", ["interrupt", "restart"])
 def test_automatic_continuing_never_overrides_the_user(nb, action):
     nb.choose(True)

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from live_notebook import Notebook
+from long_cells import pause
 from waiting import code_setting_timers, wait_until
 
 # The limits do not depend on the machine's speed. The timer is restarted with a short period.
@@ -54,6 +55,20 @@ def test_a_cell_that_reaches_no_iteration_is_paused_anyway(gpu_lab):
     long, pid, _ = pause_a_loop(gpu_lab, reach_s=0.1, step=endless)
     assert not savepoints(long)
     long.kill(pid)
+
+
+def test_the_pause_button_releases_the_gpu(gpu_lab):
+    lab = gpu_lab(env={"REITOS_STATE_AUTOSAVE": str(10 ** 6)})
+    long, short = lab.notebook(), lab.notebook()
+    cell = long.c.execute_async("p = cu.put(b'long', 80)\nwhile not os.path.exists('done'):\n"
+                                "    cu.get(p); os.path.exists('ready') or os.mkdir('ready'); time.sleep(0.01)")
+    wait_until(Path(lab.daemon.root, "ready").exists, "the loop")
+    assert lab.states() == ["runs"]
+    assert pause(long, cell).reply["ename"] == "CellPaused"
+    wait_until(lambda: "runs" not in lab.states(), "the lease to end", details=lab.states)
+    assert short.text("print(cu.get(cu.put(b'mine', 80)))") == "mine"
+    Path(lab.daemon.root, "done").touch()
+    long.run("%reitos continue")
 
 
 # The delay ends when the save reaches its first tensor.

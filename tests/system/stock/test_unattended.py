@@ -2,10 +2,13 @@
 
 import json
 import signal
+import types
 
 import pytest
 from cli import code, text_of
-from long_cells import CUES, install_cues
+from long_cells import CUES, install_cues, pause
+from nbclient.exceptions import CellExecutionError
+from nbclient_notebook import NbclientNotebook
 from stock_jupyter import StockServer
 from waiting import DEADLINE, code_waiting_for, wait_until
 
@@ -58,3 +61,28 @@ def test_next_server_adopts_the_running_kernel(user):
     assert notebook.run("print(i)") == "5" and len(user.json("ps")) == 1
     notebook.close()
     wait_until(lambda: not list((user.data / "kernels").iterdir()), "the kernel to stop")
+
+
+def import_cues(user):
+    user.env["REITOS_STATE_AUTOSAVE"] = "1000000"
+    return f"import sys\nsys.path.append({install_cues(user.home)!r})\n{CUES}"
+
+
+@pytest.mark.extended
+def test_nbclient_reports_how_to_continue_a_failed_cell(user):
+    setup = import_cues(user)
+    with NbclientNotebook(user, "a.ipynb") as notebook:
+        notebook.run(setup)
+        with pytest.raises(CellExecutionError, match="did not finish. Run `%reitos continue`"):
+            notebook.run(LOOP.replace("kill_if(i == 3)", "assert i < 3"))
+
+
+@pytest.mark.extended
+def test_pause_passes_through_jupyter_server(user):
+    setup = import_cues(user)
+    notebook = StockServer(user).open("a.ipynb")
+    notebook.run(setup)
+    request = notebook.channels.execute_async(LOOP.replace("kill_if", "hold_if"))
+    wait_until((user.work / "cue-hold").exists, "the cell to wait")
+    assert pause(types.SimpleNamespace(c=notebook.channels), request).reply["ename"] == "CellPaused"
+    assert notebook.run("%reitos continue") == "4\n5"

@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import os
+import weakref
 
 from reitos.state.objects import round_trip
 
+_saved: weakref.WeakSet[object] = weakref.WeakSet()
+_kept: set[object] = set()
+
+
+def keep_saved() -> None:
+    """For a cell that may continue with copies of them. Freeing an original would delete the shared folder."""
+    _kept.update(_saved)
+
 
 def reduce(v: object, variable: str) -> tuple[object, ...]:
+    _saved.add(v)
     path = os.path.abspath(vars(v)["name"])
     return restore, (type(v), path, os.path.isdir(path), variable), vars(v)
 
