@@ -15,7 +15,7 @@ from reitos.autosave.transcript import Transcript
 from reitos.state.common import native_files
 from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
-from reitos.state.objects import open_files
+from reitos.state.objects import open_files, temporary_folders
 from reitos.state.saving.cell_tracker import CellTracker
 
 if TYPE_CHECKING:
@@ -112,6 +112,8 @@ class Execution:
         reopened, notices = reopening.files if reopening else [], []
         if written:
             notices = self._files.rewind(written, reopened, goes_back=self.going_back is not None)
+        if reopening:
+            notices += temporary_folders.create_missing(reopening.temporary_folders)
         if self.going_back:
             exact, _, inexact = savepoint_names(self.key)
             self.last_name = inexact if self.inexact else exact

@@ -9,7 +9,6 @@ import math
 import sys
 import threading
 import time
-import traceback
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -36,6 +35,7 @@ from reitos.state.frames.syntax import Body
 from reitos.state.objects import findings
 from reitos.state.objects.findings import Findings
 from reitos.state.process import ambient
+from reitos.state.restoring import placement
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
@@ -48,16 +48,6 @@ SEARCH_SHARE = 0.0005  # of the interval: the time that each poll may spend on b
 # These hold resources such as a logger's thread for as long as they run, so waiting for their end is no use.
 TRAINERS = "transformers.trainer", "lightning.pytorch.trainer", "pytorch_lightning.trainer"
 ITERATORS = "generator", "DataLoader iterator"
-
-
-def _free_failed_run() -> None:
-    """The traceback of a run that lacked memory holds its local variables, so the savepoint's might not fit.
-
-    After other errors they stay for `%debug`, because continuing may yet be refused.
-    """
-    error = getattr(sys, "last_value", None)
-    if isinstance(error, MemoryError):
-        traceback.clear_frames(error.__traceback__)
 
 
 class Resumes(Protocol):
@@ -96,8 +86,8 @@ class RunningCell:
         self._lost_before = {path for parts in changes.lost.values() for path in parts}
         self._obstacles: dict[Site, str] = {}
         self._last_obstacle = call_stack.NO_LOOP
-        if execution.continued_from:
-            _free_failed_run()
+        if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
+            placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
 
     def transform(self, tree: ast.Module) -> None:
         """Called before the cell, or the body of one of its magics, is compiled."""

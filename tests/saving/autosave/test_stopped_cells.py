@@ -108,13 +108,23 @@ def test_status_follows_the_reply_while_a_large_save_is_written(nb):
     assert nb.unfinished()["cause"] == "error"
 
 
-def test_cell_is_still_unfinished_after_sleep_and_after_a_restart(nb):
+@pytest.mark.extended
+def test_paused_cell_lets_its_kernel_sleep_and_stays_unfinished():
+    with contextlib.closing(start_daemon(preload="json", sleep_after=1)) as daemon:
+        nb = Stopped(daemon, "sleep")
+        nb.run(SETUP)
+        nb.pause(LOOP)
+        before = nb.unfinished()
+        wait_until(lambda: nb.model()["state"] == "asleep", "the kernel to sleep", details=nb.model)
+        assert nb.model()["unfinished"] == before["count"]
+        assert nb.unfinished() == before
+        nb.run("%reitos continue")
+        assert nb.value("done") == ALL
+
+
+def test_cell_is_still_unfinished_after_a_restart(nb):
     nb.run(FAILS, "error", cell_id="long")
     before = nb.unfinished()
-    nb.server.api("POST", f"reitos/api/kernels/{nb.kid}/sleep")
-    wait_until(lambda: nb.model()["state"] == "asleep", "the kernel to sleep", details=nb.model)
-    assert nb.model()["unfinished"] == before["count"]
-    assert nb.unfinished() == before
     nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
     assert nb.unfinished() == before
     (nb.folder / "fixed").touch()
@@ -200,7 +210,7 @@ def test_temporary_folder_has_its_files_after_a_pause(nb, opening):
     nb.run("__import__('gc').collect()")
     continued = nb.run("%reitos continue")
     assert continued.text == "['a']\n", nb.shown(continued)
-    assert "Not restored" not in nb.shown(continued)
+    assert not re.search("Not restored|NOT returned", nb.shown(continued))
 
 
 def test_continuing_frees_the_locals_of_a_run_that_lacked_memory(nb):

@@ -41,6 +41,7 @@ class Reopened:
 class Reopening:
     locate: Callable[[Content], str]  # finds a file that the cell has renamed or deleted since
     files: list[Reopened] = field(default_factory=list)
+    temporary_folders: set[str] = field(default_factory=set)  # missing ones, which the undo may bring back
 
 
 # Set by reitos.autosave, on the main thread.

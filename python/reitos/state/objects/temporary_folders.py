@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import weakref
 
-from reitos.state.objects import round_trip
+from reitos.state.objects import open_files, round_trip
 
 _saved: weakref.WeakSet[object] = weakref.WeakSet()
 _kept: set[object] = set()
@@ -24,6 +24,20 @@ def reduce(v: object, variable: str) -> tuple[object, ...]:
 
 def restore(cls: type, path: str, existed: bool, variable: str) -> object:
     if existed and not os.path.isdir(path):
-        os.makedirs(path, 0o700)
-        round_trip.note_loss(variable, "a temporary folder had been deleted, and is now empty")
+        if open_files.reopening is not None:  # a new folder in its place would prevent the undo
+            open_files.reopening.temporary_folders.add(path)
+        else:
+            os.makedirs(path, 0o700)
+            round_trip.note_loss(variable, "a temporary folder had been deleted, and is now empty")
     return object.__new__(cls)
+
+
+def create_missing(paths: set[str]) -> list[str]:
+    """After the files of a continued cell have been returned to its savepoint. Returns notices."""
+    notices = []
+    for path in sorted(paths):
+        if not os.path.isdir(path):
+            os.makedirs(path, 0o700)
+            notices.append(f"Not restored exactly: the temporary folder {path} had been deleted, "
+                           "and is now empty.")
+    return notices

@@ -113,6 +113,10 @@ def _drop_replaced_values(shell: Any) -> None:
             if namespace.get(name) is value:
                 namespace[name] = ""
     shell.last_execution_result = None
+    drop_locals_of_last_error()
+
+
+def drop_locals_of_last_error() -> None:
     error, seen = getattr(sys, "last_value", None), set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))
