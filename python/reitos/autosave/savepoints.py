@@ -249,6 +249,8 @@ class Savepoints:
         elif execution.has_provisional:
             self._finished.add(execution.key)
         if finished:
+            if self.unfinished and self.unfinished.key == execution.key:  # its source may have been corrected
+                self.unfinished = None
             self._release(execution.source)
         elif execution.has_saved:
             self.offered, self.unfinished = None, execution
