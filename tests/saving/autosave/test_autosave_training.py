@@ -179,6 +179,8 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
     expected = nb.undisturbed(setup, cell, WEIGHTS)
     nb.run(setup, timeout=scaled(300))
     nb.run_until_killed(cell)
+    if name in ("plain_loop", "trainer", "lightning"):
+        assert re.match(r"epoch=\d+ (i|\w*step)=-?\d+", nb.autosaves()[0]["autosave"]["counters"])
     continued = nb.run("%reitos continue", timeout=scaled(300))
     assert "Continuing cell" in nb.shown(continued), continued.text
     assert "no longer produce" not in continued.text
