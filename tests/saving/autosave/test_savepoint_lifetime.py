@@ -39,7 +39,7 @@ def test_savepoint_of_an_earlier_attempt_needs_its_number(nb):
 def test_savepoint_outlives_an_exception_and_its_repair(nb):
     nb.run(LOOP + "assert i < 6 or os.path.exists('fixed')", "error")
     nb.run("os.mkdir('fixed')")
-    assert "Cell [3] can continue at its savepoint" in nb.text("%reitos status")
+    assert "Cell [3] raised an error. Run `%reitos continue" in nb.text("%reitos status")
     nb.run("%reitos continue")
     assert nb.value("len(done)") == "9"
     nb.calm(compared=False)
