@@ -202,6 +202,20 @@ class ReitosKernel(Kernel):
         """
         return self.collect(self.send(" ".join(["%reitos continue", *options]), history=True), with_reply=True)
 
+    def run_as(self, cell_id, code, **metadata):
+        """Runs the notebook's cell `cell_id`. The output is as that of continue_cell()."""
+        content = {"code": code, "silent": False, "store_history": True, "user_expressions": {},
+                   "allow_stdin": False, "stop_on_error": False}
+        request = self._channels.request("execute_request", content, metadata={"cellId": cell_id, **metadata})
+        return self.collect(request, with_reply=True)
+
+    def write_notebook(self, sources):
+        """Saves the notebook, with code cells by ID."""
+        cells = [{"cell_type": "code", "id": cell_id, "source": source, "metadata": {}, "outputs": [],
+                  "execution_count": None} for cell_id, source in sources.items()]
+        content = {**json.loads(EMPTY_NOTEBOOK), "cells": cells}
+        Path(self.server.root, self._path).write_text(json.dumps(content))
+
     def await_queued(self):
         """Until the shim has the cells that were sent: it answers kernel_info itself, in order."""
         request = self._channels.request("kernel_info_request")

@@ -3,7 +3,7 @@
 It calls no reducer, property or iterator, so observing changes nothing. Both sides import this file.
 """
 
-import collections
+import collections.abc
 import functools
 import io
 import itertools
