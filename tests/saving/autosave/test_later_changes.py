@@ -315,3 +315,26 @@ def test_the_variable_of_a_scratch_loop_is_no_setting(nb):
     nb.run("for n in range(5): pass\ndel rate")
     assert "without the later changes: rate, n." in nb.go_on()
     assert nb.value("done") == str([2] * 9)
+
+
+def test_a_failed_save_does_not_turn_the_loops_changes_into_later_ones(nb):
+    nb.run("""late = []
+def fail_next_save():
+    from reitos.state import kernel
+    saver = kernel.keeper.saver
+    def fail(*_):
+        del saver.captured
+        raise OSError('the disk is full')
+    saver.captured = fail""")
+    nb.stop("for i in range(9):\n    done.append(rate)\n    if i == 5: late.append(i)\n"
+            "    if i == 6 and not os.path.exists('fixed'): fail_next_save()\n    END")
+    assert "was NOT saved: OSError" in nb.text("%reitos status")
+    nb.run("rate = 2")
+    nb.go_on()
+    assert nb.value("done, late") == str(([1] * 4 + [2] * 5, [5]))
+
+
+def test_a_continued_cell_is_not_recomputed_on_top_of_its_failed_run(nb):
+    nb.stop("for i in range(9):\n    done.append(rate); END\nimport socket\nconnection = socket.socket()")
+    nb.go_on()
+    assert "was continued after an error" in nb.run("%reitos recompute connection --yes", "error").text

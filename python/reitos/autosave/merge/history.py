@@ -7,14 +7,17 @@ step, and the steps are applied to the savepoint in order.
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.autosave.merge import markers
+from reitos.state.common.record import GAP_MARK
 from reitos.state.frames import NotResumable
 from reitos.state.restoring.other_histories import Ask
 from reitos.state.restoring.undo import ancestors, is_between_cells
+from reitos.state.saving.effects import ANYTHING
 
 Version = dict[str, Any]  # of the query "history"
 
@@ -27,6 +30,7 @@ class Cells:
     versions: list[Version]
     is_on_savepoint: bool = False  # they ran on this very savepoint, after `%reitos open`
     must_rerun: bool = False
+    has_loop_changes: bool = False  # the failed cell's own save failed, so its changes are among theirs
 
     @property
     def end(self) -> int:
@@ -40,8 +44,12 @@ class Cells:
 
     def touched(self) -> set[str]:
         """Without the variables that are only stored differently since the kernel was restored."""
-        return {name for version in self.versions for name in (*version["changed"], *version["removed"])
-                if name not in version.get("restored", ())}
+        names = {name for version in self.versions for name in (*version["changed"], *version["removed"])
+                 if name not in version.get("restored", ())}
+        if self.has_loop_changes:
+            read = {name for version in self.executed() for name in version.get("reads", ())}
+            return {name for name in names if name.partition(".")[0] in read or ANYTHING in read}
+        return names
 
     def counts_for(self, name: str) -> list[int]:
         """The cells that changed the variable."""
@@ -84,17 +92,24 @@ def _joined(steps: list[Cells | Opening]) -> list[Cells | Opening]:
     for step in steps:
         last = joined[-1] if joined else None
         if (isinstance(last, Cells) and isinstance(step, Cells) and last.end == step.base
-                and not last.must_rerun and not step.must_rerun):
+                and not last.must_rerun and not step.must_rerun and not last.has_loop_changes):
             last.versions += step.versions
         else:
             joined.append(step)
     return joined
 
 
+def _find_unsaved(versions: list[Version]) -> set[int]:
+    """The cells before these versions whose saves failed."""
+    notes = "\n".join(note for version in versions for note in version.get("notes") or ())
+    return set(map(int, re.findall(rf"\[(\d+)\]{GAP_MARK}", notes)))
+
+
 def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells | Opening]:
     """Takes the versions oldest first. Returns a step for each save, which may cover several cells."""
     steps: list[Cells | Opening] = []
     own_starts, is_own = {savepoint["started"]}, False
+    own_counts = {savepoint["execution_count"]}
     opened_at = None  # when this savepoint was opened, until its cell runs again
     covered: list[Version] = []
     for version in versions:
@@ -109,11 +124,15 @@ def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells
         if version.get("coalesced"):
             continue
         if covered:
-            steps.append(Cells(base, [*covered, version] if is_own else covered, opened_at is not None))
+            step = Cells(base, [*covered, version] if is_own else covered, opened_at is not None)
+            unsaved = _find_unsaved(step.versions)
+            step.has_loop_changes = bool(unsaved) and unsaved <= own_counts
+            steps.append(step)
         base, covered = version["version"], []
         if marker is None:
             continue
         own_starts.add(version["started"])
+        own_counts.add(version["execution_count"])
         if marker.as_saved:
             steps.clear()
         for count in marker.rerun:

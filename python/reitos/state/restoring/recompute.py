@@ -59,6 +59,7 @@ class Cell:
         self.files = v.get("files")  # None if they were not recorded, as by earlier releases
         self.coalesced = bool(v.get("coalesced"))
         self.shares_save = self.coalesced or bool(v.get("includes"))
+        self.follows_attempt = False  # it was continued, and its parent has the state of a later moment
         self.own = bool(OWN.fullmatch(self.source))
         self.gap = self.version - (self.parent or 0) > 1  # there may have been versions in between
 
@@ -89,6 +90,8 @@ def cells_of(versions):
             c.shares_save |= last.shares_save
             cells[-1] = c
         else:
+            c.follows_attempt = bool(last and last.kind == "savepoint" and last.count == c.count
+                                     and last.source.startswith("%reitos continue"))
             cells.append(c)
     return cells
 
@@ -233,6 +236,9 @@ def check(plan, shell):
     for c in plan.cells:
         if c.kind == "savepoint":
             raise NoPlan(f"the kernel process exited during cell [{c.count}]")
+        if c.follows_attempt:
+            raise NoPlan(f"cell [{c.count}] was continued after an error or after later cells, which running "
+                         "it from its start would not repeat")
         code = compiled(shell.transform_cell(runnable(c)))
         if code is not None and RESULTS & used(code)[0].keys():
             raise NoPlan(f"cell [{c.count}] uses the result of the cell before it")
