@@ -21,21 +21,21 @@ for epoch in range(1, 7):
     print("epoch", epoch, "loss", weight ** 2)
     if epoch in (2, 5): wait(f"go{epoch}")`;
 
-const release = (daemon, name) => writeFileSync(join(daemon.root, name), '');
+const release = (server, name) => writeFileSync(join(server.root, name), '');
 const offerOf = (lab, cell, hasText) => lab.cell(cell).locator('.reitos-Unfinished', { hasText });
 
-async function awaitSavepoint(daemon, output) {
-  const [{ id }] = (await daemon.api('GET', 'reitos/api/kernels')).kernels;
+async function awaitSavepoint(server, output) {
+  const [{ id }] = (await server.api('GET', 'reitos/api/kernels')).kernels;
   await until(`a savepoint after "${output}"`, async () => {
-    const { versions } = await daemon.api('GET', `reitos/api/kernels/${id}/versions`);
+    const { versions } = await server.api('GET', `reitos/api/kernels/${id}/versions`);
     return versions.some(({ autosave }) => autosave?.resumable && autosave.output === output);
   }, 240);
 }
 
-async function correctTypo(daemon, lab, picture) {
+async function correctTypo(server, lab, picture) {
   await lab.run(1);
-  await awaitSavepoint(daemon, 'epoch 3');
-  release(daemon, 'go3');
+  await awaitSavepoint(server, 'epoch 3');
+  release(server, 'go3');
   const offer = offerOf(lab, 1, 'Cell [2] raised an exception');
   await offer.waitFor();
   await picture('failed');
@@ -57,10 +57,10 @@ async function correctTypo(daemon, lab, picture) {
   await picture('corrected');
 }
 
-async function lowerRate(daemon, lab, picture) {
+async function lowerRate(server, lab, picture) {
   await lab.run(2);
-  await awaitSavepoint(daemon, 'epoch 2 loss 0.0625');
-  release(daemon, 'go2');
+  await awaitSavepoint(server, 'epoch 2 loss 0.0625');
+  release(server, 'go2');
   await lab.output(2, 'epoch 5 loss 976.5625').waitFor();
   await lab.page.locator('[data-command="reitos:pause"]').click();
   await offerOf(lab, 2, 'was paused').waitFor();
@@ -68,7 +68,7 @@ async function lowerRate(daemon, lab, picture) {
 
   await lab.run(3, 'print("diverged to", weight)\nlr = 0.25'); // without a question
   await lab.output(3, 'diverged to -31.25').waitFor();
-  release(daemon, 'go5');
+  release(server, 'go5');
   await lab.indicator(/^Cell \[\d+\] paused/).click();
   await lab.version('epoch 2 loss').first().click();
   await picture('earlier point');
@@ -93,20 +93,22 @@ async function restart(lab, picture) {
   await lab.output(3, 'new process True [1, 2, 3, 4]').waitFor();
 }
 
-/** `flags` are the daemon's. */
-export async function repairAndContinue(context, ...flags) {
+export function startDaemon(context, ...flags) {
   const daemon = new Daemon();
   context.after(() => daemon.stop());
-  writeFileSync(join(daemon.root, 'train.ipynb'), notebook(SETUP, TYPO, DIVERGING, ''));
-  await daemon.start('--preload', '', ...flags);
-  const { page, errors, close } = await startBrowser(daemon, 'lab/tree/train.ipynb');
+  return daemon.start('--preload', '', ...flags);
+}
+
+export async function repairAndContinue(context, server, kernel = 'python3') {
+  writeFileSync(join(server.root, 'train.ipynb'), notebook(SETUP, TYPO, DIVERGING, '').replace('python3', kernel));
+  const { page, errors, close } = await startBrowser(server, 'lab/tree/train.ipynb');
   const lab = new Lab(page);
   const picture = name => takePicture(page, { name: `repairs ${name}` });
   try {
     await waitForKernel(page);
     await lab.run(0);
-    await correctTypo(daemon, lab, picture);
-    await lowerRate(daemon, lab, picture);
+    await correctTypo(server, lab, picture);
+    await lowerRate(server, lab, picture);
     await restart(lab, picture);
     assert.deepEqual(errors, []);
   } finally {

@@ -1,5 +1,7 @@
 import { test } from 'node:test';
 
-import { repairAndContinue } from './repairs.mjs';
+import { repairAndContinue, startDaemon } from './repairs.mjs';
 
-test('repairs: a typo, a diverging loss and a restart', context => repairAndContinue(context, '--autosave-interval', '1'));
+test('repairs: a typo, a diverging loss and a restart', async context => {
+  await repairAndContinue(context, await startDaemon(context, '--autosave-interval', '1'));
+});
