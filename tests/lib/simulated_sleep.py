@@ -3,16 +3,17 @@
 Their time.sleep() only advances a clock, which decides when the savepoint and the kill happen. Both are real.
 """
 
+import collections
 import os
 from pathlib import Path
 
 DEFAULT_INTERVAL = 60
 ENVIRONMENT = {"PYTHONPATH": str(Path(__file__).parent), "OMP_NUM_THREADS": "1"}
-elapsed = 0
+elapsed = collections.Counter()  # by `killed_after`, so that a page can have a slow loop and a killed one
 
 
 def with_simulated_sleep(source, killed_after):
-    """The process that runs the result needs ENVIRONMENT."""
+    """The process that runs the result needs ENVIRONMENT. With None for `killed_after`, it survives."""
     assert "time.sleep(" in source
     return source.replace("time.sleep(", f"__import__('simulated_sleep').sleep({killed_after}, ")
 
@@ -20,13 +21,12 @@ def with_simulated_sleep(source, killed_after):
 def sleep(killed_after, seconds):
     import autosave_cues
 
-    global elapsed
     first = Path("first-process")  # written before the savepoint, so that continuing does not undo it
     if not first.exists():
         first.write_text(str(os.getpid()))
     if first.read_text() != str(os.getpid()):
         return
-    elapsed += seconds
-    if elapsed >= killed_after:
+    elapsed[killed_after] += seconds
+    if killed_after is not None and elapsed[killed_after] >= killed_after:
         autosave_cues.kill_now()
-    autosave_cues.save_if(elapsed >= DEFAULT_INTERVAL)
+    autosave_cues.save_if(elapsed[killed_after] >= DEFAULT_INTERVAL, f"save-{killed_after}")

@@ -9,14 +9,14 @@ import { Daemon, repo } from './daemon.mjs';
 import { Lab, press } from './interface.mjs';
 
 const tutorial = readFileSync(join(repo, 'docs/tutorials/first-crash.md'), 'utf8');
-const [setup, training, , check, mistake] = [...tutorial.matchAll(/```python\n(.*?)\n```/gs)].map(found => found[1]);
+const [setup, typo, , training, , check, mistake] = [...tutorial.matchAll(/```python\n(.*?)\n```/gs)].map(found => found[1]);
 const ENCODE = `import json, sys; from PIL import Image
 paths, durations = zip(*json.load(sys.stdin))
 first, *rest = (Image.open(path).convert("RGB").quantize(128) for path in paths)
 first.save(sys.argv[1], save_all=True, append_images=rest, duration=durations, loop=0)`;
 
 const daemon = new Daemon();
-writeFileSync(join(daemon.root, 'train.ipynb'), notebook(setup, training, '', ''));
+writeFileSync(join(daemon.root, 'train.ipynb'), notebook(setup, typo, '', '', ''));
 await daemon.start('--preload', '');
 const { page, close } = await startBrowser(daemon, 'lab/tree/train.ipynb');
 const lab = new Lab(page);
@@ -28,9 +28,9 @@ async function addFrame(milliseconds) {
   frames.push([path, milliseconds]);
 }
 
-async function addEpochs(...epochs) {
+async function addEpochs(cell, ...epochs) {
   for (const epoch of epochs) {
-    await lab.output(1, `epoch ${epoch}`).waitFor();
+    await lab.output(cell, `epoch ${epoch}`).waitFor();
     await addFrame(900);
   }
 }
@@ -44,24 +44,33 @@ try {
   await lab.run(0);
   await lab.indicator('Saved v1').waitFor();
   await lab.run(1);
-  await addEpochs(1, 2, 3);
+  const offer = page.locator('.jp-Cell .reitos-Unfinished');
+  await lab.output(1, 'epoch 3').waitFor();
+  await offer.scrollIntoViewIfNeeded();
+  await saveImage('typo');
+  await lab.edit(1, typo.replace('scor(', 'score('));
+  await press(offer, 'Continue');
+  await lab.output(1, /accuracy \d/).waitFor();
+
+  await lab.run(2, training);
+  await page.evaluate(() => window.jupyterapp.shell.currentWidget.content.scrollToItem(2, 'start'));
+  await addEpochs(2, 5, 6, 7);
   await lab.indicator('cell can continue').waitFor();
   const { kernels } = await daemon.api('GET', 'reitos/api/kernels');
   process.kill(kernels[0].pid, 'SIGKILL');
-  const offer = lab.cell(1).locator('.reitos-Unfinished');
-  await offer.waitFor();
+  await offer.scrollIntoViewIfNeeded();
   await addFrame(4000);
   await saveImage('crashed');
   await press(offer, 'Continue');
-  await addEpochs(4, 5, 6);
-  await lab.cell(1).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
+  await addEpochs(2, 8, 9);
+  await lab.cell(2).locator('.jp-InputPrompt', { hasText: /\d/ }).waitFor();
   await addFrame(3000);
   execFileSync(join(repo, 'build/venv/bin/python'), ['-c', ENCODE, join(repo, 'docs/images/continue.gif')],
     { input: JSON.stringify(frames) });
 
-  await lab.run(2, check);
-  await lab.output(2, '6').waitFor();
-  await lab.run(3, mistake);
+  await lab.run(3, check);
+  await lab.output(3, '9').waitFor();
+  await lab.run(4, mistake);
   await lab.indicator(/^Saved/).click();
   await lab.version(mistake).click();
   await lab.details.getByRole('row', { name: /^model .* changed/ }).waitFor();

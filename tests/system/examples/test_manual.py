@@ -5,6 +5,7 @@ docs/internals/testing.md describes the common markers. These are the others:
     server, broker  runs the block in the background; a server replaces the previous one
     lose FILE       stops the server, and deletes a file of its data folder
     , fails         the cell raises an exception, or the command exits with status 1
+    , slow          the cell's sleeps are simulated, and it takes a savepoint after 60 s of them
     , polled        the command reports something that happens in the background, so wait for that output
     , with NAME     on the first marker: calls ManualServer.provide_NAME()
 """
@@ -146,6 +147,8 @@ class Reader:
 
 def prepare(marker, source):
     source = re.sub(r'sla="\w+"', 'sla="10m", timeout="20m"', source)  # any machine meets this SLA
+    if "slow" in marker:
+        return with_simulated_sleep(source, None)
     killed = re.search(r"killed after (\d+) s", marker)
     return with_simulated_sleep(source, int(killed[1])) if killed else source
 

@@ -70,19 +70,21 @@ def test_large_save_in_the_background(notebook):
 def test_tutorial(daemon_factory):
     """The cells run as written, with their sleeps and the default interval between savepoints."""
     page = (REPO / "docs/tutorials/first-crash.md").read_text()
-    setup, loop, resume, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    setup, typo, corrected, loop, resume, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     weights = "import zlib; print([zlib.crc32(w.tobytes()) for w in model.coefs_ + model.intercepts_])"
-    script = f"{setup}time.sleep = lambda seconds: None\n{loop}{weights}"
+    script = f"{setup}time.sleep = lambda seconds: None\n{corrected.removeprefix(resume)}{loop}{weights}"
     expected = subprocess.check_output([VENV / "bin/python", "-c", script], text=True).splitlines()[-1]
 
     notebook = Notebook(daemon_factory(spares=0, preload="sklearn.datasets,sklearn.neural_network"))
     pid = int(notebook.text(setup).split()[-1])
+    notebook.run(typo, "error", timeout=DEADLINE + 100)
+    assert "epoch 1" not in notebook.text(corrected)
     request = notebook.c.execute_async(loop)
-    while "epoch 4" not in notebook.c.recv(DEADLINE)["content"].get("text", ""):
+    while "epoch 8" not in notebook.c.recv(DEADLINE)["content"].get("text", ""):
         pass
     notebook.kill(pid)
     assert notebook.collect(request).reply["ename"] == "KernelDied"
     continued = notebook.text(resume)
-    assert "epoch 1" not in continued
-    assert "epoch 6" in continued
+    assert "epoch 5" not in continued
+    assert "epoch 9" in continued
     assert notebook.text(weights) == expected
