@@ -60,5 +60,4 @@ def hold_if(condition, name="hold"):
 
     if condition and first_time(name):
         list(iter(is_watched, True))
-        for offsets in sys.gettrace().values():
-            offsets.ready_at = 0
+        [vars(offsets).update(ready_at=0) for offsets in sys.gettrace().values()]  # `for` would be a boundary

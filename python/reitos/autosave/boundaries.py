@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import dis
 import sys
 import types
 from collections.abc import Callable
@@ -15,6 +17,7 @@ from reitos.state.frames.code_map import loop_spans
 from reitos.state.frames.syntax import Point
 
 Site = tuple[tuple[str, int, Point], ...]  # a boundary, and the calls that lead to it
+NOP = dis.opmap["NOP"]
 
 
 def _site(callers: list[Level], level: Level, point: Point) -> Site:
@@ -41,6 +44,7 @@ class Boundaries:
         self._watcher = Watcher(self._on_frame, lambda frame: guarded(lambda: self._on_offset(frame)))
         self._avoided: set[Site] = set()
         self._called: set[types.CodeType] = set()  # since watch()
+        self._stops_once_at: tuple[types.FrameType, int] | None = None
 
     def watch(self, library_ready_at: float, avoided: set[Site]) -> str | None:
         """Watches the running frames, and returns why the innermost ones are left out, if any are.
@@ -93,7 +97,31 @@ class Boundaries:
             self.skip(frame)
             return
         assert levels[-1].frame is frame
+        if self._stops_once_at == (frame, frame.f_lasti):
+            self.skip(frame)
         self._on_boundary(levels)
+
+    def prepare_to_raise(self, levels: list[Level]) -> bool:
+        """At a boundary. Returns whether an exception may be raised here; otherwise the next line is watched.
+
+        The boundary of a `while` loop may be the NOP of a `try:` line. From Python 3.11 no handler covers that,
+        so enclosing `finally` and `with` blocks would be skipped. The loops' headers are watched from now on,
+        as places to raise again.
+        """
+        for level in levels:
+            headers = {node.lineno for node in level.path if isinstance(node, ast.While)}
+            for start, end, line in level.frame.f_code.co_lines():
+                if line in headers and level.frame in self._watcher:
+                    self._watcher[level.frame].update(range(start, end, 2))
+        frame = levels[-1].frame
+        offset, code = frame.f_lasti, frame.f_code.co_code
+        while code[offset] == NOP:
+            offset += 2
+        if offset == frame.f_lasti or frame not in self._watcher:
+            return True
+        self._watcher[frame].add(offset)
+        self._stops_once_at = frame, offset
+        return False
 
     def skip(self, frame: types.FrameType) -> None:
         """The frame passes its present boundary until the next watch()."""
@@ -109,4 +137,5 @@ class Boundaries:
                        for span in loop_spans(frame.f_code))
 
     def stop(self) -> None:
+        self._stops_once_at = None
         self._watcher.stop()

@@ -59,7 +59,7 @@ class Pause:
             self._notices.show(message("cell-not-paused-yet", why=obstacle), False)
 
     def after_save(self, where: str, is_resumable: bool) -> None:
-        """At a boundary. Raises CellPaused."""
+        """At a boundary. Sets `error` if the cell is to stop."""
         if not self.is_pending:
             return
         if is_resumable and not self._queue.flush(DURABLE_S):
@@ -69,9 +69,8 @@ class Pause:
         elif is_resumable:
             self.error = CellPaused(f"stopped {where}")
             self._schedule.pausing = False
-            raise self.error
 
-    def raise_if_swallowed(self) -> None:
+    def raise_if_stopped(self) -> None:
         if self.error is not None:
             raise self.error
 

@@ -78,7 +78,7 @@ class RunningCell:
         self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
         self._boundaries = Boundaries(self.code, shell, self._on_boundary, self._guarded,
-                                      self.pause.raise_if_swallowed)
+                                      self.pause.raise_if_stopped)
         self._graphs = PendingGraphs()
         self._search_time = 0.0  # since the last poll
         self._is_busy = self._is_polled = self._is_closed = self._has_final_attempt = False
@@ -213,7 +213,7 @@ class RunningCell:
             self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 
     def _on_boundary(self, levels: list[Level]) -> None:
-        self.pause.raise_if_swallowed()
+        self.pause.raise_if_stopped()
         if is_interrupted := self.interrupts.check():
             self.schedule.postpone()
         with self.pause_delay.boundary():
@@ -246,10 +246,12 @@ class RunningCell:
             self._save_snapshot(where)
         else:
             is_resumable = self._save(frames, where, lambda found: self._find_obstacle(frames, levels, found))
-            try:
-                self.pause.after_save(where, is_resumable)
-            finally:
-                self._saver.status_changed.emit()  # also with the cost of the save
+            self.pause.after_save(where, is_resumable)
+            self._saver.status_changed.emit()  # also with the cost of the save
+            if self.pause.error is not None:
+                if self._boundaries.prepare_to_raise(levels):
+                    raise self.pause.error
+                return
             if site in self._obstacles and len(levels) > 1:  # the obstacle may end with this call
                 self.schedule.allow_retry()
         self.execution.counters = None

@@ -213,6 +213,15 @@ def test_temporary_folder_has_its_files_after_a_pause(nb, opening):
     assert not re.search("Not restored|NOT returned", nb.shown(continued))
 
 
+@pytest.mark.parametrize(("test", "handler"), [("True", "except ValueError"), ("True", "except"),
+                                               ("len(done) < 9", "except")])
+def test_pause_before_a_try_statement_leaves_the_enclosing_block(nb, test, handler):
+    result = nb.pause(f"with open('log', 'w') as log:\n    while {test}:\n        try:\n"
+                      f"            hold_if(True); done.append(0)\n        {handler}: pass")
+    assert result.reply["ename"] == "CellPaused"
+    assert nb.value("log.closed, done") == "(True, [0])"
+
+
 def test_continuing_frees_the_locals_of_a_run_that_lacked_memory(nb):
     nb.run("class Batch:\n    def __del__(self): print('freed')\n"
            "def evaluate():\n    batch = Batch()\n    raise MemoryError")
