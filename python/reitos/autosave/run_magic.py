@@ -94,16 +94,14 @@ class RunMagic:
     """Wraps the shell's safe_execfile(). For the main thread, if is_wanted() says so.
 
     next_script(): the saved script that the cell is about to re-enter, if any. transform() and on_compiled()
-    are those through which the cell's own code passes. on_error(): the script has raised an exception, which
-    IPython shows without failing the cell.
+    are those through which the cell's own code passes.
     """
 
     def __init__(self, shell: Any, is_wanted: Callable[[], bool], next_script: Callable[[], SavedScript | None],
                  transform: Callable[[ast.Module], ast.Module],
-                 on_compiled: Callable[[ast.AST, types.CodeType], types.CodeType],
-                 on_error: Callable[[], None]) -> None:
+                 on_compiled: Callable[[ast.AST, types.CodeType], types.CodeType]) -> None:
         self._shell, self._is_wanted, self._next_script = shell, is_wanted, next_script
-        self._transform, self._on_compiled, self._on_error = transform, on_compiled, on_error
+        self._transform, self._on_compiled = transform, on_compiled
         self._execute = shell.safe_execfile
         shell.safe_execfile = self._on_execute
 
@@ -128,14 +126,11 @@ class RunMagic:
         if saved:
             _plot_settings(caller).update(saved.get("plot_settings", {}))
         _running[path] = Running(data, magic.f_locals["restore_main"], magic.f_locals["save_argv"], caller)
-        shown = getattr(sys, "last_value", None)
         try:
             with self._globals(namespaces[0], saved) as namespace, self._compiling(data, whole, bool(saved)):
                 self._execute(path, namespace, namespace, **{**options, "shell_futures": True})
         finally:
             _running.pop(path, None)
-        if getattr(sys, "last_value", None) is not shown:
-            self._on_error()
 
     @contextlib.contextmanager
     def _globals(self, fresh: dict[str, Any], saved: SavedScript | None) -> Iterator[dict[str, Any]]:

@@ -102,7 +102,6 @@ class Autosaver:
         self._command = Command()  # the request for that
         self._is_in_other_cell = False  # that request's cell has only the command
         self.failure: str | None = None  # why the running cell cannot continue
-        self.has_script_failed = False  # one that the running cell has started with %run
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
         self._timer_is_set = False
@@ -110,7 +109,7 @@ class Autosaver:
         self._polls_for_pause = False
         if hasattr(shell, "safe_execfile"):  # before a restore binds it into the runner of %matplotlib
             RunMagic(shell, lambda: _active is not None and runs_on(self._loop), self._next_script,
-                     self._transform, self._on_compiled, self._on_script_error)
+                     self._transform, self._on_compiled)
 
     @property
     def running(self) -> RunningCell | None:
@@ -138,9 +137,6 @@ class Autosaver:
     def _next_script() -> SavedScript | None:
         resumption = _active and _active.resumption
         return resumption.next_script() if isinstance(resumption, Resumption) else None
-
-    def _on_script_error(self) -> None:
-        self.has_script_failed = True
 
     def _request_part(self, part: str) -> dict[str, Any]:
         return self._transcript and self._app.kernel.get_parent("shell").get(part) or {}
@@ -212,7 +208,7 @@ class Autosaver:
         if not runs_on(self._loop):
             return
         cell, _active, self.info = _active, None, None
-        self.failure, self.has_script_failed = None, False
+        self.failure = None
         if self._output is not None:
             self._output.end()
             self._output = None

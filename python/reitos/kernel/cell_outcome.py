@@ -11,8 +11,8 @@ the kernel knows, and the status follows later.
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
+import traceback
 from typing import Any
 
 from reitos import resource_requests
@@ -22,7 +22,6 @@ from reitos.autosave.running_cell import BEFORE_LINE, RunningCell
 from reitos.autosave.savepoints import INEXACT, quote_command
 from reitos.autosave.service import Autosaver
 from reitos.kernel.status_file import StatusFile
-from reitos.state.common.event_loop import runs_on
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of
@@ -33,7 +32,6 @@ from reitos.state.saving.saver import Saver
 MARK = "reitos_unfinished"  # as in src/kernels/shim/kernel_continue.c
 QUEUED_REQUEST, QUEUED_REPLY = "reitos_queued_request", "reitos_queued_reply"
 POLL_S = 0.25
-CAPTURE = re.compile(r"^%%capture\b", re.MULTILINE)  # it shows the error of its body, and succeeds
 
 
 def _can_continue(execution: Execution) -> bool:
@@ -45,6 +43,13 @@ def _can_continue(execution: Execution) -> bool:
     if execution.has_saved:
         return True
     return bool(execution.continued_from) and not execution.where.startswith(BEFORE_LINE)
+
+
+def _has_failed_in_magic(cell: RunningCell) -> bool:
+    """%run, %%capture and older versions of %%time show an exception without failing the cell."""
+    trace = getattr(getattr(sys, "last_value", None), "__traceback__", None)
+    bodies = (cell.code.body_of(frame.f_code) for frame, _ in traceback.walk_tb(trace))
+    return any(body not in (None, cell.code.root) for body in bodies)
 
 
 def _unchanged_start(execution: Execution) -> int:
@@ -77,7 +82,6 @@ class CellOutcome:
         self._saver, self._autosave, self._status_file = saver, autosave, status_file
         self._unfinished = status_file.unfinished
         self._info: Any = None  # IPython's, of the running cell
-        self._has_inner_cell_failed = False  # the last one that it has run
         self._marked: tuple[str, str] | None = None  # the request's ID and the execution's key, until the reply
         self._timer: asyncio.TimerHandle | None = None
 
@@ -101,7 +105,7 @@ class CellOutcome:
         cell = self._autosave.running
         if cell is not None and info is not self._autosave.info:
             return  # the running cell runs another one
-        self._info, self._has_inner_cell_failed = info, False
+        self._info = info
         self._unfinished.forget_dismissal()
         if self._autosave.failure:
             return
@@ -120,8 +124,6 @@ class CellOutcome:
         """Also ends the cell for reitos.autosave."""
         cell, is_refused = self._autosave.running, self._autosave.failure is not None
         if result is None or result.info is not self._info:
-            if cell is not None and result is not None and runs_on(self._loop):
-                self._has_inner_cell_failed = not result.success
             self._autosave.on_cell_end(result)
             return
         self._info = None
@@ -151,9 +153,7 @@ class CellOutcome:
             return "interrupt"
         if cell.interrupts.has_arrived:
             return "interrupt"
-        if not result.success or self._autosave.has_script_failed:
-            return "error"
-        if self._has_inner_cell_failed and CAPTURE.search(cell.source):
+        if not result.success or _has_failed_in_magic(cell):
             return "error"
         return None
 

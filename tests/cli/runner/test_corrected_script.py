@@ -7,11 +7,12 @@ from cli import Cli
 from long_cells import CUES, install_cues
 
 RUN = "run", "train.py", "--resume"
+HELPER = "SCALE = 1\ncalls = 0\ndef scale():\n    global calls\n    calls += 1\n    return SCALE"
 TRAIN = f"""import helper
 {CUES}
 
 def step(i):
-    return i * helper.SCALE
+    return i * helper.scale()
 
 def report(done):
     print("result", donne)
@@ -33,7 +34,7 @@ if __name__ == "__main__":
 def cli():
     made = Cli()
     made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000")
-    (made.work / "helper.py").write_text("SCALE = 1\n")
+    (made.work / "helper.py").write_text(HELPER)
     (made.work / "train.py").write_text(TRAIN)
     made(*RUN, rc=-signal.SIGKILL)
     yield made
@@ -66,10 +67,10 @@ def test_other_edits_need_the_option(cli):
         script.write_text(TRAIN.replace(old, new))
         said = cli(*RUN, rc=2).err
         assert f"{named} has changed" in said and "set REITOS_CONTINUE=changed-code" in said
-    script.write_text(TRAIN.replace("i * h", "-i * h").replace("donne", "done"))
-    edit(cli.work / "helper.py", "1", "10")
+    script.write_text(TRAIN.replace("i * h", "-i * h").replace("donne", "done, helper.calls"))
+    edit(cli.work / "helper.py", "SCALE = 1", "SCALE = 10")
     done = cli(*RUN, env={**cli.env, "REITOS_CONTINUE": "changed-code"})
-    assert done.out.endswith("result [0, 1, 2, -30, -40, -50, -60, -70]\n")
+    assert done.out.endswith("result [0, 1, 2, -30, -40, -50, -60, -70] 8\n")
 
 
 def test_another_script_does_not_take_over_the_run(cli):

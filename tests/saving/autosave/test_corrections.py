@@ -71,7 +71,7 @@ def test_result_is_that_of_the_corrected_program(nb, name, place, kill):
     if kill:
         nb.run_until_killed(faulty(cell))
     else:
-        nb.run(faulty(cell), "error")
+        assert nb.c.execute(faulty(cell)).of("error")  # an older %%time does not fail the cell
     if place == "later":
         nb.run(corrected(definitions))
     elif place == "module":
@@ -195,6 +195,12 @@ def test_script_under_run_is_corrected(nb):
     script.write_text("# Corrected\n" + script.read_text().replace("i < 6", "i < 8"))
     assert "With your changes to main()" in nb.shown(nb.run("%reitos continue"))
     assert nb.value("result") == repr(list(range(8)))
+
+
+def test_error_under_capture_leaves_the_cell_unfinished(nb):
+    nb.c.execute("%%capture\n" + CELL)
+    continue_with(nb, "%%capture\n" + FIXED)
+    assert nb.value("done") == repr(list(range(8)))
 
 
 def test_module_constant_and_state(nb):

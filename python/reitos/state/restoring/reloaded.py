@@ -14,6 +14,7 @@ import ast
 import contextlib
 import inspect
 import json
+import math
 import sys
 import time
 import warnings
@@ -29,6 +30,7 @@ from reitos.state.process import modules
 
 PATHS_MAX = 200  # a larger value is summarized by its definition
 ABSENT = object()
+GROWING = {"append", "extend", "add", "update", "setdefault", "insert"}  # methods of containers
 ENVIRONMENT_READERS = frozenset({"environ", "environb", "getenv", "expandvars", "expanduser", "gettempdir",
                                  "gethostname", "getcwd", "cwd", "home", "cpu_count", "sched_getaffinity"})
 
@@ -44,6 +46,7 @@ class Definitions:
         # For each statement: its position, its checksum and the names that it uses.
         self._statements: dict[str, list[tuple[int, int, frozenset[str]]]] = {}
         self._environment_readers: set[int] = set()  # positions
+        self.changed_by_functions: set[str] = set()
         try:
             with open_file(path, "rb") as f, warnings.catch_warnings():  # noqa: UP020
                 warnings.simplefilter("ignore")  # the import has shown them
@@ -52,6 +55,8 @@ class Definitions:
         except (OSError, SyntaxError, ValueError, RecursionError, MemoryError):
             return  # the variables then count as redefined
         for position, statement in enumerate(body):
+            if isinstance(statement, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
+                self.changed_by_functions.update(*map(self._changed_by, ast.walk(statement)))
             used = frozenset(node.id for node in ast.walk(statement) if isinstance(node, ast.Name))
             attributes = {node.attr for node in ast.walk(statement) if isinstance(node, ast.Attribute)}
             if ENVIRONMENT_READERS & (used | attributes):
@@ -70,6 +75,19 @@ class Definitions:
         return ({node.id for node in nodes if isinstance(node, ast.Name)
                  and (isinstance(node.ctx, ast.Store) or node in changed)}
                 | {node.asname or node.name.partition(".")[0] for node in nodes if isinstance(node, ast.alias)})
+
+    @staticmethod
+    def _changed_by(node: ast.AST) -> list[str]:
+        """The variables or attributes that a node in a function assigns or adds to."""
+        if isinstance(node, ast.Global):
+            return node.names
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
+            return [node.attr]
+        is_stored = isinstance(node, ast.Subscript) and isinstance(node.ctx, ast.Store)
+        if is_stored or isinstance(node, ast.Attribute) and node.attr in GROWING:
+            holder = vars(node)["value"]
+            return [getattr(holder, "id", None) or getattr(holder, "attr", "")]
+        return []
 
     def _sources(self, name: str) -> dict[int, int]:
         """By position, the checksums of the statements that bind `name`, and of those that they depend on."""
@@ -133,6 +151,23 @@ def value_of(module: str, variable: str) -> Any:
     return value
 
 
+def _is_blank(value: object) -> bool:
+    """As a counter, a cache or a best score starts."""
+    if type(value) is float and math.isinf(value):
+        return True
+    return type(value) in (type(None), bool, int, float, list, dict, set) and not value
+
+
+def without_state(name: str, variables: list[str]) -> list[str]:
+    """Leaves out those that the module's functions accumulate. A module that a long cell has imported is first
+    seen at a savepoint, so their summaries are not those of their initial values."""
+    blank = {variable for variable in variables if _is_blank(value_of(name, variable))}
+    if not blank:
+        return variables
+    changed = Definitions(str(vars(sys.modules[name]).get("__file__"))).changed_by_functions
+    return [v for v in variables if v not in blank or v.rpartition(".")[2] not in changed]
+
+
 def find_outdated(name: str, saved: dict[str, Any], initial: dict[str, int | None]) -> list[str]:
     """The `saved` variables of an unedited module that come from the environment of an earlier process.
     `initial` has that process's summaries."""
@@ -170,6 +205,7 @@ def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str
         old, new = before.get(name, {"version": "an earlier date", "values": {}}), _summaries[name]
         replaced = [v for v in saved[name] if value_of(name, v) is not ABSENT
                     and (new["values"].get(v) is None or new["values"][v] != old["values"].get(v))]
+        replaced = without_state(name, replaced)
         for variable in replaced:
             del restored[variable]
         notes.append(f"Module {name} was imported from the file of {old['version']}; the file is now of "
