@@ -90,6 +90,26 @@ scorer = make(2)
 for i in range(8):
     done.append(scorer(i)); CUE
 """),
+    "closure_with_state_and_a_plain_decorator": ("""
+def make_counter():
+    calls = 0
+    def count():
+        nonlocal calls
+        calls += 1
+        return calls if calls < 7 else FAULT<abss|abs>(calls)
+    return count
+count = make_counter()
+def twice(function):
+    def wrapper(done):
+        function(done)
+        done *= 2
+    return wrapper
+@twice
+def train(done):
+    for i in range(8):
+        done.append(count()); CUE
+    done.append(FAULT<lenn|len>(done))
+""", "train(done)"),
     "methods": ("""
 class Base:
     def extra(self):

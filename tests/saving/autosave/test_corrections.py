@@ -197,10 +197,11 @@ def test_script_under_run_is_corrected(nb):
     assert nb.value("result") == repr(list(range(8)))
 
 
-def test_error_under_capture_leaves_the_cell_unfinished(nb):
-    nb.c.execute("%%capture\n" + CELL)
-    continue_with(nb, "%%capture\n" + FIXED)
-    assert nb.value("done") == repr(list(range(8)))
+def test_cached_results_of_the_old_code_are_dropped(nb):
+    cell = "@functools.cache\ndef one():\n    return 1\n" + CELL.replace("i * rate", "one()")
+    nb.run(cell, "error")
+    continue_with(nb, cell.replace("return 1", "return 2").replace("i < 6", "i < 8"))
+    assert nb.value("done") == repr([1] * 3 + [2] * 5)
 
 
 def test_module_constant_and_state(nb):

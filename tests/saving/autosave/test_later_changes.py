@@ -338,3 +338,14 @@ def test_a_continued_cell_is_not_recomputed_on_top_of_its_failed_run(nb):
     nb.stop("for i in range(9):\n    done.append(rate); END\nimport socket\nconnection = socket.socket()")
     nb.go_on()
     assert "was continued after an error" in nb.run("%reitos recompute connection --yes", "error").text
+
+
+@pytest.mark.parametrize("size", [10, 70 << 20], ids=["small", "too_large_to_compare"])
+def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
+    define = f"class Model:\n    def __init__(self):\n        self.steps, self.data = 0, bytearray({size})\n"
+    nb.run(define + "class Holder: pass\nmodel, late = Model(), True")
+    nb.run("holder = Holder(); holder.model = model\nfor i in range(8):\n    holder.model.steps += 1\n"
+           "    save_if(i == 2)\n    assert i < 6 or not late", "error")
+    nb.run("model, late = Model(), False")
+    nb.run("%reitos continue")
+    assert nb.value("holder.model.steps, holder.model is model") == "(8, True)"

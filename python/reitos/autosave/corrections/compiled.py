@@ -1,7 +1,8 @@
-"""Deals with libraries that have traced or compiled functions before their correction."""
+"""Deals with libraries that have compiled functions, or cached their results, before their correction."""
 
 from __future__ import annotations
 
+import functools
 import sys
 from typing import Any
 
@@ -10,14 +11,18 @@ from reitos.state.common.restored import abridged
 
 # Their objects keep what they have compiled, including the functions that the compiled one calls.
 COMPILERS = "tensorflow.python.eager.", "numba.", "torch.jit."
+CACHED: Any = type(functools.cache(int))
 
 
 def is_compiled(value: object) -> bool:
     return f"{type(value).__module__}.".startswith(COMPILERS) and callable(value)
 
 
-def refresh(plan: Plan, namespaces: list[dict[str, Any]]) -> None:
+def refresh(plan: Plan, namespaces: list[dict[str, Any]], objects: list[Any]) -> None:
     """Call it if functions were edited. torch.compile() notices new code by itself."""
+    for value in objects:
+        if type(value) is CACHED and id(vars(value).get("__wrapped__")) in plan.edited_functions:
+            plan.defer(value.cache_clear)
     if clear_caches := getattr(sys.modules.get("jax"), "clear_caches", None):
         plan.defer(clear_caches)
     names = [name for namespace in namespaces for name, value in namespace.items()

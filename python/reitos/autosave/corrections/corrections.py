@@ -208,7 +208,7 @@ class Corrections:
             plan.defer(unify_classes, plan.classes, objects)
         self._name_functions(position, own, {type(value).__qualname__ for value in objects})
         if plan.changed:
-            compiled.refresh(plan, list(namespaces.values()))
+            compiled.refresh(plan, list(namespaces.values()), objects)
 
     def _name_functions(self, position: Position, own: list[types.FunctionType], kinds: set[str]) -> None:
         """kinds: the names of the classes that have objects."""

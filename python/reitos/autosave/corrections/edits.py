@@ -7,7 +7,6 @@ is running, or it is *ahead*. Function bodies are not compared here, because the
 from __future__ import annotations
 
 import ast
-import difflib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
@@ -205,6 +204,7 @@ class Difference:
 
 
 def compare(old: list[Line], new: list[Line]) -> Difference:
+    import difflib  # a plain kernel starts without it
     result = Difference([], [])
     matcher = difflib.SequenceMatcher(None, [line.key for line in old], [line.key for line in new], False)
     for action, old_start, old_end, start, end in matcher.get_opcodes():

@@ -137,6 +137,8 @@ def update(plan: Plan, functions: list[types.FunctionType], variables: dict[str,
             defaults = _new_defaults(function, new, revision, present, variables)
         if present and not _are_same(defaults, default_values(function)):
             plan.changed.append(f"{function.__qualname__}()")
+        if differs(old, new):
+            plan.edited_functions.add(id(function))
         plan.defer(_replace_code, function, new, defaults)
     for function in reachable(roots, stuck, plan.superseded) if stuck else ():
         code = function.__code__

@@ -29,6 +29,7 @@ class Plan:
         self.lines_to_run: list[edits.Line] = []
         self.superseded: set[int] = set()  # id() of functions that get replaced, and of their closure cells
         self.present: dict[int, types.FunctionType] = {}  # by id() of an old function: a later cell's version
+        self.edited_functions: set[int] = set()  # id() of those that get other code
         self.classes: dict[type, type] = {}  # the savepoint's class for each of a later cell
         self._actions: list[Callable[[], object]] = []
         self._bindings: list[tuple[dict[str, Any], str, object]] = []  # with the earlier value

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import dis
 import functools
 import hashlib
 import os
@@ -145,6 +146,17 @@ def cell_content(cell: types.CellType) -> object:
         return cell.cell_contents
     except ValueError:  # it is empty
         return ABSENT
+
+
+def has_closure_state(value: object) -> bool:
+    """Whether it is a function that assigns a variable of its closure, or has a container there."""
+    if type(value) is not types.FunctionType or not value.__closure__:
+        return False
+    if any(type(cell_content(cell)) in (list, dict, set) for cell in value.__closure__):
+        return True
+    code = value.__code__
+    return any(step.opname == "STORE_DEREF" and step.argval in code.co_freevars
+               for step in dis.get_instructions(code))
 
 
 def _reduced(value: object) -> list[object]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import types
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -43,19 +44,22 @@ class Outcome:
     notes: list[str] = field(default_factory=list)
 
 
-def _definition_of(value: Any) -> tuple[bool, str] | None:
-    """For the notebook's own code, also below a decorator: whether it is a class, and its name."""
+def _has_definition(name: str, value: Any) -> bool:
+    """Whether it is the notebook's `def name`, also below a decorator. A factory's closure is not."""
+    found = [value]
     if not values.is_immutable(value):  # lru_cache() is assigned instead, which discards the old results
-        value = attributes.instance_dict(value).get("__wrapped__")
-    if values.is_code(value) and value.__module__ == "__main__":
-        return is_a(value, type), value.__name__
-    return None
+        found = [attributes.instance_dict(value).get("__wrapped__")]
+    elif type(value) is types.FunctionType:
+        found += map(values.cell_content, value.__closure__ or ())
+    return any(type(each) is types.FunctionType and (each.__module__, each.__qualname__) == ("__main__", name)
+               for each in found)
 
 
-def is_redefinition(name: str, saved: object, new: object) -> bool:
+def is_redefinition(name: str, saved: Any, new: Any) -> bool:
     """`loss = other_loss` is none: it must not change the function that `loss` was before."""
-    definition = _definition_of(saved)
-    return definition is not None and definition == _definition_of(new) and definition[1] == name
+    if is_a(saved, type) and is_a(new, type):
+        return all((each.__module__, each.__name__) == ("__main__", name) for each in (saved, new))
+    return _has_definition(name, saved) and _has_definition(name, new)
 
 
 def variable_in(path: str) -> str:
@@ -206,7 +210,27 @@ class VariableMerge:
             return self._merge_assignment(merge, step, name, new, differs)
         if self._history.is_restarted or name in self._code.assigned and not step.is_on_savepoint:
             return self._refuse(merge, step, name, new)
+        if self._only_holds_replaced(merge, step, name, new):
+            return saved
         return merge.merge(name, saved, self._before(name), self._compared_value(step.base, name), new)
+
+    def _only_holds_replaced(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
+        """After `model = Net()`, an object that holds the earlier model is stored with a copy of it. That copy
+        has the state from the end of the cell, which is no change by a later cell."""
+        changed = self._assigned & self._stored.differing(step.base, self._savepoint).keys()
+        replaced = {other for other in changed if not values.is_scalar(self._saved.get(other))}
+        row = self._stored.differing(step.base, step.end).get(name)
+        if not replaced or row is None:
+            return False
+        if row["bytes"] > COMPARED_BYTES_MAX and not _is_data(self._values[name]):
+            wanted = {id(self._saved[other]) for other in replaced}
+            found = reach.find({name: self._values[name]}, {*wanted, id(self._shell.user_ns)}, lambda _: False)
+            is_holder = not wanted.isdisjoint(found.get(name, ()))
+            if is_holder:
+                merge.conflicts.append(name)
+            return is_holder
+        others = {other: value for other, value in self._saved.items() if other not in replaced}
+        return self._comparison.are_equal(self._stored.value(step.base, name, others), new)
 
     def _refuse(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
         saved = self._values[name]
@@ -257,7 +281,7 @@ class VariableMerge:
         if name in code.always_assigned:
             return True
         if values.is_immutable(saved) and name in code.created:
-            return False
+            return values.has_closure_state(saved)
         if self._history.is_restarted:
             return not values.is_immutable(saved) or name in code.assigned or self._has_cell_changed(name)
         if any(self._comparison.are_equal(saved, literal) for literal in code.literal_of(name) if literal):
