@@ -160,7 +160,7 @@ class Commands:
             print("Saving is off. Run `%reitos on` to enable it.")
         print(self.describe_saved(s))
         if k.queue.is_durable():
-            print(f"  On disk as version {s['version']}.")  # scripts wait for these words
+            print(f"  On disk as version {s['version']} (durable).")  # scripts wait for these words
         elif s["durable_cell"]:
             print(f"  Last saved cell: [{s['durable_cell']}]")
         if not s["connected"]:

@@ -104,7 +104,7 @@ def test_rerun_that_truncates_the_file_is_undone(nb):
     nb.run_until_killed(cell)
     nb.run("fails = True")
     nb.run(cell, "error")
-    nb.run(re.search(r"%reitos continue \d+", nb.run("%reitos continue", "error").text)[0])
+    nb.run(re.search(r"%reitos continue \d+", nb.run("%reitos continue", "error").text)[0] + " --as-saved")
     assert numbers(nb) == [*range(12)]
 
 
