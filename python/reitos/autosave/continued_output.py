@@ -15,6 +15,7 @@ from reitos.state.common.notices import Notice, Notices
 
 AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/kernel_continue.c
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
+VISIBLE_LINES = 8  # an edit or a change that has no effect must not be folded away
 
 
 class ContinuedOutput:
@@ -56,7 +57,7 @@ class ContinuedOutput:
             line = message("continuing", count=autosave.count, savepoint=autosave.describe())
             if IN_PLACE in self._metadata:  # the cell has a new number
                 line = message("continuing-in-place", savepoint=autosave.describe())
-            self._notices.show(losses.join([line, *notes]), False)
+            self._notices.show(losses.join([line, *notes]), False, visible_lines=VISIBLE_LINES)
             return
         when = time.strftime("at %H:%M", time.localtime(crash["time"]))
         if crash["crashes"] > 1:

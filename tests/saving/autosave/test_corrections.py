@@ -107,7 +107,10 @@ def test_edits_to_lines_that_have_run_are_named(nb):
     nb.run("load(); model = Model()\n" + CELL, "error")
     nb.run("def load():\n    return 2\nclass Model:\n    def __init__(self):\n        self.size = 2")
     edited = "load(); model = Model()\n" + FIXED.replace("rate = 1", "rate = 2").replace("range(8)", "range(7)")
-    shown = nb.shown(continue_with(nb, edited))
+    result = continue_with(nb, edited)
+    [notice] = result.of("display_data")
+    assert "no effect" in notice["content"]["data"]["text/html"].partition("<details>")[0]
+    shown = nb.shown(result)
     [line] = [line for line in shown.splitlines() if "no effect" in line]
     for named in "line 2 (`rate = 2`)", "line 3 (`for i in range(7):`)", "load()", "Model.__init__()":
         assert named in line

@@ -235,4 +235,7 @@ class Corrections:
         if plan.ineffective:
             lines.append("These edits have no effect, because their lines have already run: "
                          + ", ".join(dict.fromkeys(plan.ineffective)) + ".")
+        if plan.ineffective and self._policy is Policy.ALL:
+            lines.append("To change a value, assign it in another cell, or after `%reitos open` if it is local "
+                         "to a function, and continue again.")
         return lines + list(dict.fromkeys(plan.notes))

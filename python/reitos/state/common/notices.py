@@ -41,6 +41,7 @@ class Notice(NamedTuple):
     loud: bool = False
     details: str = ""
     code: str | None = None  # the daemon's, by which a pending notice is withdrawn
+    visible_lines: int = VISIBLE_LINES
 
     def in_full(self) -> str:
         return f"{self.text}\n{self.details}".rstrip("\n")
@@ -60,8 +61,8 @@ class Notice(NamedTuple):
 
     def _html(self) -> str:
         lines = self.text.split("\n")
-        body = "<br>".join(map(_as_html, lines[:VISIBLE_LINES]))
-        more = lines[VISIBLE_LINES:]
+        body = "<br>".join(map(_as_html, lines[:self.visible_lines]))
+        more = lines[self.visible_lines:]
         folded = "\n".join([*more, self.details]).strip("\n")
         if not folded:
             return body
@@ -109,9 +110,9 @@ class Notices:
         content = Notice(text, loud=True).content()
         self._kernel.session.send(self._kernel.iopub_socket, "display_data", content, request)
 
-    def show(self, text: str, loud: bool, details: str = "") -> None:
+    def show(self, text: str, loud: bool, details: str = "", visible_lines: int = VISIBLE_LINES) -> None:
         """Shows a notice in the current cell."""
-        notice = Notice(text, loud, details)
+        notice = Notice(text, loud, details, None, visible_lines)
         if details:
             self.last = notice
         try:
