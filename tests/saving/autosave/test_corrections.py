@@ -237,3 +237,44 @@ def test_lambda_of_a_replaced_line_keeps_its_code(nb):
     nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
     shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))
     assert "no effect" in shown and nb.value("done") == repr(list(range(8)))
+
+
+FIT = """def logged(function):
+    def wrapper(*args, **options):
+        return function(*args, **options)
+    return wrapper
+class Model:
+    @logged
+    def fit(self, epochs, batch=1024, name=""):
+        for i in range(epochs):
+            save_if(i == 2)
+            assert i < 4 or batch < 100
+            done.append(batch)
+"""
+
+
+@pytest.mark.parametrize(("old", "new"), [("6", "6, batch=32"), ("6, 1024", "6, 32")])
+def test_argument_reaches_the_running_call(nb, old, new):
+    nb.run(FIT)
+    nb.run(f"Model().fit({old})", "error")
+    assert "no effect" in nb.shown(continue_with(nb, f"Model().fit({old.replace('6', '3')})", "error"))
+    shown = nb.shown(continue_with(nb, f"Model().fit({new})"))
+    assert "With your changes to batch of fit()." in shown and "no effect" not in shown
+    assert nb.value("done") == repr([1024] * 3 + [32] * 3)
+
+
+def test_copies_of_a_module_constant_follow_it(nb):
+    (nb.folder / "conf.py").write_text("RATE = 1\nSIZE = 1\n")
+    (nb.folder / "parts.py").write_text("from conf import RATE as R\ndef rate():\n    return R")
+    nb.run("from conf import *\nimport parts\nSIZE = 5")
+    nb.run(CELL.replace("i * rate", "(RATE, parts.rate(), SIZE)"), "error")
+    (nb.folder / "conf.py").write_text("RATE = 22\nSIZE = 22\n")
+    nb.run("%reitos continue", "error")
+    assert nb.value("done[2], done[3]") == "((1, 1, 5), (22, 22, 5))"
+
+
+def test_cell_without_its_id_is_found_by_its_text(nb):
+    nb.run(CELL, "error")
+    save_notebook(nb, FIXED)
+    nb.run("%reitos continue")
+    assert nb.value("done") == repr(list(range(8)))

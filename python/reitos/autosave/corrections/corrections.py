@@ -22,6 +22,7 @@ from typing import Any
 from reitos import resource_requests
 from reitos.autosave.constants import Constants
 from reitos.autosave.corrections import (
+    arguments,
     compiled,
     earlier_cells,
     frames,
@@ -157,7 +158,8 @@ class Corrections:
                                + ACCEPT)
         edited = modules.edited() if self._policy is Policy.ALL else {}
         for name in dict.fromkeys([*edited, *imported_anew]):
-            own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name))
+            own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
+                                self._shell.user_ns)
 
     def _correct_frames(self, position: Position, is_in_loop: bool) -> dict[int, tuple[int, ...]]:
         """Returns the statements that run before a frame continues, by its index."""
@@ -178,6 +180,8 @@ class Corrections:
             preambles[len(corrected)], is_in_loop = frame.preamble, is_in_loop or frame.is_in_loop
             corrected.append(frame.saved)
         position["functions"] = corrected
+        for call in self._plan.calls:
+            arguments.pass_on(call, corrected, self._plan)
         if self._policy is Policy.NOT_RUN and self._source != self._saved_source:
             self._review(position)
         return preambles

@@ -4,25 +4,45 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import re
 from typing import Any
 
 from reitos.autosave import command
 from reitos.autosave.command import Command
 from reitos.autosave.savepoints import Ask, Autosave
 from reitos.state.daemon.link import Refusal
-from reitos.state.restoring.notebook_cells import NotebookCells, source_of
+from reitos.state.restoring.notebook_cells import Entry, NotebookCells, source_of
 
 SOURCE = "reitos_source"  # in a request's metadata
+SIMILARITY_MIN = 0.8
+WORD = re.compile(r"\w+|\S")
+
+
+def _identify(autosave: Autosave, entries: list[Entry]) -> Entry | None:
+    """By its ID. Some clients send none or their own; it is then the only cell that is nearly the same."""
+    for entry in entries:
+        if autosave.cell_id and entry["id"] == autosave.cell_id:
+            return entry
+    import difflib  # a plain kernel starts without it
+    saved = source_of({"source": autosave.source})
+    if saved in map(source_of, entries):
+        return None
+    matcher, similar = difflib.SequenceMatcher(None, b=WORD.findall(saved)), []
+    for entry in entries:
+        matcher.set_seq1(WORD.findall(entry["source"]))
+        if entry.get("execution_count") in (None, autosave.count) and matcher.ratio() >= SIMILARITY_MIN:
+            similar.append(entry)
+    return similar[0] if len(similar) == 1 else None
 
 
 def _from_notebook(autosave: Autosave, notebook: NotebookCells, ask: Ask) -> str | None:
     """A notebook that is older than the run may have an older text of the cell."""
-    if not autosave.cell_id:
-        return None
     started = ask("show", version=autosave.version)[0]["started"].replace("Z", "+00:00")
     with contextlib.suppress(Refusal):  # there is no notebook file
         entries = notebook.read_if_newer(datetime.datetime.fromisoformat(started).timestamp())
-        return next((entry["source"] for entry in entries if entry["id"] == autosave.cell_id), None)
+        entry = _identify(autosave, entries)
+        if entry:
+            return str(entry["source"])
     return None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from reitos.autosave.corrections.places import Clause, without_blocks
 from reitos.state.frames.syntax import BEFORE, INSIDE, Body, Point, clone, operands_before, walk_scope
@@ -147,7 +147,7 @@ class Regions:
             line = _line(node, context, is_beside_path and not is_ahead and node not in path)
             if node is last and point[0] == INSIDE:
                 if not repeats_call:
-                    self.ahead.append(line)
+                    self.ahead.append(replace(line, key=line.key.replace(ast.dump(path[-1]), "")))
                 if node not in repeated:
                     line = _evaluated_part(path[path.index(last):], context, repeats_call)
             if is_text(node) or isinstance(node, ast.Try):

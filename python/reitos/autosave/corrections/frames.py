@@ -87,6 +87,7 @@ class CorrectedFrame:
         self._compare_signatures(is_called_again)
         lost = self._find_lost()
         statements = edit.select(plan, lambda name: name in self._values or name in lost, is_called_again)
+        edit.report_call(plan, len(callers) + 1)
         statements += [new for _, new in edit.definitions() if new not in statements and self._is_rebuilt(new)]
         self.preamble = tuple(map(number_of, sorted(statements, key=lambda node: node.lineno)))
         assigned = {name for statement in statements for name in edits.bindings(statement)}

@@ -44,7 +44,7 @@ def evaluate(expression: ast.expr, namespace: dict[str, Any], variables: dict[st
         raise NotResumable(f"{what} on line {expression.lineno} raised {text_of(error)}") from error
 
 
-def _literal(expression: ast.expr) -> object:
+def literal(expression: ast.expr) -> object:
     try:
         return ast.literal_eval(expression)
     except (ValueError, TypeError):
@@ -66,8 +66,8 @@ def _new_defaults(function: types.FunctionType, code: types.CodeType, revision: 
     for name, expression in default_expressions(node).items():
         if name in later and is_plain(later[name]):
             values[name] = later[name]
-        elif is_plain(literal := _literal(expression)):
-            values[name] = literal
+        elif is_plain(constant := literal(expression)):
+            values[name] = constant
         elif name in saved and (not old_node or name in old and ast.dump(old[name]) == ast.dump(expression)):
             values[name] = saved[name]
         else:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from reitos.state.frames.syntax import walk_scope
 
 
-def _statements(sources: Sequence[object], word: str) -> Iterator[ast.AST]:
+def statements(sources: Sequence[object], word: str) -> Iterator[ast.AST]:
+    """All top-level nodes of the sources that contain `word`."""
     for source in sources:
         if isinstance(source, str) and word in source:
             with contextlib.suppress(SyntaxError, ValueError), warnings.catch_warnings():  # it never ran
@@ -20,7 +21,7 @@ def _statements(sources: Sequence[object], word: str) -> Iterator[ast.AST]:
 
 def class_statement(sources: Sequence[object], name: str) -> ast.ClassDef | None:
     """The last one."""
-    found = [node for node in _statements(sources, name)
+    found = [node for node in statements(sources, name)
              if isinstance(node, ast.ClassDef) and node.name == name]
     return found[-1] if found else None
 
@@ -28,7 +29,7 @@ def class_statement(sources: Sequence[object], name: str) -> ast.ClassDef | None
 def assigned_attributes(sources: Sequence[object], name: str) -> frozenset[str]:
     """Of the variable `name`, as in `name.rate = 0.1` or `name.rates[0] = 0.1`."""
     found = set()
-    for node in _statements(sources, name):
+    for node in statements(sources, name):
         if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
             target: ast.expr = node
             while isinstance(target, ast.Subscript):

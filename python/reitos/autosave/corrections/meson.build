@@ -1,5 +1,6 @@
 corrections_files = files(
   '__init__.py',
+  'arguments.py',
   'compiled.py',
   'corrections.py',
   'earlier_cells.py',
@@ -8,6 +9,7 @@ corrections_files = files(
   'frames.py',
   'functions.py',
   'history.py',
+  'importers.py',
   'own_modules.py',
   'passed_lines.py',
   'places.py',

@@ -10,14 +10,18 @@ import linecache
 import os
 import sys
 import zlib
+from typing import Any
 
+from reitos.autosave.corrections import importers
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.revision import Revision
 from reitos.autosave.corrections.units import Correction, Unit
+from reitos.state.common import names
 from reitos.state.process import modules
 
 
-def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None) -> None:
+def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None,
+            main: dict[str, Any]) -> None:
     """saved_sum: of its text at the savepoint. edited: its file's text, if this process has an older one."""
     namespace, texts = vars(sys.modules[name]), modules.known_texts(name)
     if not texts:  # it is native code
@@ -28,6 +32,7 @@ def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None) 
     linecache.checkcache(path)
     text = texts[-1] if edited is None else edited
     new = Unit.parse(text, path, where)
+    before = dict(namespace)
     for old in texts:
         if old != text and (old is texts[-1] or zlib.crc32(old) == saved_sum):
             Correction(Unit.parse(old, path, where), new, namespace, where, plan).reload()
@@ -35,3 +40,7 @@ def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None) 
         plan.defer(modules.note_updated, name, edited)
     plan.revisions.append(Revision(namespace, None, new.source, path))
     plan.changed.append(label)
+    importers.update(plan, name, before, main, names.cell_sources(main))
+    for other in modules.sums().keys() & sys.modules.keys() - {name}:
+        sources = [text.decode(errors="replace") for text in modules.known_texts(other)[-1:]]
+        importers.update(plan, name, before, vars(sys.modules[other]), sources)

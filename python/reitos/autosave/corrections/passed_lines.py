@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from reitos.autosave.corrections import edits
 from reitos.autosave.corrections.edits import Definition, Line, Regions
-from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.plan import EditedCall, Plan
 from reitos.state.frames import NotResumable, frame_reader
 from reitos.state.frames.syntax import Body, Point
 
@@ -41,13 +41,21 @@ class FrameEdit:
                  repeats_call: bool = False) -> None:
         self.old, self.new = Regions(old, old_point, repeats_call), Regions(new, point, repeats_call)
         self._body, self._point, self.where = new, point, where
+        self._old_node = old.paths[old_point[1]][-1]
         self._no_longer_read = frame_reader.live_at(old, old_point) - edits.names_in([new.root])
         self._passed = edits.compare(self.old.passed, self.new.passed)
         self._repeating = edits.compare(self.old.repeating, self.new.repeating)
 
-    def is_empty(self) -> bool:
-        return not (self._passed.lines or self._repeating.lines
-                    or edits.compare(self.old.ahead, self.new.ahead).lines)
+    def changes_the_rest(self) -> bool:
+        return bool(self._repeating.lines or edits.compare(self.old.ahead, self.new.ahead).lines)
+
+    def report_call(self, plan: Plan, callee: int) -> None:
+        """Tells `plan` if the running call has other arguments."""
+        old, path = self._old_node, self._body.paths[self._point[1]]
+        new = path[-1]
+        if isinstance(old, ast.Call) and isinstance(new, ast.Call) and ast.dump(old) != ast.dump(new):
+            statement = [node for node in path if isinstance(node, ast.stmt)][-1]
+            plan.calls.append(EditedCall(old, new, callee, edits.quote(statement) + self.where))
 
     def definitions(self) -> list[tuple[ast.AST | None, Definition]]:
         """Those above the saved place whose variables still hold them, each after its old statement."""
@@ -125,6 +133,8 @@ class FrameEdit:
         is_in_lambda = edits.without_lambdas(line.node) in self._old_forms()
         if has_passed and not is_called_again and not is_in_lambda:
             plan.ineffective.append(text)
+        if is_in_lambda:
+            plan.changed.append(f"the lambda on {text}")
         if not has_passed and not line.is_certain:
             return
         known = self._old_variables()

@@ -7,7 +7,7 @@ import contextlib
 import functools
 import types
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from reitos.autosave.corrections import edits
 from reitos.autosave.corrections.revision import Revision
@@ -17,11 +17,21 @@ from reitos.state.frames import NotResumable, definitions
 ABSENT = object()
 
 
+class EditedCall(NamedTuple):
+    """One that is running."""
+
+    old: ast.Call
+    new: ast.Call
+    callee: int  # the index of the function that it has called, among the saved ones
+    text: str  # of its line, as in Plan.ineffective
+
+
 class Plan:
     def __init__(self) -> None:
         self.revisions: list[Revision] = []  # the first that covers a function decides
         self.changed: list[str] = []  # what to name as changed, such as "train()"
         self.ineffective: list[str] = []  # edits to lines that will not run again
+        self.calls: list[EditedCall] = []
         self.notes: list[str] = []
         self.edits_that_ran: list[str] = []  # to lines of the running frames
         self.edited_names: dict[str, str] = {}  # definitions and imports that run again, with their lines

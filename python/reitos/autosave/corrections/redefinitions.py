@@ -37,8 +37,10 @@ def _wrapped_by(value: object) -> list[object]:
     if isinstance(value, type) or not callable(value):
         return []
     inner = [inspect.getattr_static(value, "__wrapped__", None)]
-    cells = value.__closure__ if isinstance(value, types.FunctionType) else None
-    for cell in cells or ():
+    cells: tuple[types.CellType, ...] = ()
+    if inspect.isfunction(value):
+        cells = value.__closure__ or ()
+    for cell in cells:
         with contextlib.suppress(ValueError):  # it is empty
             inner.append(cell.cell_contents)
     return inner

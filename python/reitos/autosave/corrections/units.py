@@ -84,9 +84,11 @@ class Correction:
         old, new = Body(self._old.tree.body), Body(self._new.tree.body)
         new_point = frames.relocate(old, point, new, self._where)
         edit = FrameEdit(old, point, new, new_point, self._where, repeats_call)
-        if not edit.is_empty():
-            self._plan.changed.append(label)
         selected = edit.select(self._plan, self._namespace.__contains__, is_called_again)
+        if selected or edit.changes_the_rest():
+            self._plan.changed.append(label)
+        if not repeats_call:
+            edit.report_call(self._plan, 0)
         earlier: dict[ast.stmt, ast.AST | None] = dict.fromkeys(selected)
         earlier.update((node, was) for was, node in edit.definitions() if self._must_run(was, node))
         for statement in sorted(earlier, key=lambda node: node.lineno):
