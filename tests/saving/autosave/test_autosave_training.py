@@ -212,6 +212,15 @@ dropout, noise = model[1], torch.Generator()"""
     assert nb.value(WEIGHTS) == lowered
 
 
+def test_sample_that_is_repaired_in_place_reaches_the_loader(nb):
+    nb.run("import torch\nrows, seen = torch.ones(2, 8).T, []\nrows[6, 1] = torch.nan\n"
+           "loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(rows))")
+    nb.run("for [row] in loader:\n    seen.append(int(row.sum())); save_if(len(seen) == 3)", "error")
+    nb.run("rows[6, 1] = 4")
+    nb.run("%reitos continue")
+    assert nb.value("seen") == "[2, 2, 2, 2, 2, 2, 5, 2]"
+
+
 @pytest.mark.parametrize(("name", "stop"), [
     ("lightning", "pause"), pytest.param("lightning", "interrupt", marks=pytest.mark.extended),
     *(pytest.param(name, "pause", marks=pytest.mark.extended) for name in ("trainer", "persistent_workers"))])

@@ -66,6 +66,8 @@ class History:
     parent: int  # the version from before the cell; 0 if it was the first
     steps: list[Cells | Opening] = field(default_factory=list)
     is_restarted: bool = False  # the kernel's state does not descend from the savepoint's
+    # Of the coalesced cells between `parent` and the cell. No version has their values from before it.
+    unsaved_before: set[str] = field(default_factory=set)
 
 
 def _count_of(version: Version) -> int | None:
@@ -143,12 +145,22 @@ def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells
     return steps
 
 
+def _last_with_state(ask: Ask, version: int) -> tuple[int, set[str]]:
+    """Also returns the variables that the coalesced cells since then have used."""
+    names: set[str] = set()
+    for earlier in ancestors(ask, version):
+        if not earlier.get("coalesced"):
+            return earlier["version"], names
+        names.update(earlier.get("reads", ()), earlier.get("writes", ()))
+    return 0, names
+
+
 def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> History:
     """`savepoint`: of the query "show". Raises NotResumable if a cell to run again is unknown."""
     later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
     base = (later[-1]["parent"] or 0) if later else head
-    steps = [] if request.as_saved else _split(later[::-1], savepoint, base)
+    steps = [] if request.as_saved else _split(later[::-1], savepoint, _last_with_state(ask, base)[0])
     earlier = [count for count in request.rerun if not _mark_rerun(steps, count)]
     steps[:0] = [_find_earlier_cell(ask, head if request.as_saved else base, count) for count in earlier]
-    parent = savepoint["parent"] or 0
-    return History(parent, _joined(steps), is_restarted=bool(parent and not base))
+    parent, unsaved = _last_with_state(ask, savepoint["parent"] or 0)
+    return History(parent, _joined(steps), bool(parent and not base), unsaved)

@@ -129,6 +129,7 @@ class LaterChanges:
     def _merge(self, present: Present, position: Position | None) -> None:
         checkout, saved = self._checkout, self._checkout.saver.variables()
         code = LoopCode(self._savepoint["cell"]["source"], position, self._shell)
+        code.note_created(self._history.unsaved_before)
         self.frames = FrameLocals(position["functions"] if position else [], saved)
         stored = Stored(checkout.saver.ask, self._shell.user_ns)
         try:

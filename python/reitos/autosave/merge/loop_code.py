@@ -120,6 +120,10 @@ class LoopCode:
             definition = definitions.from_text(saved["function"].__code__, saved["text"])
             self.scopes.append(Scope(_path_at(definition.body, saved["point"]), index))
 
+    def note_created(self, names: set[str]) -> None:
+        """Counts variables as made by the cell, because their earlier values are just as unknown."""
+        self.created |= names - self.assigned
+
     def _assigned_by_functions(self, namespace: dict[str, Any], position: Position | None) -> set[str]:
         functions = [function for name in (self.needs if position else list(namespace))
                      for function in _functions_in(namespace.get(name))]

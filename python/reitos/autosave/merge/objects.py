@@ -202,7 +202,8 @@ class ObjectMerge:
             return True
         if not values.has_base(saved, values.TENSOR) or not saved.is_leaf or saved.is_sparse:
             return False
-        if (saved.dtype, saved.shape) == (new.dtype, new.shape) and saved.is_contiguous():
+        is_expanded = any(size > 1 and not step for size, step in zip(saved.shape, saved.stride(), strict=True))
+        if (saved.dtype, saved.shape) == (new.dtype, new.shape) and not is_expanded:
             with sys.modules["torch"].no_grad():
                 saved.copy_(new)
         elif values.has_base(saved, values.PARAMETER):
