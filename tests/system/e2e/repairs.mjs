@@ -66,12 +66,17 @@ async function lowerRate(server, lab, picture) {
   await offerOf(lab, 2, 'was paused').waitFor();
   await picture('paused');
 
-  await lab.run(3, 'print("diverged to", weight)\nlr = 0.25'); // without a question
+  await lab.run(3, 'print("diverged to", weight)'); // without a question
   await lab.output(3, 'diverged to -31.25').waitFor();
   release(server, 'go5');
   await lab.indicator(/^Cell \[\d+\] paused/).click();
   await lab.version('epoch 2 loss').first().click();
   await picture('earlier point');
+  await press(lab.details, 'Open');
+  await press(lab.page.locator('.jp-Dialog'), 'Close');
+  await lab.run(3, 'print("opened at", weight)\nlr = 0.25');
+  await lab.output(3, /opened at -?0\.25/).waitFor();
+  await picture('opened');
   await press(lab.details, 'Continue from Here');
   await lab.output(2, /^epoch 1 .*epoch 3 loss 0\.015625.*epoch 6 loss 0\.000244140625\s*$/s).waitFor();
   assert.doesNotMatch(await lab.cell(2).innerText(), /loss 976/);

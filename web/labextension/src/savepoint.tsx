@@ -3,7 +3,7 @@ import { Button } from '@jupyterlab/ui-components';
 import React from 'react';
 
 import { formatTime } from '../../common/format';
-import { reportFailure } from './actions';
+import { reportFailure, runMagic, showText } from './actions';
 import { requestKernel, type SavepointDetails, type Version } from './api';
 import { continueCell } from './continue';
 import type { StatusMonitor } from './monitor';
@@ -35,6 +35,11 @@ async function continueFrom(monitor: StatusMonitor, version: number, details: Sa
   });
 }
 
+async function open({ kernel }: StatusMonitor, version: number): Promise<void> {
+  if (!kernel) throw new Error('The notebook has no kernel.');
+  await showText(`Savepoint ${version}`, await runMagic(kernel, 'open', String(version)));
+}
+
 interface Props {
   monitor: StatusMonitor;
   version: number;
@@ -45,11 +50,15 @@ export function ContinueFromHere({ monitor, version, details }: Props): JSX.Elem
   if (!details.resumable && !details.inexact) return <Note>The cell cannot continue from here because {details.obstacle}.</Note>;
   const isBusy = monitor.status?.state === 'busy';
   const onClick = () => reportFailure('Cannot continue', continueFrom(monitor, version, details)).then(() => monitor.refresh());
+  const onOpen = () => reportFailure('Cannot open the savepoint', open(monitor, version)).then(() => monitor.refresh());
   return (
     <>
       <p className="reitos-Continue-from">
         <Button small disabled={isBusy} title={isBusy ? 'Pause or interrupt the running cell first' : details.where} onClick={onClick}>
           Continue from Here
+        </Button>{' '}
+        <Button small disabled={isBusy} title="Load its variables, to inspect or change them before you continue" onClick={onOpen}>
+          Open
         </Button>
       </p>
       {details.inexact && <Note>Results may differ because {details.obstacle}.</Note>}
