@@ -233,6 +233,15 @@ def test_module_edits_survive_a_second_failure_and_a_new_import(nb):
     assert nb.value("done") == repr([*range(8), 11])
 
 
+def test_edit_above_a_suspended_generator_is_named(nb):
+    define = "def stream(scale=1):\n    shift = 0\n    for x in range(8):\n        yield x * scale + shift\n"
+    nb.run(define)
+    nb.run(CELL.replace("range(8)", "stream()"), "error")
+    nb.run(define.replace("=1", "=2").replace("= 0", "= 1"))
+    shown = nb.shown(nb.run("%reitos continue", "error"))
+    assert "the default of scale for the running call of stream(), line 2 (`shift = 1`) of stream()" in shown
+
+
 def test_lambda_of_a_replaced_line_keeps_its_code(nb):
     nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
     shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))

@@ -86,6 +86,7 @@ class Corrections:
         self._count, self._saved_source, self._source = count, saved_source, source
         self._plan = Plan()
         self._is_second_load = False
+        self._ineffective_in_generators: list[str] = []  # found by the first load
         self.earlier_cells: Sequence[earlier_cells.EarlierCell] = ()  # of a batch run
         self.has_refused = False  # because of an edit
 
@@ -205,7 +206,11 @@ class Corrections:
         generators = suspended.find_edited(objects, plan, roots)
         if generators and not self._is_second_load:
             self._is_second_load = True
-            raise suspended.LoadAgain(suspended.translate(generators, plan))
+            plan.ineffective.clear()
+            places = suspended.translate(generators, plan)
+            self._ineffective_in_generators = plan.ineffective
+            raise suspended.LoadAgain(places)
+        plan.ineffective += self._ineffective_in_generators
         plan.notes += [f"A generator of {each.__name__}() that already exists keeps its old code."
                        for each in generators]
         if plan.classes:

@@ -6,6 +6,7 @@ savepoint's has been edited, the savepoint is therefore loaded a second time, to
 
 from __future__ import annotations
 
+import ast
 import types
 from typing import Any
 
@@ -13,7 +14,7 @@ from reitos.autosave.corrections import frames, functions
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.revision import differs
 from reitos.state.common.errors import Unsaveable
-from reitos.state.frames import NotResumable, reentry
+from reitos.state.frames import NotResumable, definitions, reentry
 from reitos.state.objects import generators
 from reitos.state.objects.generators import Place
 
@@ -26,6 +27,13 @@ class LoadAgain(NotResumable):
         self.places = places
 
 
+def _signature(code: types.CodeType) -> str | None:
+    try:
+        return ast.dump(definitions.find(code).node.args)
+    except NotResumable:
+        return None
+
+
 def _is_edited(generator: Any, plan: Plan) -> bool:
     frame = generator.gi_frame
     if frame is None or generator.gi_running:
@@ -35,7 +43,11 @@ def _is_edited(generator: Any, plan: Plan) -> bool:
     revision = plan.revision_of(frame.f_globals, code)
     if revision is None or code.co_name.startswith("<"):
         return False
-    return not any(not differs(code, new) for new in revision.new.named(code.co_name))
+    candidates = revision.new.named(code.co_name)
+    if all(differs(code, new) for new in candidates):
+        return True
+    signatures = {_signature(each) for each in (code, *candidates)}
+    return len(candidates) == 1 and len(signatures - {None}) == 2
 
 
 def find_edited(objects: list[Any], plan: Plan, roots: list[object]) -> list[Any]:
@@ -55,7 +67,7 @@ def translate(edited: list[Any], plan: Plan) -> dict[Place, Place]:
         assert code is not None
         point = old["point"]
         if point != generators.START:
-            new = frames.CorrectedFrame(old, code, [], plan, is_called_again=True)
+            new = frames.CorrectedFrame(old, code, [], plan, is_called_again=False)
             point = new.saved["point"]
             is_unchanged = (new.saved["cells"].keys() == old["cells"].keys() and not new.preamble
                             and new.saved["variables"].keys() <= old["variables"].keys())
