@@ -13,6 +13,8 @@ from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import ContinuedOutput
 from reitos.autosave.corrections.corrections import Corrections
+from reitos.autosave.execution import key_of
+from reitos.autosave.going_back import GoingBack
 from reitos.autosave.merge import markers
 from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.running_cell import BEFORE_LINE, VARIABLE, RunningCell
@@ -78,7 +80,7 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple
 
 
 def _marker(verb: str, autosave: Autosave, command: Command) -> markers.Marker:
-    return markers.Marker(verb, autosave.version, command.as_saved, command.rerun)
+    return markers.Marker(verb, autosave.version, command.as_saved, command.rerun, key_of(autosave.name))
 
 
 def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
@@ -108,6 +110,8 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
     for name, holder in later.frames.holders.items():
         listed = ", ".join(vars(holder)) or "no variables"
         lines.append(f"  {name}: {textwrap.shorten(listed, LOCALS_WIDTH, placeholder=' ...')}")
+    if autosave.is_earlier:
+        lines += GoingBack(checkout.saver.ask, autosave.version).on_opened(key_of(autosave.name))
     return lines + later.notes + notes + placement.after_checkout(checkout.shell)
 
 

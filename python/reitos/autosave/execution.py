@@ -46,6 +46,7 @@ class Execution:
     def __init__(self, cells: CellTracker, files: WrittenFiles, on_change: Callable[[], None],
                  name: str = "", transcript: Transcript | None = None) -> None:
         self.source, self.began, self.count = cells.source, cells.began, cells.count
+        self.cell_id = ""  # in the notebook, if the client sent it
         self._files, self._on_change, self._transcript = files, on_change, transcript
         self.key = key_of(name) or os.urandom(8).hex()
         self.last_name = name  # of the last savepoint that it can continue from; or empty

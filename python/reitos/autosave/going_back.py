@@ -51,14 +51,26 @@ class GoingBack:
             places.append(f"savepoint {last}")
         return message("went-back", places=" and ".join(places) or "the versions of `%reitos log`")
 
+    def on_opened(self, key: str) -> list[str]:
+        """Returns notices. An unfinished run needs no tag, because its last savepoint is protected."""
+        try:
+            log = self._ask("log", limit=VERSIONS_SEARCHED)[0]
+            present = self._find_present(log)
+            if not present or not set(savepoint_names(key)).isdisjoint(log.get("autosaves") or {}):
+                return []
+            self._ask("tag", name=TAG, version=present)
+        except (Refusal, Closed) as error:
+            return [message("going-back-unrecorded", why=error, version=self._version)]
+        return [message("went-back", places=f"version {present} (tag {TAG})")]
+
     def _find_present(self, log: dict[str, Any]) -> int:
-        """The marker that holds the variables from before this savepoint was opened or continued, or 0."""
+        """The marker with the variables from before any opening of savepoints and this continuing, or 0."""
         entries = {entry["version"]: entry for entry in log["versions"]}
         entry, present = entries.get(log["head"]), 0
         while entry and entry["version"] > self._version:
             if marker := markers.read(entry):
-                is_earlier_attempt = marker.verb == markers.CONTINUE and entry["version"] != log["head"]
-                if marker.savepoint != self._version or is_earlier_attempt:
+                is_this_attempt = marker.savepoint == self._version and entry["version"] == log["head"]
+                if marker.verb == markers.CONTINUE and not is_this_attempt:
                     break
                 present = entry["version"]
             entry = entries.get(entry["parent"])

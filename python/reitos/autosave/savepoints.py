@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import re
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -185,6 +186,12 @@ def belongs_to_head(ask: Ask, autosave: Autosave) -> bool:
     return log["head"] is None or version == autosave.parent
 
 
+def _is_edit(old: str, new: str) -> bool:
+    """False if the cell now has other code."""
+    old_words, new_words = (set(re.findall(r"\w+", source)) for source in (old, new))
+    return 2 * len(old_words & new_words) >= len(old_words | new_words)
+
+
 class Savepoints:
     """Used by the main thread. The daemon expires the savepoints that are never released."""
 
@@ -206,11 +213,13 @@ class Savepoints:
 
     # ---- retention ----
 
-    def begin(self, continued: Autosave | None, transcript: Transcript | None) -> Execution:
+    def begin(self, continued: Autosave | None, transcript: Transcript | None,
+              cell_id: str | None) -> Execution:
         execution = Execution(self._cells, self.files, self._saver.status_changed.emit,
                               continued.name if continued else "", transcript)
+        execution.cell_id = cell_id or ""
         self.running, self._is_continued = execution, continued is not None
-        self.files.begin(execution.source, execution.key if continued else "")
+        self.files.begin(execution.source, execution.key if continued else self._find_repeated(execution))
         if continued:
             self._offered_before = self.offered
             if continued.is_earlier:
@@ -227,12 +236,25 @@ class Savepoints:
             self.files.watch()
         return execution
 
+    def _find_repeated(self, execution: Execution) -> str:
+        """The key of the unfinished execution whose cell starts again, perhaps with corrections, or ""."""
+        source = execution.source
+        for earlier in self.unfinished, self.offered:
+            if earlier is None:
+                continue
+            is_same_cell = "" != execution.cell_id == earlier.cell_id
+            if earlier.source == source or is_same_cell and _is_edit(earlier.source, source):
+                return earlier.key if isinstance(earlier, Execution) else key_of(earlier.name)
+        return ""
+
     def end(self, succeeded: bool) -> None:
         execution, self.running, open_files.reopening = self.running, None, None
         assert execution is not None
         finished = succeeded and not self.interrupted_by_stop and not self.has_stopped_early
         self.has_stopped_early = False
-        self.files.end(finished)
+        repeated = "" if self._is_continued else self._find_repeated(execution)
+        # An edited cell that finishes may be a short trial, so it releases nothing of the earlier run.
+        self.files.end(finished, repeated if self._sources.get(repeated) != execution.source else "")
         if execution.going_back and not execution.going_back.is_done:  # it was refused
             self.offered = self._offered_before
             return

@@ -158,8 +158,9 @@ class Autosaver:
         if armed and armed.cell_id and self._is_in_other_cell:
             info.cell_id = armed.cell_id  # so that later savepoints lead to the cell's next correction
         continued = armed and dataclasses.replace(armed, source=info.raw_cell)
+        execution = self.savepoints.begin(continued, self._transcript, getattr(info, "cell_id", None))
         _active = RunningCell(self._shell, self._queue, self._changes, self._cells, self._notices, self._saver,
-                              self.interval or math.inf, self.savepoints.begin(continued, self._transcript))
+                              self.interval or math.inf, execution)
         if self._transcript:
             self._transcript.begin(str(self._request_part("header").get("msg_id", "")))
         if armed:

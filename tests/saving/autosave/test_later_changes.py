@@ -1,11 +1,14 @@
 """`%reitos continue` keeps what later cells changed, and `%reitos open` shows a savepoint."""
 
+import contextlib
 import json
 import random
 import re
+from pathlib import Path
 
 import pytest
 from long_cells import LongCellNotebook, start_daemon
+from version_history import collect_garbage
 from waiting import wait_until
 
 FAILS = "assert i < 6 or os.path.exists('fixed')"
@@ -349,3 +352,86 @@ def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     nb.run("model, late = Model(), False")
     nb.run("%reitos continue")
     assert nb.value("holder.model.steps, holder.model is model") == "(8, True)"
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["earlier first", "later first"])
+def test_result_of_another_continued_cell_is_a_later_change(nb, order):
+    nb.run("other = []")
+    for name in "done", "other":
+        nb.run(f"for i in range(9):\n    {name}.append(rate); save_if(i == 3, {name!r}); {FAILS}", "error")
+    (nb.folder / "fixed").touch()
+    nb.run("rate = 2")
+    nb.calm()
+    for version in sorted(each["version"] for each in nb.autosaves())[::order]:
+        nb.go_on(version)
+    assert nb.value("done, other") == str(([1] * 4 + [2] * 5,) * 2)
+
+
+@both_endings
+def test_data_of_classes_and_functions(nb, ending):
+    nb.run("class CFG:\n    lr, skipped, steps = 1, [], 0\n    def rate(self): return self.lr\n"
+           "def scale(): return scale.factor\nscale.factor = 1\ndef tune(config): config.lr = 2\n"
+           "optimizer = Optimizer(CFG.lr)")
+    nb.stop("for i in range(9):\n    CFG.steps += 1; optimizer.steps += 1\n"
+            "    done.append((CFG().rate(), len(CFG.skipped), scale())); END", ending)
+    nb.run("tune(CFG); CFG.skipped.append(6); CFG.steps = 99; scale.factor = 3")
+    shown = nb.go_on()
+    assert nb.value("done, CFG.steps") == str(([(1, 0, 1)] * 4 + [(2, 1, 3)] * 5, 9))
+    assert "without the later changes: CFG.steps." in shown
+    assert "CFG.lr was already passed to optimizer" in shown
+
+
+def test_default_argument_that_keeps_the_old_value_is_named(nb):
+    nb.run("def evaluate(size=rate): return size")
+    nb.stop("for i in range(9):\n    done.append(evaluate()); END")
+    nb.run("rate = 2")
+    assert "The new rate has no effect on what was made from the old one: change evaluate." in nb.go_on()
+
+
+def test_refused_cell_is_no_later_cell(nb):
+    nb.stop("log = open('log', 'a')\nfor i in range(9):\n    print(i, file=log); END")
+    nb.run("%reitos continue\nlog = open('log', 'a')", "error")
+    assert "later changes" not in nb.go_on()
+
+
+def test_files_return_after_the_corrected_cell_was_started_by_mistake(nb):
+    cell = ("with open('log', 'w') as log:\n    for i in range(9):\n"
+            "        print(i, file=log, flush=True); save_if(i == 3); assert i != 6")
+    nb.run(cell, "error", cell_id="long")
+    nb.run(cell.replace("6", "1"), "error", cell_id="long")
+    nb.run(cell.replace("9", "2"), cell_id="long")
+    assert not list(Path(nb.d.data, "undo", nb.log()["lineage"]).glob("*/*/spare"))
+    nb.go_on("\n" + cell.replace("6", "9"))
+    assert (nb.folder / "log").read_text().split() == list("012345678")
+
+
+def test_pruned_versions_do_not_hide_whose_change_it_was():
+    with contextlib.closing(start_daemon(preload="json", history_limit=1)) as daemon:
+        nb = Repair(daemon, "pruned")
+        nb.run("import os\ndone, rate, strikes = [], 1, 0\ndef train(lr):\n    global weights, strikes\n"
+               "    for i in range(9):\n        weights = os.urandom(2 << 20); strikes += i == 5\n"
+               f"        done.append(rate); save_if(i == 3); {FAILS}")
+        nb.stop("train(1)")
+        nb.run("rate = 2; del weights")
+        nb.calm()
+        collect_garbage(nb)
+        nb.run("%reitos open")
+        assert nb.value("strikes, rate") == "(0, 2)"
+        nb = Repair(daemon, "opened")
+        nb.run("import os\ndef train(lr):\n    global weights\n    for i in range(9):\n"
+               f"        weights = os.urandom(2 << 20); save_if(i == 3); {FAILS}")
+        nb.stop("train(1)")
+        nb.run("%reitos open")
+        nb.run("train_locals.lr = 2")
+        nb.calm()
+        collect_garbage(nb)
+        assert "Changes to train_locals have no effect" in nb.go_on()
+
+
+def test_rows_that_were_taken_from_a_table_are_named(nb):
+    nb.run("import pandas\ntable = pandas.DataFrame({'x': range(9)})\nholder = [table]")
+    nb.stop("for i, row in table.iterrows():\n    done.append(len(holder[0])); END")
+    nb.run("table.loc[6, 'x'] = 0")
+    shown = nb.go_on()
+    assert "The running loop over `table.iterrows()` began with the earlier table" in shown
+    assert "holder" not in shown

@@ -118,6 +118,7 @@ def test_going_back_keeps_a_later_setting_and_can_go_forward_again(nb):
 
 def test_tag_has_the_variables_from_before_the_savepoint_was_opened(nb):
     nb.run(loop())
+    assert "(tag before-going-back)" in nb.text(f"%reitos open {after_step(nb, 5)}")
     nb.run(f"%reitos open {after_step(nb, 3)}")
     (nb.folder / "mode").write_text("second")
     nb.run("%reitos continue")

@@ -145,7 +145,7 @@ class WrittenFiles:
     # ---- a running cell ----
 
     def begin(self, source: str, continued: str = "") -> None:
-        """continued: the key of an execution. Its logs stay where they are, though its code may differ now."""
+        """continued: the key of an execution that it continues or repeats, and whose code may differ."""
         cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
         self._source, self._folder = source, os.path.join(self._root, self.lineage, cell)
         if continued:
@@ -172,13 +172,17 @@ class WrittenFiles:
         """What this thread writes in the context is not the cell's output."""
         return self._exclusive()
 
-    def end(self, finished: bool) -> None:
+    def end(self, finished: bool, unfinished: str = "") -> None:
+        """unfinished: the key of another execution, whose logs stay protected."""
         _state.watch_writes(None)
         with self._exclusive():
             has_logs = bool(self._logs)
             self._for_each_log(UndoLog.follow, self._logs)
             if finished:
-                self._make_spare(self._logs)
+                prefix = os.path.join(self._folder, unfinished + "-")
+                others = [log for log in self._logs if log.folder.startswith(prefix)]
+                self._make_spare([log for log in self._logs if log not in others])
+                finished = not others
             if self._logs:  # a buffer that is written later would count as another writer's
                 in_use = {path for log in self._logs for path in log.in_use}
                 events.flush(in_use & events.open_for_writing())

@@ -20,6 +20,8 @@ from reitos.state.restoring.undo import ancestors, is_between_cells
 from reitos.state.saving.effects import ANYTHING
 
 Version = dict[str, Any]  # of the query "history"
+# The errors of a cell that could not continue. It has its source, but none of that has run.
+REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot load the savepoint"
 
 
 @dataclass
@@ -36,8 +38,14 @@ class Cells:
     def end(self) -> int:
         return int(self.versions[-1]["version"])
 
+    @property
+    def has_gap(self) -> bool:
+        """Versions were pruned. The cell's own may be among them, so its changes may be among these."""
+        return any(version.get("gap") for version in self.versions)
+
     def executed(self) -> Iterator[Version]:
-        return (version for version in self.versions if version["kind"] == "cell")
+        cells = (version for version in self.versions if version["kind"] == "cell")
+        return (version for version in cells if not version["cell"].get("error", "").startswith(REFUSALS))
 
     def assigned(self) -> set[str]:
         return {name for version in self.executed() for name in version.get("writes", ())}
@@ -52,9 +60,9 @@ class Cells:
         return names
 
     def counts_for(self, name: str) -> list[int]:
-        """The cells that changed the variable."""
-        return [version["execution_count"] for version in self.executed()
-                if name in (*version["changed"], *version["removed"], *version.get("writes", ()))]
+        """The cells that changed the variable, and may run again. One that failed would fail again."""
+        return [version["execution_count"] for version in self.executed() if version["status"] == "ok"
+                and name in (*version["changed"], *version["removed"], *version.get("writes", ()))]
 
 
 class Opening:
@@ -107,7 +115,8 @@ def _find_unsaved(versions: list[Version]) -> set[int]:
     return set(map(int, re.findall(rf"\[(\d+)\]{GAP_MARK}", notes)))
 
 
-def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells | Opening]:
+def _split(versions: list[Version], savepoint: Version, base: int,
+           request: markers.Marker) -> list[Cells | Opening]:
     """Takes the versions oldest first. Returns a step for each save, which may cover several cells."""
     steps: list[Cells | Opening] = []
     own_starts, is_own = {savepoint["started"]}, False
@@ -116,6 +125,8 @@ def _split(versions: list[Version], savepoint: Version, base: int) -> list[Cells
     covered: list[Version] = []
     for version in versions:
         marker = markers.read(version)
+        if marker and marker.is_of_other_run(request):
+            marker = None
         if marker is None and not is_between_cells(version):
             source = version["cell"]["source"]
             is_own = version["started"] in own_starts or source == savepoint["cell"]["source"]
@@ -159,7 +170,7 @@ def read(ask: Ask, savepoint: Version, head: int, request: markers.Marker) -> Hi
     """`savepoint`: of the query "show". Raises NotResumable if a cell to run again is unknown."""
     later = list(itertools.takewhile(lambda each: each["version"] > savepoint["version"], ancestors(ask, head)))
     base = (later[-1]["parent"] or 0) if later else head
-    steps = [] if request.as_saved else _split(later[::-1], savepoint, _last_with_state(ask, base)[0])
+    steps = [] if request.as_saved else _split(later[::-1], savepoint, _last_with_state(ask, base)[0], request)
     earlier = [count for count in request.rerun if not _mark_rerun(steps, count)]
     steps[:0] = [_find_earlier_cell(ask, head if request.as_saved else base, count) for count in earlier]
     parent, unsaved = _last_with_state(ask, savepoint["parent"] or 0)

@@ -145,6 +145,7 @@ class LaterChanges:
         if self._verb != markers.OPEN:
             for name in self.frames.holders:
                 self._shell.user_ns.pop(name, None)
+        self._report_pruned_opening(outcome)
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
         self.notes = self._describe(outcome) + outcome.notes + self._process.notes
         if unknown:
@@ -152,6 +153,16 @@ class LaterChanges:
         if position:
             inputs = self._shell.user_ns.get("_ih", [])[:self._savepoint["execution_count"]]
             self.notes += no_effect.Search(self._shell, code, position, self.frames, inputs, outcome).notes()
+
+    def _report_pruned_opening(self, outcome: Outcome) -> None:
+        """Without its marker, nothing tells which savepoint was opened, or what was changed in its frames."""
+        if not any(isinstance(step, Cells) and step.has_gap for step in self._history.steps):
+            return
+        for name in self.frames.names:
+            if name in outcome.added:
+                outcome.added.remove(name)
+                outcome.notes.append(f"Changes to {name} have no effect, because the version that opened it "
+                                     "was pruned. Interrupt the cell, run `%reitos open`, and repeat them.")
 
     def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
         if isinstance(step, Opening):

@@ -2,7 +2,8 @@
 
 It is an ordinary savepoint whose source is the command. It stays the kernel's version until the continued cell
 ends, so a crash restores the later changes, and continuing then repeats the same choice. The cell's own
-versions have the same start time, which tells them from those of later cells.
+versions have the same start time, which tells them from those of later cells. A second line names the run,
+because to any other run the command and its cell are later cells.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Any
 CONTINUE, OPEN = "continue", "open"
 AS_SAVED, RERUN = "--as-saved", "--rerun"
 COMMENT = "  # the state before it"
+RUN = "\n# of the run "
 SOURCE = re.compile(rf"%reitos ({CONTINUE}|{OPEN}) (\d+)( {AS_SAVED})?(?: {RERUN} (\d+(?:,\d+)*))?{COMMENT}")
 
 
@@ -23,6 +25,10 @@ class Marker:
     savepoint: int
     as_saved: bool
     rerun: tuple[int, ...]
+    run: str = ""  # the key of the savepoint's execution, if that is known
+
+    def is_of_other_run(self, other: Marker) -> bool:
+        return bool(self.run and other.run) and self.run != other.run
 
     def source(self) -> str:
         words = ["%reitos", self.verb, str(self.savepoint)]
@@ -30,16 +36,18 @@ class Marker:
             words.append(AS_SAVED)
         if self.rerun:
             words += RERUN, ",".join(map(str, self.rerun))
-        return " ".join(words) + COMMENT
+        return " ".join(words) + COMMENT + RUN + self.run
 
 
 def read(version: dict[str, Any]) -> Marker | None:
-    """Takes an entry of the queries "log" or "history"."""
+    """Takes an entry of the queries "history" or "log". The latter lacks the run."""
     found = SOURCE.fullmatch(version.get("summary", ""))
     if not found or version["kind"] != "savepoint":
         return None
     verb, savepoint, as_saved, rerun = found.groups()
-    return Marker(verb, int(savepoint), bool(as_saved), tuple(map(int, rerun.split(","))) if rerun else ())
+    counts = tuple(map(int, rerun.split(","))) if rerun else ()
+    run = version.get("cell", {}).get("source", "").partition(RUN)[2]
+    return Marker(verb, int(savepoint), bool(as_saved), counts, run)
 
 
 def find_pending(log: dict[str, Any], after: int) -> tuple[int, Marker] | None:

@@ -21,6 +21,9 @@ from reitos.state.saving.effects import Walk
 
 LAST_KEY = re.compile(r"(\.\w+|\['\w+'\])$")
 RATE = re.compile(r"(?<![a-z])(lr|learning_rate)\W*$", re.I)
+PANDAS_TABLE = "pandas.core.generic", "NDFrame"
+TABLE_LABELS = "index", "columns", "shape"
+EARLIER_TABLE = object()  # as the old value of a table that was changed in place
 CHANGES_MAX = 20  # that are examined
 CELLS_MAX = 500  # before the saved one, that are searched
 HOLDERS_MAX = 3  # that are named for one change
@@ -39,7 +42,20 @@ def _last_assignments(statements: Iterable[ast.AST]) -> dict[str, ast.expr]:
         if isinstance(node, ast.Assign):
             found.update((name.id, node.value) for target in node.targets
                          for name in getattr(target, "elts", [target]) if isinstance(name, ast.Name))
+        elif isinstance(node, (ast.FunctionDef, ast.ClassDef)):
+            found[node.name] = ast.Tuple([*_evaluated_by(node)], ast.Load())
     return found
+
+
+def _evaluated_by(definition: ast.stmt) -> Iterator[ast.expr]:
+    """The defaults of arguments, and the attributes of a class."""
+    if isinstance(definition, ast.FunctionDef):
+        yield from filter(None, [*definition.args.defaults, *definition.args.kw_defaults])
+    elif isinstance(definition, ast.ClassDef):
+        for statement in definition.body:
+            yield from _evaluated_by(statement)
+    elif isinstance(definition, (ast.Assign, ast.AnnAssign)) and definition.value:
+        yield definition.value
 
 
 def _find_optimizers(path: str, value: object, depth: int) -> Iterator[tuple[str, Any]]:
@@ -76,7 +92,7 @@ class Search:
                  earlier_cells: list[str], outcome: Outcome) -> None:
         self._shell, self._code, self._frames = shell, code, frames
         self._functions, self._earlier_cells = position["functions"], earlier_cells
-        self._changed = [change.path for change in outcome.kept]
+        self._changed = [*(change.path for change in outcome.kept), *outcome.redefined]
         self._kept = outcome.kept
 
     @functools.cached_property
@@ -84,9 +100,18 @@ class Search:
         return [node for source in self._earlier_cells[-CELLS_MAX:] for node in parse(source, self._shell)]
 
     def notes(self) -> list[str]:
-        changes = [change for change in self._kept if change.old is not ABSENT and change.new is not ABSENT]
-        found = (self._explain(change) for change in changes[:CHANGES_MAX])
+        changes = {change.path: change for change in map(self._as_replacement, self._kept)
+                   if change.old is not ABSENT and change.new is not ABSENT}
+        found = (self._explain(change) for change in list(changes.values())[:CHANGES_MAX])
         return list(dict.fromkeys(filter(None, found)))
+
+    def _as_replacement(self, change: Change) -> Change:
+        """What was taken from a pandas table, such as its rows, does not see a change in place."""
+        name = variable_in(change.path)
+        table = self._shell.user_ns.get(name)
+        if change.path != name and values.has_base(table, PANDAS_TABLE):
+            return Change(name, EARLIER_TABLE, table)
+        return change
 
     def _variables_of(self, scope: Scope | None) -> dict[str, tuple[str, object]]:
         """By name, the expression for a variable in an opened savepoint, and its value."""
@@ -100,6 +125,9 @@ class Search:
 
     def _reads(self, scope: Scope | None, node: ast.AST, change: Change) -> bool:
         read, path = _read_by(node), change.path
+        if change.old is EARLIER_TABLE:
+            taken = {text for text in read if text.startswith((path + ".", path + "["))}
+            return any(not text[len(path) + 1:].startswith(TABLE_LABELS) for text in taken)
         if change.old is change.new:  # the object is shared, and only its length may have been used
             return f"len({path})" in ast.unparse(node)
         if scope is not None and scope.function is not None:

@@ -117,6 +117,17 @@ class ObjectMerge:
                 if merged is not entry:
                     values.set_entry(saved, key, merged)
 
+    def merge_members(self, name: str, saved: object, before: object, base: object, new: object) -> None:
+        """The data of a class or function, entry by entry."""
+        first = values.members(before, True) if values.is_code(before) else values.members(base, True)
+        ours, old, theirs = (values.members(each, True) for each in (saved, base, new))
+        for key in old | theirs:
+            entry = ours.get(key, ABSENT)
+            merged = self._merge_entry(f"{name}.{key}", entry, first.get(key, ABSENT), old.get(key, ABSENT),
+                                       theirs.get(key, ABSENT))
+            if merged is not entry:
+                values.set_member(saved, key, merged)
+
     def _merge_entry(self, path: str, saved: object, before: object, base: object, new: object) -> object:
         if self._is_same(base, new):
             return saved

@@ -14,7 +14,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.autosave.merge.stored import UNKNOWN
-from reitos.state.common.reflection import ABSENT, MRO, class_name, is_a, lookup, solid_base
+from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.daemon.channel import memory_file
 from reitos.state.objects import attributes, substitutes
 from reitos.state.objects.fingerprint import has_own_pickling
@@ -93,6 +93,27 @@ def entries(value: Any) -> dict[Any, Any]:
     if is_a(value, collections.OrderedDict):
         return dict(collections.OrderedDict.items(value))
     return dict(dict.items(value)) if is_a(value, dict) else attributes.snapshot(value)
+
+
+def members(value: Any, are_data: bool) -> dict[str, object]:
+    """Of a function or class: its attributes that are data, as in `Config.rate`, or else all others."""
+    found = DICT(value) if is_a(value, type) else vars(value)
+    return {name: member for name, member in found.items() if _is_data_member(name, member) == are_data}
+
+
+def _is_data_member(name: str, member: object) -> bool:
+    if name.startswith(("__", "_abc_")) or is_a(member, type):
+        return False
+    return lookup(type(member), "__get__") is None
+
+
+def set_member(holder: Any, name: str, value: object) -> None:
+    """ABSENT removes it."""
+    base: Any = type if is_a(holder, type) else object
+    if value is ABSENT:
+        base.__delattr__(holder, name)
+    else:
+        base.__setattr__(holder, name, value)
 
 
 def set_entry(holder: Any, key: Any, value: object) -> None:

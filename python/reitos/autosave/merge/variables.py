@@ -20,6 +20,7 @@ from reitos.state.objects import attributes, reach
 from reitos.state.process import library_state, modules
 
 COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
+SLOTS = "__dict__", "__weakref__", "__slotnames__", "_abc_impl"  # Python's own, in each copy of a class
 LEFT_IN_PLACE = modules.FIGURE, modules.COMM, library_state.DERIVED, RUNNING_CELL
 
 
@@ -159,9 +160,11 @@ class VariableMerge:
             if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
                 del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
             for path in merge.conflicts[conflicts:]:
-                self.outcome.conflicts.setdefault(path, []).extend(step.counts_for(name))
-                is_scratch = name in self._scratch or name in self._code.assigned - self._code.needs
-                if path not in merge.incidental and not is_scratch:
+                counts = self.outcome.conflicts.setdefault(path, [])
+                if name in self._scratch or name in self._code.assigned - self._code.needs:
+                    continue  # running the cell again would make no difference
+                counts += step.counts_for(name)
+                if path not in merge.incidental:
                     self.outcome.intended.setdefault(path, []).extend(step.counts_for(name))
         self.outcome.kept += merge.kept
         for name in added:
@@ -192,6 +195,11 @@ class VariableMerge:
         saved, present = self._values[name], self._present.variables.get(name, ABSENT)
         if name in self.outcome.added:
             return saved  # it has its present value
+        if step.has_gap and name not in self._assigned and name in self._code.assigned | self._code.operated_on:
+            if not values.is_code(saved):
+                return self._refuse(merge, step, name, self._value_at(step.end, name))
+        if name not in self._assigned and values.is_code(saved) and self._merge_members(merge, step, name):
+            return saved
         if is_redefinition(name, saved, present):
             if present is not saved and self.references.variable_of(present) is saved:
                 self.outcome.redefined[name] = present
@@ -213,6 +221,19 @@ class VariableMerge:
         if self._only_holds_replaced(merge, step, name, new):
             return saved
         return merge.merge(name, saved, self._before(name), self._compared_value(step.base, name), new)
+
+    def _merge_members(self, merge: ObjectMerge, step: Cells, name: str) -> bool:
+        """Of a class or function that the cells changed in place. Returns whether only its data changed."""
+        saved, new = self._values[name], self._value_at(step.end, name)
+        base = self._compared_value(step.base, name)
+        if not all(values.is_code(each) and values.is_same_kind(saved, each) for each in (base, new)):
+            return False
+        merge.merge_members(name, saved, self._before(name), base, new)
+        if not is_a(saved, type):
+            return self._comparison.are_equal(base, new)
+        old, present = values.members(base, False), values.members(new, False)
+        keys = [key for key in old | present if key not in SLOTS]
+        return self._comparison.are_equal([*map(old.get, keys)], [*map(present.get, keys)])
 
     def _only_holds_replaced(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
         """After `model = Net()`, an object that holds the earlier model is stored with a copy of it. That copy
