@@ -428,6 +428,18 @@ def test_pruned_versions_do_not_hide_whose_change_it_was():
         assert "Changes to train_locals have no effect" in nb.go_on()
 
 
+def test_later_variable_that_does_not_fit_leaves_a_way_to_continue():
+    with contextlib.closing(start_daemon(preload="json", state_quota=48)) as daemon:
+        nb = Repair(daemon, "full")
+        nb.run("import os\ndone = []")
+        nb.stop("for i in range(9):\n    done.append(i); END")
+        nb.run("large = os.urandom(80 << 20)")
+        assert "add `--as-saved`" in nb.run("%reitos continue", "error").text
+        assert nb.value("len(large) >> 20") == "80"
+        nb.go_on("--as-saved")
+        assert nb.value("done") == str(list(range(9)))
+
+
 def test_rows_that_were_taken_from_a_table_are_named(nb):
     nb.run("import pandas\ntable = pandas.DataFrame({'x': range(9)})\nholder = [table]")
     nb.stop("for i, row in table.iterrows():\n    done.append(len(holder[0])); END")

@@ -25,6 +25,7 @@ from reitos.state.common.messages import message
 from reitos.state.common.record import Savepoint, text_of
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged, excerpt
+from reitos.state.daemon.streaming import StreamError
 from reitos.state.frames import NotResumable
 from reitos.state.restoring.checkout import DURABLE_S, Checkout
 
@@ -97,10 +98,13 @@ class LaterChanges:
             return None
         source = self._request.source() if self._verb else cells.source
         record, seq = Savepoint(source, cells.began, cells.count, self._shell), queue.seq
-        with cells.unfinished(), cells.shielded(in_cell=True):
-            checkout.background.compare(cell=record)
-            if self._verb and queue.seq == seq:
-                saver.save(record)
+        try:
+            with cells.unfinished(), cells.shielded(in_cell=True):
+                checkout.background.compare(cell=record)
+                if self._verb and queue.seq == seq:
+                    saver.save(record)
+        except StreamError:  # as on a full disk; `%reitos status` has the reason
+            return None
         self._before_marker = last
         if not queue.wait_until_durable(queue.seq, DURABLE_S) or queue.complaint:
             return None
