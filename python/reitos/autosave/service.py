@@ -370,7 +370,7 @@ class Autosaver:
         except NotResumable as error:
             hint = autosave.previous_hint()
             if corrections.has_refused and policy is Policy.ALL:
-                hint = f". To continue with the saved code, add `{command.AS_SAVED}`{hint}"
+                hint = f". To continue with the saved code, run `%reitos continue {command.AS_SAVED}`{hint}"
             self.failure = f"cannot continue the cell because {error}{hint}"
             is_edited = cell.source != autosave.source or corrections.earlier_cells
             if is_edited and BATCH in self._request_part("metadata"):

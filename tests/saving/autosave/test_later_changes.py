@@ -343,6 +343,16 @@ def test_a_continued_cell_is_not_recomputed_on_top_of_its_failed_run(nb):
     assert "was continued after an error" in nb.run("%reitos recompute connection --yes", "error").text
 
 
+def test_change_in_place_that_cannot_reach_a_holder_is_named(nb):
+    nb.run("import array, collections\nqueue, numbers = collections.deque([1]), array.array('i', [1])\n"
+           "box = [queue, numbers]")
+    nb.stop("for i in range(8):\n    END")
+    nb.run("queue.append(2); numbers.append(2)")
+    shown = nb.go_on()
+    assert nb.value("list(box[0]), box[0] is queue, list(numbers)") == "([1, 2], True, [1, 2])"
+    assert "numbers is now a changed copy, and box keeps the savepoint's" in shown
+
+
 @pytest.mark.parametrize("size", [10, 70 << 20], ids=["small", "too_large_to_compare"])
 def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     define = f"class Model:\n    def __init__(self):\n        self.steps, self.data = 0, bytearray({size})\n"

@@ -7,6 +7,7 @@ unless it is a dict or another holder of settings, whose entries are merged one 
 
 from __future__ import annotations
 
+import collections
 import gc
 import sys
 from typing import Any, NamedTuple
@@ -205,6 +206,11 @@ class ObjectMerge:
             members = [self._references.adopt(member) for member in new]
             saved.clear()
             saved.update(members)
+            return True
+        if type(saved) is collections.deque:
+            items = [self._references.adopt(item) for item in new]
+            saved.clear()
+            saved.extend(items)
             return True
         if class_name(type(saved)) == values.ARRAY:
             if (saved.dtype, saved.shape) != (new.dtype, new.shape) or not saved.flags.writeable:

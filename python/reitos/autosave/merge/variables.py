@@ -15,7 +15,7 @@ from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
 from reitos.state.common.names import is_result
 from reitos.state.common.reflection import ABSENT, is_a
-from reitos.state.common.restored import RUNNING_CELL, counted
+from reitos.state.common.restored import RUNNING_CELL, abridged, counted
 from reitos.state.objects import attributes, reach
 from reitos.state.process import library_state, modules
 
@@ -156,7 +156,10 @@ class VariableMerge:
         # Assignments come first: they decide which of the present objects stand for the savepoint's.
         for name in sorted(set(names).difference(added), key=lambda name: (name not in assigned, name)):
             kept, conflicts = len(merge.kept), len(merge.conflicts)
-            self._bind(name, self._merge(merge, step, name, name in rows or name in self._present.unsaved))
+            merged = self._merge(merge, step, name, name in rows or name in self._present.unsaved)
+            if merged is not self._values[name] and name not in assigned and counted(name):
+                self._report_holders(name)
+            self._bind(name, merged)
             if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
                 del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
             for path in merge.conflicts[conflicts:]:
@@ -169,6 +172,19 @@ class VariableMerge:
         self.outcome.kept += merge.kept
         for name in added:
             self._add(name)
+
+    def _holders_of(self, name: str) -> list[str]:
+        """The other variables that reach its value."""
+        value = self._values[name]
+        others = {other: each for other, each in self._values.items() if other != name and counted(other)}
+        found = reach.find(others, {id(value), id(self._shell.user_ns)}, lambda _: False)
+        return sorted(other for other in found if id(value) in found[other])
+
+    def _report_holders(self, name: str) -> None:
+        """A later cell changed it in place, which cannot be repeated on the savepoint's object."""
+        if not values.is_immutable(self._values[name]) and (holders := self._holders_of(name)):
+            self.outcome.notes.append(f"{name} is now a changed copy, and {abridged(holders)} keeps the "
+                                      "savepoint's. To change that one, use `%reitos open` first.")
 
     def _can_merge(self, name: str) -> bool:
         present = self._present.variables.get(name, ABSENT)
@@ -332,6 +348,4 @@ class VariableMerge:
             is_similar = values.is_settings(saved) and values.entries(new).keys() >= set(values.entries(saved))
         if not is_similar:
             return False
-        others = {other: value for other, value in self._values.items() if other != name and counted(other)}
-        holders = reach.find(others, {id(saved), id(self._shell.user_ns)}, lambda _: False)
-        return all(other in self._code.created or id(saved) not in found for other, found in holders.items())
+        return self._code.created.issuperset(self._holders_of(name))
