@@ -73,6 +73,18 @@ def test_other_edits_need_the_option(cli):
     assert done.out.endswith("result [0, 1, 2, -30, -40, -50, -60, -70] 8\n")
 
 
+def test_edited_constant_applies_unless_it_was_used(cli):
+    (cli.work / "train.resume").unlink()
+    script = cli.work / "train.py"
+    script.write_text(f"{CUES}\nSIZE = 0\nEPOCHS = 4\nfor i in range(EPOCHS):\n    save_if(i == 1, 'third')\n"
+                      "print(i / SIZE, EPOCHS)")
+    cli(*RUN, rc=1)
+    edit(script, "SIZE = 0\nEPOCHS = 4", "SIZE = 2\nEPOCHS = 9")
+    assert "line 2 (`SIZE = 2`) has changed" in cli(*RUN, rc=2).err
+    done = cli(*RUN, env={**cli.env, "REITOS_CONTINUE": "changed-code"})
+    assert done.out == "1.5 4\n" and "have already run: line 3 (`EPOCHS = 9`)." in done.err
+
+
 def test_another_script_does_not_take_over_the_run(cli):
     (cli.work / "other.py").write_text(TRAIN + "print(1)")
     assert "is one of train.py" in cli("run", "other.py", "--resume", "-o", "train.resume", rc=2).err

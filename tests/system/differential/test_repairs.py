@@ -10,8 +10,6 @@ from variations import quick_and_extended
 
 QUICK = range(24)
 EXTENDED = [range(first, first + 50) for first in range(1000, 1500, 50)]
-UNNAMED_DEFAULT = pytest.mark.xfail(strict=True, raises=AssertionError,
-                                    reason="no notice names the edited default of a suspended generator")
 
 
 @pytest.fixture(scope="module")
@@ -37,10 +35,7 @@ def test_a_repaired_cell_equals_the_corrected_program(runner, seeds):
     check_seeds(runner, sessions.generate, seeds)
 
 
-@pytest.mark.parametrize("seeds", [
-    *quick_and_extended([range(4), range(1000, 1004), range(1005, 1050)], [range(4)]),
-    pytest.param([1004], marks=[pytest.mark.extended, UNNAMED_DEFAULT]),
-], ids=str)
+@pytest.mark.parametrize("seeds", quick_and_extended([range(4), range(1000, 1050)], [range(4)]), ids=str)
 def test_a_repaired_script_equals_the_corrected_program(seeds):
     with scripts.ScriptRunner() as runner:
         check_seeds(runner, scripts.generate, seeds)

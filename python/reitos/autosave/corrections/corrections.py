@@ -101,7 +101,7 @@ class Corrections:
 
         redefined: by variable, the functions and classes that later cells put in the place of the savepoint's.
         """
-        self._plan = Plan()
+        self._plan = Plan(takes_constants=self._policy is Policy.NOT_RUN)
         position = {**position, "functions": list(map(self._with_aliases, position["functions"]))}
         self.has_refused = True
         with self._plan.drafting():

@@ -1,8 +1,9 @@
 """Decides what becomes of edits above the saved place of a frame.
 
 Imports and definitions there still run, and so does the assignment of a new variable whose value does not
-depend on when it is computed. Other edits have no effect, and are named. If the rest of the code reads a
-variable that only such an edit would assign, the frame cannot continue.
+depend on when it is computed. Other edits have no effect, and are named, except that a script takes edited
+constants. If the rest of the code reads a variable that only such an edit would assign, the frame cannot
+continue.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable
 
-from reitos.autosave.corrections import edits
+from reitos.autosave.corrections import edits, functions
 from reitos.autosave.corrections.edits import Definition, Line, Regions
 from reitos.autosave.corrections.plan import EditedCall, Plan
 from reitos.state.frames import NotResumable, frame_reader
@@ -83,6 +84,22 @@ class FrameEdit:
         in_loop = {name for line in self.new.repeating for name in edits.bindings(line.header)}
         return all(assigned.count(name) <= 1 and name not in in_loop for name in edits.names_in([node.value]))
 
+    def _is_edited_constant(self, line: Line) -> bool:
+        """Such as `BATCH = 64`, if nothing else assigns the variable, and no passed line has read it."""
+        node = line.node
+        if not isinstance(node, (ast.Assign, ast.AnnAssign)) or node.value is None:
+            return False
+        targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+        if not line.is_certain or line not in self.new.passed or list(map(type, targets)) != [ast.Name]:
+            return False
+        [name] = edits.bindings(node)
+        declared = [part.names for part in ast.walk(self._body.root)
+                    if isinstance(part, (ast.Global, ast.Nonlocal))]
+        if edits.bindings(self._body.root).count(name) != 1 or any(name in names for names in declared):
+            return False
+        read = edits.names_in(part for other in self.new.passed if other is not line for part in other.parts)
+        return name not in read and functions.is_plain(functions.literal(node.value))
+
     def _old_variables(self) -> set[str]:
         return {name for line in self.old.passed + self.old.repeating for name in edits.bindings(line.header)}
 
@@ -110,6 +127,11 @@ class FrameEdit:
                 self._require_no_rename(text)
                 selected.append(node)
                 plan.notes.append(f"The new {text} runs now, and not where it stands.")
+            elif plan.takes_constants and self._is_edited_constant(line):
+                assert isinstance(node, ast.stmt)
+                selected.append(node)
+                plan.edits_that_ran.append(text)
+                plan.notes.append(f"From the savepoint on, {text} applies. Earlier results keep the old value.")
             else:
                 self._skip(line, plan, is_bound, is_called_again)
         for line in self._passed.removed + self._repeating.removed:

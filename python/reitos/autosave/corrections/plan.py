@@ -27,7 +27,10 @@ class EditedCall(NamedTuple):
 
 
 class Plan:
-    def __init__(self) -> None:
+    """takes_constants: edited constants above the saved place apply, because no other cell can assign them."""
+
+    def __init__(self, takes_constants: bool = False) -> None:
+        self.takes_constants = takes_constants
         self.revisions: list[Revision] = []  # the first that covers a function decides
         self.changed: list[str] = []  # what to name as changed, such as "train()"
         self.ineffective: list[str] = []  # edits to lines that will not run again

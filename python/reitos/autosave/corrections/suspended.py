@@ -14,7 +14,7 @@ from reitos.autosave.corrections import frames, functions
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.revision import differs
 from reitos.state.common.errors import Unsaveable
-from reitos.state.frames import NotResumable, definitions, reentry
+from reitos.state.frames import NotResumable, frame_reader, reentry
 from reitos.state.objects import generators
 from reitos.state.objects.generators import Place
 
@@ -29,7 +29,7 @@ class LoadAgain(NotResumable):
 
 def _signature(code: types.CodeType) -> str | None:
     try:
-        return ast.dump(definitions.find(code).node.args)
+        return ast.dump(frame_reader.source_of(code)[0].node.args)
     except NotResumable:
         return None
 
@@ -46,7 +46,7 @@ def _is_edited(generator: Any, plan: Plan) -> bool:
     candidates = revision.new.named(code.co_name)
     if all(differs(code, new) for new in candidates):
         return True
-    signatures = {_signature(each) for each in (code, *candidates)}
+    signatures = {_signature(each) for each in (frame.f_code, *candidates)}
     return len(candidates) == 1 and len(signatures - {None}) == 2
 
 

@@ -36,7 +36,7 @@ FREE_EDITS = {"comment", "comment inside", "inserted after the loop"}
 
 
 def generate(seed):
-    """Without later cells. The top of a script does not run again, so a new value there cannot take effect."""
+    """Without later cells. The top of a script does not run again, so a new value there may have no effect."""
     session, rounds = sessions.generate(seed), []
     for each, before, after in zip(session.rounds, session.revisions, session.revisions[1:], strict=False):
         fault = each.fault
