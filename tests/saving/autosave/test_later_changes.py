@@ -353,6 +353,16 @@ def test_change_in_place_that_cannot_reach_a_holder_is_named(nb):
     assert "numbers is now a changed copy, and box keeps the savepoint's" in shown
 
 
+def test_cells_run_again_if_their_change_to_an_opened_object_cannot_be_located(nb):
+    nb.run("optimizer = Optimizer(1); optimizer.data = bytearray(70 << 20)")
+    nb.stop("for i in range(8):\n    optimizer.step(); END")
+    nb.run("%reitos open")
+    nb.run("optimiser.lr *= 2", "error")
+    nb.run("optimizer.lr *= 2")
+    assert "again: optimizer.lr *= 2" in nb.go_on()
+    assert nb.value("done") == repr([1] * 4 + [2] * 4)
+
+
 @pytest.mark.parametrize("size", [10, 70 << 20], ids=["small", "too_large_to_compare"])
 def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     define = f"class Model:\n    def __init__(self):\n        self.steps, self.data = 0, bytearray({size})\n"

@@ -8,6 +8,7 @@ and cannot fail. If the load fails, abandon() takes the marker out of the kernel
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from collections.abc import Callable
 from reitos.autosave.merge import history, markers, no_effect
 from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.history import Cells, History, Opening
-from reitos.autosave.merge.loop_code import LoopCode, Position
+from reitos.autosave.merge.loop_code import LoopCode, Position, parse
 from reitos.autosave.merge.process import ProcessMerge
 from reitos.autosave.merge.stored import Stored
 from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
@@ -29,6 +30,7 @@ from reitos.state.daemon.streaming import StreamError
 from reitos.state.frames import NotResumable
 from reitos.state.restoring.checkout import DURABLE_S, Checkout
 
+SETTER = re.compile("assign|set_")
 SEEDING = re.compile(r"seed\w*\s*\(")
 INSIDE = re.compile(r"(\._|\['_).*")  # the private part of a path
 
@@ -172,11 +174,15 @@ class LaterChanges:
         if isinstance(step, Opening):
             self._shell.user_ns.update(self.frames.expose())
             variables.follow(dict(self.frames.holders), set())
-        elif step.must_rerun:
+            return
+        incomparable = set()
+        if step.is_on_savepoint and not step.must_rerun:
+            incomparable = variables.find_incomparable(step)
+        if step.must_rerun or incomparable and self._assigns_parts(step):
             self._rerun(step, variables.outcome, code)
             variables.refresh(self._checkout.saver.variables())
         else:
-            variables.apply(step)
+            variables.apply(step, incomparable)
             conflicts = len(self._process.conflicts)
             self._process.apply(stored.process(step.base), stored.process(step.end))
             cells = [version["execution_count"] for version in step.executed()]
@@ -188,6 +194,18 @@ class LaterChanges:
                     variables.outcome.conflicts.setdefault("the random seed", []).append(
                         version["execution_count"])
 
+    def _assigns_parts(self, step: Cells) -> bool:
+        """Whether the cells set an attribute or item, and so do more than look at an object.
+
+        Cells that have written files do not count, because they must not run again unasked.
+        """
+        if any(cell.get("effects", {}).get("files") for cell in step.executed()):
+            return False
+        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._shell)]
+        return any(isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load)
+                   or isinstance(node, ast.Attribute) and SETTER.match(node.attr)
+                   for statement in statements for node in ast.walk(statement))
+
     def _rerun(self, step: Cells, outcome: Outcome, code: LoopCode) -> None:
         """The cells see the corrected functions, and cannot move the running loops."""
         namespace = self._shell.user_ns
@@ -195,6 +213,8 @@ class LaterChanges:
         namespace.update(outcome.redefined)
         for version in step.executed():
             count = version["execution_count"]
+            if version["status"] != "ok" and not step.must_rerun:
+                continue
             try:
                 source = self._shell.transform_cell(version["cell"]["source"])
                 exec(compile(source, f"<cell [{count}]>", "exec", dont_inherit=True), namespace)

@@ -173,10 +173,11 @@ class Search:
         return any(changed == path or changed.startswith((path + ".", path + "[")) for changed in self._changed)
 
     def _explain(self, change: Change) -> str | None:
+        changed = self._shell.user_ns.get(variable_in(change.path), ABSENT)
         holders = dict(self._holders(change))
         if not self._is_assigned_in_loop(change):
             for path, value in holders.items():
-                if path != variable_in(change.path) and (place := _place_in(path, value, change.old)):
+                if value is not changed and (place := _place_in(path, value, change.old)):
                     return self._advice(change, f"passed to {path}", place)
         for scope, inner in zip(self._code.scopes, self._code.scopes[1:], strict=False):
             if inner.function is not None and (place := self._find_argument(scope, inner, change)):

@@ -145,9 +145,31 @@ class VariableMerge:
             return self._stored.value(parent, name, self._saved)
         return UNKNOWN
 
-    def apply(self, step: Cells) -> None:
+    def find_incomparable(self, step: Cells) -> set[str]:
+        """The variables that the cells may have changed in place, but in which no change can be located.
+
+        They are too large, or two copies of them already differ, as those of a Keras model do.
+        """
+        rows, found = self._stored.differing(step.base, step.end), set()
+        touched = (rows.keys() & step.touched() & self._values.keys()) - step.assigned()
+        for name in filter(self._can_merge, touched):
+            saved = self._values[name]
+            if values.is_immutable(saved) or not counted(name):
+                continue
+            if rows[name]["bytes"] > COMPARED_BYTES_MAX:
+                is_comparable = _is_data(saved)
+            else:
+                first, second = (self._stored.value(step.base, name, self._saved) for _ in range(2))
+                is_comparable = self._comparison.are_equal(first, second)
+            if not is_comparable:
+                found.add(name)
+        return found
+
+    def apply(self, step: Cells, incomparable: set[str]) -> None:
         rows, assigned = self._stored.differing(step.base, step.end), step.assigned()
-        names = sorted(filter(self._can_merge, rows.keys() & step.touched() | assigned))
+        names = sorted(filter(self._can_merge, (rows.keys() & step.touched()) - incomparable | assigned))
+        for name in sorted(incomparable):
+            self.outcome.conflicts.setdefault(name, []).extend(step.counts_for(name))
         merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
         statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._shell)]
         self._assigned = assigned
