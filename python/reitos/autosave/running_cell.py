@@ -302,7 +302,8 @@ class RunningCell:
     def _can_save(self, waiting_max: int) -> bool:
         if self.saving or self.pause.error is not None:
             return False
-        return self._saver.can_autosave(math.inf if self.schedule.urgent else waiting_max)
+        must_save = self.schedule.urgent or self.schedule.pausing
+        return self._saver.can_autosave(math.inf if must_save else waiting_max)
 
     def _save(self, frames: Position | None, where: str,
               find_obstacle: Callable[[Findings], str | None]) -> bool:

@@ -60,7 +60,8 @@ def test_needed_object_is_an_obstacle_until_accepted(nb):
 
 def test_status_does_not_promise_to_continue(nb):
     nb.run(LOOP.replace("kill_if(i == 4)", "assert i < 4"), "error")
-    assert f"needs `%reitos continue --inexact` because {REASON}" in nb.text("%reitos status")
+    status = nb.text("%reitos status")
+    assert "`%reitos continue --inexact`" in status and REASON in status and "can continue" not in status
 
 
 @pytest.mark.parametrize(("setup", "cell"), [

@@ -202,6 +202,13 @@ def test_paused_cell_ends_like_an_undisturbed_one(nb, name):
     assert nb.value(outcome) == expected
 
 
+def test_pause_does_not_pass_an_iteration_while_earlier_saves_are_written(nb):
+    nb.run("from reitos.state import kernel\nsaver = kernel.keeper.saver\nallows = saver.can_autosave\n"
+           "saver.can_autosave = lambda waiting_max, allows=allows: waiting_max >= 2 and allows(waiting_max)\n"
+           "del saver, allows")
+    assert nb.pause(PAUSED["finally"]).reply["ename"] == "CellPaused"
+
+
 @pytest.mark.parametrize("opening", ["with tempfile.TemporaryDirectory() as name:",
                                      "if name := (folder := tempfile.TemporaryDirectory()).name:"])
 def test_temporary_folder_has_its_files_after_a_pause(nb, opening):
