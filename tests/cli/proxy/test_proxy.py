@@ -196,6 +196,7 @@ def test_comm_with_binary_buffers(shared):
             break
     assert m["content"] == {"comm_id": "c1", "data": {"n": 1}}
     assert [bytes(b) for b in m["buffers"]] == [blob[::-1], b""]
+    shared.run("get_comm_manager().comms['c1'].close()")
 
 
 def test_debugger(shared):
@@ -208,6 +209,7 @@ def test_debugger(shared):
 
 
 def test_subshell(shared, tmp_path):
+    shared.run("pass")  # takes any reply that is left from the client's start
     reply = shared.control("create_subshell_request", {})
     assert reply["status"] == "ok"
     sub = reply["subshell_id"]

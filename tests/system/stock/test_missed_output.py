@@ -142,8 +142,8 @@ def test_option_leaves_the_file_alone(user):
     assert [text_of(cell) for cell in tab.read()["content"]["cells"]] == ["", "", ""]
 
 
-def test_stopping_the_server_writes_the_last_output(server):
-    """Last, because it stops the shared server."""
+def test_stopping_the_server_writes_the_last_output(user):
+    server = StockServer(user)
     running = Tab(server, "running.ipynb")
     running.start_and_leave()
     running.wait_on_disk("", "start\n", "")
