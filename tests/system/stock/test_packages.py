@@ -15,6 +15,7 @@ import pytest
 from cli import BUILD, REPO, Cli, code, text_of
 from conda_forge import conda_tools, require_conda_client
 from daemon import Daemon
+from killed_loop import check_cell_continues, check_script_continues_from, provide_cues
 from old_system import OldSystem
 from plain_kernel import Machine
 from stock_jupyter import KERNEL, StockServer, VSCodeNotebook, kill_kernel
@@ -94,9 +95,11 @@ def check_recovery(user, notebook, python):
 
 def check_jupyterlab(user):
     python = user.prefix / "bin/python"
+    provide_cues(user)
     server = StockServer(user, python, "jupyterlab", installed=True)
     notebook = server.open("a.ipynb")
     check_recovery(user, notebook, python)
+    check_cell_continues(user, notebook)
     assert "@reitos/labextension" in server.api("GET", "lab", expect=200).text
     assert server.api("GET", f"reitos/api/kernels/{notebook.kid}/versions", expect=200).json()["count"] > 0
     assert "<script" in server.api("GET", "reitos", expect=200).text
@@ -118,6 +121,14 @@ def test_wheel(dist, venv):
         command = [venv / "bin/python", *kernel_command(venv)[1:]]  # VS Code substitutes the interpreter
         with closing(VSCodeNotebook(user, "b.ipynb", command)) as notebook:
             check_recovery(user, notebook, venv / "bin/python")
+
+
+@pytest.mark.extended
+def test_wheel_continues_a_script_from_a_bucket(dist, venv, bucket):
+    run(venv / "bin/python", "-m", "pip", "install", "--no-index", *dist.glob("*manylinux*.whl"))
+    with closing(InstalledUser(venv)) as user:
+        provide_cues(user)
+        check_script_continues_from(bucket, user)
 
 
 @pytest.mark.extended
