@@ -24,6 +24,7 @@ PATTERN_BYTES_MAX = 16 << 10  # in a larger file, the pattern of a key is more l
 # The keys of S3 servers other than AWS have no known format.
 ASSIGNED_KEY = re.compile(r"""(secret[_-]?(access[_-]?)?key|api[_-]?key|session[_-]?token)["']?"""
                           r"""\s*[=:]\s*["']?(?=[a-z/+_-]*\d)[\w/+-]{16}""", re.IGNORECASE | re.ASCII)
+EDGE_BYTES = 4096  # at each end of a file, to tell an append from a rewrite
 OVERLAP_BYTES = 8192  # between windows, for the search for secrets
 
 _stamps = itertools.count(1 << 62)  # apart from those of GPU buffers, whose address a source may get
@@ -49,6 +50,21 @@ class FileSource:
         self.outcome = WHOLE
         self._done = self._crc = 0  # of the present pass
         self._trailer = TRAILER.pack(CHANGED, 0)
+        self._edges: int | None = None
+
+    def note_edges(self) -> None:
+        """Lets the file grow before it is read. Call it right after its status was taken."""
+        if self._edges is not None or self.outcome != WHOLE:
+            return
+        try:
+            with self._opened() as fd:
+                self._edges = self._hash_edges(fd)
+        except OSError:
+            self.outcome = CHANGED
+
+    def _hash_edges(self, fd: int) -> int:
+        length = min(EDGE_BYTES, self._status.st_size)
+        return zlib.crc32(os.pread(fd, length, 0) + os.pread(fd, length, self._status.st_size - length))
 
     def is_current(self, status: os.stat_result) -> bool:
         return self.outcome == WHOLE and self.identity == identify(status)
@@ -67,13 +83,14 @@ class FileSource:
         finally:
             os.close(fd)
 
-    def _is_intact(self, now: os.stat_result) -> bool:
+    def _is_intact(self, fd: int) -> bool:
         """A log may grow meanwhile."""
+        now = os.fstat(fd)
         if not os.path.samestat(now, self._status):
             return False
         if now.st_size == self._status.st_size:
             return now.st_mtime_ns == self._status.st_mtime_ns
-        return now.st_size > self._status.st_size
+        return now.st_size > self._status.st_size and self._hash_edges(fd) == self._edges
 
     def _has_secret(self, data: bytes) -> bool:
         if secret_values.is_in_bytes(data):
@@ -90,7 +107,7 @@ class FileSource:
             with self._opened() as fd:
                 data = os.pread(fd, length, offset)
                 edge = data[-OVERLAP_BYTES:] + os.pread(fd, OVERLAP_BYTES, offset + length)
-                if len(data) != length or not self._is_intact(os.fstat(fd)):
+                if len(data) != length or not self._is_intact(fd):
                     self.outcome = CHANGED
                 elif self._has_secret(data) or secret_values.is_in_bytes(edge):
                     self.outcome = SECRET

@@ -203,6 +203,7 @@ class Carrier:
         readable = {path: fd for fd, path in descriptors if path in self._sources and events.is_readable(fd)}
         for path, source in self._sources.items():
             source.descriptor = readable.get(path)
+            source.note_edges()
         self._publish(items, left, requirements.find_imported(self._imports.capture()))
         if open_files.saved is None:  # it is no savepoint of a running cell
             return
@@ -237,6 +238,7 @@ class Carrier:
                 status, source = os.lstat(item.path), self._sources[item.path]
                 if stat.S_ISREG(status.st_mode) and not source.is_current(status):
                     source.reset(status)
+                    source.note_edges()
                     manifest.items[index], manifest.time_ns = self._make_item(item.path, status), time.time_ns()
         return manifest.encode()
 

@@ -100,22 +100,36 @@ def test_content_at_the_edges_of_windows(work, size):
     assert contents.unwrap(stored(work / "a", 8), size) == content
 
 
-@pytest.mark.parametrize("change", ["append", "truncate", "remove", "overwrite"])
+@pytest.mark.parametrize("change", ["append", "truncate", "remove", "overwrite", "overwrite with more"])
 def test_file_that_changes_while_it_is_saved(work, change):
     (path := work / "a").write_bytes(b"12345678")
     os.utime(path, (1, 1))
     source = contents.FileSource(str(path), path.stat())
+    source.note_edges()
     start = source.read(0, 4)
     if change == "remove":
         path.unlink()
     else:
-        path.write_bytes({"append": b"123456789", "truncate": b"1", "overwrite": b"abcdefgh"}[change])
+        path.write_bytes({"append": b"123456789", "truncate": b"1", "overwrite": b"abcdefgh",
+                          "overwrite with more": b"abcdefghi"}[change])
     copy = start + source.read(4, source.size - 4)
     if change == "append":
         assert contents.unwrap(copy, 8) == b"12345678"
     else:
         with pytest.raises(ValueError, match="changed or unreadable"):
             contents.unwrap(copy, 8)
+
+
+@pytest.mark.parametrize("offset", [0, MIB - 1], ids=["header", "closing bracket"])
+def test_file_that_is_edited_and_extended_before_it_is_read(work, offset):
+    (path := work / "a").write_bytes(bytes(MIB))
+    source = contents.FileSource(str(path), path.stat())
+    source.note_edges()
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), b"x", offset)
+        os.pwrite(file.fileno(), b"another record", MIB)
+    with pytest.raises(ValueError, match="changed or unreadable"):
+        contents.unwrap(source.read(0, source.size), MIB)
 
 
 def test_names_of_credentials(work, monkeypatch):
