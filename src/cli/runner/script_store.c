@@ -110,7 +110,7 @@ static void serve(const struct cli *c, const struct client *client)
     uv_loop_t loop;
     uv_poll_t poll;
     detach();
-    take_lock(client->file, LOCK_OF_STORE, F_SETLKW);
+    take_lock(client->file, LOCK_OF_STORE, F_SETLKW); /* a script's ends in keep_open() */
     lock_until_exit(client->lock_path);
     uv_loop_init(&loop);
     int turn = await_turn(c);

@@ -17,8 +17,8 @@ struct script_store {
 };
 
 /* `run_file` is absolute, and is created if need be; the savepoints belong to it. The caller owns
- * both descriptors. ERR_BUSY if another script uses the file. Waits for the process of an earlier
- * run to exit. */
+ * both descriptors. ERR_BUSY if another script uses the file. While the process of an earlier run
+ * still has the store, the new one stands by. */
 int script_store_start(const struct cli *c, const char *run_file, struct script_store *ret,
                        struct err *e) WARN_UNUSED;
 
