@@ -32,6 +32,14 @@ def _unmeasured(value):
     return value
 
 
+def _sort_hyperparameters(plugin):
+    """Protobuf orders a map differently in each process."""
+    from tensorboard.plugins.hparams.plugin_data_pb2 import HParamsPluginData
+
+    if plugin.plugin_name == "hparams":
+        plugin.content = HParamsPluginData.FromString(plugin.content).SerializeToString(deterministic=True)
+
+
 def _events(data):
     from tensorboard.compat.proto.event_pb2 import Event
 
@@ -41,6 +49,7 @@ def _events(data):
         event = Event.FromString(data[at + 12:at + 12 + size])
         at += size + 16
         for value in event.summary.value:
+            _sort_hyperparameters(value.metadata.plugin_data)
             content = None if MEASURED.search(value.tag) else zlib.crc32(value.SerializeToString())
             yield f"{value.tag} {event.step} {content}"
 
