@@ -206,3 +206,13 @@ def test_without_the_option_the_error_names_the_savepoint(cluster):
     notice = run.nb.shown(run.nb.run("%reitos continue"))
     assert "Files NOT returned" in notice and "beats (changed, and this host has no record of how)" in notice
     assert run.nb.text(REPORT).split() == [*STEPS, "32"]
+
+
+@pytest.mark.extended
+def test_a_cell_that_outlasts_the_stop_of_its_node_continues(cluster):
+    run = Run(cluster, 2)
+    assert run.c.nodes[1].stop() == 0
+    assert run.nb.collect(run.cell).status == "error"
+    run.release(2, 5)
+    assert "Continuing" in run.nb.shown(run.nb.run("%reitos continue"))
+    assert run.nb.text(REPORT).split() == [*STEPS, "32"]
