@@ -100,6 +100,17 @@ trainer = Trainer(arguments, {'k': 0})""".replace("END", f"save_if(i == 3); {end
     assert "without the later changes" not in shown and "no effect" not in shown
 
 
+@pytest.mark.parametrize("after", ["", "; print(items)"], ids=["only passed", "used again"])
+def test_a_replaced_argument_warns_only_if_the_cell_uses_the_old_one(nb, after):
+    nb.run("items = [1]\ndef train(items):\n    for i in range(9):\n"
+           f"        done.append(items[0]); save_if(i == 3); {FAILS}")
+    nb.stop("train(items)" + after)
+    nb.run("%reitos open")
+    nb.run("train_locals.items = (2,)")
+    assert ("no effect" in nb.go_on()) == bool(after)
+    assert nb.value("done") == str([1] * 4 + [2] * 5)
+
+
 def test_an_edited_copy_reaches_the_running_loop(nb):
     nb.run("samples, config = [[n] for n in range(9)], {'lr': 1}\n"
            "def train(items, settings):\n    for [i] in items:\n"

@@ -10,6 +10,7 @@ merge_files = files(
   'process.py',
   'references.py',
   'stored.py',
+  'trainer_settings.py',
   'values.py',
   'variables.py',
 )

@@ -9,7 +9,7 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from reitos.autosave.merge import frame_locals, values
+from reitos.autosave.merge import frame_locals, trainer_settings, values
 from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.loop_code import LoopCode, Position, Scope, parse
 from reitos.autosave.merge.objects import Change
@@ -105,6 +105,7 @@ class Search:
         self._functions, self._earlier_cells = position["functions"], earlier_cells
         self._changed = [*(change.path for change in outcome.kept), *outcome.redefined]
         self._kept = outcome.kept
+        self._trainer = trainer_settings.find_running(self._functions) if self._kept else None
 
     @functools.cached_property
     def _earlier_statements(self) -> list[ast.stmt]:
@@ -210,6 +211,11 @@ class Search:
                     continue  # its `initial_lr` still has the old value
                 if value is not changed and (place := _place_in(path, value, change.old)):
                     return self._advice(change, f"passed to {path}", place)
+        variables = self._shell.user_ns | self._frames.holders
+        if self._trainer and (keys := self._trainer.changed_keys(change, variables)) is not None:
+            note = self._trainer.explain(keys)
+            if note or change.old is not self._trainer.settings:  # else it has not received the new object
+                return note
         for scope, inner in zip(self._code.scopes, self._code.scopes[1:], strict=False):
             if inner.function is not None and (place := self._find_argument(scope, inner, change)):
                 name = self._functions[inner.function]["function"].__name__
@@ -249,6 +255,12 @@ class Search:
         named = [path for path in matching if path.endswith("." + key)]
         return next((path for path in named or matching if not self._is_updated(path)), None)
 
+    def _was_only_passed(self, path: str, value: object, change: Change) -> bool:
+        """As `loader` in `train(loader)`, once train_locals.loader has been replaced."""
+        if value is not change.old or variable_in(change.path) not in self._frames.names:
+            return False
+        return path in self._shell.user_ns and path not in self._code.needs
+
     def _find_running_loop(self, change: Change) -> str | None:
         for scope in self._code.scopes:
             for loop in scope.loops():
@@ -257,7 +269,9 @@ class Search:
                             f"{change.path}, so the new one has no effect until that loop starts again.")
         if change.old is change.new or values.is_immutable(change.old) or is_a(change.old, tuple):
             return None
-        found = reach.find(self._all_variables(), {id(change.old), id(self._shell.user_ns)}, lambda _: False)
+        variables = {path: value for path, value in self._all_variables().items()
+                     if not self._was_only_passed(path, value, change)}
+        found = reach.find(variables, {id(change.old), id(self._shell.user_ns)}, lambda _: False)
         if names := [path for path in found if id(change.old) in found[path]]:
             return (f"The new {change.path} has no effect on what holds the old one: "
                     f"change {', '.join(sorted(names)[:HOLDERS_MAX])}.")
