@@ -219,6 +219,36 @@ def test_weights_are_those_of_an_undisturbed_run(nb, name):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("reruns_trainer", [False, True], ids=["arguments", "arguments_and_trainer"])
+def test_new_training_arguments_do_not_reset_the_running_trainer(nb, reruns_trainer):
+    """Their constructor clears the attributes that all of Accelerate's state objects share."""
+    setup = TRAINER + """
+from autosave_cues import first_time
+class Stops(TrainerCallback):
+    def on_step_end(self, args, state, control, **_):
+        save_if(state.global_step == 3)
+        if state.global_step in (4, 5) and first_time(state.global_step): raise KeyboardInterrupt
+        kill_if(state.global_step == 6); save_if(state.global_step == 7, "next")
+        kill_if(state.global_step == 9, "last")
+"""
+    cells = ["args = TrainingArguments('out', **OPTIONS)",
+             "trainer = Trainer(model, args, train_dataset=rows, eval_dataset=rows, callbacks=[Stops()])"]
+    expected = nb.undisturbed("\n".join([setup, *cells]), TRAIN, WEIGHTS)
+    for cell in (setup, *cells):
+        nb.run(cell, timeout=scaled(300))
+    nb.run(TRAIN, "error")
+    for cell in cells[:1 + reruns_trainer]:
+        nb.run(cell)
+    assert nb.run("%reitos continue", "error", timeout=scaled(300)).reply["ename"] == "KeyboardInterrupt"
+    nb.run_until_killed("%reitos continue")
+    for cell in cells[:1 + reruns_trainer]:
+        nb.run(cell, timeout=scaled(300))
+    nb.run_until_killed("%reitos continue")
+    nb.run("%reitos continue", timeout=scaled(300))
+    assert nb.value(WEIGHTS) == expected
+
+
+@pytest.mark.extended
 def test_lightning_keeps_its_time_limit_and_its_checkpoints_return(nb):
     nb.run(LIGHTNING + "from autosave_cues import ago, fail_if as kill_if\nago()", timeout=scaled(300))
     nb.run("saver = L.pytorch.callbacks.ModelCheckpoint('out', every_n_train_steps=1, save_last=True)\n"

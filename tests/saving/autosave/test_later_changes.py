@@ -22,11 +22,22 @@ class Optimizer:
 class Arguments:
     size: int
 """
+# All instances share their attributes, as those of Accelerate's AcceleratorState do.
+LIBRARY = """
+class State:
+    shared = {}
+    def __init__(self, **settings):
+        self.__dict__ = self.shared
+        self.__dict__.update(settings)
+def clear(): State.shared.clear()
+def replace(): State.shared = {}
+"""
 
 
 @pytest.fixture(scope="module")
 def daemon():
     started = start_daemon(preload="json")
+    Path(started.env["PYTHONPATH"], "shared_state.py").write_text(LIBRARY)
     yield started
     started.close()
 
@@ -188,6 +199,23 @@ def test_changes_survive_another_failure(nb, again):
     between = 3 * ("next" in again)
     assert nb.value("done, config['late'], analysis") == str(
         ([(1, 1, 1)] * 4 + [(2, 2, 1)] * between + [(2, 3, 3)] * (5 - between), 1, "kept"))
+
+
+@both_endings
+@pytest.mark.parametrize("later, size", [("clear()", 1), ("clear(); State(size=2)", 2),
+                                         ("replace(); State(size=2)", 1)], ids=["clear", "refill", "replace"])
+def test_objects_keep_the_attributes_that_a_library_resets(nb, ending, later, size):
+    nb.run("from shared_state import State, clear, replace\nstate = State(size=1, device='cpu')")
+    nb.stop("for i in range(12):\n    done.append((state.size, state.device)); END\n"
+            "    assert i < 7 or os.path.exists('again')\n"
+            "    save_if(i == 8, 'next'); kill_if(i == 10, 'last')", ending)
+    nb.run(later)
+    assert nb.run("%reitos continue", "error").reply["ename"] == "AssertionError"
+    (nb.folder / "again").touch()
+    nb.run_until_killed("%reitos continue")
+    nb.go_on()
+    assert nb.value("done") == str([(1, "cpu")] * 4 + [(size, "cpu")] * 8)
+    assert nb.value("vars(state) is State.shared") == str("replace" not in later)
 
 
 def test_changes_survive_a_crash_before_the_command(nb):

@@ -6,11 +6,15 @@ evaluating a model does not alter the continued run.
 
 from __future__ import annotations
 
+import contextlib
+import gc
 import os
+from collections.abc import Iterator
 from typing import Any
 
 from reitos.state.common.reflection import ABSENT
-from reitos.state.process import ambient
+from reitos.state.objects.attributes import instance_dict
+from reitos.state.process import ambient, baseline
 from reitos.state.pytorch import torch_options
 from reitos.state.restoring import starting_values
 
@@ -28,6 +32,21 @@ def _variables(state: dict[str, Any]) -> dict[str, object]:
     saved = state.get("environment", {})
     return {**dict.fromkeys([*saved.get("removed", ()), *saved.get("secret", ())]), **saved.get("held", {}),
             **saved.get("changed", {})}
+
+
+@contextlib.contextmanager
+def keeping_attributes(entry: Any) -> Iterator[None]:
+    """Around placing an entry of library state. Puts back the keys that it removes from a shared `__dict__`.
+
+    A library clears that dict to start again with new instances, but a continued cell still uses the old ones.
+    """
+    module, path, operation, *_ = entry
+    target: Any = baseline.resolve(module, path) if operation == "update" else None
+    before = target.copy() if type(target) is dict else {}
+    yield
+    removed = {key: value for key, value in before.items() if key not in target}
+    if removed and any(instance_dict(holder) is target for holder in gc.get_referrers(target)):
+        target.update(removed)
 
 
 class ProcessMerge:

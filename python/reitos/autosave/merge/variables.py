@@ -11,6 +11,7 @@ from reitos.autosave.merge import values
 from reitos.autosave.merge.history import Cells, History
 from reitos.autosave.merge.loop_code import LoopCode, find_scratch, parse
 from reitos.autosave.merge.objects import Change, ObjectMerge
+from reitos.autosave.merge.process import keeping_attributes
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
 from reitos.state.common.names import is_result
@@ -118,6 +119,9 @@ class VariableMerge:
         self._values[name] = value
         if modules.is_variable(name):
             self._shell.user_ns[name] = value
+        elif library_state.is_entry(name):
+            with keeping_attributes(value):
+                self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
         else:
             self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
         if is_result(name) and isinstance(results := self._shell.user_ns.get("_oh"), dict):
@@ -249,6 +253,8 @@ class VariableMerge:
             return saved
         if new is ABSENT and modules.is_variable(name) and name not in self._assigned:
             return saved  # a crash lost it
+        if new is ABSENT and library_state.is_entry(name):
+            return saved  # the library was reset, and the savepoint's objects were made with that state
         if name not in self._assigned and values.is_immutable(saved):  # it may only be stored differently
             if self._comparison.are_equal(self._compared_value(step.base, name), new):
                 return saved

@@ -29,6 +29,7 @@ from reitos.state.process.baseline import ATTRIBUTES, DICT, SET, SLOTS, Change, 
 
 PREFIXES = {caches.STATE: "library state ", caches.DERIVED: "library cache "}
 STATE, DERIVED = PREFIXES.values()
+REPLACED = " (replaced)"
 MEMO_MAX = 20_000  # items; a larger memo table is no longer compared or saved
 
 Entry = tuple[Any, ...]
@@ -292,11 +293,21 @@ def release_abandoned() -> bool:
 
 
 def path_in(name: str) -> str:
-    return name.removeprefix(STATE).removeprefix(DERIVED)
+    return name.removeprefix(STATE).removeprefix(DERIVED).removesuffix(REPLACED)
 
 
 def depends_on(name: str, entry: Entry, paths: list[str]) -> bool:
     return any(ties.is_tied(entry[0], path_in(name), path) for path in paths)
+
+
+def add_entries(found: dict[str, Entry], entries: dict[str, Entry]) -> None:
+    """After `State.shared = {}`, the attribute has the same path as the dict that older instances still use."""
+    for name, entry in entries.items():
+        by_operation = {each[2]: each for each in (found.get(name, entry), entry)}
+        if by_operation.keys() == {"update", "set"}:
+            found[name], found[name + REPLACED] = by_operation["update"], by_operation["set"]
+        else:
+            found[name] = entry
 
 
 def collect() -> dict[str, Entry]:
@@ -310,7 +321,7 @@ def collect() -> dict[str, Entry]:
         if change.entries is None:
             where = ".".join(baseline.path_of(change.target))
             change.entries = capture_setting(STATE + where, entries_of, change) or {}
-        found.update(change.entries)
+        add_entries(found, change.entries)
         guards.update(change.guards)
     if guards:
         filled = {(entry[0], name.rpartition(".")[2]) for name, entry in found.items()}
