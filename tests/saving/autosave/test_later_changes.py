@@ -413,6 +413,16 @@ def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     assert nb.value("holder.model.steps, holder.model is model") == "(8, True)"
 
 
+def test_an_empty_attribute_dict_is_no_later_change(nb):
+    """These objects create it when it is first read, as REITOS does too, and then pickle differently."""
+    define = "def hook(): return 1\n"
+    nb.run(define + "import functools, io\nheld = [functools.partial(hook), ValueError(hook), io.BytesIO()]")
+    nb.stop("for i in range(9):\n    done.append(hook()); END")
+    nb.run(define + "list(map(vars, held));")
+    assert "Kept from later cells" not in nb.go_on()
+    assert nb.value("held[0].func is held[1].args[0] is hook") == "True"
+
+
 @pytest.mark.parametrize("order", [1, -1], ids=["earlier first", "later first"])
 def test_result_of_another_continued_cell_is_a_later_change(nb, order):
     nb.run("other = []")

@@ -180,9 +180,11 @@ def has_closure_state(value: object) -> bool:
 
 
 def _reduced(value: object) -> list[object]:
+    # Reading the dict creates it. A partial, exception or BytesIO reduces differently once it has an empty one.
+    held = attributes.instance_dict(value)
     parts = value.__reduce_ex__(4)
     if isinstance(parts, str):  # the name of a global, which may have been defined again
-        return [parts, attributes.instance_dict(value).get("__wrapped__", id(value))]
+        return [parts, held.get("__wrapped__", id(value))]
     return [*parts[:3], *(part and list(part) for part in parts[3:5])]
 
 
