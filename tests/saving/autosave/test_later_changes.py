@@ -31,6 +31,10 @@ class State:
         self.__dict__.update(settings)
 def clear(): State.shared.clear()
 def replace(): State.shared = {}
+_level = 0
+def set_level(level):
+    global _level
+    _level = level
 """
 
 
@@ -216,6 +220,16 @@ def test_objects_keep_the_attributes_that_a_library_resets(nb, ending, later, si
     nb.go_on()
     assert nb.value("done") == str([(1, "cpu")] * 4 + [(size, "cpu")] * 8)
     assert nb.value("vars(state) is State.shared") == str("replace" not in later)
+
+
+@both_endings
+@pytest.mark.parametrize("level, used", [(0, 1), (2, 2)], ids=["default", "another"])
+def test_setting_of_a_library_is_kept_or_named(nb, ending, level, used):
+    nb.run("import shared_state\nshared_state.set_level(1)")
+    nb.stop("for i in range(9):\n    done.append(shared_state._level); END", ending)
+    nb.run(f"shared_state.set_level({level})")
+    assert ("reset a setting of shared_state" in nb.go_on()) == (level != used)
+    assert nb.value("done") == str([1] * 4 + [used] * 5)
 
 
 def test_changes_survive_a_crash_before_the_command(nb):

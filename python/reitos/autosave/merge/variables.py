@@ -198,6 +198,17 @@ class VariableMerge:
         self.outcome.kept += merge.kept
         for name in added:
             self._add(name)
+        self._report_resets(step, rows.keys() & self._values.keys())
+
+    def _report_resets(self, step: Cells, names: set[str]) -> None:
+        """An entry of library state vanishes when a cell returns it to its value after the import."""
+        for name in sorted(names - self._present.variables.keys()):
+            if not name.startswith(library_state.STATE) or self._history.is_restarted:
+                continue
+            note = (f"A later cell reset a setting of {self._values[name][0].partition('.')[0]}. "
+                    "The savepoint's value is used.")
+            if note not in self.outcome.notes and self._value_at(step.end, name) is ABSENT:
+                self.outcome.notes.append(note)
 
     def _holders_of(self, name: str) -> list[str]:
         """The other variables that reach its value."""
