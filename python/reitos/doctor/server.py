@@ -31,6 +31,12 @@ def find_obstacle(output: dict[str, Any]) -> str | None:
     return None
 
 
+def name_cause(error: str) -> str:
+    """One line. A DataLoader quotes the error of its worker or thread below a traceback."""
+    quoted = error.rpartition("Traceback (most recent call last):\n")[2]
+    return next((line for line in quoted.splitlines() if line[:1].strip()), error.partition("\n")[0])
+
+
 class Notebook:
     """`timeout` is in seconds per cell."""
 
@@ -53,7 +59,7 @@ class Notebook:
         self._notices += [m["content"]["data"].get("text/plain", "") for m in seen
                           if m["msg_type"] == "display_data"]
         if reply["status"] != "ok":
-            cause = f"{reply.get('ename')}: {reply.get('evalue')}".splitlines()[0].removeprefix("ProbeError: ")
+            cause = name_cause(f"{reply.get('ename')}: {reply.get('evalue')}").removeprefix("ProbeError: ")
             raise CallError(" ".join([f"cannot {purpose}: {cause.rstrip('.')}.", *self._notices[-2:]]))
         return "".join(m["content"]["text"] for m in seen if m["content"].get("name") == "stdout").strip()
 

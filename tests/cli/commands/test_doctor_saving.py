@@ -136,6 +136,16 @@ def test_gpu_error_in_the_continued_cell_is_named(cli):
     assert "cudaErrorLaunchFailure" in check(cli, "training", rc=1)["message"]
 
 
+IN_THREAD = """try: raise ValueError('the real cause')
+except ValueError: torch._utils.ExceptionWrapper(where='in pin memory thread').reraise()"""
+
+
+@pytest.mark.extended
+def test_error_of_a_loaders_thread_is_named(cli):
+    patch_modules(cli, ON_CPU | {"reitos.doctor.in_kernel": AFTER_CRASH.format(IN_THREAD)})
+    assert "ValueError: the real cause." in check(cli, "training", rc=1)["message"]
+
+
 @pytest.mark.extended
 def test_full_gpu_is_named(cli):
     attach_gpus(cli, foreign_mib={0: 1024})
