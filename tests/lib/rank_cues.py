@@ -77,3 +77,5 @@ def step(saves):
     cell.schedule.requested = False
     sys.modules["torch.distributed"].barrier()
     cell.watch(library_ready_at=0)
+    # The timer has watched a library's frames first, with a delay that outlasts several of these steps.
+    [vars(offsets).update(ready_at=0) for offsets in cell._boundaries._watcher.values()]
