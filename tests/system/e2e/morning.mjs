@@ -82,7 +82,7 @@ export async function nextMorning(context, site, prepare) {
 
     await page.goto(`${server.url}reitos`);
     await findRow(page, 'Saved work', 'thesis.ipynb').waitFor();
-    assert.deepEqual(await page.locator('h2').allTextContents(), ['Saved work', 'Kernels']);
+    assert.deepEqual(await page.locator('h2').allTextContents(), ['Saved work', 'Kernels', 'Usage and savings']);
     await assertAccessible(page, 'html');
     assert.deepEqual(errors, []);
   } finally {
