@@ -82,7 +82,7 @@ test('a busy dashboard in both themes, and on a phone', async () => {
     }
   }));
   const cells = kernels.slice(1).map(kernel => kernel.run(`%%reitos gpu=1\n${blockUntil('done')}`));
-  await findRow(page, 'Queue', 'Waiting for').waitFor();
+  await findRow(page, 'Queue', 'Waiting for').first().waitFor();
   await press(page.getByRole('group', { name: 'Period' }), '24 h');
   for (const [colorScheme, width] of [['light', 1280], ['dark', 1280], ['light', 390]]) {
     await page.emulateMedia({ colorScheme });
