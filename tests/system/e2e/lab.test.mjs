@@ -132,6 +132,10 @@ test('reload, edit another cell, save: no "File changed", and no output is lost'
 });
 
 test('a terminal opens and runs a command', async () => {
+  // If the URL names a notebook, JupyterLab activates its tab a few seconds after the page has loaded.
+  await page.goto(`${daemon.url}lab/workspaces/terminal`);
+  await page.locator('.jp-Launcher').waitFor();
+  await page.locator('#jupyterlab-splash').waitFor({ state: 'detached' });
   await menu('File', 'New');
   await page.locator('.lm-Menu-item', { has: page.locator('.lm-Menu-itemLabel',
     { hasText: /^Terminal$/ }) }).last().click();
