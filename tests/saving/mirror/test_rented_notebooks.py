@@ -135,6 +135,21 @@ def test_folder_of_the_same_image_is_not_taken_for_the_same_disk(rent, tmp_path)
     assert files_of(daemon) == {"out": False, "out/queue.txt": b"waiting", "train.log": b"start\n"}
 
 
+def test_checkout_adds_no_version_while_the_files_are_the_same(rent):
+    nb = Notebook(rent())
+    nb.run(SETUP)
+    nb.calm()
+    first = nb.log()["head"]
+    nb.run("x = 1")
+    nb.calm()
+    nb.run(f"%reitos checkout {first}", silent=True)  # as the button does
+    nb.calm(silent=True)
+    assert nb.log()["head"] == first
+    second = Opened(rent())
+    second.run("assert 'x' not in globals()")
+    assert files_of(second.d) == {"out": False, "out/queue.txt": b"waiting", "train.log": b"start\n"}
+
+
 def test_files_can_be_turned_off(rent):
     first = Notebook(rent(env={"REITOS_MIRROR_FILES": "off"}))
     assert first.shown(first.run(SETUP)) == ""

@@ -73,7 +73,7 @@ class Checkout:
         `resumes`: it is the notebook's last state. In both cases, files from another machine come with it."""
         notes, made, ns = [], {}, self.shell.user_ns
         self.changes.load_all()
-        here, names = self.settled(), self.saver.variables()
+        here, names = self.settled(), self.saver.variables() | self.saver.capture_files()
         if lineage:
             here = None
         modes = torch_options.capture_scoped()
