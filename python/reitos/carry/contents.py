@@ -1,7 +1,8 @@
 """The content of a file as a buffer of a version. It is read while the version is written, and only once.
 
 A trailer follows the content: a status, and a CRC-32. Another thread or program may change the file during the
-read, which must not fail the save, so the trailer tells the next machine not to use such a copy.
+read, which must not fail the save, so the trailer tells the next machine not to use such a copy. A file may
+grow, as a log does, if its former content still has the checksum that was noted beforehand.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ PATTERN_BYTES_MAX = 16 << 10  # in a larger file, the pattern of a key is more l
 # The keys of S3 servers other than AWS have no known format.
 ASSIGNED_KEY = re.compile(r"""(secret[_-]?(access[_-]?)?key|api[_-]?key|session[_-]?token)["']?"""
                           r"""\s*[=:]\s*["']?(?=[a-z/+_-]*\d)[\w/+-]{16}""", re.IGNORECASE | re.ASCII)
-EDGE_BYTES = 4096  # at each end of a file, to tell an append from a rewrite
+NOTED_BYTES_MAX = 16 << 20  # a larger file gets a checksum beforehand only once it has been seen to grow
+CHUNK_BYTES = 1 << 20
 OVERLAP_BYTES = 8192  # between windows, for the search for secrets
 
 _stamps = itertools.count(1 << 62)  # apart from those of GPU buffers, whose address a source may get
@@ -39,8 +41,9 @@ def identify(status: os.stat_result) -> tuple[int, int, int, int]:
 class FileSource:
     """A source, as in reitos_state/device_buffer.h."""
 
-    def __init__(self, path: str, status: os.stat_result) -> None:
+    def __init__(self, path: str, status: os.stat_result, has_grown: bool = False) -> None:
         self._path = path
+        self.has_grown = has_grown  # during a save, of this source or of an earlier one for the path
         self.descriptor: int | None = None  # the process's own; closing another would release its locks
         self.reset(status)
 
@@ -50,21 +53,22 @@ class FileSource:
         self.outcome = WHOLE
         self._done = self._crc = 0  # of the present pass
         self._trailer = TRAILER.pack(CHANGED, 0)
-        self._edges: int | None = None
+        self._noted_crc: int | None = None
 
-    def note_edges(self) -> None:
+    def note_checksum(self) -> None:
         """Lets the file grow before it is read. Call it right after its status was taken."""
-        if self._edges is not None or self.outcome != WHOLE:
+        size, crc = self._status.st_size, 0
+        if self._noted_crc is not None or self.outcome != WHOLE:
+            return
+        if size > NOTED_BYTES_MAX and not self.has_grown:
             return
         try:
             with self._opened() as fd:
-                self._edges = self._hash_edges(fd)
+                for offset in range(0, size, CHUNK_BYTES):
+                    crc = zlib.crc32(os.pread(fd, min(CHUNK_BYTES, size - offset), offset), crc)
+            self._noted_crc = crc
         except OSError:
             self.outcome = CHANGED
-
-    def _hash_edges(self, fd: int) -> int:
-        length = min(EDGE_BYTES, self._status.st_size)
-        return zlib.crc32(os.pread(fd, length, 0) + os.pread(fd, length, self._status.st_size - length))
 
     def is_current(self, status: os.stat_result) -> bool:
         return self.outcome == WHOLE and self.identity == identify(status)
@@ -84,13 +88,16 @@ class FileSource:
             os.close(fd)
 
     def _is_intact(self, fd: int) -> bool:
-        """A log may grow meanwhile."""
+        """For a file that has grown, the end of the pass decides."""
         now = os.fstat(fd)
         if not os.path.samestat(now, self._status):
             return False
         if now.st_size == self._status.st_size:
             return now.st_mtime_ns == self._status.st_mtime_ns
-        return now.st_size > self._status.st_size and self._hash_edges(fd) == self._edges
+        if now.st_size < self._status.st_size:
+            return False
+        self.has_grown = True
+        return self._noted_crc is not None
 
     def _has_secret(self, data: bytes) -> bool:
         if secret_values.is_in_bytes(data):
@@ -123,6 +130,9 @@ class FileSource:
             self._done = self._crc = 0
         if offset == self._done:
             self._done, self._crc = offset + len(data), zlib.crc32(data, self._crc)
+        is_rewritten = self.has_grown and self._noted_crc not in (None, self._crc)
+        if self._done == size and self.outcome == WHOLE and is_rewritten:
+            self.outcome = CHANGED
         if self._done == size or self.outcome != WHOLE:
             self._trailer = TRAILER.pack(self.outcome, self._crc)
         if len(data) == length:

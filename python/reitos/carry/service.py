@@ -203,7 +203,7 @@ class Carrier:
         readable = {path: fd for fd, path in descriptors if path in self._sources and events.is_readable(fd)}
         for path, source in self._sources.items():
             source.descriptor = readable.get(path)
-            source.note_edges()
+            source.note_checksum()
         self._publish(items, left, requirements.find_imported(self._imports.capture()))
         if open_files.saved is None:  # it is no savepoint of a running cell
             return
@@ -238,7 +238,7 @@ class Carrier:
                 status, source = os.lstat(item.path), self._sources[item.path]
                 if stat.S_ISREG(status.st_mode) and not source.is_current(status):
                     source.reset(status)
-                    source.note_edges()
+                    source.note_checksum()
                     manifest.items[index], manifest.time_ns = self._make_item(item.path, status), time.time_ns()
         return manifest.encode()
 
@@ -259,7 +259,7 @@ class Carrier:
                 continue
             source = before.get(path)
             if source is None or not source.is_current(status):
-                source = FileSource(path, status)
+                source = FileSource(path, status, has_grown=source is not None and source.has_grown)
             self._sources[path] = source
 
     @staticmethod

@@ -105,7 +105,7 @@ def test_file_that_changes_while_it_is_saved(work, change):
     (path := work / "a").write_bytes(b"12345678")
     os.utime(path, (1, 1))
     source = contents.FileSource(str(path), path.stat())
-    source.note_edges()
+    source.note_checksum()
     start = source.read(0, 4)
     if change == "remove":
         path.unlink()
@@ -120,16 +120,32 @@ def test_file_that_changes_while_it_is_saved(work, change):
             contents.unwrap(copy, 8)
 
 
-@pytest.mark.parametrize("offset", [0, MIB - 1], ids=["header", "closing bracket"])
+@pytest.mark.parametrize("offset", [0, MIB // 2, MIB - 1], ids=["header", "middle", "closing bracket"])
 def test_file_that_is_edited_and_extended_before_it_is_read(work, offset):
     (path := work / "a").write_bytes(bytes(MIB))
     source = contents.FileSource(str(path), path.stat())
-    source.note_edges()
+    source.note_checksum()
     with path.open("r+b") as file:
         os.pwrite(file.fileno(), b"x", offset)
         os.pwrite(file.fileno(), b"another record", MIB)
     with pytest.raises(ValueError, match="changed or unreadable"):
         contents.unwrap(source.read(0, source.size), MIB)
+
+
+def test_large_log_is_whole_from_the_save_after_it_first_grew(work, monkeypatch):
+    def save(has_grown):
+        source = contents.FileSource(str(path), path.stat(), has_grown)
+        source.note_checksum()
+        with path.open("ab") as file:
+            file.write(b"+")
+        return source, source.read(0, source.size)
+
+    monkeypatch.setattr(contents, "NOTED_BYTES_MAX", 3)
+    (path := work / "log").write_bytes(b"1234")
+    source, copy = save(False)
+    with pytest.raises(ValueError, match="changed or unreadable"):
+        contents.unwrap(copy, 4)
+    assert contents.unwrap(save(source.has_grown)[1], 5) == b"1234+"
 
 
 def test_names_of_credentials(work, monkeypatch):
