@@ -50,6 +50,12 @@ def test_training_batch_is_named(killed, change):
     assert killed.value("set(sizes[True])") == "{8}"
 
 
+def test_schedule_in_a_new_object_is_named(killed):
+    killed.run("args = arguments(lr_scheduler_type='cosine', lr_scheduler_kwargs={'num_cycles': 2})")
+    assert "has already used lr_scheduler_type, lr_scheduler_kwargs to" in killed.shown(
+        killed.run("%reitos continue"))
+
+
 def test_evaluation_batch_takes_effect(killed):
     killed.run("trainer.args.per_device_eval_batch_size = 4")
     assert "no effect" not in killed.shown(killed.run("%reitos continue"))

@@ -22,6 +22,15 @@ def _follow(path: str, variables: Mapping[str, object]) -> object:
     return value
 
 
+def _is_plain(value: object) -> bool:
+    """Whether `==` compares it by content, as it does an enumeration or a dict of options."""
+    if type(value) is dict:
+        return all(map(_is_plain, value.values()))
+    if type(value) is list:
+        return all(map(_is_plain, value))
+    return values.is_immutable(value)
+
+
 @dataclass
 class RunningTrainer:
     name: str  # of its class
@@ -34,7 +43,7 @@ class RunningTrainer:
         if is_replaced and values.is_same_kind(change.old, change.new):
             old, new = values.entries(change.old), values.entries(change.new)
             return [key for key, value in new.items()
-                    if not key.startswith("_") and values.is_scalar(value) and value != old.get(key, ABSENT)]
+                    if not key.startswith("_") and _is_plain(value) and value != old.get(key, ABSENT)]
         holder, _, key = change.path.rpartition(".")
         if _follow(holder, variables) is self.settings:
             return [key]
