@@ -26,6 +26,7 @@ from reitos.state.common.reflection import MAIN_MODULES
 from reitos.adapters import Unsaveable
 
 CUSTOM_OPS = "torch._library.custom_ops"
+FAKE_IMPL = "torch._library.fake_impl"
 METHODS = ("define", "impl", "fallback", "_register_fake", "_register_torch_dispatch_rule",
            "_register_effectful_op", "register_symm_mem_args")
 GO_BETWEENS = "torch.library", "torch._library.", "functools", "typing_extensions", "warnings"
@@ -95,6 +96,8 @@ def _provider(frame: types.FrameType | None) -> str | None:
 def _note(library: Any, call: Call, result: object, caller: types.FrameType) -> None:
     is_definition, is_custom = call[0] == "define", _module_of(caller) == CUSTOM_OPS
     if is_custom and not is_definition:
+        return
+    if _module_of(caller) == FAKE_IMPL:  # part of _register_fake(), which repeats it
         return
     provider, name = _provider(caller), f"{library.ns}::{result}".partition(".")[0]
     if provider is not None:
