@@ -19,7 +19,8 @@ from reitos.audit.events import Event
 from reitos.audit.host import list_folder
 
 TCP_BYTES_MOVED = slice(120, 136)  # tcpi_bytes_acked and tcpi_bytes_received in struct tcp_info
-POOL_WORKER = re.compile(rb"multiprocessing|loky|torch_shm_manager|compile_worker")  # idle between tasks
+# These are idle between tasks. Dask renames its workers if setproctitle is installed.
+POOL_WORKER = re.compile(rb"multiprocessing|loky|torch_shm_manager|compile_worker|^dask worker ")
 # Of the reasons for volatility, those that may stand for a change outside the notebook's files.
 HAS_EFFECTS = re.compile("^connects to|^receives data|^uses an open connection|cannot be audited$")
 
