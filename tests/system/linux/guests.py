@@ -63,7 +63,8 @@ poweroff -nf
 def shared_folders():
     environments = list((REPO / "build").glob("venv*"))
     interpreters = [(folder / "bin/python").resolve().parents[1] for folder in environments]
-    wanted = ["/usr", "/etc/alternatives", REPO, BUILD, sys.prefix, *environments, *interpreters]
+    caches = [folder.resolve().parent for folder in environments]  # each share takes one of QEMU's 32 PCI slots
+    wanted = ["/usr", "/etc/alternatives", REPO, BUILD, sys.prefix, *caches, *interpreters]
     folders = {Path(folder).resolve() for folder in wanted if os.path.isdir(folder)}
     return sorted(str(folder) for folder in folders if folders.isdisjoint(folder.parents))
 
