@@ -9,9 +9,10 @@ PRELUDE = """
 import collections, os, sys
 from unittest import mock
 from reitos import _state
+from reitos.state.daemon.channel import memory_file
 
 def image(value):
-    fd = os.memfd_create("image")
+    fd = memory_file("image")
     report = _state.encode({"x": value}, fd, {"globals": globals()})
     assert report["x"] == ("exact", None), report
     return os.pread(fd, 1 << 24, 0)
