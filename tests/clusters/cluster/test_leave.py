@@ -12,6 +12,7 @@ from daemon import Daemon, signal_processes
 from live_notebook import Notebook
 from waiting import DEADLINE, wait_until
 
+SLEEPING = "import time; print('begun', flush=True); time.sleep(3600)"
 STUBBORN = """import signal, time
 for s in (signal.SIGINT, signal.SIGTERM): signal.signal(s, signal.SIG_IGN)
 print('begun', flush=True)
@@ -26,8 +27,9 @@ def ended(d):
 
 
 def begin(nb, code):
+    """Waits for its output: another node may still show the kernel as busy with the cell before."""
     msg_id = nb.c.execute_async(code)
-    nb.server.wait_state(nb.kid, "busy")
+    read_until(nb, msg_id, "stream")
     return msg_id
 
 
@@ -39,7 +41,7 @@ def test_all_nodes_end_at_once(cluster, n, apart):
     books = [Notebook(c.nodes[i % n], f"{i}.ipynb") for i in range(4)]
     for nb in books:
         nb.run("x = 1")
-    begin(books[0], "import time; time.sleep(3600)")
+    begin(books[0], SLEEPING)
     begin(books[1], STUBBORN)
     for d in c.nodes:
         d.process.send_signal(signal.SIGTERM)
@@ -57,7 +59,7 @@ def test_kernels_of_a_node_that_ends_go_on(cluster):
     for nb in (idle, busy):
         nb.run("x = [1, 2]; y = x")
         nb.calm()
-    running = begin(busy, "import time; time.sleep(3600)")
+    running = begin(busy, SLEEPING)
     b.process.send_signal(signal.SIGTERM)
     assert idle.text("x.append(3); print(y)") == "[1, 2, 3]"
     ended(b)
@@ -98,7 +100,7 @@ def test_asked_twice(cluster):
     a, b = c.nodes
     nb = notebook_at(c, a, b)
     nb.run("x = 1")
-    read_until(nb, begin(nb, STUBBORN), "stream")
+    begin(nb, STUBBORN)
     b.process.send_signal(signal.SIGTERM)
     wait_until(lambda: "stopping" in b.log, "the first signal to be handled")
     b.process.send_signal(signal.SIGTERM)
@@ -131,7 +133,7 @@ def test_asked_until_it_has_ended(daemon_factory):
 
 def test_ctrl_c_twice(alone):
     nb = Notebook(alone, "a.ipynb")
-    read_until(nb, begin(nb, STUBBORN), "stream")
+    begin(nb, STUBBORN)
     alone.process.send_signal(signal.SIGINT)
     wait_until(lambda: "stopping" in alone.log, "the first signal to be handled")
     alone.process.send_signal(signal.SIGINT)
