@@ -118,18 +118,17 @@ times, losses, end, best = Meter(), Meter(), time.time() - ago(), 9""", """losse
 
 
 @pytest.fixture(scope="module")
-def notebook():
-    with contextlib.closing(start_daemon(preload="json")) as daemon:
-        with contextlib.closing(LongCellNotebook(daemon, "clocks")) as opened:
-            yield opened
+def daemon():
+    with contextlib.closing(start_daemon(preload="json")) as started:
+        yield started
 
 
 @pytest.fixture
-def nb(notebook):
-    for cue in notebook.folder.glob("cue-*"):
-        cue.unlink()
-    notebook.run(SETUP)
-    return notebook
+def nb(daemon, request):
+    """A notebook for each test, because the analysis reads all earlier cells."""
+    with contextlib.closing(LongCellNotebook(daemon, re.sub(r"\W", "_", request.node.name))) as notebook:
+        notebook.run(SETUP)
+        yield notebook
 
 
 def continued(nb, cell):
