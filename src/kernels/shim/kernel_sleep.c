@@ -203,9 +203,8 @@ void kernel_sleep_set_shortage(struct kernel *k, bool is_short)
 
 void kernel_sleep_watch(struct kernel *k)
 {
-    if (k->sleep->restarted && k->sleep->restarted != k->pid) /* it has ended in another way */
-        k->sleep->restarted = k->sleep->renews = 0;
-    if (k->state == KSTATE_READY && k->host->sleep_s > 0)
+    bool is_pending = k->sleep->renews || k->sleep->leaves; /* the timer stops without a process */
+    if (k->state == KSTATE_READY && (k->host->sleep_s > 0 || (is_pending && !k->sleep->timer)))
         watch(k, 0);
 }
 
@@ -362,14 +361,19 @@ void kernel_sleep_answer(struct kernel *k, struct jmsg *m)
     }
 }
 
+static bool has_ended_itself(struct kernel *k)
+{
+    autofree char *mark = kfiles_mark(&k->files);
+    return strcmp(mark, MARK) == 0;
+}
+
 bool kernel_fall_asleep(struct kernel *k)
 {
     bool suspended = kernel_suspend_finish(k);
-    if (k->state != KSTATE_DROWSY)
+    if (k->state != KSTATE_DROWSY || (!suspended && !has_ended_itself(k))) {
+        k->sleep->restarted = k->sleep->renews = 0; /* the next process is a new one anyway */
         return false;
-    autofree char *mark = kfiles_mark(&k->files);
-    if (!suspended && strcmp(mark, MARK) != 0)
-        return false; /* it has crashed just then */
+    }
     k->sleep->timer = loop_timer_stop(k->sleep->timer);
     k->next.restore = k->next.slept = 1;
     k->next.renewed = k->sleep->renews || suspended;

@@ -211,6 +211,26 @@ def test_interrupt_while_a_process_is_replaced(notebooks):
 
 
 @pytest.mark.extended
+def test_crash_while_a_process_is_replaced(notebooks):
+    """The next process is not replaced for the same reason, and still can be for another."""
+    [a] = notebooks(1)
+    see = "\nimport os, reitos; print(len(reitos.devices()['devices']), os.getpid())"
+    pid = a.text("%%reitos gpu=1" + see).split()[1]
+    a.calm()
+    os.kill(int(pid), signal.SIGSTOP)
+    waiting = a.c.execute_async("%%reitos gpu=2" + see)
+    wait_for_loans(a, 1)
+    interrupt(a)
+    assert a.collect(waiting).status in ("aborted", "error")
+    a.kill(int(pid))
+    wait_until(lambda: a.model()["pid"] not in (0, int(pid)) and a.model()["state"] == "idle", "a new process")
+    a.calm()
+    restored = a.text("%%reitos gpu=1" + see).split()[-1]
+    assert f"kernel sleeps kernel={a.kid}" not in Path(a.d.data, "run/shim.log").read_text()
+    count, replaced = a.text("%%reitos gpu=2" + see).split()
+    assert count == "2" and replaced != restored
+
+
 def test_run_all_in_five_kernels(notebooks):
     nbs = notebooks(5)
     cells = [(nb, i, nb.c.execute_async(f"%%reitos cpu=1\nprint({i})")) for i in range(30) for nb in nbs]
