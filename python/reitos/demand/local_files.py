@@ -22,6 +22,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from reitos.autosave.files import file_clock
 from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
 from reitos.demand.file_transfer import FileTransfer
@@ -37,7 +38,6 @@ TOO_LARGE = "over the limit of 1 GiB in 10,000 files"
 SERVER = "server"  # its node's name
 SCANNED_MAX = 50_000  # of one folder
 FILE_CLOCK_NS = 20_000_000  # the resolution of time stamps
-CLOCK_REALTIME_COARSE = 5  # no file gets an earlier time stamp than this clock shows
 CELLS_MAX = 1000
 
 Files = dict[str, os.stat_result]
@@ -114,7 +114,7 @@ class LocalFiles:
 
     def on_cell_start(self, info: object = None) -> None:
         if self._cell_start_ns is None:  # cells can nest
-            self._cell_start_ns = time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
+            self._cell_start_ns = file_clock.now()
 
     def on_cell_end(self, result: object = None) -> None:
         if self._cell_start_ns is not None:

@@ -8,11 +8,12 @@ from cli import BUILD
 
 sys.path.insert(0, str(BUILD / "python"))
 
+from reitos.autosave.files import file_clock
 from reitos.autosave.files.events import ALL_BYTES
 from reitos.autosave.files.kept_copies import KeptCopies
 from reitos.autosave.files.plan import Planner
 from reitos.autosave.files.rewind import Rewind
-from reitos.autosave.files.undo_log import UndoLog, file_time_barrier
+from reitos.autosave.files.undo_log import UndoLog
 from reitos.script.ranks.shared_undo import merge
 
 
@@ -25,7 +26,7 @@ def file(tmp_path, monkeypatch):
 
 
 def start_log(file, rank):
-    return UndoLog.create(str(file.parents[1] / f"undo/cell/rank{rank}"), file_time_barrier())
+    return UndoLog.create(str(file.parents[1] / f"undo/cell/rank{rank}"), file_clock.barrier())
 
 
 def write(log, file, text, mode):
@@ -44,7 +45,7 @@ def undo(file, logs):
 
 def end(logs):
     for log in logs:
-        log.end_run(file_time_barrier())
+        log.end_run(file_clock.barrier())
 
 
 @pytest.mark.parametrize(("first", "second", "kept"),

@@ -70,6 +70,18 @@ print(sum(is_missed(f'early{number}') for number in range(50)))""")
     assert missed == "0"
 
 
+def test_files_of_the_cell_just_before_are_not_counted(nb):
+    """Both cells fit in one tick of the clock of time stamps. The second one's write has no known file."""
+    counted = nb.text("""from reitos.autosave.files.cell_record import FileRecorder
+recorder = FileRecorder(get_ipython(), '/data')
+def written_by_next(path):
+    recorder.begin(); native(path, 'w', b'row'); os.mkdir(path + '.d'); recorder.end()
+    recorder.begin(); native('/dev/null', 'w', b'row'); recorder.end()
+    return recorder.record([path], [os.path.abspath(path + '.d')], []).get('written', [])
+print([path for number in range(20) for path in written_by_next(f'late{number}')])""")
+    assert counted == "[]"
+
+
 def test_write_to_an_unknown_place_is_not_called_harmless(nb):
     crash_after(nb, f"g = {LOST}\nnative(os.path.join(os.pardir, {COMPUTED}), 'w', b'row')")
     assert "%reitos recompute" not in nb.shown(nb.run("pass"))

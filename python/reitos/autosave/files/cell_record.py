@@ -16,14 +16,12 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
-from reitos.autosave.files import events, named_files, unseen_changes, write_counter
+from reitos.autosave.files import events, file_clock, named_files, unseen_changes, write_counter
 from reitos.state.common.event import Event
 from reitos.state.common.ignored_paths import is_output
 
 PATHS_MAX = 200  # in each list
 SEARCHED_MAX = 2000  # entries
-FILE_CLOCK_NS = 10_000_000  # time stamps lag behind the clock by up to a tick
-CLOCK_REALTIME_COARSE = 5  # the clock of those time stamps, which the time module does not name
 CHANGED_ALREADY = [-1, -1]  # matches no file
 
 
@@ -65,13 +63,18 @@ class FileRecorder:
         return write_counter.of_process(getattr(history, "native_id", None))
 
     def begin(self) -> None:
+        if self._may_have_written() or "written" in (self._record or {}):
+            file_clock.wait_past(self._ended_ns)  # or the previous cell's last files would count as this one's
         self._record, self._counts = None, [self._count()]
-        self._started_ns = time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
+        self._started_ns = file_clock.now()
         self.began.emit(self._started_ns)
 
     def end(self) -> None:
         self._ended_ns, self._counts[1:] = time.time_ns(), [self._count()]
-        self.ended.emit(None in self._counts or len(set(self._counts)) > 1)
+        self.ended.emit(self._may_have_written())
+
+    def _may_have_written(self) -> bool:
+        return None in self._counts or len(set(self._counts)) > 1
 
     def _is_users(self, path: str) -> bool:
         if path in self._own or path.startswith(self._data):
@@ -80,7 +83,7 @@ class FileRecorder:
 
     def _is_old(self, path: str) -> bool:
         """Whether it is a folder that was there already, which os.makedirs() also tries to create."""
-        return os.path.isdir(path) and os.stat(path).st_ctime_ns < self._started_ns - FILE_CLOCK_NS
+        return os.path.isdir(path) and os.stat(path).st_ctime_ns < self._started_ns
 
     def _newly_opened(self, readers: set[tuple[int, str]]) -> set[str]:
         """A native handle that cannot be saved usually keeps its input open, however it found the path."""
@@ -101,17 +104,16 @@ class FileRecorder:
     def _examine(self, roots: list[object], written: set[str], read: set[str]) -> dict[str, Any]:
         first, last = self._counts
         counted = 0 if first is None or last is None else abs(last - first)
-        since_ns = self._started_ns - (FILE_CLOCK_NS if counted else 0)
         named, folders = named_files.find(roots)
         descriptors = list(events.file_descriptors())
         read |= self._newly_opened({(fd, path) for fd, path, is_writable in descriptors if not is_writable})
         used = _statuses(path for path in named | read | self._held.keys() if self._is_users(path))
-        written.update(path for path in used if since_ns <= used[path].st_ctime_ns <= self._ended_ns)
+        written.update(path for path in used if self._started_ns <= used[path].st_ctime_ns <= self._ended_ns)
         held = self._changed_while_open({path for _, path, is_writable in descriptors if is_writable})
         written.update(filter(self._is_users, held), named_files.writable_maps(roots))
         written = {path for path in written if not path.startswith(self._data) and not self._is_old(path)}
         if counted > _size(written):
-            found = unseen_changes.changed_between(since_ns, self._ended_ns, folders, SEARCHED_MAX)
+            found = unseen_changes.changed_between(self._started_ns, self._ended_ns, folders, SEARCHED_MAX)
             written.update(filter(self._is_users, found))
         record: dict[str, Any] = {}
         if outputs := sorted(filter(self._is_users, written)):

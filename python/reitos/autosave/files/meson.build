@@ -3,6 +3,7 @@ autosave_files = files(
   'cell_record.py',
   'databases.py',
   'events.py',
+  'file_clock.py',
   'format_1.py',
   'kept_copies.py',
   'large_files.py',

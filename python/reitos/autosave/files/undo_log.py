@@ -44,18 +44,6 @@ POINT_MARK, SPARE_MARK = "point-", "spare"
 PLACES_MAX = 1000  # of each role
 HORIZON_NS = 2 * 10 ** 9  # ahead of the last heartbeat
 OVERFLOW = "/further files"  # the name that stands for those beyond NAMES_MAX
-CLOCK_REALTIME_COARSE = 5
-TICK_POLLS, TICK_POLL_S = 40, 0.0005
-
-
-def file_time_barrier() -> int:
-    """A time that earlier file times do not exceed and later ones do. File times lag by up to a clock tick."""
-    now = time.time_ns()
-    for _ in range(TICK_POLLS):
-        if time.clock_gettime_ns(CLOCK_REALTIME_COARSE) > now:
-            break
-        time.sleep(TICK_POLL_S)
-    return now
 
 
 class Appends(threading.local):

@@ -30,6 +30,7 @@ from reitos import _state
 from reitos.autosave.files import (
     databases,
     events,
+    file_clock,
     large_files,
     other_writers,
     reopening,
@@ -44,7 +45,7 @@ from reitos.autosave.files.nodes import is_folder
 from reitos.autosave.files.plan import Plan, Planner
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
-from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog, file_time_barrier
+from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
 from reitos.state.common.ignored_paths import is_followed
@@ -193,7 +194,7 @@ class WrittenFiles:
         native_writes.watcher = self._native_write
 
     def _begin_run(self) -> None:
-        self._for_each_log(UndoLog.begin_run, file_time_barrier())
+        self._for_each_log(UndoLog.begin_run, file_clock.barrier())
         self._set_heartbeat()
 
     def unobserved(self) -> contextlib.AbstractContextManager[None]:
@@ -227,7 +228,7 @@ class WrittenFiles:
                 in_use = {path for log in self._logs for path in log.in_use}
                 events.flush(in_use & events.open_for_writing())
                 self._note_other_writers(self._closes.closed_by_others())
-                self._for_each_log(UndoLog.end_run, file_time_barrier())
+                self._for_each_log(UndoLog.end_run, file_clock.barrier())
                 self._for_each_log(UndoLog.note_databases, functools.cache(databases.digest))
             if has_logs and finished or time.monotonic() >= self._expiry_due:
                 self._expire_logs(has_logs and finished)
@@ -444,7 +445,7 @@ class WrittenFiles:
             self._set_heartbeat()
 
     def _create_log(self, folder: str, writers: dict[str, bool], point: Point | None) -> UndoLog:
-        log = UndoLog.create(folder, file_time_barrier(), point)
+        log = UndoLog.create(folder, file_clock.barrier(), point)
         opened = {os.path.realpath(path) for path in self._recent if self._is_followed(path)}
         connected = set(filter(self._is_followed, events.open_databases()))
         for path in filter(os.path.isfile, (opened & events.open_for_writing() | writers.keys()) - connected):
