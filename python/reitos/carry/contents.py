@@ -1,4 +1,4 @@
-"""The content of a file as a buffer of a version. It is read while the version is written, and only once.
+"""The content of a file as a buffer of a version. It is not held in memory, but read while that is written.
 
 A trailer follows the content: a status, and a CRC-32. Another thread or program may change the file during the
 read, which must not fail the save, so the trailer tells the next machine not to use such a copy. A file may

@@ -31,7 +31,7 @@ struct kernel_sleep {
     int64_t shortage_us;         /* monotonic; when it reported that memory is short; or 0 */
     int renews;                  /* it is to sleep and to wake at once */
     int leaves;                  /* ... on another node */
-    pid_t restarted;             /* the process that the user wants replaced; or 0 */
+    bool restarted;              /* the user wants its process replaced */
     char *awake;                 /* why it did not sleep when it was idle; or NULL */
     char *refusal;               /* why its last migration failed; or NULL */
     char *checked_cell; /* the ID of the cell of the last kernel_check_movable(); or NULL */
@@ -121,7 +121,7 @@ static void set_awake(struct kernel *k, const char *why)
 /* It does not sleep after all. */
 static void stay(struct kernel *k)
 {
-    k->sleep->restarted = 0;
+    k->sleep->restarted = false;
     k->sleep->renews = 0;
     kernel_move(k, KSTATE_READY);
     kernel_outbox_flush(k);
@@ -148,7 +148,7 @@ static void refuse(struct kernel *k, const char *why)
     if (k->state == KSTATE_DROWSY)
         stay(k);
     if (k->sleep->restarted) {
-        k->sleep->restarted = 0;
+        k->sleep->restarted = false;
         execq_ready(k->queue, k->state == KSTATE_READY);
     }
     if (k->sleep->leaves)
@@ -240,7 +240,7 @@ void kernel_sleep_note_reply(struct kernel *k, const struct jmsg *reply)
 {
     if (k->state != KSTATE_READY || !asks_for_restart(reply))
         return;
-    k->sleep->restarted = k->pid;
+    k->sleep->restarted = true;
     execq_ready(k->queue, 0); /* queued cells are for the next process */
     kernel_renew(k);
 }
@@ -371,14 +371,15 @@ bool kernel_fall_asleep(struct kernel *k)
 {
     bool suspended = kernel_suspend_finish(k);
     if (k->state != KSTATE_DROWSY || (!suspended && !has_ended_itself(k))) {
-        k->sleep->restarted = k->sleep->renews = 0; /* the next process is a new one anyway */
+        k->sleep->restarted = false; /* the next process is a new one anyway */
+        k->sleep->renews = 0;
         return false;
     }
     k->sleep->timer = loop_timer_stop(k->sleep->timer);
     k->next.restore = k->next.slept = 1;
     k->next.renewed = k->sleep->renews || suspended;
-    k->next.requested = k->sleep->restarted != 0;
-    k->sleep->restarted = 0;
+    k->next.requested = k->sleep->restarted;
+    k->sleep->restarted = false;
     k->sleep->renews = 0;
     k->ready_us = 0;
     kfiles_rest(&k->files);
