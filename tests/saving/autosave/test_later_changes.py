@@ -35,6 +35,7 @@ _level = 0
 def set_level(level):
     global _level
     _level = level
+options, flags = {'size': 0, 'mode': 0}, {'default'}
 """
 
 
@@ -230,6 +231,23 @@ def test_setting_of_a_library_is_kept_or_named(nb, ending, level, used):
     nb.run(f"shared_state.set_level({level})")
     assert ("reset a setting of shared_state" in nb.go_on()) == (level != used)
     assert nb.value("done") == str([1] * 4 + [used] * 5)
+
+
+@pytest.mark.parametrize("later, read, used, is_named", [
+    ("del state.device", "hasattr(state, 'device')", True, True),
+    ("clear(); State(size=2)", "state.size, state.device", (2, "cpu"), True),
+    ("clear(); State(size=2, device='gpu')", "state.size, state.device", (2, "gpu"), False),
+    ("options['size'] = 0", "options['size'], options['mode']", (0, 1), False),
+    ("options.update(size=0, mode=2)", "options['size'], options['mode']", (0, 2), False),
+    ("flags.remove('a')", "sorted(flags)", ["b", "default"], False),
+], ids=["deleted", "partly_refilled", "refilled", "one_key", "other_key_changed", "member"])
+def test_partial_reset_of_a_library_is_kept_or_named(nb, later, read, used, is_named):
+    nb.run("from shared_state import State, clear, flags, options\nstate = State(size=1, device='cpu')\n"
+           "options.update(size=1, mode=1); flags.update('ab')")
+    nb.stop(f"for i in range(9):\n    done.append(({read})); END")
+    nb.run(later)
+    shown = nb.go_on()
+    assert (nb.value("done[-1]"), "reset a setting of shared_state" in shown) == (str(used), is_named)
 
 
 def test_changes_survive_a_crash_before_the_command(nb):

@@ -34,8 +34,15 @@ def _variables(state: dict[str, Any]) -> dict[str, object]:
             **saved.get("changed", {})}
 
 
+def note_reset(entry: Any, notes: list[str]) -> None:
+    """Names the library of an entry of library state, once."""
+    note = f"A later cell reset a setting of {entry[0].partition('.')[0]}. The savepoint's value is used."
+    if note not in notes:
+        notes.append(note)
+
+
 @contextlib.contextmanager
-def keeping_attributes(entry: Any) -> Iterator[None]:
+def keeping_attributes(entry: Any, notes: list[str]) -> Iterator[None]:
     """Around placing an entry of library state. Puts back the keys that it removes from a shared `__dict__`.
 
     A library clears that dict to start again with new instances, but a continued cell still uses the old ones.
@@ -47,6 +54,7 @@ def keeping_attributes(entry: Any) -> Iterator[None]:
     removed = {key: value for key, value in before.items() if key not in target}
     if removed and any(instance_dict(holder) is target for holder in gc.get_referrers(target)):
         target.update(removed)
+        note_reset(entry, notes)
 
 
 class ProcessMerge:

@@ -11,7 +11,7 @@ from reitos.autosave.merge import values
 from reitos.autosave.merge.history import Cells, History
 from reitos.autosave.merge.loop_code import LoopCode, find_scratch, parse
 from reitos.autosave.merge.objects import Change, ObjectMerge
-from reitos.autosave.merge.process import keeping_attributes
+from reitos.autosave.merge.process import keeping_attributes, note_reset
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
 from reitos.state.common.names import is_result
@@ -120,7 +120,7 @@ class VariableMerge:
         if modules.is_variable(name):
             self._shell.user_ns[name] = value
         elif library_state.is_entry(name):
-            with keeping_attributes(value):
+            with keeping_attributes(value, self.outcome.notes):
                 self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
         else:
             self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
@@ -205,10 +205,8 @@ class VariableMerge:
         for name in sorted(names - self._present.variables.keys()):
             if not name.startswith(library_state.STATE) or self._history.is_restarted:
                 continue
-            note = (f"A later cell reset a setting of {self._values[name][0].partition('.')[0]}. "
-                    "The savepoint's value is used.")
-            if note not in self.outcome.notes and self._value_at(step.end, name) is ABSENT:
-                self.outcome.notes.append(note)
+            if self._value_at(step.end, name) is ABSENT:
+                note_reset(self._values[name], self.outcome.notes)
 
     def _holders_of(self, name: str) -> list[str]:
         """The other variables that reach its value."""
