@@ -242,6 +242,17 @@ def test_edit_above_a_suspended_generator_is_named(nb):
     assert "the default of scale for the running call of stream(), line 2 (`shift = 1`) of stream()" in shown
 
 
+@pytest.mark.parametrize(("edited", "results"), [("scale", [6, 8]), ("shift", [3, 4])])
+def test_edit_of_a_finished_factory_is_named_unless_it_applies(nb, edited, results):
+    define = ("def make():\n    shift = 1\n    def score(x, scale=1):\n        return x * scale * shift\n"
+              "    return score\nscore = make()\n")
+    nb.run(define + CELL.replace("i * rate", "score(i)"), "error")
+    define = re.sub(f"({edited} ?= ?)1", r"\g<1>2", define)
+    shown = nb.shown(continue_with(nb, define + FIXED.replace("i * rate", "score(i)")))
+    assert nb.value("done[3:5]") == repr(results)
+    assert ("no effect" in shown) == (edited == "shift")
+
+
 def test_lambda_of_a_replaced_line_keeps_its_code(nb):
     nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
     shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))

@@ -237,7 +237,8 @@ class Corrections:
                 if name[-1] == "__init__" and ".".join(name[:-1]) in kinds:
                     plan.ineffective.append(f"{label} for existing objects")
                 elif len(name) == 1 and name[0] not in running and review.has_finished(code, plan, others):
-                    plan.ineffective.append(label)
+                    if not revision.edits_only_inner_functions(code):
+                        plan.ineffective.append(label)
                 if revision.namespace.get("__name__") in MAIN_MODULES:
                     plan.changed.append(label)
 

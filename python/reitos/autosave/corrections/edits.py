@@ -34,6 +34,15 @@ def outline(node: ast.AST) -> str:
     return ast.dump(copy)
 
 
+def without_inner_functions(node: ast.AST) -> str:
+    """A function, apart from the parameters and bodies of those that it defines. They change in place."""
+    copy = clone(node)
+    for inner in ast.walk(copy):
+        if inner is not copy and isinstance(inner, FUNCTIONS):
+            inner.args, inner.body = ast.arguments([], [], None, [], [], None, []), []
+    return ast.dump(copy)
+
+
 def without_lambdas(node: ast.AST) -> str:
     """A statement's header, apart from the bodies of its lambdas. Those are corrected like other functions."""
     copy = clone(without_blocks(node))

@@ -136,6 +136,15 @@ class Revision:
             raise Ambiguous
         return next(iter(candidates), None)
 
+    def edits_only_inner_functions(self, code: types.CodeType) -> bool:
+        """For an edited function. Its own code differs if it defines a function whose default was edited."""
+        with contextlib.suppress(Ambiguous):
+            successor = self.successor(code)
+            old, new = self.old and self.old.node_of(code), successor and self.new.node_of(successor)
+            if old and new:
+                return edits.without_inner_functions(old) == edits.without_inner_functions(new)
+        return False
+
     def edited_functions(self) -> Iterator[tuple[Name, types.CodeType]]:
         """Of the old source. A lambda counts as part of the code around it."""
         for name, alike in self.old.functions.items() if self.old else ():
