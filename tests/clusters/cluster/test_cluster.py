@@ -343,7 +343,8 @@ def test_power_cut(cluster):
     for nb in (idle, busy):
         nb.run("x = [1]; y = x")
         nb.calm()
-    begin(busy, "x.append('lost'); import time; time.sleep(3600)")
+    lost = busy.c.execute_async("x.append('lost'); print('begun', flush=True); import time; time.sleep(3600)")
+    read_until(busy, lost, "stream")
     c.etcd.kill(0)
     for pid in [pid for d in c.nodes for pid in d.processes()]:
         with contextlib.suppress(ProcessLookupError):
@@ -678,12 +679,6 @@ def test_cell_that_a_node_has_nothing_for_runs_elsewhere(cluster):
     assert r.text.startswith("[1, 2]") and b.home in r.text, r.messages
     r = second.run("%%reitos gpu=2\nx.append(3)", status="error")
     assert r.reply["ename"] == "NoDevices"
-
-
-def begin(nb, code):
-    msg_id = nb.c.execute_async(code)
-    nb.server.wait_state(nb.kid, "busy")
-    return msg_id
 
 
 @pytest.mark.extended
