@@ -8,6 +8,7 @@ import os
 import time
 from pathlib import Path
 
+CLOCK_REALTIME_COARSE = 5  # the clock of files' time stamps
 TIME_SCALE = float(os.environ.get("REITOS_TEST_TIME_SCALE") or 1)
 if not 0 < TIME_SCALE < float("inf"):
     raise ValueError(f"REITOS_TEST_TIME_SCALE must be a positive number, not {TIME_SCALE}")
@@ -74,6 +75,15 @@ def wait_until_blocked(pid):
         return all(stat.rpartition(")")[2].split()[0] == "S" for stat in stats)
 
     wait_until(is_blocked, f"process {pid} to block")
+
+
+def wait_for_file_clock():
+    """Wait until the time stamps of later changes to files exceed those of all earlier ones.
+
+    They advance with Linux's tick. A test can act twice within one, but a person cannot.
+    """
+    now_ns = time.time_ns()
+    wait_until(lambda: time.clock_gettime_ns(CLOCK_REALTIME_COARSE) > now_ns, "the next tick")
 
 
 def code_setting_timers(**values):

@@ -3,7 +3,6 @@
 import json
 import shutil
 import subprocess
-import time
 import uuid
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 from daemon import BUILD, VENV, Daemon
 from jupyter_ws import Server
 from meta_records import records
-from waiting import DEADLINE, wait_until
+from waiting import DEADLINE, wait_for_file_clock
 
 PYTHON = str(VENV / "bin/python")
 
@@ -28,25 +27,13 @@ def create(path, *sources):
     return path
 
 
-def next_tick(path):
-    """File times advance with the kernel's tick, and no person acts twice within one."""
-    probe, now_ns = path.with_name(".tick"), time.time_ns()
-
-    def later():
-        probe.write_text("x")
-        return probe.stat().st_mtime_ns > now_ns
-
-    wait_until(later, "the next tick")
-    probe.unlink()
-
-
 def save_by_rename(path):
     notebook = json.loads(path.read_text())
     notebook["cells"] += content("edited = True")["cells"]
     temporary = path.with_name("saving.tmp")
     temporary.write_text(json.dumps(notebook))
     temporary.replace(path)
-    next_tick(path)
+    wait_for_file_clock()
 
 
 def reitos(daemon, *words):
@@ -123,7 +110,7 @@ def project(released, request):
     assert released.has_history(released.notebook)
     if request.param != "local":
         released.edit_record(birth=0, folder_birth=0)
-    next_tick(released.notebook)
+    wait_for_file_clock()
     return released
 
 
@@ -185,7 +172,7 @@ def test_another_notebook_at_the_same_path(project):
     """As when git switches to another branch and back."""
     text = project.notebook.read_text()
     project.notebook.unlink()
-    next_tick(project.notebook.parent)
+    wait_for_file_clock()
     assert not project.has_history(create(project.notebook, "import os", "other = 1"))
     project.notebook.unlink()
     project.notebook.write_text(text)

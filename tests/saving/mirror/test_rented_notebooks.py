@@ -13,7 +13,7 @@ from long_cells import CUES, install_cues
 from mirrored_home import Opened, attempt, container_layer, flush
 from plain_kernel import LOAD, Machine
 from rented_machine import tree
-from waiting import DEADLINE, wait_until
+from waiting import DEADLINE, wait_for_file_clock, wait_until
 
 from daemon import Daemon
 
@@ -84,6 +84,7 @@ def files_of(daemon):
 def test_files_follow_the_version_and_then_the_savepoint(rent):
     first = Notebook(rent(env={"DOOMED": "1"}))
     Path(first.d.root, "of-the-user.txt").touch()
+    wait_for_file_clock()
     first.run(SETUP)
     first.run("!echo fetched > out/data.txt")
     first.calm()
