@@ -291,6 +291,16 @@ def test_closed_handles_block_nothing(round_trip):
     assert named >= {"database", "pool", "mapped"} and named.isdisjoint({"f", "buffer", "thread", "exhausted"})
 
 
+def test_finished_worker_is_not_taken_for_the_thread_that_has_its_ident(round_trip):
+    _, loaded = round_trip("""
+        import concurrent.futures, threading
+        with concurrent.futures.ThreadPoolExecutor(1) as pool: pool.submit(abs, -1)
+        for worker in pool._threads: worker._ident = threading.get_ident()  # the C library reuses them
+        del worker
+        """, "assert pool._shutdown")
+    assert loaded == {"missing": {}, "notes": []}
+
+
 def test_an_exhausted_generator_keeps_its_name(round_trip):
     round_trip("""
         class Table:

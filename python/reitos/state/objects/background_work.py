@@ -131,7 +131,8 @@ def pool_result(save: Handlers, v: Any) -> How:
 def executor(save: Handlers, v: Any) -> How:
     """Its threads start when they are needed. Its count of idle ones can be too low, and so is not kept."""
     running = sys._current_frames()
-    frames = [running[thread.ident] for thread in list(v._threads) if thread.ident in running]
+    workers = [thread for thread in list(v._threads) if thread.is_alive()]  # a finished one's ident is reused
+    frames = [running[thread.ident] for thread in workers if thread.ident in running]
     attributes = {**vars(v), "_threads": set(), "_idle_semaphore": threading.Semaphore(0),
                   "_work_queue": queue.SimpleQueue()}
     has_tasks = any(task is not None for task in parts.waiting(v._work_queue))  # None wakes a worker to exit
