@@ -374,6 +374,13 @@ def test_database_of_a_crash_in_a_transaction_returns_with_several_savepoints(nb
 
 
 def test_undo_cell_names_only_the_files_of_the_cell(nb):
+    nb.calm()
     nb.run("for i in range(4):\n    save_if(i == 1)\n    with open('rows', 'a') as f:\n        f.write('row')")
     folder = nb.folder.resolve()
-    assert f"as the cell left them: {folder}/rows, {folder}/cue-save.\n" in nb.run("%reitos undo").text
+    assert f"as the cell left them: {folder}/cue-save, {folder}/rows.\n" in nb.run("%reitos undo").text
+
+
+def test_undo_cell_names_a_removed_file_but_no_existing_folder(nb):
+    nb.calm()
+    nb.run("os.makedirs('w/done', exist_ok=True); os.remove('w/in/0')")
+    assert f"as the cell left them: {nb.folder.resolve()}/w/in/0.\n" in nb.run("%reitos undo").text
