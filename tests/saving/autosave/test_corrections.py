@@ -253,6 +253,89 @@ def test_edit_of_a_finished_factory_is_named_unless_it_applies(nb, edited, resul
     assert ("no effect" in shown) == (edited == "shift")
 
 
+def test_edited_default_of_a_function_that_the_factory_has_called_is_named(nb):
+    define = ("def make():\n    def start(scale=1): return scale\n    first = start()\n"
+              "    return lambda x: x * first\nscore = make()\n")
+    nb.run(define + CELL.replace("i * rate", "score(i)"), "error")
+    shown = nb.shown(continue_with(nb, define.replace("=1", "=2") + FIXED.replace("i * rate", "score(i)")))
+    assert "have already run: make()" in shown and nb.value("done") == repr(list(range(8)))
+
+
+SCORE = "def score(x, scale=size): return int(x * scale)"
+
+
+@pytest.mark.parametrize(("define", "reason"), [
+    (f"def make(size):\n    {SCORE}\n    return score\nscore = make(1)\n", "reads size of make()"),
+    (f"def make():\n    class Scorer:\n        size = 1\n        {SCORE}\n    return Scorer\n"
+     "score = make().score\n", "reads size of class Scorer"),
+    (f"scores = []\nfor size in 1, 100:\n    {SCORE}\n    scores.append(score)\nscore = scores[0]\n",
+     "a loop has made several"),
+], ids=["factory", "class", "loop"])
+def test_edited_default_never_reads_another_variable_of_that_name(nb, define, reason):
+    nb.run("size = 100")
+    nb.run(define + CELL.replace("i * rate", "score(i)"), "error")
+    fixed = FIXED.replace("i * rate", "score(i)")
+    refused = continue_with(nb, define.replace("scale=size", "scale=size * 2") + fixed, "error")
+    assert reason in refused.reply["evalue"]
+    continue_with(nb, define.replace("scale=size", "scale=2") + fixed)
+    assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
+
+
+@pytest.mark.parametrize("place", ["cell", "later", "module"])
+def test_edited_default_of_a_method_reads_its_class(nb, place):
+    define = f"import fractions\nsize = 100\nclass Scorer:\n    size = fractions.Fraction(1)\n    {SCORE}\n"
+    for source, cell, status in (define, CELL, "error"), (define.replace("=size", "=size * 2"), FIXED, "ok"):
+        cell = cell.replace("i * rate", "Scorer.score(i)")
+        if place == "cell":
+            cell = source + cell
+        elif place == "later":
+            nb.run(source)
+        else:
+            (nb.folder / "parts.py").write_text(source)
+            cell = "from parts import Scorer\n" + cell
+        if status == "error":
+            nb.run(cell, status)
+    continue_with(nb, cell)
+    assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
+
+
+@pytest.mark.parametrize("kill", [False, True], ids=["raised", "killed"])
+def test_default_that_is_a_list_takes_its_edit_in_a_module(nb, kill):
+    module, cell = nb.folder / "parts.py", "import parts\n" + CELL.replace("i * rate", "parts.score(i)")
+    module.write_text("def score(x, scales=[1]):\n    return x * sum(scales)\n")
+    if kill:
+        nb.run_until_killed(cell.replace('assert i < 6, "late"', "kill_if(i == 6)"))
+    else:
+        nb.run(cell, "error")
+    module.write_text(module.read_text().replace("[1]", "[1, 1]"))
+    continue_with(nb, cell.replace("i < 6", "i < 8"))
+    assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
+
+
+def test_edited_default_reads_the_scope_around_its_definition(nb):
+    """A running function's variable hides a global only from the functions that it defines."""
+    loop = "".join(f"    {line}\n" for line in CELL.replace("i * rate", "(score(1), inner())").splitlines())
+    cell = (f"size = 10\ndef make():\n    {SCORE}\n    return score\nscore = make()\n"
+            f"def train(size):\n    def inner(scale=size): return scale\n{loop}train(1)")
+    nb.run(cell, "error")
+    continue_with(nb, cell.replace("scale=size", "scale=size * 2").replace("i < 6", "i < 8"))
+    assert nb.value("done") == repr([(10, 1)] * 3 + [(20, 2)] * 5)
+
+
+@pytest.mark.parametrize("call", ["return train()\nouter(2)", "return train\nouter(2)()"],
+                         ids=["running", "finished"])
+def test_new_default_of_a_running_closure_reads_the_function_around_it(nb, call):
+    loop = "".join(f"        {line}\n" for line in CELL.splitlines())
+    cell = f"size = 100\ndef outer(size):\n    def train():\n{loop}    {call}"
+    nb.run(cell, "error")
+    fixed = cell.replace("train():", "train(scale=size):").replace("* rate", "* scale").replace("< 6", "< 8")
+    if "train()" in call:
+        continue_with(nb, fixed)
+        assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
+    else:
+        assert "reads size of outer()" in continue_with(nb, fixed, "error").reply["evalue"]
+
+
 def test_lambda_of_a_replaced_line_keeps_its_code(nb):
     nb.run("score = lambda x: x\n" + CELL.replace("i * rate", "score(i)"), "error")
     shown = nb.shown(continue_with(nb, "print(lambda x: -x)\n" + FIXED.replace("i * rate", "score(i)")))

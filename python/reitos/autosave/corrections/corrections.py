@@ -205,11 +205,8 @@ class Corrections:
         own = [value for value in objects
                if type(value) is types.FunctionType and id(value.__globals__) in namespaces]
         roots = [position, *(value for namespace in namespaces.values() for value in namespace.values())]
-        variables: dict[str, Any] = {}
-        for saved in position["functions"]:
-            if id(saved["function"].__globals__) in namespaces:
-                variables.update(frames.values_of(saved))
-        functions.update(plan, own, variables, roots)
+        running = [(saved["function"], frames.values_of(saved)) for saved in position["functions"]]
+        functions.update(plan, own, running, roots)
         generators = suspended.find_edited(objects, plan, roots)
         if generators and not self._is_second_load:
             self._is_second_load = True

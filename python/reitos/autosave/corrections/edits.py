@@ -43,6 +43,15 @@ def without_inner_functions(node: ast.AST) -> str:
     return ast.dump(copy)
 
 
+def only_returns_inner_functions(node: ast.AST) -> bool:
+    """Whether a function does nothing else with those that it defines, so that its call has not run them."""
+    parts = [part for child in ast.iter_child_nodes(node) for part in walk_scope(child)]
+    inner = {part.name for part in parts if isinstance(part, Definition)}
+    results = [part.value for part in parts if isinstance(part, ast.Return)]
+    returned = {each for result in results for each in getattr(result, "elts", [result])}
+    return all(part in returned for part in parts if isinstance(part, ast.Name) and part.id in inner)
+
+
 def without_lambdas(node: ast.AST) -> str:
     """A statement's header, apart from the bodies of its lambdas. Those are corrected like other functions."""
     copy = clone(without_blocks(node))

@@ -8,7 +8,7 @@ import inspect
 import types
 from typing import Any
 
-from reitos.autosave.corrections import edits, functions, places
+from reitos.autosave.corrections import default_scope, edits, functions, places
 from reitos.autosave.corrections.passed_lines import FrameEdit
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.revision import Ambiguous
@@ -84,7 +84,7 @@ class CorrectedFrame:
         self._live, self._values = frame_reader.live_at(definition.body, point), values_of(old)
         edit = FrameEdit(self._was.body, old["point"], definition.body, point, self._where)
         self.is_in_loop = edit.new.is_in_loop
-        self._compare_signatures(is_called_again)
+        self._compare_signatures(callers, is_called_again)
         lost = self._find_lost()
         statements = edit.select(plan, lambda name: name in self._values or name in lost, is_called_again)
         edit.report_call(plan, len(callers) + 1)
@@ -110,7 +110,7 @@ class CorrectedFrame:
         live = frame_reader.live_at(self._was.body, self._old["point"])
         return set(self._was.variables) - live - self._values.keys()
 
-    def _compare_signatures(self, is_called_again: bool) -> None:
+    def _compare_signatures(self, callers: list[SavedFunction], is_called_again: bool) -> None:
         """The call has its arguments already. A new parameter takes its default."""
         node, old_node = self._definition.node, self._was.node
         if ast.dump(node.args) == ast.dump(old_node.args):
@@ -125,10 +125,19 @@ class CorrectedFrame:
                 if len(set(dumps)) == 2 and not is_called_again:
                     self._plan.ineffective.append(f"the default of {name} for the running call{self._where}")
             elif name in defaults and name not in self._values:
-                self._values[name] = functions.evaluate(defaults[name], self._old["function"].__globals__, {},
-                                                        f"the default of {name}")
+                self._values[name] = self._evaluate_default(name, defaults[name], callers)
             elif name in self._live and name not in self._values:
                 raise NotResumable(f"{text} has the new parameter {name}, which the running call lacks")
+
+    def _evaluate_default(self, name: str, expression: ast.expr, callers: list[SavedFunction]) -> object:
+        function = self._old["function"]
+        revision = self._plan.revision_of(function.__globals__, function.__code__)
+        assert revision is not None
+        running = [(caller["function"], values_of(caller)) for caller in callers]
+        try:
+            return functions.evaluate_default(name, expression, self._definition.code, revision, running)
+        except default_scope.Gone as gone:
+            raise NotResumable(f"{edits.quote(self._definition.node)} cannot be corrected: {gone}") from None
 
     def _is_rebuilt(self, node: edits.Definition) -> bool:
         """Whether an inner function is gone, or now reads other variables, so that its `def` must run again."""

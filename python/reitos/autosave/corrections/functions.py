@@ -8,10 +8,13 @@ import types
 from collections.abc import Iterable
 from typing import Any
 
+from reitos.autosave.corrections import default_scope
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.revision import Ambiguous, Function, Revision, differs, parameter_names
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable
+
+Running = list[tuple[types.FunctionType, dict[str, Any]]]  # with their variables, from the outermost
 
 SCALARS = type(None), bool, int, float, complex, str, bytes
 
@@ -37,11 +40,20 @@ def default_expressions(node: Function) -> dict[str, ast.expr]:
     return {argument.arg: expression for argument, expression in pairs if expression}
 
 
-def evaluate(expression: ast.expr, namespace: dict[str, Any], variables: dict[str, Any], what: str) -> object:
+def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revision: Revision,
+                     running: Running) -> object:
+    """code: the corrected function. Raises default_scope.Gone and NotResumable."""
+    node = revision.new.node_of(code)
+    around = revision.new.around(node) if node else []
+    variables = dict(revision.class_variables)
+    if around:
+        variables = default_scope.local_variables(expression, around, _running_in(revision, running))
     try:
-        return eval(compile(ast.Expression(expression), "<default>", "eval"), namespace, variables)  # noqa: S307
+        compiled = compile(ast.Expression(expression), "<default>", "eval")
+        return eval(compiled, revision.namespace, variables)  # noqa: S307
     except Exception as error:
-        raise NotResumable(f"{what} on line {expression.lineno} raised {text_of(error)}") from error
+        raise NotResumable(f"the default of {name} on line {expression.lineno} raised "
+                           f"{text_of(error)}") from error
 
 
 def literal(expression: ast.expr) -> object:
@@ -51,9 +63,19 @@ def literal(expression: ast.expr) -> object:
         return ABSENT
 
 
+def _running_in(revision: Revision, running: Running) -> dict[ast.AST, dict[str, Any]]:
+    nodes = [(revision.new.node_of(function.__code__), variables) for function, variables in running
+             if function.__globals__ is revision.namespace]
+    return {node: variables for node, variables in nodes if node}
+
+
 def _new_defaults(function: types.FunctionType, code: types.CodeType, revision: Revision,
-                  present: types.FunctionType | None, variables: dict[str, Any]) -> dict[str, Any]:
-    """An unedited default keeps its object, which may have state. variables: of the running functions."""
+                  present: types.FunctionType | None, running: Running,
+                  from_loops: list[types.FunctionType]) -> dict[str, Any]:
+    """An unedited default keeps its object, which may have state. Raises default_scope.Gone.
+
+    Adds the function to `from_loops` if an edited default reads a variable of a loop around its `def`.
+    """
     saved, node = default_values(function), revision.new.node_of(code)
     later = default_values(present) if present else {}
     if node is None:
@@ -71,8 +93,9 @@ def _new_defaults(function: types.FunctionType, code: types.CodeType, revision: 
         elif name in saved and (not old_node or name in old and ast.dump(old[name]) == ast.dump(expression)):
             values[name] = saved[name]
         else:
-            scope = variables if "<locals>" in function.__qualname__ else {}
-            values[name] = evaluate(expression, function.__globals__, scope, f"the default of {name}")
+            values[name] = evaluate_default(name, expression, code, revision, running)
+            if default_scope.reads_loop_variable(expression, revision.new.around(node)):
+                from_loops.append(function)
     return values
 
 
@@ -111,10 +134,16 @@ def reachable(roots: Iterable[object], wanted: list[Any], skipped: set[int]) -> 
     return [value for value in wanted if id(value) in seen]
 
 
-def update(plan: Plan, functions: list[types.FunctionType], variables: dict[str, Any],
-           roots: list[object]) -> None:
+def _refusal(function: types.FunctionType, reason: str) -> NotResumable:
+    code = function.__code__
+    return NotResumable(f"{code.co_name}() on line {code.co_firstlineno} is in use, and cannot take its "
+                        f"correction: {reason}")
+
+
+def update(plan: Plan, functions: list[types.FunctionType], running: Running, roots: list[object]) -> None:
     """functions: all that exist. roots: the objects from which the cell's own can be reached."""
-    stuck: list[types.FunctionType] = []  # they cannot take the corrected code
+    stuck: dict[types.FunctionType, str] = {}  # why they cannot take the corrected code
+    from_loops: list[types.FunctionType] = []
     for function in functions:
         old = function.__code__
         revision = plan.revision_of(function.__globals__, old)
@@ -123,25 +152,30 @@ def update(plan: Plan, functions: list[types.FunctionType], variables: dict[str,
         try:
             new = revision.successor(old)
         except Ambiguous:
-            stuck.append(function)
+            stuck[function] = "it has no clear counterpart"
             continue
         if new is None or new is old:
             continue
         if new.co_freevars != old.co_freevars:
-            stuck.append(function)
+            stuck[function] = "it reads other variables of the function around it"
             continue
         present = plan.present.get(id(function))
         if revision.old is None and not differs(old, new):
             defaults = default_values(function)  # they may have been restored, with their state
         else:
-            defaults = _new_defaults(function, new, revision, present, variables)
+            try:
+                defaults = _new_defaults(function, new, revision, present, running, from_loops)
+            except default_scope.Gone as gone:
+                stuck[function] = str(gone)
+                continue
         if present and not _are_same(defaults, default_values(function)):
             plan.changed.append(f"{function.__qualname__}()")
         if differs(old, new):
             plan.edited_functions.add(id(function))
         plan.defer(_replace_code, function, new, defaults)
-    for function in reachable(roots, stuck, plan.superseded) if stuck else ():
-        code = function.__code__
-        raise NotResumable(f"{code.co_name}() on line {code.co_firstlineno} is in use, and cannot take its "
-                           "correction: it reads other variables of the function around it, or has no clear "
-                           "counterpart")
+    in_use = reachable(roots, [*stuck, *from_loops], plan.superseded) if stuck or from_loops else []
+    for function in in_use:
+        if function in stuck:
+            raise _refusal(function, stuck[function])
+        if any(other is not function and other.__code__ == function.__code__ for other in in_use):
+            raise _refusal(function, "a loop has made several, and a default reads a variable of that loop")

@@ -3,6 +3,7 @@ corrections_files = files(
   'arguments.py',
   'compiled.py',
   'corrections.py',
+  'default_scope.py',
   'earlier_cells.py',
   'edited_cell.py',
   'edits.py',

@@ -99,7 +99,7 @@ class Redefinitions:
         if self._is_same_class(old, new, name):
             assert isinstance(old, type) and isinstance(new, type)
             self._update_class(old, new, old_node, new_node)
-        elif not self._update_function(name, old, new):
+        elif not self._update_function(name, old, new, old_node):
             self._plan.bind(self._namespace, name, new)
             self._plan.changed.append(f"{name}()" if callable(new) and not isinstance(new, type) else name)
             return
@@ -110,7 +110,8 @@ class Redefinitions:
         return all(isinstance(each, type) and (each.__name__, each.__module__) == (name, module)
                    and "<locals>" not in each.__qualname__ for each in (old, new))
 
-    def _update_function(self, name: str, old: object, new: object) -> bool:
+    def _update_function(self, name: str, old: object, new: object, old_node: ast.AST | None,
+                         class_variables: dict[str, Any] | None = None) -> bool:
         """Returns whether `old` will then act as `new`. Otherwise the caller replaces it."""
         olds, news = (defined_functions(each, name, self._namespace) for each in (old, new))
         if not olds or len(olds) != len(news) or any("<locals>" in each.__qualname__ for each in olds + news):
@@ -118,9 +119,11 @@ class Redefinitions:
         is_equivalent = type(old) is type(new) and not compiled.is_compiled(old)
         for saved, present in zip(olds, news, strict=True):
             outer = tuple(saved.__qualname__.split(".")[:-1])
-            sources = Source.of_function(saved.__code__, outer), Source.of_function(present.__code__, outer)
+            sources = (Source.of_function(saved.__code__, outer, old_node),
+                       Source.of_function(present.__code__, outer))
             if saved.__code__ is not present.__code__:
-                self._plan.revisions.insert(0, Revision(self._namespace, *sources))
+                revision = Revision(self._namespace, *sources, class_variables=class_variables)
+                self._plan.revisions.insert(0, revision)
             if self._is_later:
                 self._plan.present[id(saved)] = present
             if saved.__code__.co_freevars != present.__code__.co_freevars:
@@ -148,16 +151,19 @@ class Redefinitions:
         self._plan.classes[new] = old
         old_lines, new_lines = _assignments(old_node), _assignments(new_node)
         has_new_data = False
+        above: dict[str, Any] = {}  # the attributes so far, in the order of the class's body
         for name, value in vars(new).items():
             saved = vars(old).get(name, ABSENT)
             if self._is_same_class(saved, value, name):
                 self._update_class(saved, value, old_lines.get(name), new_lines.get(name))
             elif defined_functions(value, name, self._namespace):
-                if not self._update_function(name, saved, value):
+                if not self._update_function(name, saved, value, old_node, dict(above)):
                     self._set(old, name, value, "()")
             elif self._is_edited(name, saved, value, old_lines.get(name), new_lines.get(name)):
                 self._set(old, name, value, "")
                 has_new_data = True
+                saved = value
+            above[name] = value if saved is ABSENT or is_plain(value) else saved
         if new_node and old_node:
             for name in old_lines.keys() - vars(new).keys():
                 if name in vars(old):

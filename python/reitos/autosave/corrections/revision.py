@@ -61,7 +61,10 @@ class Source:
             self.functions.setdefault(name, []).append(inner)
 
     @classmethod
-    def of_function(cls, code: types.CodeType, outer: Name) -> Source:
+    def of_function(cls, code: types.CodeType, outer: Name, statement: ast.AST | None = None) -> Source:
+        """statement: one that may contain it. Its file may have another signature by now."""
+        if node := cls(code, statement, outer).node_of(code):
+            return cls(code, node, outer)
         with contextlib.suppress(NotResumable):
             return cls(code, definitions.find(code).node, outer)
         return cls(code, None, outer)
@@ -87,15 +90,28 @@ class Source:
                     found.append(node)
         return found[0] if len(found) == 1 else None
 
+    def around(self, node: ast.AST) -> list[ast.AST]:
+        """The nodes that contain one of this source, from the innermost."""
+        assert self._tree is not None
+        parents = {child: parent for parent in ast.walk(self._tree) for child in ast.iter_child_nodes(parent)}
+        found = []
+        while node in parents:
+            node = parents[node]
+            found.append(node)
+        return found
+
 
 class Revision:
     """Applies to the functions whose globals are `namespace`.
 
     With `old`, they are those of that source. Without it, they are all that came from the file `path`.
+    If the sources are those of one method, `class_variables` are what its `def` can read of its class.
     """
 
-    def __init__(self, namespace: dict[str, Any], old: Source | None, new: Source, path: str = "") -> None:
+    def __init__(self, namespace: dict[str, Any], old: Source | None, new: Source, path: str = "",
+                 class_variables: dict[str, Any] | None = None) -> None:
         assert bool(path) != bool(old)
+        self.class_variables = class_variables or {}
         self.namespace, self.old, self.new, self._path = namespace, old, new, path
 
     def _place_of(self, code: types.CodeType) -> tuple[Name, list[types.CodeType], int] | None:
@@ -141,7 +157,7 @@ class Revision:
         with contextlib.suppress(Ambiguous):
             successor = self.successor(code)
             old, new = self.old and self.old.node_of(code), successor and self.new.node_of(successor)
-            if old and new:
+            if old and new and edits.only_returns_inner_functions(new):
                 return edits.without_inner_functions(old) == edits.without_inner_functions(new)
         return False
 

@@ -107,8 +107,14 @@ def wrong_setting(fault, program, random):
 
 def wrong_default(fault, program, random):
     name, fault.error = f"parts_{fault.number}", "ZeroDivisionError"
-    fault.put(f"value += 6 / {name}")
-    fault.change(f"{fault.owner}.parameters", f", {name}=0", f", {name}=4")
+    use, form, right = name, "%s", "4"
+    if fault.site not in RUNNING and fault.step % 3 == 0:  # an object, which could have state
+        use, form = f"{name}[0]", "[%s]"
+    if fault.site == "closure" and fault.step % 2:  # a global has the name of the factory's parameter
+        fault.change("closure.top", "factor = 100", "factor = 100")
+        fault.how, fault.is_common, right = "from a finished call", False, "factor * 4"
+    fault.put(f"value += 6 / {use}")
+    fault.change(f"{fault.owner}.parameters", f", {name}={form % 0}", f", {name}={form % right}")
     if fault.site in RUNNING:
         fault.how, fault.spent = "of a running function", name
 

@@ -1,0 +1,61 @@
+"""Finds the variables that an edited default argument reads, for a function that already exists.
+
+Python evaluated the default in the scope around the `def`. Only the globals and the running functions remain,
+so a variable of a finished call or of a class body is gone. A global of the same name must not replace it.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterable
+from typing import Any
+
+from reitos.autosave.corrections import edits
+from reitos.state.frames.syntax import walk_scope
+
+
+class Gone(Exception):
+    """The message says which variable, and what to do."""
+
+
+def _read_by(expression: ast.expr) -> set[str]:
+    parts = list(ast.walk(expression))
+    own = {part.arg for part in parts if isinstance(part, ast.arg)}.union(edits.bindings(expression))
+    return {part.id for part in parts if isinstance(part, ast.Name)} - own
+
+
+def _bound_by(statements: Iterable[ast.AST]) -> set[str]:
+    return {name for statement in statements for name in edits.bindings(statement)}
+
+
+def _variables_of(scope: edits.Definition) -> set[str]:
+    names = _bound_by(scope.body)
+    if not isinstance(scope, ast.ClassDef):
+        names.update(part.arg for part in ast.walk(scope.args) if isinstance(part, ast.arg))
+    for part in (part for statement in scope.body for part in walk_scope(statement)):
+        if isinstance(part, (ast.Global, ast.Nonlocal)):
+            names.difference_update(part.names)
+    return names
+
+
+def local_variables(expression: ast.expr, around: list[ast.AST],
+                    running: dict[ast.AST, dict[str, Any]]) -> dict[str, Any]:
+    """around: the statements around the `def`, from the innermost. running: by their `def`. Raises Gone."""
+    scopes = [node for node in around if isinstance(node, edits.Definition)]
+    wanted, found = _read_by(expression), {}
+    for scope in scopes:
+        if isinstance(scope, ast.ClassDef) and scope is not scopes[0]:  # inner scopes do not see its body
+            continue
+        for name in sorted(wanted & _variables_of(scope)):
+            if name not in running.get(scope, {}):
+                owner = f"class {scope.name}" if isinstance(scope, ast.ClassDef) else f"{scope.name}()"
+                raise Gone(f"a default reads {name} of {owner}, which is gone. Write its value there instead")
+            found[name] = running[scope][name]
+            wanted.remove(name)
+    return found
+
+
+def reads_loop_variable(expression: ast.expr, around: list[ast.AST]) -> bool:
+    """If so, each function that the loop has made had a value of its own."""
+    loops = [node for node in around if isinstance(node, (ast.For, ast.While))]
+    return not _read_by(expression).isdisjoint(_bound_by(loops))
