@@ -312,6 +312,25 @@ def test_default_that_is_a_list_takes_its_edit_in_a_module(nb, kill):
     assert nb.value("done") == repr([0, 1, 2, 6, 8, 10, 12, 14])
 
 
+def test_what_an_edit_adds_to_a_module_stays_after_continuing_and_checkout(nb):
+    module = nb.folder / "parts.py"
+    module.write_text("calls = 0\nclass Scale:\n    first = 1\ndef score(x): return x\n")
+    nb.run("import parts")
+    nb.calm()
+    imported = nb.log()["head"]
+    nb.run(CELL.replace("i * rate", "parts.score(i)"), "error")
+    process = int(nb.value("__import__('os').getpid()"))
+    module.write_text("calls, shift = 0, 10\nclass Scale:\n    first, second = 1, 2\n"
+                      "def score(x, seen=[0]): return x * Scale.second + shift + seen[0]\n")
+    nb.calm()
+    nb.kill(process)
+    nb.run("parts.stray = 1")
+    continue_with(nb, FIXED.replace("i * rate", "parts.score(i)"))
+    assert nb.value("done") == repr([0, 1, 2, 16, 18, 20, 22, 24])
+    nb.run(f"%reitos checkout {imported}")
+    assert nb.value("parts.score(1), hasattr(parts, 'stray')") == "(12, False)"
+
+
 def test_edited_default_reads_the_scope_around_its_definition(nb):
     """A running function's variable hides a global only from the functions that it defines."""
     loop = "".join(f"    {line}\n" for line in CELL.replace("i * rate", "(score(1), inner())").splitlines())

@@ -9,6 +9,7 @@ from repairs.tally import Tally, is_acceptable
 from variations import quick_and_extended
 
 QUICK = range(24)
+QUICK_SCRIPTS = 0, 1, 2, 3, 160  # the last one adds a constant to a module
 EXTENDED = [range(first, first + 50) for first in range(1000, 1500, 50)]
 
 
@@ -35,7 +36,7 @@ def test_a_repaired_cell_equals_the_corrected_program(runner, seeds):
     check_seeds(runner, sessions.generate, seeds)
 
 
-@pytest.mark.parametrize("seeds", quick_and_extended([range(4), range(1000, 1050)], [range(4)]), ids=str)
+@pytest.mark.parametrize("seeds", quick_and_extended([QUICK_SCRIPTS, *EXTENDED[:4]], [QUICK_SCRIPTS]), ids=str)
 def test_a_repaired_script_equals_the_corrected_program(seeds):
     with scripts.ScriptRunner() as runner:
         check_seeds(runner, scripts.generate, seeds)

@@ -77,7 +77,8 @@ def load(source: int | bytes, namespace: dict[str, Any], shell: Any = None, note
     said += modules.place_all(list(unchanged), unchanged, None)
     live = shell or traits.shell_now()
     if into is not None:  # what other cells have left in this process
-        said += modules.reset({*report, *(stay or ())}, ambient.libraries(state), namespace, live)
+        kept = {*report, *(stay or ()), *reloaded.added_by_edits(state)}
+        said += modules.reset(kept, ambient.libraries(state), namespace, live)
         if RUNNING_CELL in target:  # the cell continues with the modules that this process has
             said += reloaded.keep_new_values(state, target)
     else:

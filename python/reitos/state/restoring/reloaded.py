@@ -268,6 +268,19 @@ def find_outdated(name: str, saved: dict[str, Any], initial: dict[str, int | Non
     return [v for v in found if definitions.reads_environment(v[len(name) + 1:].partition(".")[0])]
 
 
+def added_by_edits(state: dict[str, Any]) -> set[str]:
+    """The variables that an edited file defines, and its earlier text did not. `state` is the ambient state."""
+    edited = modules.others(state.get("own_modules", {}))
+    if not edited:
+        return set()
+    capture()
+    before = json.loads(state.get("module_summaries", "{}"))
+    added: set[str] = set()
+    for name in filter(_summaries.__contains__, edited):
+        added |= _summaries[name]["values"].keys() - before.get(name, {}).get("values", {}).keys()
+    return added
+
+
 def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str]:
     """In a new process, before saved module variables are assigned: removes those from `restored` that an
     edited file defines differently. `state` is the ambient state. Returns sentences for the user."""
