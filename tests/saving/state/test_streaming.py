@@ -104,7 +104,8 @@ def test_daemon_killed_in_mid_stream(daemon_factory):
     nb = Notebook(daemon_factory(preload="numpy", env=ENV))
     nb.run(DISTURB)
     nb.calm()
-    nb.run(f"{DATA}\ndisturb({nb.d.pid}, {signal.SIGKILL.value})")
+    # The save follows the reply, which the daemon may not live to pass on.
+    nb.c.execute_async(f"{DATA}\ndisturb({nb.d.pid}, {signal.SIGKILL.value})")
     nb.wait_log("]: the daemon was unreachable")
     nb.d.kill()
     nb.d.start()
