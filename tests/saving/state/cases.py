@@ -43,6 +43,8 @@ result = [[number.get(id(o)) for o in objects], members == {id(x), id(t)}, t.see
           len(mixed), mixed.get(id(x)), sorted(gone)[-3:], pairs.get((id(x), id(t))), pairs.get(('a', id(x))), (id(t), 0) in seen]
 """, fh="open file")
 case("nan_identity", "nan = float('nan'); many = [nan, nan]", "result = [nan in many, many[0] is nan]")
+case("module_whose_classes_refer_to_themselves", "from ctypes import cdll, pythonapi",
+     "import ctypes; result = [cdll is ctypes.cdll, pythonapi is ctypes.pythonapi]")
 case("underscore_name", "_cfg = {'a': 1}; __private = 2", "result = _cfg")
 case("order_of_names", "b = 1; a = 2\ndef f(): pass\nc = 3",
      "result = [n for n in globals() if n in 'abcf']")

@@ -166,10 +166,12 @@ def sets(code, name):
 def is_set_later(module, name):
     """Does a function in the module assign this variable of it, so that an import alone may not give it?"""
     todo = list(vars(sys.modules[module]).values())
+    visited = set()  # a class may refer to itself, as ctypes.c_byte does through __ctype_le__
     for v in todo:
         if type(v) is types.FunctionType and v.__module__ == module and sets(v.__code__, name):
             return True
-        if isinstance(v, type) and v.__module__ == module:
+        if isinstance(v, type) and v.__module__ == module and id(v) not in visited:
+            visited.add(id(v))
             todo += type.__dict__["__dict__"].__get__(v).values()
     return False
 
