@@ -19,6 +19,7 @@ from typing import Any
 
 from reitos import gate
 from reitos.patching import Patch
+from reitos.state.common.held_interrupts import Holder
 
 _RAISING = dis.opmap["RERAISE"], dis.opmap["RAISE_VARARGS"]
 _WARNING_MODULES = "warnings", "_py_warnings"  # the latter since Python 3.14
@@ -81,8 +82,13 @@ HANDLER: Any = _Handler()
 def install(shell: Any) -> None:
     """ipykernel sets the default handler before each request, and its own afterwards."""
     def before_cell() -> None:
-        is_main = threading.current_thread() is threading.main_thread()
-        if is_main and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        if threading.current_thread() is not threading.main_thread():
+            return
+        handler: object = signal.getsignal(signal.SIGINT)
+        if isinstance(handler, Holder) and handler.plain is signal.default_int_handler:
+            gate.take_cancellation()
+            INTERRUPT.replace(handler, "plain", HANDLER)  # it is installed after the event
+        elif handler is signal.default_int_handler:
             gate.take_cancellation()
             INTERRUPT.install(signal.signal, signal.SIGINT, HANDLER)
 

@@ -30,7 +30,7 @@ extension_files = files(
   '../reitos_state/frames.c', '../reitos_state/termination.c',
   '../reitos_state/memo.c', '../reitos_state/module.c', '../reitos_state/np.c',
   '../reitos_state/identity.c', '../reitos_state/instance_dict.c', '../reitos_state/time_budget.c',
-  '../reitos_state/data_walk.c',
+  '../reitos_state/data_walk.c', '../reitos_state/watchdog.c',
   '../reitos_state/pause.c', '../reitos_state/references.c', '../reitos_state/remap.c',
   '../reitos_state/pinned.c', '../reitos_state/places.c', '../reitos_state/set_order.c',
   '../reitos_state/namespace.c',

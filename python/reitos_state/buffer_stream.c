@@ -8,9 +8,12 @@
 
 #include "sender.h"
 #include "state/image.h"
+#include "watchdog.h"
 
 static int poll_stop(void *stop_fd)
 {
+    if (watchdog_check() < 0)
+        return EINTR;
     struct pollfd stop = {.fd = *(int *)stop_fd, .events = POLLIN};
     return stop.fd >= 0 && poll(&stop, 1, 0) > 0 ? ECANCELED : 0;
 }
@@ -58,6 +61,8 @@ static int raise_if(const struct buffer_stream *s, int error)
 {
     if (!error)
         return 0;
+    if (PyErr_Occurred()) /* the watchdog's */
+        return -1;
     char reason[512];
     ssize_t n = recv(s->writer.fd, reason, sizeof reason, MSG_DONTWAIT);
     Py_ssize_t len = n > 0 ? n : 0;

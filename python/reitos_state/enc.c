@@ -2,6 +2,7 @@
 #include "device_buffer.h"
 #include "instance_dict.h"
 #include "np.h"
+#include "watchdog.h"
 
 #include <malloc.h>
 #include <math.h>
@@ -823,7 +824,8 @@ static int walk(struct enc *e, PyObject *variable)
     for (unsigned n = 1; e->nframes > 0; n++) {
         bool reduced = PyList_GET_SIZE(e->keep) != kept; /* which can take any time */
         kept = PyList_GET_SIZE(e->keep);
-        if ((reduced || n % CHECK_STEPS == 0) && time_budget_check(&e->time, variable) < 0)
+        bool is_due = reduced || n % CHECK_STEPS == 0;
+        if (is_due && (time_budget_check(&e->time, variable) < 0 || watchdog_check() < 0))
             return -1;
         if (step(e) < 0)
             return -1;
@@ -834,8 +836,9 @@ static int walk(struct enc *e, PyObject *variable)
 static int enc_name(struct enc *e, uint32_t i)
 {
     struct name *name = &e->names[i];
-    if (name->state == NAME_DONE || name->state == NAME_KEPT)
+    if (name->state == NAME_DONE || name->state == NAME_KEPT || enc_skip_given_up(e, name))
         return 0;
+    watchdog_note_variable(name->name);
     struct mark m = {e->memo.n, e->nsegs, e->nbuffers, e->shown.n};
     e->name = i;
     PyObject *begun = PyObject_CallMethod(e->handlers, "begin_variable", "O", name->name);

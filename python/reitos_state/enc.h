@@ -115,6 +115,7 @@ struct enc {
     PyObject *handlers;        /* reitos.state.objects.save.Handlers */
     PyObject *live, *builtins; /* borrowed: namespaces that are not data */
     PyObject *refused;         /* the object at which the current name has failed, or NULL */
+    PyObject *given_up;        /* borrowed dict {name: why it is not written}, or NULL */
     PyObject *keep;            /* list: temporaries */
     PyObject *libs;            /* set: modules that by-reference objects come from */
     PyObject *met;             /* set, or NULL: names left out whose values turned up; then the rest
@@ -187,6 +188,8 @@ PyObject *enc_path(const struct enc *e, PyObject *name);
 /* v has raised the exception that is set. Returns what Handlers.substitute() saves instead, as a
  * new reference, and clears the exception; or NULL, with that exception or another. */
 PyObject *enc_substitute(struct enc *e, PyObject *v);
+/* Fails the name and returns true if it is in e->given_up. */
+bool enc_skip_given_up(const struct enc *e, struct name *name);
 /* Raises Unsaveable if v is in e->cuts. */
 int enc_refuse_cut(const struct enc *e, PyObject *v);
 /* The current name has failed, and its frames still exist. Returns 1 if Handlers.retry() has found

@@ -88,6 +88,16 @@ PyObject *enc_substitute(struct enc *e, PyObject *v)
     return found;
 }
 
+bool enc_skip_given_up(const struct enc *e, struct name *name)
+{
+    PyObject *reason = e->given_up ? PyDict_GetItem(e->given_up, name->name) : NULL;
+    if (!reason)
+        return false;
+    Py_XSETREF(name->reason, Py_NewRef(reason));
+    name->state = NAME_FAILED;
+    return true;
+}
+
 int enc_refuse_cut(const struct enc *e, PyObject *v)
 {
     if (PyDict_GET_SIZE(e->cuts) == 0)

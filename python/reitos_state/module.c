@@ -24,6 +24,7 @@
 #include "span.h"
 #include "termination.h"
 #include "watch.h"
+#include "watchdog.h"
 
 static PyObject *make(const char *module, const char *cls, PyObject *globals)
 {
@@ -152,7 +153,10 @@ static int encode_all(struct enc *e, const struct wish *w)
 {
     if (e->omit_columns && PyObject_SetAttrString(e->handlers, "share_columns", Py_False) < 0)
         return -1;
-    if (enc_reserve_unions(e) < 0 || enc_run(e) < 0) {
+    watchdog_begin_walk();
+    bool has_failed = enc_reserve_unions(e) < 0 || enc_run(e) < 0;
+    watchdog_end_walk();
+    if (has_failed) {
         if (!w->met || PySet_GET_SIZE(w->met) == 0)
             return -1;
         PyErr_Clear();
@@ -203,6 +207,7 @@ static PyObject *encode_items(PyObject *items, const struct wish *w, PyObject *o
                     .streaming = given(options, "streaming"),
                     .rewritten = given_bytes(options, "rewritten"),
                     .lost = given(options, "lost"),
+                    .given_up = given(options, "refused"),
                     .patient = given(options, "patient") == Py_True,
                     .stop_fd = stop ? (int)PyLong_AsLong(stop) : -1};
     if (!globals || PyErr_Occurred() || (known && !(e.known = buffers_of(known))) ||
@@ -695,7 +700,7 @@ PyMODINIT_FUNC PyInit__state(void)
         Py_CLEAR(module);
     if (module && (call_entries_register(module) < 0 || call_recorder_register(module) < 0))
         Py_CLEAR(module);
-    if (module && sender_register(module) < 0)
+    if (module && (sender_register(module) < 0 || watchdog_register(module) < 0))
         Py_CLEAR(module);
     if (module && data_walk_register(module) < 0)
         Py_CLEAR(module);

@@ -25,6 +25,7 @@
 #include "memory_use.h"
 #include "sender_clone.h"
 #include "staging.h"
+#include "watchdog.h"
 #include "state/image.h"
 
 #define NAME "reitos-sender"                    /* as in proc/ksender.c */
@@ -218,9 +219,12 @@ static PyObject *await_sender(PyObject *self, PyObject *args)
     (void)self;
     if (!PyArg_ParseTuple(args, "i:await_sender", &stop.fd))
         return NULL;
-    while (current_phase() == SENDING) /* each of the thread's waits has a deadline */
+    while (current_phase() == SENDING) { /* each of the thread's waits has a deadline */
         if (poll(&stop, 1, 1) > 0)
             Py_RETURN_FALSE;
+        if (watchdog_check() < 0)
+            return NULL;
+    }
     Py_RETURN_TRUE;
 }
 

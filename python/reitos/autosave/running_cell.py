@@ -39,6 +39,7 @@ from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
 from reitos.autosave.schedule import Schedule
 from reitos.state.common.event import Event
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -480,7 +481,7 @@ class RunningCell:
         if self._exit is not None:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
                 sys.stdout.flush()
-        with self._cells.unfinished(self.count), self._cells.shielded(in_cell=True), self.execution.saving():
+        with self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving():
             try:
                 if frames is not None:
                     self.namespace[VARIABLE] = {"frames": frames, "where": where, "clocks": moments.now(),

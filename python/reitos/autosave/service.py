@@ -34,6 +34,7 @@ from reitos.ipython_api import UsageError
 from reitos.patching import Patch
 from reitos.state.common import continue_options
 from reitos.state.common.event_loop import runs_on
+from reitos.state.common.held_interrupts import interruptible
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -214,7 +215,8 @@ class Autosaver:
         if self._transcript:
             self._transcript.begin(str(self._request_part("header").get("msg_id", "")))
         if armed:
-            self._load(armed, _active)
+            with interruptible():
+                self._load(armed, _active)
         if self.observer:
             self.observer.on_cell_start(_active)
         if _step_hooks():  # the timer could not add ours while another hook runs
@@ -411,7 +413,7 @@ class Autosaver:
             raise UsageError(f"{text} If a cell was interrupted, run it again.")
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
-        self.failure = "interrupted while loading the savepoint"  # IPython discards KeyboardInterrupt here
+        self.failure = "interrupted while loading the savepoint"  # unless it gets to the end
         self._recovery.withdraw_notice()
         self._output = ContinuedOutput(self._publisher, self._notices, self._transcript,
                                        self._request_part("metadata"))

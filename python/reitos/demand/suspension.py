@@ -16,6 +16,7 @@ from reitos.autosave.savepoints import Autosave, find_named
 from reitos.demand.local_files import LocalFiles
 from reitos.demand.repeated_output import Digests
 from reitos.state.common import host_memory
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.idling.idle import Idle
@@ -61,7 +62,7 @@ class Suspension:
         if self._saver.due is not None:
             self._saver.context.copy().run(self._saver.save_due)
         if self._idle.context is not None:
-            with self._cells.shielded(in_cell=True):
+            with shielded(in_cell=True):
                 self._idle.compare(may_yield=False)
         self._flush()
 

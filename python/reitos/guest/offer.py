@@ -21,6 +21,7 @@ from reitos.autosave.merge.history import sources_up_to
 from reitos.autosave.savepoints import Autosave, find_all
 from reitos.ipython_api import UsageError
 from reitos.kernel.first_request import ACTS_ON_STATE, FirstRequest
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import counted, describe_time, plural
@@ -182,7 +183,7 @@ class Offer(FirstRequest):
             return
         if is_hidden(request) and not ACTS_ON_STATE.match(code):
             return
-        with self._cells.shielded():
+        with shielded():
             try:
                 if continued := command.parse(code):
                     self._prepare_to_continue(continued.version, request)
@@ -317,7 +318,7 @@ class Offer(FirstRequest):
         shell, cells = self._shell, self._cells
         ahead = shell.execution_count - cells.count  # IPython 9 counts a cell before it runs
         histories = shell.user_ns["_ih"], shell.history_manager.input_hist_raw
-        with cells.shielded(in_cell=True):
+        with shielded(in_cell=True):
             self._resume(shell.kernel.get_parent("shell"), cells.count)
             for inputs in histories:
                 inputs[cells.count:] = [cells.source]

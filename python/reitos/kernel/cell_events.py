@@ -18,6 +18,7 @@ from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.status_file import StatusFile
 from reitos.state.common.event_loop import runs_on
+from reitos.state.common.held_interrupts import interruptible
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell, Savepoint
@@ -138,9 +139,9 @@ class CellStart:
             self._changes.late.passive = only_reads
         if info.store_history and runs_on(self._loop):
             self._cells.record_start(changes_state=not only_reads)
-        self._cells.deliver_held_interrupt()
         if runs_on(self._loop):
-            self._recovery.load_kept(info.raw_cell)
+            with interruptible():
+                self._recovery.load_kept(info.raw_cell)
         if info.store_history:  # VS Code hides the output of its own requests
             self._notices.show_pending()
         self._cells.start_watching(info)

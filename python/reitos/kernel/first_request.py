@@ -11,6 +11,7 @@ from typing import Any
 from reitos.autosave.command import is_command
 from reitos.autosave.savepoints import Savepoints
 from reitos.kernel.status_file import StatusFile
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import coded, message
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import EDITOR_VARIABLE
@@ -47,7 +48,7 @@ class FirstRequest:
         if is_hidden(request) and not ACTS_ON_STATE.match(code):
             return
         self._is_past = True
-        with self._cells.shielded():
+        with shielded():
             try:
                 if self._recovery.deferred:
                     self._decide(code, request)

@@ -14,9 +14,11 @@ from typing import Any
 
 from reitos.autosave.service import Autosaver
 from reitos.kernel.cell_events import CellEnd, SaveScheduler
+from reitos.kernel.event_guard import EventGuard
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
 from reitos.patching import Patch
+from reitos.state.common import held_interrupts
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.timers import timers
 from reitos.state.daemon import sender
@@ -82,10 +84,13 @@ def keep_callbacks(shell: Any, loop: asyncio.AbstractEventLoop, cells: CellTrack
         try:
             return await _call(handler, args)
         finally:
+            if runs_on(loop):
+                guard.end_request()
             if runs_on(loop) and register() and cells.busy and not cells.silent:
                 cell_end.on_post_run_cell(None)
                 saver.due.error = None
 
+    guard = EventGuard(shell)
     register()
     _wrap([shell.kernel.shell_handlers], ["execute_request"], handle)
     FORKS.install(os.register_at_fork, after_in_child=unregister)
@@ -110,6 +115,8 @@ def follow_comms(kernel: Any, cells: CellTracker, scheduler: SaveScheduler) -> N
             return handler(*args)
         finally:
             cells.busy = busy
+            if not busy:
+                held_interrupts.take()  # it came after the notebook's code, and is not for the next cell
 
     _wrap([kernel.shell_handlers], COMM_REQUESTS, handle)
 

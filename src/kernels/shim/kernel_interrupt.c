@@ -1,6 +1,9 @@
 /* Delivers an interrupt to a kernel's process at a moment when it will not be lost. */
+#include <errno.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
 #include "base/log.h"
@@ -11,15 +14,32 @@
 #define SETTLE_MS 30
 
 struct kernel_interrupt {
-    int pending;          /* until the cell has started */
+    bool pending;         /* until the cell has started */
     int delivered;        /* during this cell */
     struct jmsg *request; /* a client's interrupt_request; or NULL */
     struct loop_timer *settle;
 };
 
+/* A cell may wait behind the previous one's save, and a signal could hit ipykernel between the two.
+ * So a file tells the save that it is to be abandoned (python/reitos/state/saving/watchdog.py). */
+static void set_pending(struct kernel *k, bool pending)
+{
+    if (k->interrupt->pending == pending)
+        return;
+    k->interrupt->pending = pending;
+    autofree char *path = xasprintf("%s/began.interrupt", k->files.dir);
+    if (!pending) {
+        IGNORE_RESULT(unlink(path)); /* it is absent if it could not be written */
+        return;
+    }
+    autofd int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (file < 0)
+        log_warn("interrupt waits for a save", "kernel", k->id, "reason", strerror(errno), NULL);
+}
+
 void kernel_interrupt_now(struct kernel *k)
 {
-    k->interrupt->pending = 0;
+    set_pending(k, false);
     k->interrupt->delivered = 1;
     if (!k->pid || !k->conn)
         return;
@@ -69,7 +89,8 @@ void kernel_interrupt_when_settled(struct kernel *k)
 void kernel_interrupt_cell_ended(struct kernel *k)
 {
     k->interrupt->settle = loop_timer_stop(k->interrupt->settle);
-    k->interrupt->pending = k->interrupt->delivered = 0;
+    set_pending(k, false);
+    k->interrupt->delivered = 0;
     autojmsg struct jmsg *asked = STEAL(k->interrupt->request);
     if (asked)
         kernel_transmit(k, asked);
@@ -77,7 +98,7 @@ void kernel_interrupt_cell_ended(struct kernel *k)
 
 void kernel_interrupt_when_started(struct kernel *k)
 {
-    k->interrupt->pending = 1;
+    set_pending(k, true);
     kernel_lease_thaw(k);
 }
 
@@ -96,7 +117,8 @@ void kernel_interrupt_new_cell(struct kernel *k)
 void kernel_interrupt_reset(struct kernel *k)
 {
     k->interrupt->settle = loop_timer_stop(k->interrupt->settle);
-    k->interrupt->pending = k->interrupt->delivered = 0;
+    set_pending(k, false);
+    k->interrupt->delivered = 0;
 }
 
 bool kernel_interrupt_pending(const struct kernel *k)

@@ -18,7 +18,7 @@ from lib_state import python  # noqa: E402
 from standin import Daemon  # noqa: E402
 from variations import quick_and_extended  # noqa: E402
 from zygoteshim import ZYGOTE, Shim  # noqa: E402
-from waiting import DEADLINE  # noqa: E402
+from waiting import DEADLINE, code_setting_timers  # noqa: E402
 
 PYTHON = str(REPO / "build/venv/bin/python")
 KINDS = ["fork", "plain", "spare", "misfit"]
@@ -231,11 +231,11 @@ def test_interrupt_during_a_save(daemon, start, tmp_path):
     """It is not lost on a cell that waits, and hits neither the save nor a later cell."""
     k = start()
     code, saving = blocking_module(tmp_path)
-    k.run(code)
+    k.run(code + "\n" + code_setting_timers(interrupted_save_s=DEADLINE))
     k.run("slow = Slow()")
     daemon.wait(saving.exists)
     # else ipykernel itself may abort the next cell, which a shim never lets it do
-    waiting = k.client.execute("del slow\nimport time; time.sleep(20)", stop_on_error=False)
+    waiting = k.client.execute("import time; time.sleep(20)", stop_on_error=False)
     time.sleep(0.2)  # nothing shows that a blocked kernel has received a request
     os.kill(k.pid, signal.SIGINT)
     saving.unlink()

@@ -13,7 +13,6 @@ import inspect
 import re
 from collections.abc import Callable
 
-
 from reitos.autosave.merge import history, markers, no_effect
 from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.history import Cells, History, Opening
@@ -22,6 +21,7 @@ from reitos.autosave.merge.process import ProcessMerge
 from reitos.autosave.merge.stored import Stored
 from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
 from reitos.state.common import losses
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import message
 from reitos.state.common.record import Savepoint, text_of
 from reitos.state.common.reflection import ABSENT
@@ -105,7 +105,7 @@ class LaterChanges:
         source = self._request.source() if self._verb else cells.source
         record, seq = Savepoint(source, cells.began, cells.count, self._shell), queue.seq
         try:
-            with cells.unfinished(), cells.shielded(in_cell=True):
+            with cells.unfinished(), shielded(in_cell=True):
                 checkout.background.compare(cell=record)
                 if self._verb and queue.seq == seq:
                     saver.save(record)

@@ -104,6 +104,7 @@ TEXTS = {
     "undo-unsaved": "Nothing was undone, because the current variables are not saved (see `%reitos status`). To discard them, run `%reitos checkout head`.",
     "undone": "Undid cell [{count}]: {source}\nReverted variables: {names}. To redo it, run `%reitos checkout {version}`.",
     "variable-damaged": "{name} is DAMAGED on disk and was restored with wrong values: {why}. Create it again or check out an earlier version.",
+    "variable-given-up": "Not saved: {name}, because {why}. A crash would lose it.",
     "variable-in-other-history": "{name} is in {history}: run `%reitos checkout {version}` to restore that state.",
     "variable-in-other-run": "{name} is in version {version} of this notebook, from another run of its kernel: run `%reitos checkout {version}` to restore that state.",
     "variable-late": "{name} had not been loaded yet and is available now: run the cell again.",

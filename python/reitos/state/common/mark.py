@@ -91,9 +91,12 @@ class Mark:
         self.memory = self.before = None
         self.deaths, text = [], ""
         self.path = path
+        self.interrupt_file = path + ".interrupt" if path else ""  # see shim/kernel_interrupt.c
         if not path:
             return
         self.set_deferred(False)
+        with contextlib.suppress(FileNotFoundError):  # only a shim that has crashed leaves it
+            os.unlink(self.interrupt_file)
         with contextlib.suppress(OSError, ValueError), open(path + ".old", "rb") as f:
             f.seek(self.REQUEST)
             data = f.read()

@@ -13,6 +13,7 @@ state_files = files(
   'former_value.py',
   'generated_code.py',
   'heap.py',
+  'held_interrupts.py',
   'host_memory.py',
   'ignored_paths.py',
   'lazy_imports.py',

@@ -30,6 +30,12 @@ class Timers:
     slow_reducer_s: float = 1  # from here on it is called when the kernel is idle, not after each cell
     slow_reducer_max_s: float = 5  # from here on it is not called again, because a request would wait for it
 
+    # A save that does not end (saving/watchdog.py).
+    stalled_save_s: float = 30  # on one object, after which its variable is given up
+    growing_save_mib: float = 2048  # by which one variable may always grow the process
+    given_up_s: float = 60  # until such a variable is tried again
+    interrupted_save_s: float = 1  # in which an interrupted save may still finish
+
     # The savepoint before a GPU cell is paused (autosave/before_pause.py).
     pause_unsaved_min_s: float = 1  # less work is not worth another cell's wait
     pause_cost_max_s: float = 0.25  # expected, of the save, for which another cell waits

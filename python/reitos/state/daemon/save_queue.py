@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import time
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from reitos.cgroup import memory_limit
@@ -19,6 +20,7 @@ from reitos.state.daemon.link import PAUSE_S, WELCOME_S, Link
 UNREACHABLE = "the daemon was unreachable"
 HANDOVER_S = 60
 CAPACITY_WAIT_S = 30  # for a daemon that does not keep up
+INTERRUPT_POLL_S = 1  # during that wait
 WAITING_MAX = 64  # saves
 MEMORY_SHARE = 0.05  # of the memory limit, for the images of waiting saves
 SMALL_BYTES = 64 << 20  # a larger image is not kept once the daemon has it
@@ -162,7 +164,7 @@ class SaveQueue:
             time.sleep(PAUSE_S)
         return False
 
-    def wait_for_capacity(self, extra: int = 0) -> bool:
+    def wait_for_capacity(self, extra: int = 0, is_interrupted: Callable[[], bool] = bool) -> bool:
         """Waits until one more save fits, or drops the oldest while there is no daemon.
 
         extra: bytes allowed beyond the limit, so that a small or final save need not wait for a large one.
@@ -174,9 +176,12 @@ class SaveQueue:
                 self.drop(next(iter(self.waiting)), UNREACHABLE)
                 continue
             try:
-                if link.stalled or not link.channel.wait(deadline - time.monotonic()):
-                    link.stalled = True
+                if link.stalled:
                     return False
+                if not link.channel.wait(min(deadline - time.monotonic(), INTERRUPT_POLL_S)):
+                    link.stalled = time.monotonic() >= deadline
+                    if link.stalled or is_interrupted():
+                        return False
             except Closed as error:
                 link.lose(str(error))
                 continue

@@ -97,7 +97,7 @@ def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
         state, setter = (state, setter, extra), set_with_attributes
     if kind := save.unverified.get(id(type(v))):
         state, setter = native_types.complete(v, str(save.variable), kind, state, setter or set_state)
-    rest = list(items or ())
+    rest = [item for item in items or ()]  # noqa: C416 - list() would keep the watchdog from an endless iterator
     count = len(rest)
     for key, value in pairs or ():
         rest += key, value

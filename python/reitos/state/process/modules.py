@@ -34,7 +34,7 @@ import types
 import zlib
 from io import open  # the notebook may wrap the builtin one
 
-from reitos import adapters, import_hooks
+from reitos import _state, adapters, import_hooks
 from reitos.state.common import generated_code, losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
@@ -52,7 +52,7 @@ from reitos.state.process import (
     traits,
 )
 
-SIGNALS = [int(n) for n in signal.valid_signals() if n != signal.SIGINT]
+SIGNALS = [int(n) for n in signal.valid_signals() if n not in (signal.SIGINT, _state.WATCHDOG_SIGNAL)]
 LOGGER, SIGNAL, MAGIC, FIGURE = " of logger ", "handler of signal ", " magic ", "pyplot's figure "
 COMM, OPTION, COLORS = "open comm", "option ", "colormap "  # older images have one entry, "open comms"
 MADE, REGISTRY, KEY = "module made by the notebook: ", "registry ", "key "

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import re
 import sys
 import traceback
@@ -11,16 +10,12 @@ from typing import Any
 
 from reitos.analysis.mentions import mentions
 from reitos.analysis.source import compiled
-from reitos.patching import Patch
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.pytorch import displaced
-from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import OUTPUT, Changes, reached
 from reitos.state.saving.image_writer import collect
-
-INTERRUPTION = Patch("shell.ast_transformers",
-                     "Once: stops a cell that was interrupted while its tensors returned to their GPU.")
 
 
 def describe_waiting() -> list[str]:
@@ -51,17 +46,6 @@ def describe_unused_gpu(namespace: dict[str, Any]) -> list[str]:
             "it again, and move your model."]
 
 
-class _Interruption(ast.NodeTransformer):
-    """Ends the next cell before it starts, because IPython discards an interrupt in its event handlers."""
-
-    def __init__(self, transformers: list[ast.NodeTransformer]) -> None:
-        self._transformers = transformers
-
-    def visit(self, node: ast.AST) -> ast.AST:
-        self._transformers.remove(self)
-        return ast.parse("raise KeyboardInterrupt")
-
-
 def may_use(shell: Any, changes: Changes, source: str, only_waiting: bool = False) -> bool:
     """Whether a cell may use a GPU tensor that is on the host."""
     if all(line.startswith("%reitos") for line in source.strip().splitlines()):
@@ -77,16 +61,12 @@ def may_use(shell: Any, changes: Changes, source: str, only_waiting: bool = Fals
     return displaced.holds_displaced(map(variables.get, names), shell.user_ns, only_waiting) is not False
 
 
-def before_cell(shell: Any, changes: Changes, cells: CellTracker, notices: Notices, source: str) -> None:
+def before_cell(shell: Any, changes: Changes, notices: Notices, source: str) -> None:
     """Tries to move the waiting tensors if the cell may use one. Other cells never wait for the GPU."""
     if not displaced.waiting() or not may_use(shell, changes, source, only_waiting=True):
         return
-    try:
-        with cells.shielded(in_cell=True):
-            displaced.move_home(shell.user_ns)
-    except KeyboardInterrupt:
-        INTERRUPTION.install(shell.ast_transformers.append, _Interruption(shell.ast_transformers))
-        return
+    with shielded(in_cell=True):
+        displaced.move_home(shell.user_ns)
     if left := describe_waiting():
         notices.tell(left[0], loud=True)
     else:

@@ -16,6 +16,7 @@ from reitos import _state, gate
 from reitos.state.common import losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.event import Event
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.mark import Mark
 from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
@@ -463,7 +464,7 @@ class Recovery:
             return
         pause = SLICE_PAUSE_S
         if not self._cells.busy and self._saver.due is None:
-            with self._cells.shielded():
+            with shielded():
                 try:
                     late.some()
                 except BaseException:
@@ -503,7 +504,7 @@ class Recovery:
             self._cells.watch.restored(name, self._shell.user_ns[name])
             if self.restored is not None:
                 self.restored.report[name] = "exact", None
-        placement.before_cell(self._shell, self._changes, self._cells, self._notices, code)
+        placement.before_cell(self._shell, self._changes, self._notices, code)
 
     def on_recomputed(self, names: list[str], cells: list[int], verdicts: dict[str, str]) -> None:
         for name in names:

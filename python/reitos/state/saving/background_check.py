@@ -13,6 +13,7 @@ from typing import Any
 
 from reitos import gate
 from reitos.state.common.event_loop import wakeup_fd
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Background
 from reitos.state.common.timers import timers
@@ -69,7 +70,7 @@ class BackgroundCheck:
         """For a kernel that is stopping. Requests do not interrupt it."""
         saver = self._saver
         if saver.last is not None and not (saver.off or self._cells.busy):
-            with self._cells.shielded():
+            with shielded():
                 saver.context.copy().run(self.compare, False, Background(saver.last, set()))
 
     def _schedule(self) -> None:
@@ -96,7 +97,7 @@ class BackgroundCheck:
         if not self._link.mine() or self._link.refused or self._saver.off or self._saver.last is None:
             return
         if self._can_compare():
-            with self._cells.shielded():
+            with shielded():
                 try:
                     gate.set_save_pending(True)  # a release in mid-comparison would make it queue
                     with device_memory.queueing(False):
@@ -134,8 +135,10 @@ class BackgroundCheck:
         image, whole, started = memory_file("state"), self._changes.whole, time.monotonic()
         stop = wakeup_fd(self._loop) if cell is None and may_yield else None
         sent = False
+        # A loop with signal handlers wakes up for every signal, so a tick would look like a request.
+        may_tick = stop is None or not getattr(self._loop, "_signal_handlers", None)
         try:
-            with device_barrier.passed():
+            with self._changes.watchdog.watching(may_tick), device_barrier.passed():
                 changed = self._changes.look(*saver.captured(), image, stop, process)
             if changed:
                 saver.send(cell or Background(saver.last, changed), image, whole, None, started)

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import _signal  # type: ignore[import-not-found,unused-ignore]  # signal's wrappers are slow
 import contextlib
-import os
-import signal
-import threading
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,8 +13,6 @@ from reitos.state.process import native_settings, patches, settings, shell_state
 from reitos.state.saving.effects import Watch
 
 NO_CELLS = 0, -1, ""
-INTERRUPT_CARRY_S = 0.1  # an interrupt during a save applies to a cell that starts this soon after it
-INTERRUPT_DELAY_S = 0.03  # ipykernel loses an interrupt that arrives just before the cell's own code
 
 
 class CellTracker:
@@ -35,7 +28,6 @@ class CellTracker:
         self.busy = False  # a request is executing
         self.silent = False  # it has fired no pre_run_cell
         self._undurable = NO_CELLS  # first and last cell that no version is known to have; the last's source
-        self._interrupted: float | None = None
 
     def adopt_lost_cells(self) -> tuple[int, int, str] | None:
         """Returns (first, last, source of the last) of the cells that were running or not durable when the
@@ -73,27 +65,6 @@ class CellTracker:
         finally:
             self._shell.execution_count = after
 
-    @contextlib.contextmanager
-    def shielded(self, in_cell: bool = False) -> Iterator[None]:
-        """Holds back interrupts. One that arrives applies to the next cell, if that is already waiting.
-
-        in_cell: it is delivered to the running cell instead.
-        """
-        handler = _signal.getsignal(signal.SIGINT)
-        if handler is None or threading.current_thread() is not threading.main_thread():
-            yield
-            return
-        arrived: list[int] = []
-        _signal.signal(signal.SIGINT, lambda number, frame: arrived.append(number))
-        try:
-            yield
-        finally:
-            _signal.signal(signal.SIGINT, handler)
-            if arrived and in_cell:
-                signal.raise_signal(signal.SIGINT)
-            elif arrived:
-                self._interrupted = time.monotonic()
-
     def has_undurable_cells(self) -> bool:
         first, last, _ = self._undurable
         return first <= last
@@ -104,11 +75,6 @@ class CellTracker:
             first = self._undurable[0] if self.has_undurable_cells() else self.count
             self._undurable = first, self.count, self.source
         self._mark.set_cell(self.count, *self._undurable)
-
-    def deliver_held_interrupt(self) -> None:
-        if self._interrupted is not None and time.monotonic() - self._interrupted < INTERRUPT_CARRY_S:
-            threading.Timer(INTERRUPT_DELAY_S, os.kill, (os.getpid(), signal.SIGINT)).start()
-        self._interrupted = None
 
     def start_watching(self, info: Any) -> None:
         self._code = getattr(info, "transformed_cell", None) or info.raw_cell

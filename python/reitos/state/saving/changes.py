@@ -7,6 +7,7 @@ apart since what it used. All other names are left out of the image, as they wer
 proof: until look() has compared everything, a state is provisional.
 """
 
+import contextlib
 import functools
 import re
 import sys
@@ -22,6 +23,7 @@ from reitos.state.objects import placeholders
 from reitos.state.process import library_state, modules, secret_values
 from reitos.state.pytorch import device_memory
 from reitos.state.saving.time_budget import Costs, SaveTooSlow
+from reitos.state.saving.watchdog import Watchdog
 
 ROUNDS = 4
 FAILED_READS_MAX = 8  # of device memory in one save; each makes it start again
@@ -89,6 +91,7 @@ class Changes:
         self.buffers = _state.buffers(watch)
         self.slow = {}     # objects whose reducers took long: save() leaves them to look(), or to lineage
         self.costs = Costs()
+        self.watchdog = Watchdog()
         self.sizes = {}  # bytes of the large names, as last encoded
         self.changed_buffers = {}  # only while encoding; see enc_changed_buffers()
         self.altered = set()  # large names that a delta has changed; oversized.py clears it
@@ -215,20 +218,23 @@ class Changes:
 
     def encode(self, names, ambient, fd, only, check, stop=None, patient=False, seconds=None):
         """(report or None, info, names that are needed too)"""
-        attempt = functools.partial(self.encode_once, names, ambient, fd, only, check, stop, patient, seconds)
-        for _ in range(FAILED_READS_MAX):
-            slow = self.slow.copy()
-            try:
-                return attempt()
-            except device_memory.ReadFailed:
-                self.slow = slow  # as in encode_within()
-        return attempt()
+        slow = self.slow.copy()
 
-    def encode_once(self, names, ambient, fd, only, check, stop, patient, seconds):
+        def attempt(refused):
+            self.slow = slow.copy()  # as in encode_within()
+            return self.encode_once(names, ambient, fd, only, check, stop, patient, seconds, refused)
+
+        for _ in range(FAILED_READS_MAX):
+            with contextlib.suppress(device_memory.ReadFailed):
+                return self.watchdog.run(attempt, names)
+        return self.watchdog.run(attempt, names)
+
+    def encode_once(self, names, ambient, fd, only, check, stop, patient, seconds, refused):
         info, more, self.just_lost = {}, set(), {}
         concealer = secret_values.Concealer(self.namespace)
 
         def go():
+            self.watchdog.raise_if_stopped()
             self.note_sizes(info, options["sizes"])
             if only is not None:
                 more.update(self.stale(info, only))
@@ -237,7 +243,7 @@ class Changes:
         options = {"globals": self.namespace, "ambient": ambient, "buffers": self.buffers, "info": info,
                    "met": more, "only": only, "check": go, "slow": self.slow, "patient": patient,
                    "lost": self.just_lost, "secrets": concealer.option(), "sizes": {},
-                   "changed": self.changed_buffers,
+                   "changed": self.changed_buffers, "refused": refused,
                    "slow_limits": (timers.slow_reducer_s, timers.slow_reducer_max_s)}
         if self.streaming is not None:
             options["streaming"] = self.streaming
@@ -254,6 +260,7 @@ class Changes:
                 report = _state.encode(names, fd, options)
             self.costs.record(names, info.keys(), costs)
             if report is not None:
+                self.watchdog.note_saved(report)
                 concealer.commit(info)
                 self.note_hidden(hidden, names, info)
             return report, info, more

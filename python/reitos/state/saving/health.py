@@ -152,9 +152,13 @@ class Health:
         return self._is_visible and self._cells.busy and not self._cells.silent
 
     def _report_obstacle(self, why: str) -> None:
-        if why not in self._obstacles:
-            self._obstacles.add(why)
-            self._report(message("cannot-save", why=why))
+        self.report_once(message("cannot-save", why=why))
+
+    def report_once(self, text: str) -> None:
+        """Shows a warning, unless it has been shown since the last cell was saved."""
+        if text not in self._obstacles:
+            self._obstacles.add(text)
+            self._report(text)
 
     def _report(self, text: str) -> None:
         if self._is_script:

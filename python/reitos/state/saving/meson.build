@@ -17,6 +17,7 @@ state_files = files(
   'stranded.py',
   'time_budget.py',
   'unsaved.py',
+  'watchdog.py',
   'weight_files.py',
 )
 foreach f : state_files

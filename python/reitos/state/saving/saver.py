@@ -18,6 +18,7 @@ from reitos.analysis.source import compiled
 from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on, wakeup_fd
+from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -81,6 +82,9 @@ class Saver:
         self.version_captured: Event[[]] = Event()  # any capture other than an autosave
         self.savepoint_requested: Event[[]] = Event()  # before savepoint() captures anything
         self.status_changed: Event[[]] = Event()
+        changes.watchdog.connect(mark.interrupt_file, lambda: self.stopping or self.streaming.is_final,
+                                 notices.log)
+        changes.watchdog.gave_up.subscribe(self.health.report_once)
         queue.dropped.subscribe(changes.forget)
         queue.failed.subscribe(self._on_failure)
         queue.became_durable.subscribe(self._on_durable)
@@ -168,7 +172,7 @@ class Saver:
         if cell is None or not can_save:
             gate.set_save_pending(False)
             return
-        with self._cells.shielded():
+        with shielded():
             try:
                 self._let_reply_go()
                 attempt = self._save_until_request if until_request else self._save_unless_deferrable
@@ -262,7 +266,8 @@ class Saver:
 
     def save(self, cell: Any, max_bytes: int | None = None, budget: TimeBudget | None = None) -> bool:
         """Returns False, having done nothing, if `max_bytes` or more have changed or it was abandoned."""
-        if not self._queue.wait_for_capacity(self.coalescer.size if max_bytes or self.stopping else 0):
+        extra_bytes = self.coalescer.size if max_bytes or self.stopping else 0
+        if not self._queue.wait_for_capacity(extra_bytes, self._changes.watchdog.is_interrupted):
             self._queue.record_failure(cell, STALLED)
             return True
         if device_barrier.wait() is Outcome.CAPTURING:
@@ -278,11 +283,12 @@ class Saver:
         if cell.autosave:  # the kernel may not be idle for hours, and the cell's schedule bounds the cost
             self._changes.forget_slow()
         try:
-            variables, process = self.captured()
-            cell.names = self._cells.watch.fields(process)
-            with device_memory.omitting(omits_gpu), device_barrier.passed():
-                looked = self._changes.save(variables, process, image, self._code_since_last_save(),
-                                            None if whole else max_bytes, None if whole else budget)
+            with self._changes.watchdog.watching():
+                variables, process = self.captured()
+                cell.names = self._cells.watch.fields(process)
+                with device_memory.omitting(omits_gpu), device_barrier.passed():
+                    looked = self._changes.save(variables, process, image, self._code_since_last_save(),
+                                                None if whole else max_bytes, None if whole else budget)
             cell.unchanged = cell.done and self._changes.unchanged
             self.send(cell, image, whole, looked, started)
         except SaveTooLarge as error:
@@ -352,7 +358,7 @@ class Saver:
         queue.catch_up()
         seq, failures = queue.seq + 1, queue.failures
         self.state.note_code(cells.source)
-        with cells.unfinished(), cells.shielded(in_cell=cells.busy):
+        with cells.unfinished(), shielded(in_cell=cells.busy):
             self.save(cells.savepoint_record())
         if wait and not queue.wait_until_durable(seq, wait):
             raise RuntimeError("the version is not durable yet: the daemon does not answer")

@@ -15,6 +15,7 @@ from reitos.state.common.restored import abridged, internal_cause, missing_of, s
 from reitos.state.objects.placeholders import Vital
 from reitos.state.process import secret_values
 from reitos.state.pytorch.device_memory import DESTROYED
+from reitos.state.saving import watchdog
 from reitos.state.saving.changes import Changes
 
 POSTPONED = "left for when the kernel is idle"  # ends the reason for a slow object that is saved in a moment
@@ -59,7 +60,7 @@ class UnsavedNotice:
                        for path, why in parts.items() if type(why) is Vital and name in self._shell.user_ns)
         self._reported &= missing.keys()
         new = [name for name, why in missing.items()
-               if name not in self._reported and not why.endswith(POSTPONED)]
+               if name not in self._reported and not why.endswith((POSTPONED, *watchdog.REASONS))]
         if not new or self._request is None:
             return
         known = {recurring_cause(name, missing[name]) for name in self._reported} - {None}
