@@ -7,11 +7,9 @@
 #include "base/alloc.h"
 #include "base/sys.h"
 #include "wire/httpc_own.h"
+#include "wire/sigv4.h"
 
-/* Earlier releases sign neither x-amz-* headers nor the hash that x-amz-content-sha256 gives. */
-#define SIGNING_VERSION 0x075700
 /* By number, because the headers of the build may be older than the library that is loaded. */
-#define OPTION_AWS_SIGV4 ((CURLoption)10305)
 #define OPTION_UPLOAD_BUFFERSIZE ((CURLoption)280)
 #define TRANSFER_BYTES (512L << 10)
 #define POLL_MS 100
@@ -25,12 +23,6 @@ int httpc_session_open(struct httpc_session **ret, struct err *e)
     int rc = curl_load(e);
     if (rc < 0)
         return rc;
-    const curl_version_info_data *library = curl.version_info(CURLVERSION_FIRST);
-    if (library->version_num < SIGNING_VERSION)
-        return err_set(e, ERR_UNSUPPORTED,
-                       "libcurl %s cannot sign S3 requests; install libcurl 7.87 or later, or "
-                       "REITOS's wheel, which includes it",
-                       library->version);
     CURLM *multi = curl.multi_init();
     if (!multi)
         return err_set(e, ERR_MEMORY, "out of memory for an HTTP request");
@@ -58,14 +50,22 @@ static curl_socket_t open_socket(void *arg, curlsocktype purpose, struct curl_so
     return socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
 }
 
-static int set_options(CURL *c, const struct httpc_signed *q, struct httpc_response *r,
-                       struct err *e)
+static int prepare_signed(struct httpc_easy *h, const struct httpc_signed *q, struct err *e)
 {
-    autofree char *scope = xasprintf("aws:amz:%s:%s", q->region, q->service);
-    if (curl.easy_setopt(c, OPTION_AWS_SIGV4, scope) != CURLE_OK)
-        return err_set(e, ERR_UNSUPPORTED, "this libcurl was built without AWS signatures");
-    curl.easy_setopt(c, CURLOPT_USERNAME, q->key_id);
-    curl.easy_setopt(c, CURLOPT_PASSWORD, q->secret);
+    struct sigv4 signature = sigv4_sign(q, sys.wall_us());
+    const char *headers[SIGV4_HEADERS_MAX + 4] = {signature.host, signature.date,
+                                                  signature.authorization};
+    for (size_t i = 0; q->request.headers[i]; i++)
+        headers[3 + i] = q->request.headers[i];
+    struct httpc_request request = q->request;
+    request.headers = headers;
+    int rc = httpc_prepare(h, &request, 0, e);
+    sigv4_free(&signature);
+    return rc;
+}
+
+static void set_options(CURL *c, struct httpc_response *r)
+{
     curl.easy_setopt(c, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
     curl.easy_setopt(c, CURLOPT_OPENSOCKETFUNCTION, open_socket);
     curl.easy_setopt(c, CURLOPT_BUFFERSIZE, TRANSFER_BYTES);
@@ -73,7 +73,6 @@ static int set_options(CURL *c, const struct httpc_signed *q, struct httpc_respo
     curl.easy_setopt(c, CURLOPT_WRITEDATA, &r->body);
     curl.easy_setopt(c, CURLOPT_HEADERFUNCTION, on_bytes);
     curl.easy_setopt(c, CURLOPT_HEADERDATA, &r->headers);
-    return 0;
 }
 
 static uint64_t count_bytes(CURL *c, const struct httpc_response *r)
@@ -123,15 +122,14 @@ int httpc_session_call(struct httpc_session *s, const struct httpc_signed *q,
     buf_clear(&r->body);
     buf_clear(&r->headers);
     r->status = 0;
-    int rc = httpc_prepare(&h, &q->request, 0, e);
+    int rc = prepare_signed(&h, q, e);
     if (rc < 0)
         return rc;
-    /* libcurl 7.88 signs a header that it is told to leave out. Besides, with "Expect" a server can
-     * refuse a large body before it is sent. */
+    /* With "Expect", which other requests leave out, a server can refuse a large body early. */
     assert(!strcmp(h.headers->data, "Expect:"));
     curl.easy_setopt(h.curl, CURLOPT_HTTPHEADER, h.headers->next);
-    rc = set_options(h.curl, q, r, e);
-    if (rc == 0 && curl.multi_add_handle(s->multi, h.curl) != CURLM_OK)
+    set_options(h.curl, r);
+    if (curl.multi_add_handle(s->multi, h.curl) != CURLM_OK)
         rc = err_set(e, ERR_MEMORY, "out of memory for an HTTP request");
     if (rc == 0) {
         CURLcode result = transfer(s->multi, h.curl, q, r);

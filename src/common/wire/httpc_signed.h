@@ -1,4 +1,4 @@
-/* Blocking HTTP requests that libcurl signs with AWS Signature Version 4, on a connection that is
+/* Blocking HTTP requests that are signed with AWS Signature Version 4, on a connection that is
  * kept open. A session belongs to one thread at a time.
  */
 #ifndef REITOS_WIRE_HTTPC_SIGNED_H
@@ -11,8 +11,8 @@
 #define HTTPC_STALL_US 20000000 /* without a byte in either direction */
 
 struct httpc_signed {
-    /* libcurl before 8.3 signs the path and query as they are, so both must be in canonical form.
-     * `max_body` is ignored. */
+    /* The path and query are signed as they are, so both must be in canonical form. The headers
+     * include x-amz-content-sha256. `max_body` is ignored. */
     struct httpc_request request;
     const char *service, *region, *key_id, *secret;
     /* Called at least ten times a second. Returns false to cancel. */
@@ -21,7 +21,7 @@ struct httpc_signed {
 };
 
 struct httpc_session;
-/* ERR_UNSUPPORTED: libcurl is missing or cannot sign. */
+/* ERR_UNSUPPORTED: libcurl is missing. */
 int httpc_session_open(struct httpc_session **ret, struct err *e) WARN_UNUSED;
 void httpc_session_close(struct httpc_session *s); /* NULL-safe */
 /* Replaces the contents of `r`, whose buffers the caller has initialized. Errors are those of

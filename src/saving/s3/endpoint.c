@@ -90,7 +90,7 @@ char *endpoint_server(const struct endpoint *p)
                      strncmp(p->region, "cn-", 3) == 0 ? ".cn" : "");
 }
 
-/* This is the canonical encoding, which every libcurl signs alike. */
+/* This is the canonical encoding, which the signature requires. */
 static void add_encoded(struct buf *url, const char *text, const char *plain)
 {
     for (; *text; text++) {
