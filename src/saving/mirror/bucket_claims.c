@@ -68,7 +68,7 @@ static int read_claim(const struct claims *c, const struct file *f, struct claim
     ret->state = rc < 0 ? UNCLAIMED : parse_state(buf_str(&r.body), f);
     if (!c->has_conditions)
         return 0;
-    ret->condition = rc < 0 ? xstrdup(S3_IF_ABSENT) : s3_if_unchanged(&r);
+    ret->condition = rc < 0 ? xstrdup(S3_IF_ABSENT) : s3_if_unchanged(c->client, &r);
     return ret->condition ? 0 : err_set(e, ERR_PROTOCOL, "the S3 server gave an object no ETag");
 }
 

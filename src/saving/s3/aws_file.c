@@ -6,10 +6,14 @@
 #include "base/alloc.h"
 #include "base/formats/text.h"
 
+#define CONTINUED_MAX 16384 /* bytes of a value on several lines */
+
 struct parser {
     json_t *sections, *section;
     char *parent; /* the last setting, if it had no value */
     size_t parent_indent;
+    char *last; /* the last setting of the section */
+    size_t last_indent;
 };
 
 static bool read_heading(struct parser *p, const char *line)
@@ -26,6 +30,7 @@ static bool read_heading(struct parser *p, const char *line)
         json_object_set_new_nocheck(p->sections, name, json_object());
     p->section = json_object_get(p->sections, name);
     free(STEAL(p->parent));
+    free(STEAL(p->last));
     return true;
 }
 
@@ -58,11 +63,47 @@ static bool read_setting(struct parser *p, const char *line, size_t indent)
         free(STEAL(p->parent));
     autofree char *key = p->parent ? xasprintf("%s.%s", p->parent, name) : xstrdup(name);
     json_object_set_new_nocheck(p->section, key, json_stringn_nocheck(value.data, value.len));
+    free(p->last);
+    p->last = STEAL(key);
+    p->last_indent = indent;
     if (!p->parent && !value.len) {
         p->parent = STEAL(name);
         p->parent_indent = indent;
     }
     return true;
+}
+
+/* The AWS CLI takes any deeper line for a continuation. Of the values that are used, only a command
+ * can span lines, so elsewhere a setting that was indented by mistake remains a setting. */
+static bool is_continuation(const struct parser *p, const char *line, size_t indent)
+{
+    if (!p->last || indent <= p->last_indent)
+        return false;
+    if (!strcmp(p->last, "credential_process"))
+        return true;
+    size_t len = strcspn(line, "=:");
+    return !len || !line[len];
+}
+
+/* Returns false if the value becomes too long. */
+static bool continue_value(struct parser *p, const char *line)
+{
+    const char *start = json_get_str(p->section, p->last, "");
+    autofree char *value = xasprintf("%s%s%s", start, *start ? " " : "", line);
+    json_object_set_new_nocheck(p->section, p->last, json_string_nocheck(value));
+    return strlen(value) <= CONTINUED_MAX;
+}
+
+static void inherit_defaults(json_t *sections)
+{
+    json_t *defaults = json_object_get(sections, "DEFAULT"), *section;
+    const char *name;
+    if (!defaults)
+        return;
+    json_object_foreach(sections, name, section)
+    {
+        json_object_update_missing(section, defaults);
+    }
 }
 
 static bool read_line(struct parser *p, struct slice raw)
@@ -75,7 +116,10 @@ static bool read_line(struct parser *p, struct slice raw)
         return true;
     if (*line == '[')
         return read_heading(p, line);
-    return read_setting(p, line, (size_t)((const char *)trimmed.data - (const char *)raw.data));
+    size_t indent = (size_t)((const char *)trimmed.data - (const char *)raw.data);
+    if (!is_continuation(p, line, indent))
+        return read_setting(p, line, indent);
+    return continue_value(p, line);
 }
 
 int aws_file_parse(struct slice bytes, json_t **ret, struct err *e)
@@ -93,6 +137,8 @@ int aws_file_parse(struct slice bytes, json_t **ret, struct err *e)
             rc = err_set(e, ERR_CONFIG, "line %d is neither [PROFILE] nor NAME = VALUE below one",
                          number);
     free(p.parent);
+    free(p.last);
+    inherit_defaults(sections);
     if (rc == 0)
         *ret = STEAL(sections);
     return rc;

@@ -27,7 +27,7 @@
 
 struct s3 {
     char *bucket;
-    _Atomic bool is_cancelled;
+    _Atomic bool is_cancelled, needs_bare_etags;
     _Atomic int64_t progress_us;
     _Atomic int transfers;
 
@@ -83,6 +83,16 @@ void s3_cancel(struct s3 *c)
 int64_t s3_progress_us(const struct s3 *c)
 {
     return c->progress_us;
+}
+
+bool s3_needs_bare_etags(const struct s3 *c)
+{
+    return c->needs_bare_etags;
+}
+
+void s3_set_bare_etags(struct s3 *c, bool are_needed)
+{
+    c->needs_bare_etags = are_needed;
 }
 
 struct httpc_response s3_response(size_t max)
@@ -274,7 +284,7 @@ static int attempt_call(struct s3 *c, const struct s3_request *q, int number,
         c->transfers--;
         if (rc < 0)
             rc = report_transport(&a, number, rc, e);
-        else if ((rc = failure_of(r, q->root, &a.remedy, e)) < 0 && adapt(c, &a, r))
+        else if ((rc = failure_of(r, q->result, &a.keys, &a.remedy, e)) < 0 && adapt(c, &a, r))
             a.remedy = REMEDY_REPEAT;
     }
     *ret_repeats = a.remedy == REMEDY_REPEAT;

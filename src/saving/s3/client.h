@@ -11,7 +11,8 @@
  *   ERR_TIMEOUT      the server is unreachable, silent or failing
  *   ERR_GONE         after s3_cancel()
  *   ERR_FULL, ERR_DENIED, ERR_CONFIG, ERR_UNSUPPORTED, ERR_PROTOCOL, ERR_MEMORY
- * Messages name the bucket but not the object, so a lasting failure keeps its wording.
+ * Messages name the bucket but not the object, so a lasting failure keeps its wording. Only
+ * the server's own text, which follows S3_SERVER_SAYS, may vary.
  */
 #ifndef REITOS_S3_CLIENT_H
 #define REITOS_S3_CLIENT_H
@@ -20,6 +21,7 @@
 
 #include "wire/httpc.h"
 
+#define S3_SERVER_SAYS "; the server says: "
 #define S3_HEADERS_MAX 2
 #define S3_XML_MAX ((size_t)16 << 20)
 
@@ -29,7 +31,7 @@ struct s3_request {
     const char *const *query;            /* as for endpoint_url(); may be NULL */
     const char *headers[S3_HEADERS_MAX]; /* "Name: value"; each may be NULL */
     struct slice body;
-    const char *root; /* the XML element of a successful response; NULL if it has none */
+    const char *result; /* names for xml_result(); NULL if a successful response is not XML */
 };
 
 struct s3;
@@ -39,6 +41,9 @@ void s3_free(struct s3 *c);            /* no call may be running */
  * thread is inside OpenSSL when the process exits. */
 void s3_cancel(struct s3 *c);
 int64_t s3_progress_us(const struct s3 *c); /* monotonic; when bytes last moved */
+/* Whether If-Match must give an ETag without its quotes, as s3_probe_conditions() has found. */
+bool s3_needs_bare_etags(const struct s3 *c);
+void s3_set_bare_etags(struct s3 *c, bool are_needed);
 
 /* Empty, for a body of up to `max` bytes. It can be used for several calls. */
 struct httpc_response s3_response(size_t max);

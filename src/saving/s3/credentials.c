@@ -141,9 +141,11 @@ static int take_section(const struct profile *p, const json_t *section, struct c
                         struct err *e)
 {
     autofree char *source = xasprintf("the profile %s", p->name);
+    const char *token = profile_value(section, "aws_session_token");
+    if (!token) /* its older name, which some login tools still write */
+        token = profile_value(section, "aws_security_token");
     return take_keys(source, profile_value(section, "aws_access_key_id"),
-                     profile_value(section, "aws_secret_access_key"),
-                     profile_value(section, "aws_session_token"), ret, e);
+                     profile_value(section, "aws_secret_access_key"), token, ret, e);
 }
 
 /* Keys beside these settings belong to another identity than the one that the user means. */
@@ -159,9 +161,12 @@ static const char *find_unsupported(const struct profile *p)
 int credentials_load(const struct profile *p, struct credentials *ret, struct err *e)
 {
     const char *key_id = profile_variable("AWS_ACCESS_KEY_ID");
+    const char *token = profile_variable("AWS_SESSION_TOKEN");
+    if (!token)
+        token = profile_variable("AWS_SECURITY_TOKEN");
     if (key_id)
         return take_keys("the environment", key_id, profile_variable("AWS_SECRET_ACCESS_KEY"),
-                         profile_variable("AWS_SESSION_TOKEN"), ret, e);
+                         token, ret, e);
     const char *unsupported = find_unsupported(p);
     const char *command = profile_setting(p, NULL, "credential_process");
     if (unsupported && !command)

@@ -4,9 +4,13 @@
 
 #include "base/alloc.h"
 #include "base/formats/text.h"
+#include "base/formats/utf8.h"
+#include "s3/client.h"
 #include "s3/xml.h"
 
 #define CODE_MAX 48
+#define MESSAGE_MAX 500
+#define KEY_START 8 /* bytes by which a key is recognized, even if it is abridged */
 #define LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
 struct rule {
@@ -57,10 +61,49 @@ static const struct rule rules[] = {
 static char *read_code(const struct httpc_response *r)
 {
     struct xml_element error;
-    autofree char *code = xml_root(&r->body, "Error", &error) ? xml_text(&error, "Code") : NULL;
+    autofree char *code =
+        xml_root(&r->body, "Error", &error) ? xml_trimmed_text(&error, "Code") : NULL;
     if (!code || strlen(code) > CODE_MAX || code[strspn(code, LETTERS "256.")])
         return xstrdup("");
     return STEAL(code);
+}
+
+static bool has_key(const char *word, const struct credentials *keys)
+{
+    const char *values[] = {keys->key_id, keys->secret, keys->token};
+    for (size_t i = 0; i < COUNTOF(values); i++)
+        if (values[i] && memmem(word, strlen(word), values[i], strnlen(values[i], KEY_START)))
+            return true;
+    return false;
+}
+
+static bool is_printable(const char *word)
+{
+    for (const char *c = word; *c; c++)
+        if ((unsigned char)*c < ' ' || *c == 0x7f)
+            return false;
+    return utf8_valid(word, strlen(word));
+}
+
+/* Returns the server's explanation as one bounded line without keys. Heap; "" if there is none. */
+static char *read_message(const struct httpc_response *r, const struct credentials *keys)
+{
+    struct xml_element error;
+    if (!xml_root(&r->body, "Error", &error))
+        return xstrdup("");
+    autofree char *text = xml_trimmed_text(&error, "Message");
+    autobuf struct buf line = BUF_INIT(BUF_DEFAULT_MAX);
+    for (char *rest = text; rest;) {
+        const char *word = strsep(&rest, " ");
+        if (has_key(word, keys) || !is_printable(word))
+            word = "***";
+        if (line.len + strlen(word) > MESSAGE_MAX) {
+            buf_add(&line, "...");
+            break;
+        }
+        buf_add(&line, "%s%s", line.len ? " " : "", word);
+    }
+    return xstrdup(buf_str(&line));
 }
 
 /* A 404 without a code may come from a proxy, and must not look like a lost object. */
@@ -80,16 +123,21 @@ static struct rule find_rule(int status, const char *code)
                          "the server refused the request; check the endpoint and the region"};
 }
 
-int failure_of(const struct httpc_response *r, const char *root, enum remedy *ret_remedy,
-               struct err *e)
+int failure_of(const struct httpc_response *r, const char *result, const struct credentials *keys,
+               enum remedy *ret_remedy, struct err *e)
 {
     struct xml_element element;
-    if (r->status / 100 == 2 && (!root || xml_root(&r->body, root, &element)))
+    if (r->status / 100 == 2 && (!result || xml_result(&r->body, result, &element)))
         return 0;
     autofree char *code = read_code(r);
     struct rule rule = find_rule(r->status, code);
     *ret_remedy = rule.remedy;
-    return err_set(e, rule.error, "%s (HTTP %d%s%s)", rule.text, r->status, *code ? " " : "", code);
+    autofree char *message = read_message(r, keys);
+    if (strstr(message, "kms:") || !strncmp(code, "KMS.", 4))
+        rule.text = "the bucket's encryption key cannot be used; check its state and permissions";
+    autofree char *quote = *message ? xasprintf(S3_SERVER_SAYS "\"%s\"", message) : xstrdup("");
+    return err_set(e, rule.error, "%s (HTTP %d%s%s)%s", rule.text, r->status, *code ? " " : "",
+                   code, quote);
 }
 
 char *failure_region(const struct httpc_response *r)

@@ -1,11 +1,12 @@
-/* Classifies the response of an S3 server. Of its text, only the error code reaches a message,
- * because servers echo access keys and tokens in the rest. Pure functions; any thread.
+/* Classifies the response of an S3 server. Of its text, only the code and the message are kept.
+ * Servers echo access keys and tokens, so those are masked. Pure functions; any thread.
  */
 #ifndef REITOS_S3_FAILURE_H
 #define REITOS_S3_FAILURE_H
 
 #include <stdbool.h>
 
+#include "s3/credentials.h"
 #include "wire/httpc.h"
 
 enum remedy {
@@ -14,10 +15,9 @@ enum remedy {
     REMEDY_RENEW_KEYS /* and repeat, if there are new ones */
 };
 
-/* Returns 0, or an error of s3/client.h. `root` is the element that a successful response consists
- * of, or NULL if it is not XML. */
-int failure_of(const struct httpc_response *r, const char *root, enum remedy *ret_remedy,
-               struct err *e) WARN_UNUSED;
+/* Returns 0, or an error of s3/client.h. `result` and `keys` are those of the request. */
+int failure_of(const struct httpc_response *r, const char *result, const struct credentials *keys,
+               enum remedy *ret_remedy, struct err *e) WARN_UNUSED;
 /* The region that a refusal names as the bucket's. Heap, or NULL. */
 char *failure_region(const struct httpc_response *r);
 

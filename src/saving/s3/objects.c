@@ -2,12 +2,17 @@
 
 #include <inttypes.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/alloc.h"
 #include "base/formats/number.h"
 #include "s3/xml.h"
 
 #define PAGES_MAX 10000
+/* Any other document, such as a proxy's page, must not look like an empty listing. */
+#define OBJECT_LISTING "ListBucketResult|IsTruncated|KeyCount|MaxKeys|Contents"
+#define UPLOAD_LISTING "ListMultipartUploadsResult|IsTruncated|MaxUploads|Upload"
+#define OTHER_ETAG "\"00000000000000000000000000000000\""
 
 /* ---- listings ---- */
 
@@ -26,7 +31,7 @@ static int report_malformed(struct err *e)
 static int visit_item(const struct listing_walk *w, const struct xml_element *element,
                       struct err *e)
 {
-    autofree char *key = xml_text(element, "Key"), *size = xml_text(element, "Size");
+    autofree char *key = xml_text(element, "Key"), *size = xml_trimmed_text(element, "Size");
     autofree char *upload_id = xml_text(element, "UploadId");
     int64_t bytes = 0;
     if (!key || (xml_is(element, "Upload") ? !upload_id || !*upload_id : !size))
@@ -49,14 +54,16 @@ static int visit_page(struct listing_walk *w, const struct xml_element *page, co
         if (rc < 0)
             return rc;
     }
-    autofree char *is_truncated = xml_text(page, "IsTruncated");
-    if (is_truncated && !strcmp(is_truncated, "false"))
+    autofree char *is_truncated = xml_trimmed_text(page, "IsTruncated");
+    if (is_truncated && !strcasecmp(is_truncated, "false"))
         return 0;
     free(w->marker);
     free(w->upload_marker);
     w->marker = xml_text(page, marker_name);
     w->upload_marker = xml_text(page, "NextUploadIdMarker");
-    return w->marker && *w->marker ? 1 : report_malformed(e);
+    if (w->marker && *w->marker)
+        return 1;
+    return is_truncated && *is_truncated ? report_malformed(e) : 0; /* the flag is optional */
 }
 
 static int list_page(struct s3 *c, struct listing_walk *w, bool of_uploads, struct err *e)
@@ -75,13 +82,15 @@ static int list_page(struct s3 *c, struct listing_walk *w, bool of_uploads, stru
     struct s3_request q = {.method = "GET",
                            .key = "",
                            .query = of_uploads ? uploads : objects,
-                           .root = of_uploads ? "ListMultipartUploadsResult" : "ListBucketResult"};
+                           .result = of_uploads ? UPLOAD_LISTING : OBJECT_LISTING};
     autoresponse struct httpc_response r = s3_response(S3_XML_MAX);
     struct xml_element page;
     int rc = s3_call(c, &q, &r, e);
     if (rc < 0 && rc != ERR_NOT_FOUND)
         return rc;
-    if (!xml_root(&r.body, q.root, &page))
+    if (rc == ERR_NOT_FOUND && of_uploads) /* NoSuchUpload in place of an empty listing */
+        return 0;
+    if (!xml_result(&r.body, q.result, &page))
         return report_malformed(e);
     if (of_uploads)
         return visit_page(w, &page, "Upload", "NextKeyMarker", e);
@@ -115,7 +124,9 @@ static bool is_range(const struct httpc_response *r, uint64_t offset, size_t len
 {
     if (r->status == 200) { /* a server may answer so if the range covers the object */
         autofree char *length = httpc_header(r, "Content-Length");
-        return offset == 0 && length && r->body.len <= len;
+        autofree char *encoding = httpc_header(r, "Transfer-Encoding");
+        bool has_known_end = length || (encoding && !strcasecmp(encoding, "chunked"));
+        return offset == 0 && has_known_end && r->body.len <= len;
     }
     uint64_t end = offset + r->body.len;
     autofree char *range = httpc_header(r, "Content-Range");
@@ -156,10 +167,17 @@ int s3_put(struct s3 *c, const char *key, struct slice body, const char *conditi
     return s3_call(c, &q, &r, e);
 }
 
-char *s3_if_unchanged(const struct httpc_response *r)
+static char *if_match(const struct s3 *c, const char *etag)
+{
+    if (*etag == '"' && s3_needs_bare_etags(c))
+        return xasprintf("If-Match: %.*s", (int)strcspn(etag + 1, "\""), etag + 1);
+    return xasprintf("If-Match: %s", etag);
+}
+
+char *s3_if_unchanged(const struct s3 *c, const struct httpc_response *r)
 {
     autofree char *etag = httpc_header(r, "ETag");
-    return etag && *etag ? xasprintf("If-Match: %s", etag) : NULL;
+    return etag && *etag ? if_match(c, etag) : NULL;
 }
 
 int s3_delete(struct s3 *c, const char *key, const char *upload_id, struct err *e)
@@ -182,6 +200,17 @@ static int try_condition(struct s3 *c, const char *key, const char *condition, i
     return is_answer ? rc == expected : rc;
 }
 
+/* Returns 1 if the server accepts the ETag of `written` in this form, and refuses another one. */
+static int try_etags(struct s3 *c, const char *key, const struct httpc_response *written,
+                     bool are_bare, struct err *e)
+{
+    s3_set_bare_etags(c, are_bare);
+    autofree char *is_unchanged = s3_if_unchanged(c, written);
+    autofree char *is_other = if_match(c, OTHER_ETAG);
+    int rc = is_unchanged ? try_condition(c, key, is_unchanged, 0, e) : 0;
+    return rc == 1 ? try_condition(c, key, is_other, ERR_EXISTS, e) : rc;
+}
+
 int s3_probe_conditions(struct s3 *c, const char *key, struct err *e)
 {
     autoresponse struct httpc_response r = s3_response(0);
@@ -190,13 +219,11 @@ int s3_probe_conditions(struct s3 *c, const char *key, struct err *e)
     int rc = s3_call(c, &q, &r, e);
     if (rc < 0)
         return rc;
-    autofree char *is_unchanged = s3_if_unchanged(&r);
-    rc = is_unchanged ? try_condition(c, key, is_unchanged, 0, &why) : 0;
+    rc = try_etags(c, key, &r, false, &why);
+    if (rc == 0) /* some releases of Ceph take the quotes for a part of the ETag */
+        rc = try_etags(c, key, &r, true, &why);
     if (rc == 1)
         rc = try_condition(c, key, S3_IF_ABSENT, ERR_EXISTS, &why);
-    if (rc == 1)
-        rc = try_condition(c, key, "If-Match: \"00000000000000000000000000000000\"", ERR_EXISTS,
-                           &why);
     if (rc < 0)
         return err_set(e, rc, "%s", why.msg);
     IGNORE_RESULT(s3_delete(c, key, NULL, NULL)); /* the caller's garbage collection finds it */

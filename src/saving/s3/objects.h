@@ -31,7 +31,7 @@ int s3_get(struct s3 *c, const char *key, struct httpc_response *r, struct err *
 int s3_put(struct s3 *c, const char *key, struct slice body, const char *condition,
            struct err *e) WARN_UNUSED;
 /* The condition that the object is still the one of this response. Heap; NULL without an ETag. */
-char *s3_if_unchanged(const struct httpc_response *r);
+char *s3_if_unchanged(const struct s3 *c, const struct httpc_response *r);
 /* With an `upload_id`, aborts that upload instead. It is no error if either is gone already. */
 int s3_delete(struct s3 *c, const char *key, const char *upload_id, struct err *e) WARN_UNUSED;
 /* Returns 1 if the server enforces both kinds of condition, else 0. Writes and deletes `key`. */

@@ -56,12 +56,13 @@ static int begin_multipart(struct s3_upload *u, struct err *e)
                            .key = u->key,
                            .query = (const char *[]){"uploads", "", NULL},
                            .headers = {mark},
-                           .root = "InitiateMultipartUploadResult"};
+                           .result = "UploadId"};
     struct xml_element result;
     int rc = s3_call(u->client, &q, &r, e);
     if (rc < 0)
         return rc;
-    autofree char *id = xml_root(&r.body, q.root, &result) ? xml_text(&result, "UploadId") : NULL;
+    autofree char *id =
+        xml_result(&r.body, q.result, &result) ? xml_text(&result, "UploadId") : NULL;
     if (!id || !*id) /* aborting an empty ID could delete the object */
         return err_set(e, ERR_PROTOCOL, "the S3 server gave an upload no ID");
     u->id = STEAL(id);
@@ -162,7 +163,7 @@ static int complete_multipart(struct s3_upload *u, struct err *e)
                            .query = (const char *[]){"uploadId", u->id, NULL},
                            .headers = {u->condition},
                            .body = {body, strlen(body)},
-                           .root = "CompleteMultipartUploadResult"};
+                           .result = "CompleteMultipartUploadResult|ETag|Location"};
     int rc = s3_call(u->client, &q, &r, e);
     if (rc != ERR_UNSUPPORTED || !u->condition)
         return rc;
@@ -183,7 +184,8 @@ static int create_object(struct s3_upload *u, struct err *e)
 {
     struct err why;
     int rc = u->id ? complete_multipart(u, &why) : put_whole(u, &why);
-    if (rc == 0 || ((rc == ERR_EXISTS || rc == ERR_NOT_FOUND) && has_own_object(u)))
+    bool may_have_succeeded = rc == ERR_EXISTS || rc == ERR_NOT_FOUND || rc == ERR_PROTOCOL;
+    if (rc == 0 || (may_have_succeeded && has_own_object(u)))
         return 0;
     return err_set(e, rc, "%s", why.msg);
 }

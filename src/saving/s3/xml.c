@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/alloc.h"
+#include "base/formats/text.h"
 
 #define DEPTH_MAX 32
 #define ENTITY_MAX 10 /* "&#x10FFFF;" */
@@ -98,6 +99,14 @@ static struct tag find_end_tag(struct tag tag, const char *end)
     return tag;
 }
 
+static struct slice without_prefix(struct slice name)
+{
+    const char *start = name.data, *colon = memchr(start, ':', name.len);
+    if (!colon)
+        return name;
+    return (struct slice){colon + 1, name.len - (size_t)(colon + 1 - start)};
+}
+
 int xml_next(struct slice *rest, struct xml_element *ret)
 {
     if (!rest->len)
@@ -111,7 +120,7 @@ int xml_next(struct slice *rest, struct xml_element *ret)
     if (first.kind == TAG_END || last.kind == TAG_BROKEN)
         return ERR_PARSE;
     size_t len = first.kind == TAG_EMPTY ? 0 : (size_t)(last.start - first.end);
-    *ret = (struct xml_element){first.name, {first.end, len}};
+    *ret = (struct xml_element){without_prefix(first.name), {first.end, len}};
     *rest = (struct slice){last.end, (size_t)(end - last.end)};
     return 1;
 }
@@ -125,6 +134,18 @@ bool xml_root(const struct buf *document, const char *name, struct xml_element *
 {
     struct slice rest = {document->data, document->len};
     return xml_next(&rest, ret) == 1 && xml_is(ret, name);
+}
+
+bool xml_result(const struct buf *document, const char *names, struct xml_element *ret)
+{
+    struct slice rest = {document->data, document->len};
+    if (xml_next(&rest, ret) != 1 || xml_is(ret, "Error"))
+        return false;
+    struct xml_element child;
+    for (rest = ret->content; xml_next(&rest, &child) == 1;)
+        if (text_is_one_of(child.name.data, child.name.len, names))
+            return true;
+    return text_is_one_of(ret->name.data, ret->name.len, names);
 }
 
 static char *put_utf8(char *out, unsigned long code)
@@ -186,6 +207,12 @@ char *xml_text(const struct xml_element *parent, const char *name)
         if (xml_is(&child, name))
             return decode(child.content);
     return NULL;
+}
+
+char *xml_trimmed_text(const struct xml_element *parent, const char *name)
+{
+    autofree char *text = xml_text(parent, name);
+    return text ? text_normalize_spaces(text, strlen(text)) : NULL;
 }
 
 int xml_escape(const char *text, struct buf *out)

@@ -16,6 +16,7 @@
 #include "s3/endpoint.h"
 #include "s3/failure.h"
 #include "s3/xml.h"
+#include "wire/sigv4.h"
 
 #define ROUNDS 500
 
@@ -203,8 +204,8 @@ static int classify(int status, const char *body)
     autobuf struct buf text = BUF_INIT(BUF_DEFAULT_MAX);
     enum remedy remedy;
     buf_add(&text, "%s", body);
-    return failure_of(&(struct httpc_response){.status = status, .body = text}, "Done", &remedy,
-                      NULL);
+    return failure_of(&(struct httpc_response){.status = status, .body = text}, "Done|Key",
+                      &(struct credentials){0}, &remedy, NULL);
 }
 
 static void test_only_the_servers_word_makes_an_object_absent_or_complete(void **state)
@@ -219,6 +220,69 @@ static void test_only_the_servers_word_makes_an_object_absent_or_complete(void *
     assert_int_equal(classify(507, ""), ERR_FULL);
 }
 
+static void test_a_result_is_known_by_its_name_or_its_children(void **state)
+{
+    (void)state;
+    assert_int_equal(classify(200, "<Other><Key>k</Key></Other>"), 0);
+    assert_int_equal(classify(200, "<s3:Other xmlns:s3='u'><s3:Key/></s3:Other>"), 0);
+    assert_int_equal(classify(200, "<Other><Key>k</Key>"), ERR_PROTOCOL);
+    assert_int_equal(classify(200, "<html><body>Sign in</body></html>"), ERR_PROTOCOL);
+    assert_int_equal(classify(200, "<Error><Code> SlowDown </Code><Key/></Error>"), ERR_TIMEOUT);
+}
+
+static void test_the_servers_message_is_kept_without_keys(void **state)
+{
+    struct credentials keys = {(char *)"AKIA1", (char *)"hunter2", (char *)"token-of-a-session", 0};
+    autobuf struct buf text = BUF_INIT(BUF_DEFAULT_MAX);
+    enum remedy remedy;
+    struct err e;
+    (void)state;
+    buf_add(&text,
+            "<Error><Message>'AKIA1' lacks\n kms:Decrypt hunter2 token-of-a \033[2J \xff "
+            "here %02000d</Message></Error>",
+            0);
+    struct httpc_response r = {.status = 403, .body = text};
+    assert_int_equal(failure_of(&r, NULL, &keys, &remedy, &e), ERR_DENIED);
+    assert_non_null(strstr(e.msg, "\"*** lacks kms:Decrypt *** *** *** *** here...\""));
+    assert_non_null(strstr(e.msg, "encryption key"));
+}
+
+static void test_continuation_lines_defaults_and_the_older_token(void **state)
+{
+    autoprofile struct profile p =
+        profile_of("[default]\nnote = one\n  two\nregion = own\n  aws_access_key_id = id\n"
+                   "[DEFAULT]\nregion = any\naws_secret_access_key = s\naws_security_token = t\n"
+                   "[services s]\ncredential_process = get\n  --role=arn:a\n\n  b\nlast = 1\n");
+    autocredentials struct credentials keys = {0};
+    (void)state;
+    assert_string_equal(profile_value(p.config, "note"), "one two");
+    assert_string_equal(profile_value(p.config, "region"), "own");
+    assert_string_equal(profile_value(p.services, "credential_process"), "get --role=arn:a b");
+    assert_int_equal(credentials_load(&p, &keys, NULL), 0);
+    assert_string_equal(keys.token, "t");
+}
+
+/* The example "GET Object" of the S3 API's documentation. */
+static void test_signature(void **state)
+{
+    const char *headers[] = {
+        "x-amz-content-sha256: e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
+        "Range:  bytes=0-9", NULL};
+    struct httpc_signed q = {
+        .request = {.method = "GET",
+                    .url = "https://examplebucket.s3.amazonaws.com:443/test.txt",
+                    .headers = headers},
+        .service = "s3",
+        .region = "us-east-1",
+        .key_id = "id",
+        .secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"};
+    (void)state;
+    struct sigv4 signature = sigv4_sign(&q, 1369353600000000);
+    assert_string_equal(strrchr(signature.authorization, '=') + 1,
+                        "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41");
+    sigv4_free(&signature);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -230,6 +294,10 @@ int main(void)
         cmocka_unit_test(test_endpoints),
         cmocka_unit_test(test_order_of_keys),
         cmocka_unit_test(test_only_the_servers_word_makes_an_object_absent_or_complete),
+        cmocka_unit_test(test_a_result_is_known_by_its_name_or_its_children),
+        cmocka_unit_test(test_the_servers_message_is_kept_without_keys),
+        cmocka_unit_test(test_continuation_lines_defaults_and_the_older_token),
+        cmocka_unit_test(test_signature),
     };
     sys.env = read_variable;
     return cmocka_run_group_tests(tests, NULL, NULL);
