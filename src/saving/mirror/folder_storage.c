@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 
 #include "base/alloc.h"
+#include "base/config/data_folder.h"
 #include "base/files/fs.h"
 #include "mirror/fetch.h"
 #include "mirror/folder.h"
@@ -32,7 +33,8 @@ static int prepare(struct storage *s, bool was_used, struct err *e)
     if (was_used && access(dir, F_OK) < 0 && errno == ENOENT)
         return err_set(e, ERR_UNAVAILABLE,
                        "%s does not exist; mount it, or create it to start a new mirror", dir);
-    return fs_mkdirs(s->name, 0700, e);
+    int rc = data_folder_check_mounted(dir, e);
+    return rc < 0 ? rc : fs_mkdirs(s->name, 0700, e);
 }
 
 static int list(struct storage *s, struct listing *ret, struct err *e)

@@ -15,6 +15,7 @@
 #include "mirror/folder_storage.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"
+#include "s3/client.h"
 #include "store/remote.h"
 
 #define OPEN_STALL_US 5000000
@@ -38,6 +39,7 @@ struct mirror {
     struct sync sync; /* the thread's */
     enum role role;
     _Atomic bool reads_cancelled;
+    _Atomic bool ends_with_container;
     _Atomic bool was_read;      /* by this process; for a writer, into meta.db */
     _Atomic int64_t fetched_us; /* monotonic; when the store last got a chunk from it */
     pthread_mutex_t lock;       /* guards the rest */
@@ -154,6 +156,8 @@ static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
     m->unreachable = rc < 0 && rc != ERR_CONFLICT;
     if (rc < 0)
         *e = failure;
+    if (rc == 0 && !m->was_read && !bucket_url_has_scheme(m->source.home))
+        m->ends_with_container = data_folder_ends_with_container(m->source.home);
     if (rc == 0 && m->role == ROLE_READER)
         m->was_read = true;
     if (m->role == ROLE_READER || (rc < 0 && !m->source.legacy) || rc == ERR_CONFLICT)
@@ -177,10 +181,17 @@ static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
     return rc;
 }
 
+/* Compares two errors without the server's own text, which may name each new object or request. */
+static bool is_same_failure(const struct err *a, const struct err *b)
+{
+    const char *quote = strstr(a->msg, S3_SERVER_SAYS);
+    return !strncmp(a->msg, b->msg, quote ? (size_t)(quote - a->msg) : sizeof a->msg);
+}
+
 /* With the lock held. */
 static void report_outcome(struct mirror *m, const struct round *r, const struct err *e)
 {
-    if (e->code && strcmp(e->msg, m->error.msg) != 0 && !m->abandoned)
+    if (e->code && !is_same_failure(e, &m->error) && !m->abandoned)
         log_warn("cannot update the mirror", "reason", e->msg, NULL);
     else if (!e->code && m->error.code)
         log_info("the mirror is up to date again", "folder", m->source.home, NULL);
@@ -468,12 +479,14 @@ int mirror_pull(const char *data, const char *mirror, struct err *e)
 int mirror_require_read(struct store *s, struct err *e)
 {
     struct mirror *m = remote_of(s);
-    if (!m || !bucket_url_has_scheme(m->source.home) || replica_exists(m->source.data))
+    if (!m || replica_exists(m->source.data))
         return 0;
     int rc = 0;
     pthread_mutex_lock(&m->lock);
-    await_flag(m, &m->pulled, WAIT_MAX_US, WAIT_MAX_US); /* requests have deadlines of their own */
-    if (!m->was_read)
+    bool is_bucket = bucket_url_has_scheme(m->source.home);
+    if (is_bucket) /* requests have deadlines of their own */
+        await_flag(m, &m->pulled, WAIT_MAX_US, WAIT_MAX_US);
+    if (!m->was_read && (is_bucket || m->error.code == ERR_CONFIG))
         rc = err_set(e, ERR_UNAVAILABLE, "%s",
                      m->error.code ? m->error.msg : m->source.storage->stall);
     pthread_mutex_unlock(&m->lock);
@@ -575,6 +588,8 @@ json_t *mirror_status(struct store *s)
                   (json_int_t)m->bytes, "packs", (json_int_t)m->packs);
     pthread_mutex_unlock(&m->lock);
     const char *warning = m->source.storage->warning;
+    if (m->ends_with_container)
+        warning = "The mirror is on this container's own disk, and ends with it.";
     if (warning)
         json_object_set_new(status, "warning", json_string(warning));
     return status;
@@ -606,6 +621,8 @@ json_t *mirror_notebook_status(struct store *s, const char *lineage)
     int64_t until_us = json_object_get(m->behind, lineage) ? 0 : m->published_us;
     json_object_set_new(status, "until", json_integer(until_us));
     json_object_set_new(status, "unread", json_boolean(!m->was_read));
+    if (m->ends_with_container)
+        json_object_set_new(status, "in_container", json_string(m->source.home));
     pthread_mutex_unlock(&m->lock);
     return status;
 }

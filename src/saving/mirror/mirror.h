@@ -27,8 +27,9 @@ int mirror_store_open(const char *data, const char *mirror, const struct store_o
  * holds the store does so anyway. Publishes nothing. */
 int mirror_pull(const char *data, const char *mirror, struct err *e) WARN_UNUSED;
 
-/* Fails with the reason if the mirror is a bucket that this data folder has never managed to read,
- * so that it is unknown whether earlier work exists. Waits for the first attempt. */
+/* Fails with the reason if this data folder has never managed to read its mirror, a bucket or an
+ * unmounted drive, so that it is unknown whether earlier work exists. Waits for the first attempt.
+ */
 int mirror_require_read(struct store *s, struct err *e) WARN_UNUSED;
 
 /* Another process waits for the store and will continue the copy: store_close() need not finish it.
@@ -57,6 +58,7 @@ int64_t mirror_until_us(struct store *s);
  * (mirror/backlog.h), and `orphan` that of the newest pack without a manifest; each may be 0.
  * `empty`: no notebook had a version when the store was opened. `until`: the version that was its
  * newest at this time is mirrored. `unread`: this process has yet to learn what it holds.
+ * `in_container` is added, with the folder, if that is on a container's own layer.
  * New reference; NULL without a mirror. */
 json_t *mirror_notebook_status(struct store *s, const char *lineage);
 /* Whether other machines may never learn of a save: the mirror fails, or this process found it

@@ -182,6 +182,39 @@ def test_server_without_conditional_writes_is_reported_and_spares_another_writer
     assert home.bucket.names(".pack")
 
 
+def test_replies_that_the_aws_sdks_accept(home):
+    def reword(request):
+        if request.headers.get("if-match", "").startswith('"'):  # as some releases of Ceph do
+            return refusal(412, "PreconditionFailed")
+        if not request.matches("POST |list-type|uploads="):
+            return None
+        response = request.forward()
+        body = re.sub(rb"(</?)\w+Result\b", rb"\1Reply", response.body)
+        return Response(response.status, body.replace(b"<IsTruncated>false</IsTruncated>", b""))
+
+    home.proxy.rule = reword
+    home.bucket.put(f"mirror/{OLD}.pack", b"garbage")
+    first = home.machine(faulty=True)
+    save(Notebook(first), ARRAY)
+    flush(first, first)
+    assert "warning" not in status(first) and "cannot update the mirror" not in first.log
+    assert not [name for name in home.bucket.names() if OLD in name]
+    first.lose()
+    assert Opened(home.machine(faulty=True)).text(CHECK) == "41 True"
+
+
+def test_servers_message_is_shown_and_logged_once_although_it_varies(home):
+    def deny(request):
+        text = f"no kms:Decrypt for request {len(home.proxy.requests)}"
+        return Response(403, f"<Error><Code>AccessDenied</Code><Message>{text}</Message></Error>".encode())
+
+    home.proxy.rule = deny
+    daemon = home.machine(faulty=True, zygote=False)
+    first, second = (attempt(daemon)["reason"] for _ in range(2))
+    assert first != second and "no kms:Decrypt for request" in second
+    assert daemon.log.count("cannot update the mirror") == 1
+
+
 def test_unreachable_bucket_is_not_taken_for_an_empty_one(home):
     first = home.machine()
     save(Notebook(first), "day = 'yesterday'")

@@ -334,7 +334,8 @@ def test_container_layer_is_named_once(rent):
             cue.unlink()
         return machine(*RUN, *options).err
 
-    assert run("--mirror", machine.home / "volume", "--data", machine.home / "mirrored") == ""
+    unmounted = run("--mirror", machine.home / "volume", "--data", machine.home / "mirrored")
+    assert unmounted.count("reitos: ") == 1 and f"{machine.home}/volume ends with this container" in unmounted
     said = run()
     assert said.count("reitos: ") == 1 and f"{machine.data} ends with this container" in said
     assert "REITOS_MIRROR" in said and run() == ""

@@ -28,7 +28,11 @@ static void as_response(char *text, size_t len)
     struct httpc_response r = {.status = 400, .body = {text, len, len + 1, len}};
     enum remedy remedy;
     struct err e;
-    if (failure_of(&r, NULL, &remedy, &e) == 0 || strchr(e.msg, '\n'))
+    struct credentials keys = {.key_id = (char *)"key-id"};
+    if (failure_of(&r, NULL, &keys, &remedy, &e) == 0 || strchr(e.msg, '\n'))
+        abort();
+    struct xml_element root;
+    if (strstr(e.msg, keys.key_id) || (xml_result(&r.body, "Key", &root) && xml_is(&root, "Error")))
         abort();
     free(failure_region(&r));
 }
@@ -45,6 +49,8 @@ static void as_process_output(struct slice bytes)
 static void as_url(const char *text)
 {
     autofree char *url = NULL, *again = NULL;
+    if (bucket_url_is_mistyped(text) && !strpbrk(text, ":;/"))
+        abort();
     if (bucket_url_normalize(text, &url, NULL) < 0)
         return;
     if (bucket_url_normalize(url, &again, NULL) < 0 || strcmp(url, again) != 0)

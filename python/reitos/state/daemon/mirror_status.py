@@ -23,6 +23,8 @@ def describe_age(seconds: float) -> str:
 
 def describe_progress(status: dict[str, Any]) -> str:
     """Says what has reached the mirror. `status` is the daemon's answer to the query "mirror"."""
+    if folder := status.get("in_container"):
+        return message("mirror-in-container", folder=folder)
     until = status.get("until", 0) / 1e6
     if not until and status.get("mirrored_until"):  # this notebook's later versions did not fit
         until = datetime.fromisoformat(status["mirrored_until"].replace("Z", "+00:00")).timestamp()
@@ -43,6 +45,7 @@ class MirrorStatus:
         self._orphan_us = 0  # the time of data, of any notebook, whose manifest is not in the mirror
         self._warning = ""
         self._has_warned_unread = False
+        self._container_folder: str | None = None  # the mirror, if it ends with this container
 
     def on_welcome(self, welcome: dict[str, Any]) -> None:
         status = welcome.get("mirror", {})
@@ -51,6 +54,10 @@ class MirrorStatus:
         if status.get("unread") and not welcome.get("head") and not self._has_warned_unread:
             self._has_warned_unread = True
             self._notices.tell(message("mirror-unread"), True)
+        folder = status.get("in_container")
+        if folder and folder != self._container_folder:
+            self._notices.tell(message("mirror-in-container", folder=folder), True)
+        self._container_folder = folder
         known_us, self._orphan_us = self._orphan_us, status.get("orphan", 0)
         if self._orphan_us > known_us and status.get("empty") and not welcome.get("last_run"):
             self._notices.tell(message("mirror-unfinished", time=describe_time(self._orphan_us / 1e6)), True)

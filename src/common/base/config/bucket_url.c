@@ -16,6 +16,15 @@ bool bucket_url_has_scheme(const char *text)
     return len > 0 && !strncmp(text + len, "://", 3);
 }
 
+bool bucket_url_is_mistyped(const char *text)
+{
+    if (strstr(text, ":/") || strstr(text, ":\\") || strcasestr(text, "/s3:"))
+        return true;
+    if (!strncasecmp(text, "s3//", 4) || !strncasecmp(text, "s3;", 3))
+        return true;
+    return text[strspn(text, ALPHANUMERIC)] == ':';
+}
+
 /* Servers and libcurl resolve empty, "." and ".." components in different ways. */
 static bool is_valid_path(const char *path)
 {

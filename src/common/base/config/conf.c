@@ -482,6 +482,27 @@ static int choose_data(struct conf *c, struct err *e)
     return 0;
 }
 
+/* Refuses a value that would become a folder on this machine's disk by accident. A mirror that an
+ * earlier release created under such a name can still be opened. */
+static int check_mirror_folder(const char *value, struct err *e)
+{
+    bool is_url = bucket_url_is_mistyped(value);
+    bool is_unexpanded = strchr("\"'`$~{< ", *value) != NULL;
+    if (!is_url && !is_unexpanded)
+        return 0;
+    autofree char *files = xasprintf("%s/mirror", value);
+    if ((*value == '/' || !is_url) && access(files, F_OK) == 0)
+        return 0;
+    if (is_unexpanded)
+        return err_set(e, ERR_CONFIG,
+                       "mirror: the value starts with the character %c; expected a folder or "
+                       "s3://BUCKET/PATH, without quotes, spaces or variables (%%env keeps them)",
+                       *value);
+    return err_set(e, ERR_CONFIG,
+                   "mirror: the value looks like a mistyped URL; expected a folder or "
+                   "s3://BUCKET/PATH, with two slashes and nothing in front");
+}
+
 static int resolve_mirror(struct conf *c, struct err *e)
 {
     autofree char *remembered = *c->mirror || !can_mirror(c) ? NULL : data_folder_mirror(c->data);
@@ -500,6 +521,8 @@ static int resolve_mirror(struct conf *c, struct err *e)
         set_str(c, find("mirror", 6), url);
         return 0;
     }
+    if (!remembered && check_mirror_folder(c->mirror, e) < 0)
+        return ERR_CONFIG;
     make_absolute(c, "mirror", c->mirror);
     autofree char *data = realpath(c->data, NULL); /* the mirror is not resolved: it may hang */
     if (!strcmp(c->mirror, c->data) || (data && !strcmp(c->mirror, data)))

@@ -14,6 +14,7 @@
 #include "base/config/bucket_url.h"
 #include "base/crypto.h"
 #include "base/files/fs.h"
+#include "base/formats/text.h"
 #include "base/sys.h"
 
 #define NAME_ATTEMPTS 10 /* while other users have taken the name */
@@ -259,11 +260,38 @@ int data_folder_remember_mirror(const char *data, const char *mirror, struct err
     return unlink(path) < 0 ? err_errno(e, errno, "%s", path) : 0;
 }
 
-bool data_folder_needs_container_notice(const char *data)
+/* Whether the folder is where drives are usually mounted, but is on the root file system. */
+static bool is_bare_mount_point(const char *folder)
+{
+    struct stat own, root;
+    if (*folder != '/' || !text_is_one_of(folder + 1, strcspn(folder + 1, "/"), "mnt|media"))
+        return false;
+    return stat(folder, &own) == 0 && stat("/", &root) == 0 && own.st_dev == root.st_dev;
+}
+
+int data_folder_check_mounted(const char *mirror, struct err *e)
+{
+    autofree char *existing = existing_ancestor(mirror), *copy = xstrdup(mirror);
+    if (!strcmp(existing, mirror) || !fs_is_local(existing))
+        return 0;
+    if (!strcmp(existing, dirname(copy)) && !is_bare_mount_point(existing))
+        return 0;
+    return err_set(e, ERR_CONFIG,
+                   "%s does not exist, and %s is on this machine's own disk; mount the drive, or "
+                   "create the folder to start a mirror there",
+                   mirror, existing);
+}
+
+bool data_folder_ends_with_container(const char *folder)
 {
     const char *setting = sys.env("REITOS_CONTAINER_NOTICE");
-    autofree char *mark = xasprintf("%s/container-notice", data); /* see container_layer.py */
     if (setting && !strcmp(setting, "off"))
         return false;
-    return fs_is_layered(data) && access(mark, F_OK) < 0;
+    return fs_is_layered(folder);
+}
+
+bool data_folder_needs_container_notice(const char *data)
+{
+    autofree char *mark = xasprintf("%s/container-notice", data); /* see container_layer.py */
+    return data_folder_ends_with_container(data) && access(mark, F_OK) < 0;
 }

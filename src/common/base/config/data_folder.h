@@ -1,6 +1,6 @@
 /* Where a data folder and its mirror are. Locks, sockets and SQLite are not safe on a network file
  * system, so a default data folder there becomes the mirror of a private folder on a local disk.
- * No call touches a mirror that was named explicitly. Any thread.
+ * Unless noted, no call touches a mirror that was named explicitly. Any thread.
  */
 #ifndef REITOS_BASE_DATA_FOLDER_H
 #define REITOS_BASE_DATA_FOLDER_H
@@ -26,7 +26,14 @@ int data_folder_scratch(const char *scratch, const char *shared, char **ret,
  * "" forgets it. */
 int data_folder_remember_mirror(const char *data, const char *mirror, struct err *e) WARN_UNUSED;
 char *data_folder_mirror(const char *data); /* heap; NULL: none */
-/* Whether it is on a container's own layer, and the user has yet to be told. */
+
+/* These two touch a mirror's folder, and so may block. */
+/* ERR_CONFIG if the folder is missing, and seems to belong on a drive that is not mounted. */
+int data_folder_check_mounted(const char *mirror, struct err *e) WARN_UNUSED;
+/* Whether the folder is on a container's own layer, and notices about that are wanted. */
+bool data_folder_ends_with_container(const char *folder);
+
+/* Whether the data folder is on a container's own layer, and the user has yet to be told. */
 bool data_folder_needs_container_notice(const char *data);
 
 #endif
