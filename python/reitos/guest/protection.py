@@ -17,7 +17,7 @@ from typing import Any
 from tornado.ioloop import IOLoop
 
 from reitos import magics
-from reitos.guest import identity
+from reitos.guest import earlier_secrets, identity
 from reitos.guest.commands import GuestCommands, reject_request
 from reitos.guest.offer import Offer
 from reitos.guest.store import Store
@@ -73,6 +73,8 @@ class Protection:
         secret_values.begin()
         secret_values.watch_getpass(shell.kernel)
         secret_values.adopt_earlier_answers(shell.user_ns)
+        if doubtful := earlier_secrets.adopt(shell.user_ns):
+            keeper.notices.show(message("extension-earlier-secret", names=", ".join(doubtful)), True)
         _record_start(shell)
         EVENTS.install(shell.events.register, "post_run_cell", self._offer.before_cell_is_saved)
         keeper.start()

@@ -19,6 +19,7 @@ state_files = files(
   'registries.py',
   'replaced_code.py',
   'secret_files.py',
+  'secret_stores.py',
   'secret_values.py',
   'setting_changes.py',
   'settings.py',

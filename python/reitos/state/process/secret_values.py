@@ -1,4 +1,4 @@
-"""Keeps secrets out of saved state: answers to getpass(), secret environment variables and key files.
+"""Keeps secrets out of saved state: those from getpass(), the environment, key files and services' stores.
 
 The encoder hands over each string that contains one, and saves a call of reveal() in its place. The secret
 itself goes to the shim's memory (vault.py). If that is gone at a restore, the environment or file may still
@@ -22,7 +22,7 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.common.messages import message
 from reitos.state.common.names import cell_sources
 from reitos.state.common.restored import SECRET_MISSING, abridged, shown
-from reitos.state.process import credentials, secret_files, vault
+from reitos.state.process import credentials, secret_files, secret_stores, vault
 from reitos.state.process.vault import Secret
 
 JSON_STRING = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
@@ -30,7 +30,7 @@ ASSIGNED_ANSWER = re.compile(r"^\s*(\w+)\s*=.*\bgetpass\(", re.MULTILINE)
 INHERITED = "environment "  # prefix of the keys of secrets that the process started with
 
 included: set[str] = set()  # variables and environment variables that `%reitos include` has opted in
-_by_value: dict[str, Secret] = {}
+_by_value: dict[str, Secret] = {}  # other threads may add to it, so loops take a copy
 _held: dict[str, Secret] = {}  # by key: those that the vault has
 _holders: dict[str, set[str]] = {}  # variable -> keys of the secrets in its saved value
 _scanned: dict[Any, Any] = {}  # the environment at the last scan
@@ -52,6 +52,7 @@ class IncompleteSetting(str):
 def begin() -> None:
     """Called once in a new process, before it restores anything."""
     _inherited.update(os.environ)
+    secret_stores.watch(add_from_store)
     for secret in vault.read():
         _held[secret.key] = secret
         _environment_values[secret.key] = secret.value
@@ -100,6 +101,16 @@ def _add(value: str, variable: str) -> Secret:
     return _by_value[value]
 
 
+def add_from_store(value: object) -> object:
+    """Withholds a secret of a notebook service, and returns the object that stands for it. From any thread."""
+    if type(value) is not str or len(value) < 2:
+        return value
+    if value not in _by_value:
+        label = secret_stores.LABEL + os.urandom(8).hex()
+        _by_value.setdefault(value, Secret(f"{label}={credentials.checksum(value, label)}", value, ""))
+    return _by_value[value].value
+
+
 def add_from_file(value: object, path: str) -> None:
     """Withholds a credential that a library has read from `path`. Any thread may call it."""
     if type(value) is str and value not in _by_value and _is_distinctive(value):
@@ -130,12 +141,13 @@ def _is_distinctive(value: str) -> bool:
 
 
 def contains_secret(text: str) -> bool:
-    return any(text == s or _is_distinctive(s) and s in text for s in _by_value)
+    return any(text == s or _is_distinctive(s) and s in text for s in list(_by_value))
 
 
 def is_in_bytes(data: bytes) -> bool:
     """For the content of a file."""
-    return any(secret.encode("utf-8", "surrogatepass") in data for secret in filter(_is_distinctive, _by_value))
+    distinctive = filter(_is_distinctive, list(_by_value))
+    return any(secret.encode("utf-8", "surrogatepass") in data for secret in distinctive)
 
 
 # ---- the environment ----
@@ -212,7 +224,7 @@ def masked_json(value: object, namespace: dict[str, Any]) -> str:
     _scan_environment(namespace)
     _adopt_file_secrets(namespace)
     text = json.dumps(value)
-    found = [secret for secret in _by_value if _is_distinctive(secret) and json.dumps(secret)[1:-1] in text]
+    found = [secret for secret in filter(_is_distinctive, list(_by_value)) if json.dumps(secret)[1:-1] in text]
     if not found:
         return text
     secrets = re.compile("|".join(map(re.escape, sorted(found, key=len, reverse=True))))
@@ -230,7 +242,7 @@ class Concealer:
 
     def option(self) -> tuple[tuple[bytes, ...], Callable[..., Any]]:
         """The encoder's option "secrets" (enc.h)."""
-        return tuple(value.encode("utf-8", "surrogatepass") for value in _by_value), self._conceal
+        return tuple(value.encode("utf-8", "surrogatepass") for value in list(_by_value)), self._conceal
 
     def _conceal(self, v: str | bytes, name: str, is_variable: bool) -> tuple[Any, ...] | None:
         if name in included:
@@ -313,6 +325,8 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
         secret = _add(current, variable)
     if secret is None and key.startswith(secret_files.LABEL):
         secret = _recall_from_file(key, size)
+    if secret is None and key.startswith(secret_stores.LABEL):
+        secret = _recall_read_again(key, size)
     if secret is not None:
         _holders.setdefault(name, set()).add(secret.key)
         _announced.add(secret.key)
@@ -321,7 +335,17 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
         return _recall_without_checksum(name, variable, size)
     if variable and not is_variable:  # unlike SECRET_MISSING, this reason keeps the variable for a later load
         raise Unsaveable(f"it contains the secret {variable}, which is now unset or different")
+    if key.startswith(secret_stores.LABEL) and not is_variable:
+        raise Unsaveable("it contains a secret of the notebook service, which this kernel has not read yet")
     raise Unsaveable(f"{SECRET_MISSING}; set it again")
+
+
+def _recall_read_again(key: str, size: int) -> Secret | None:
+    """Returns a secret of a notebook service if this process has read it too, or has it in its environment."""
+    for value in [*_by_value, *os.environ.values()]:
+        if len(value.encode("utf-8", "surrogatepass")) == size and _matches(key, value):
+            return _by_value.setdefault(value, Secret(key, value, ""))
+    return None
 
 
 def _recall_from_file(key: str, size: int) -> Secret:
