@@ -2,6 +2,7 @@ unit_tests += {
   'tests/saving/history/test_forget.c': history,
   'tests/saving/history/test_retention.c': history,
   'tests/saving/history/test_timeline.c': history,
+  'tests/saving/mirror/test_mirror_lag.c': mirror,
   'tests/saving/mirror/test_mirror_merge.c': mirror,
   'tests/saving/s3/test_s3_parsers.c': s3,
   'tests/saving/state/test_pages.c': state,

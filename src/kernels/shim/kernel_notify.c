@@ -1,20 +1,12 @@
-/* Runs --notify-command when a long cell finishes, fails or continues automatically.
- *
- * The details are environment variables, so no text of a notebook is ever parsed by the shell. The
- * command is detached: it outlives the shim, delays no cell, and is killed after a minute. Its
- * errors go to run/notify.log. */
+/* Runs --notify-command when a long cell finishes, fails or continues automatically. */
 #include <string.h>
 #include <sys/param.h>
 
 #include "base/alloc.h"
-#include "base/log.h"
-#include "base/process/detach.h"
+#include "base/process/notify_command.h"
 #include "shim/kenv.h"
 #include "shim/kernel_own.h"
 #include "shimc/shimc.h"
-
-#define DETAIL_MAX 1000 /* bytes */
-#define SCRIPT "cd; timeout -k 5 60 /bin/sh -c \"$0\" || echo \"notify-command: exit code $?\" >&2"
 
 struct kernel_notify {
     int64_t started_us; /* monotonic; the first run of the current cell */
@@ -40,14 +32,6 @@ static bool is_wanted(const struct kernel *k)
     return k->host->notify_command && *k->host->notify_command && k->notify->started_us;
 }
 
-static json_t *abridged(const char *text)
-{
-    size_t length = strnlen(text, DETAIL_MAX);
-    while (length && (text[length] & 0xc0) == 0x80) /* inside a character */
-        length--;
-    return json_stringn(text, length);
-}
-
 void kernel_notify(const struct kernel *k, const char *event, const char *error)
 {
     long long seconds = (sys.mono_us() - k->notify->started_us) / 1000000;
@@ -59,17 +43,11 @@ void kernel_notify(const struct kernel *k, const char *event, const char *error)
                   json_sprintf("%lld", (long long)k->execution_count), "REITOS_CELL_SECONDS",
                   json_sprintf("%lld", seconds), "REITOS_CELL_QUEUED",
                   json_sprintf("%zu", execq_waiting(k->queue) - !strcmp(event, "continued")),
-                  "REITOS_CELL_ERROR", abridged(error));
-    autofree char *log = xasprintf("%s/run/notify.log", k->host->data);
-    const char *argv[] = {"/bin/sh", "-c", SCRIPT, k->host->notify_command, NULL};
-    autojson json_t *env = kenv_make(details, k->host->hash_seed, NULL);
+                  "REITOS_CELL_ERROR", notify_command_detail(error));
+    autojson json_t *env = kenv_make(NULL, k->host->hash_seed, NULL);
     char **envp = kenv_array(env);
-    struct err e = {0};
-    size_t offset;
-    autofd int exited = detach_spawn((char *const *)argv, envp, log, &offset, &e);
+    notify_command_start(k->host->notify_command, k->host->data, envp, details);
     kenv_free(envp);
-    if (exited < 0)
-        log_warn("cannot run --notify-command", "reason", e.msg, NULL);
 }
 
 void kernel_notify_reply(const struct kernel *k, const struct jmsg *reply)

@@ -6,6 +6,7 @@
 #include "history/run_marks.h"
 #include "history/statechan.h"
 #include "history/statechan_own.h"
+#include "mirror/lag.h"
 #include "state/tree_cache.h"
 
 struct statechan {
@@ -22,6 +23,7 @@ struct statechan {
     struct budget_watch *budget;
     struct loop_timer *mirror_poll; /* NULL without a mirror */
     struct run_marks marks;
+    int64_t quiet_until_us; /* monotonic; notify-command is not run again before */
 };
 
 struct conn {
@@ -54,6 +56,7 @@ struct conn {
     bool is_fetched;       /* a copy of what it needs from there has been started */
     json_t *mirror;        /* the status that it was last sent; NULL: none */
     int64_t marked_us;     /* the time in its run mark */
+    struct lag lag;        /* of its saves in the mirror */
 };
 
 /* ---- statechan.c: the socket ---- */

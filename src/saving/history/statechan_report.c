@@ -1,12 +1,19 @@
 /* Messages that kernels have not asked for, and the channel's status for the rest of the daemon. */
 #include <string.h>
+#include <unistd.h>
 
 #include "base/alloc.h"
+#include "base/config/conf.h"
+#include "base/process/notify_command.h"
+#include "base/sys.h"
+#include "history/head_own.h"
 #include "history/last_run.h"
 #include "history/lineage_own.h"
 #include "history/statechan_conn.h"
 #include "history/statechan_own.h"
 #include "mirror/mirror.h"
+
+#define NOTIFY_PAUSE_US 60000000 /* all kernels and ranks become overdue at about the same time */
 
 void statechan_mark_run(struct conn *c)
 {
@@ -44,6 +51,47 @@ void statechan_check_pairing(struct statechan *sc)
     pairing_check(&ls->pairing, ls->m, sc->conf.store, on_paired, sc);
 }
 
+static void run_notify_command(struct conn *c, const char *why, int64_t since_us)
+{
+    struct statechan *sc = c->sc;
+    const struct conf *options = sc->conf.options;
+    if (!options || !*options->notify_command || sys.mono_us() < sc->quiet_until_us)
+        return;
+    sc->quiet_until_us = sys.mono_us() + NOTIFY_PAUSE_US;
+    long long seconds = (sys.wall_us() - since_us) / 1000000;
+    autofree char *text =
+        xasprintf("The mirror lacks the work of the last %lld s: %s", seconds, why);
+    autojson json_t *details =
+        json_pack("{s:s,s:o*,s:s,s:o,s:s,s:o}", "REITOS_CELL_EVENT", "mirror-overdue",
+                  "REITOS_CELL_NOTEBOOK", json_string(c->head->path), "REITOS_CELL_COUNT", "0",
+                  "REITOS_CELL_SECONDS", json_sprintf("%lld", seconds), "REITOS_CELL_QUEUED", "0",
+                  "REITOS_CELL_ERROR", notify_command_detail(text));
+    notify_command_start(options->notify_command, sc->conf.data, environ, details);
+}
+
+/* Reports that the kernel's saves are overdue in the mirror, or no longer are (mirror/lag.h). */
+static void report_lag(struct conn *c)
+{
+    const struct conf *options = c->sc->conf.options;
+    const char *problem = json_get_str(c->mirror, "problem", NULL);
+    struct lag_check check = {.mono_us = sys.mono_us(),
+                              .until_us = json_get_int(c->mirror, "until", 0),
+                              .interval_s = options ? options->autosave_interval : 0,
+                              .is_failing = problem != NULL};
+    enum lag_event event = lag_step(&c->lag, &check);
+    if (event == LAG_CAUGHT_UP)
+        statechan_send(c, json_pack("{s:s}", "op", "mirror_caught_up"));
+    if (event != LAG_OVERDUE)
+        return;
+    const char *why = problem ? problem : "copying is too slow";
+    bool has_arrived = c->lag.mirrored_us != 0;
+    int64_t since_us = has_arrived ? c->lag.mirrored_us : c->lag.waiting[0].wall_us;
+    statechan_send(c, json_pack("{s:s,s:I,s:s,s:I,s:b}", "op", "mirror_overdue", "id",
+                                (json_int_t)check.mono_us, "reason", why, "time",
+                                (json_int_t)since_us, "arrived", has_arrived));
+    run_notify_command(c, why, since_us);
+}
+
 void statechan_report_mirror(void *arg)
 {
     struct statechan *sc = arg;
@@ -61,6 +109,7 @@ void statechan_report_mirror(void *arg)
         json_decref(c->mirror);
         c->mirror = status;
         statechan_mark_run(c);
+        report_lag(c);
     }
 }
 

@@ -4,6 +4,7 @@ state_files = files(
   'codes.py',
   'container_layer.py',
   'link.py',
+  'mirror_lag.py',
   'mirror_status.py',
   'save_queue.py',
   'sender.py',
