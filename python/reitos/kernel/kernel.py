@@ -246,6 +246,10 @@ class Keeper:
             self.queue.drop(seq, message.get("reason", ""), codes.of_message(message, "reason"))
         elif op == "mirror":
             self.recovery.mirror.on_problem(message.get("problem"))
+        elif op == "mirror_overdue":
+            self.saver.health.mirror_lag.on_overdue(message)
+        elif op == "mirror_caught_up":
+            self.saver.health.mirror_lag.on_caught_up()
         elif op == "space":
             self.saver.oversized.on_space(message["free"])
         elif op == "notice":

@@ -12,6 +12,7 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "base/sys.h"
 #include "history/budget_watch.h"
 #include "history/head_own.h"
 #include "history/statechan_conn.h"
@@ -134,6 +135,8 @@ static void on_published(void *arg, const struct err *e, uint64_t version)
     c->is_local = !e && !j->needs_mirror;
     if (!e && j->needs_mirror && !c->is_fetched)
         statechan_start_check(c, &j->body);
+    if (!e && !j->coalesced)
+        lag_note_save(&c->lag, (struct lag_save){sys.wall_us(), sys.mono_us()});
     report_result(c, j, e, version);
     statechan_end_job(c, j);
 }

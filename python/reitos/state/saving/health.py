@@ -26,6 +26,7 @@ from reitos.state.common.visibility import cell_id_of, is_hidden
 from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Closed, sealed_json
 from reitos.state.daemon.link import Link
+from reitos.state.daemon.mirror_lag import MirrorLag
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.cell_tracker import CellTracker
 
@@ -48,6 +49,7 @@ class Health:
         self._peeked: str | None = None  # the reason of an unread failure that poll() has reported
         self._reported_at, self._reported_count = 0.0, 0  # of the last failure that was reported
         self._wants_probe = self._can_probe = self._awaits_probe = False
+        self.mirror_lag = MirrorLag(link, notices, self._report, self._is_running)
         queue.failed.subscribe(self._on_failure)
         queue.became_durable.subscribe(lambda seq, count: self._obstacles.clear())
         link.denied.subscribe(self._on_denied)
@@ -60,6 +62,7 @@ class Health:
         self._send_probe()
 
     def on_welcome(self, welcome: dict[str, Any]) -> None:
+        self.mirror_lag.on_welcome(welcome)
         self._can_probe = welcome.get("probe", False)
         self._send_probe()
 
@@ -111,6 +114,7 @@ class Health:
 
     def poll(self) -> None:
         """From any thread: reports a failure that the main thread has not read yet."""
+        self.mirror_lag.poll()
         channel = self._link.channel
         if channel is None or not (self._awaits_probe or self._queue.waiting):
             return
