@@ -145,6 +145,13 @@ static void report_mirrored(struct mirror *m, const struct round *r, int64_t unt
     pthread_mutex_unlock(&m->lock);
 }
 
+/* Runs on this thread, because the folder's file system may hang. */
+static void check_container(struct mirror *m)
+{
+    if (!m->was_read && !bucket_url_has_scheme(m->source.home))
+        m->ends_with_container = data_folder_ends_with_container(m->source.home);
+}
+
 static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
 {
     struct sync *y = &m->sync;
@@ -156,8 +163,8 @@ static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
     m->unreachable = rc < 0 && rc != ERR_CONFLICT;
     if (rc < 0)
         *e = failure;
-    if (rc == 0 && !m->was_read && !bucket_url_has_scheme(m->source.home))
-        m->ends_with_container = data_folder_ends_with_container(m->source.home);
+    else
+        check_container(m);
     if (rc == 0 && m->role == ROLE_READER)
         m->was_read = true;
     if (m->role == ROLE_READER || (rc < 0 && !m->source.legacy) || rc == ERR_CONFLICT)

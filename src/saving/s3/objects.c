@@ -119,17 +119,18 @@ int s3_list_uploads(struct s3 *c, const char *prefix, s3_visitor visit, void *ar
 
 /* ---- objects ---- */
 
-/* A body that merely broke off must not look like a truncated object. */
+/* A body that merely broke off must not look like a truncated object. rclone sends a range with
+ * the status 200. */
 static bool is_range(const struct httpc_response *r, uint64_t offset, size_t len)
 {
-    if (r->status == 200) { /* a server may answer so if the range covers the object */
+    autofree char *range = httpc_header(r, "Content-Range");
+    if (r->status == 200 && !range) { /* a server may answer so if the range covers the object */
         autofree char *length = httpc_header(r, "Content-Length");
         autofree char *encoding = httpc_header(r, "Transfer-Encoding");
         bool has_known_end = length || (encoding && !strcasecmp(encoding, "chunked"));
         return offset == 0 && has_known_end && r->body.len <= len;
     }
     uint64_t end = offset + r->body.len;
-    autofree char *range = httpc_header(r, "Content-Range");
     autofree char *start = xasprintf("bytes %" PRIu64 "-%" PRIu64 "/", offset, end - 1);
     if (!range || strncmp(range, start, strlen(start)) != 0 || r->body.len > len)
         return false;

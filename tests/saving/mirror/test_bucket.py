@@ -186,6 +186,8 @@ def test_replies_that_the_aws_sdks_accept(home):
     def reword(request):
         if request.headers.get("if-match", "").startswith('"'):  # as some releases of Ceph do
             return refusal(412, "PreconditionFailed")
+        if "range" in request.headers:  # as rclone does
+            return replace(request.forward(), status=200)
         if not request.matches("POST |list-type|uploads="):
             return None
         response = request.forward()

@@ -14,7 +14,7 @@ def machine(tmp_path):
 
 
 def test_mistyped_values_are_refused_without_repeating_them(machine):
-    for value in ('"s3://hunter2/runs"', "'s3://hunter2'", " s3://hunter2", "“s3://hunter2”", "s3:/hunter2/runs",
+    for value in ('"s3://hunter2/runs"', "'s3://hunter2'", " s3://hunter2", "“s3://hunter2”", "s3:/hunter2/a",
                   "S3:hunter2", "s3//hunter2", "s3:\\\\hunter2", f"{machine.work}/s3:/hunter2", "gs:/hunter2",
                   "ada@host:/hunter2", "$hunter2", "{hunter2}", "~hunter2"):
         refused = machine(*RUN, "--mirror", value, rc=2)

@@ -14,6 +14,7 @@ for seconds in 0, 3600:
     time.sleep(seconds)
     reitos.savepoint()
 """
+COMMAND = "run", "--resume", "--", "sh", "-c", '"$REITOS_PYTHON" train.py'
 OVERDUE = "mirror-overdue", "mirror-not-reached"
 
 
@@ -63,8 +64,7 @@ def test_cell_with_the_extension(home, tmp_path_factory, request):
     await_notice(lambda: kernel.client.get_iopub_msg(timeout=DEADLINE), running, "mirror-caught-up")
 
 
-@pytest.mark.parametrize("command", [
-    RUN, pytest.param(("run", "--resume", "--", "sh", "-c", '"$REITOS_PYTHON" train.py'), marks=pytest.mark.extended)])
+@pytest.mark.parametrize("command", [RUN, pytest.param(COMMAND, marks=pytest.mark.extended)])
 def test_script_that_reaches_no_further_savepoint(home, tmp_path, request, command):
     log = tmp_path / "stderr"
     machine = RentedMachine(tmp_path, BLOCKED)
