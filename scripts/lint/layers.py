@@ -155,6 +155,7 @@ PYTHON_ALLOWED = {
     "script/children": "modules state autosave kernel script",
     "script/hook": "modules script",
     "script/ranks": "modules state autosave script",
+    "script/results": "modules state autosave carry kernel script",
     "guest": "modules launch state autosave kernel script/ranks",
     "stale": "modules analysis state autosave autosave/merge",
     "tasks": "modules analysis audit",

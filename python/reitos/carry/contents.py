@@ -38,6 +38,18 @@ def identify(status: os.stat_result) -> tuple[int, int, int, int]:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
+@contextlib.contextmanager
+def opened_unseen(path: str) -> Iterator[int]:
+    """Opens a file for reading without an audit event, which would make it an input of the cell."""
+    fd = _libc.open(os.fsencode(path), os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+    if fd < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
 class FileSource:
     """A source, as in reitos_state/device_buffer.h."""
 
@@ -78,14 +90,8 @@ class FileSource:
         if self.descriptor is not None:
             yield self.descriptor
             return
-        # Without an audit event, which would make the file an input of the cell.
-        fd = _libc.open(os.fsencode(self._path), os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
-        if fd < 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        try:
+        with opened_unseen(self._path) as fd:
             yield fd
-        finally:
-            os.close(fd)
 
     def _is_intact(self, fd: int) -> bool:
         """For a file that has grown, the end of the pass decides."""

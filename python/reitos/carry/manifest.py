@@ -40,6 +40,7 @@ class Manifest:
     packages: dict[str, tuple[str, bool]]  # imported distribution -> its version, and whether an index has it
     removed: list[str] = field(default_factory=list)  # paths that the run had, and that vanished from its disk
     machine: str = ""  # see identify_machine()
+    inputs: dict[str, Any] = field(default_factory=dict)  # see reitos.script.results.inputs
 
     def encode(self) -> str:
         return json.dumps({**vars(self), "origin": astuple(self.origin)}, separators=(",", ":"))
@@ -56,6 +57,7 @@ class Manifest:
             time_ns, removed, machine = _checked(
                 [fields["time_ns"], fields.get("removed", []), fields.get("machine", "")], int, list, str)
             _checked(removed, *[str] * len(removed))
-            return cls(origin, time_ns, items, left, packages, removed, machine)
+            inputs, = _checked([fields.get("inputs", {})], dict)
+            return cls(origin, time_ns, items, left, packages, removed, machine, inputs)
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ValueError("it is malformed") from error

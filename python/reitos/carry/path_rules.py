@@ -41,6 +41,7 @@ class PathRules:
         others = data, *SERVICE_FOLDERS, sys.prefix, sys.base_prefix
         self._skipped = [path for path in map(os.path.realpath, others) if not is_below(folder, path)]
         self._named_credentials: set[str] = set()
+        self.output_notebook = ""  # of a finished batch run, while that arrives
 
     def read_environment(self) -> None:
         """A cell may have set a variable, or mounted a drive."""
@@ -65,7 +66,7 @@ class PathRules:
 
     def may_travel(self, path: str) -> bool:
         """False for the system's files, settings, caches, environments and notebooks."""
-        if is_mapped_data(path):
+        if is_mapped_data(path) or path == self.output_notebook:
             return True
         if any(is_below(path, folder) for folder in self._skipped) or OF_ONE_PROCESS.search(path):
             return False

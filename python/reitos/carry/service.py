@@ -13,7 +13,7 @@ import itertools
 import os
 import stat
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from reitos import _state
@@ -32,6 +32,7 @@ from reitos.demand import file_search
 from reitos.demand.local_files import BYTES_MAX, TOO_LARGE, Files
 from reitos.demand.mounts import is_below
 from reitos.state.common import mark
+from reitos.state.common.event import Event
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -48,6 +49,7 @@ LEFT_MAX = 100  # paths that a manifest names
 REMOVED_MAX = 1000
 TURNED_OFF, VANISHED = "REITOS_MIRROR_FILES was off", "no longer on this disk"
 NO_SPACE = "over the free space, quota or space budget"
+NOT_FETCHED = "its data is not available from the mirror"
 MIRROR_FULL = "does not fit"  # in its problem; see describe_problem() in src/saving/mirror/mirror.c
 SHRINK_DIVISOR, BYTES_MIN = 8, 1 << 20  # of the limit, while versions do not fit
 
@@ -66,8 +68,14 @@ def _read_variable(image: Sequence[int], name: str) -> Any:
     report = _state.decode(image[0], values, {"packs": tuple(image[1:]), "only": {name}})
     if name in report and name not in values:
         why = report[name][1]
-        raise ValueError("its data is not available from the mirror" if codes.is_not_fetched(why) else why)
+        raise ValueError(NOT_FETCHED if codes.is_not_fetched(why) else why)
     return values.get(name)
+
+
+def read_manifest(image: Sequence[int]) -> Manifest | None:
+    """Returns None if the version has none. Raises ValueError."""
+    text = _read_variable(image, FILE_MANIFEST)
+    return None if text is None else Manifest.decode(text)
 
 
 def _are_the_originals(items: list[Item], saved_ns: int) -> bool:
@@ -94,7 +102,7 @@ class Carrier:
         self._imports, self._mirror = recovery.imports, recovery.mirror
         start = os.path.realpath(moved_folder.start_folder() or mark.script_folder or os.curdir)
         self.origin = Origin.of_this_process(start)
-        self._machine, self._sends_files = identify_machine(), sends_files
+        self._machine, self.sends_files = identify_machine(), sends_files
         self.rules = PathRules(start, files.data)
         self._search = Search(self.rules)
         self.repeats = Repeats()
@@ -112,6 +120,11 @@ class Carrier:
         self.brought: dict[str, list[int]] = {}  # the versions of what has arrived, and its folders
         self._warned = {TURNED_OFF}
         self._bytes_max, self._refusals = BYTES_MAX, 0
+        self.describe_inputs: Callable[[], dict[str, Any]] = dict  # for Manifest.inputs
+        self.inputs_loaded: Event[[dict[str, Any]]] = Event()  # those of a version that the run continues from
+        self._inputs: dict[str, Any] = {}
+        self._withheld: dict[str, str] = {}  # see finish()
+        self._say: Callable[[str], None] | None = None  # replaces the notices while a result arrives
         files.is_mirrored = True
         recovery.before_load.subscribe(self._on_load)
         assert cells.watch.files is not None
@@ -130,6 +143,11 @@ class Carrier:
     def marks(self) -> Marks:
         return Marks(self._folder, self.origin)
 
+    @property
+    def manifest(self) -> Manifest:
+        """That of the last capture."""
+        return self._manifest
+
     # ---- saving ----
 
     def _on_cell_end(self, has_written: bool) -> None:
@@ -137,7 +155,7 @@ class Carrier:
         effects = effects_of(dict(self._cells.watch.notes))
         may_have_written = has_written or "files" in effects or "programs" in effects
         self._search.on_cell_end(may_have_written)
-        if may_have_written and self._sends_files:
+        if may_have_written and self.sends_files:
             try:
                 self._add_places()
             except OSError:  # the working directory is gone
@@ -179,10 +197,11 @@ class Carrier:
     def _update(self) -> None:
         if not self._variables:
             self.marks.add(self.origin.token)
-        if not self._sends_files:
+        if not self.sends_files:
             self._publish([], {self.origin.folder: TURNED_OFF},
                           requirements.find_imported(self._imports.capture()))
             return
+        self._inputs = self.describe_inputs()
         if MIRROR_FULL in (self._mirror.problem or ""):
             self._shrink()
         folders = {self.origin.folder, os.getcwd()}
@@ -220,10 +239,11 @@ class Carrier:
     def _choose(self, files: Files, writing: set[str], folders: set[str]) -> tuple[list[Item], dict[str, str]]:
         """Returns what the next version has, and what it lacks."""
         secret = {path for path, status in files.items() if self._is_secret(path, status)}
-        harmless = {path: files[path] for path in files.keys() - secret}
+        harmless = {path: files[path] for path in files.keys() - secret - self._withheld.keys()}
         choice = Choice(harmless, writing, folders, self._bytes_max)
         self._renew_sources(choice.chosen, secret)
         left = dict.fromkeys(self._search.unread, NOT_SEARCHED)
+        left |= {path: why for path, why in self._withheld.items() if path in files}
         left |= dict.fromkeys(secret, contents.PROBLEMS[contents.SECRET])
         left |= dict.fromkeys(choice.left, TOO_LARGE if self._bytes_max == BYTES_MAX else NO_SPACE)
         return [self._make_item(path, status) for path, status in sorted(choice.chosen.items())], left
@@ -279,7 +299,8 @@ class Carrier:
         left = dict(itertools.islice(sorted((self._lost | left).items()), LEFT_MAX))
         before = self._manifest
         time_ns = before.time_ns if items == before.items else time.time_ns()
-        self._manifest = Manifest(self.origin, time_ns, items, left, packages, self._removed, self._machine)
+        self._manifest = Manifest(self.origin, time_ns, items, left, packages, self._removed, self._machine,
+                                  self._inputs)
         if self._manifest != before or type(self._variables.get(FILE_MANIFEST)) is not str:
             self._variables[FILE_MANIFEST] = self._manifest.encode()
         sources = [self._sources[item.path] for item in items if item.kind == FILE]
@@ -289,9 +310,74 @@ class Carrier:
             self._variables[FILE_CONTENTS] = list(map(_state.device_bytes, sources))
         self._listed = sources
 
+    # ---- the result of a finished run (reitos.script.results) ----
+
+    def include_changes_since(self, time_ns: int) -> None:
+        """Counts what has changed since then as the running script's, although it started later."""
+        self._search.on_cell_start(time_ns)
+
+    def finish(self, paths: Iterable[str] = (), withheld: dict[str, str] | None = None) -> None:
+        """Captures the run's files and `paths`. `withheld` maps those that must stay behind to the reason."""
+        self._search.known.update(paths)
+        self._withheld = withheld or {}
+        self._surveyed = None
+        self.capture()
+
+    def find_secrets(self) -> dict[str, str]:
+        """Returns the captured files that hold a secret, for a sender that does not know this process's."""
+        for source in self._sources.values():
+            for offset in range(0, source.size, contents.CHUNK_BYTES):
+                source.read(offset, contents.CHUNK_BYTES)
+        return {path: contents.PROBLEMS[contents.SECRET] for path, source in self._sources.items()
+                if source.outcome == contents.SECRET}
+
+    def describe_absent(self) -> str:
+        """Names this machine's files that the version which was just saved lacks. Empty if it has all."""
+        absent = {path: why for path, why in self._manifest.left.items() if path not in self._lost}
+        for path, source in self._sources.items():
+            if source.outcome != contents.WHOLE:
+                absent[path] = contents.PROBLEMS[source.outcome]
+        return _describe(absent) if absent else ""
+
+    def compare_with_disk(self, manifest: Manifest) -> tuple[list[str], list[str]]:
+        """Returns the files of another machine that this one lacks, and those of which it has its own.
+
+        It lacks a file also if it has only the version that an earlier step's result has brought.
+        """
+        lacking: list[str] = []
+        differing: list[str] = []
+        if self._has_disk(manifest, manifest.items):  # somebody has deleted what is missing
+            return lacking, differing
+        brought = placed_by_others(self._folder, manifest.machine)
+        for item in manifest.items:
+            found = version_at(item.path)
+            if item.kind == FOLDER or found == item.version:
+                continue
+            if found is None or item.path in brought:
+                lacking.append(item.path)
+            else:
+                differing.append(item.path)
+        return lacking, differing
+
+    def receive_result(self, manifest: Manifest, image: Sequence[int],
+                       say: Callable[[str], None]) -> dict[str, str]:
+        """Puts a version's files in place, without loading it. Returns those that failed, and why."""
+        self._say = say
+        try:
+            with self._files.unobserved(), exclusive(self._folder):
+                failures = self._place(manifest, manifest.items, image)
+        finally:
+            self._say = None
+        if lost := {path: why for path, why in manifest.left.items() if not os.path.isfile(path)} | failures:
+            say(message("files-not-restored", files=_describe(lost)))
+        return failures
+
     # ---- restoring ----
 
     def _tell(self, text: str, loud: bool = True) -> None:
+        if self._say:
+            self._say(text)
+            return
         if any(notice.text == text for notice in self._notices.pending):
             return
         if self._cells.busy:  # a cell is about to continue, or to be refused
@@ -302,9 +388,10 @@ class Carrier:
     def _on_load(self, image: Sequence[int]) -> None:
         self._files.arrived_ns = moved_folder.carried = None
         try:
-            if (text := _read_variable(image, FILE_MANIFEST)) is not None:
+            if manifest := read_manifest(image):
                 with self._files.unobserved():
-                    self._receive(Manifest.decode(text), image)
+                    self._receive(manifest, image)
+                    self.inputs_loaded.emit(manifest.inputs)
         except Exception as error:
             self._notices.log_error("cannot put back the files of a version")
             self._tell(message("files-not-restored", files=f"all that the run wrote ({text_of(error)})"))

@@ -79,7 +79,7 @@ def main() -> None:
             if step.seals:
                 step_files.seal(step.path, Attempt(step.attempt))
             runs.beside(file.path, file.name, data, mirror).release(lambda name: True)
-            run.discard()
+            run.discard(step)
             return
         watch = None
         with contextlib.suppress(FileNotFoundError):  # the command has ended, and left it in the background
@@ -88,6 +88,12 @@ def main() -> None:
             runs.script, runs.of_script = run, runs.beside(file.path, file.name, data, mirror)
         if of_cell:
             in_cell.attach(run, of_cell)
+        # A cell's kernel sends the files of its commands, and a parent those of the ranks that it has started.
+        is_own_command = step is None or bool(watch and step.member)
+        if is_own_command and not of_cell and run.return_result(step):
+            if watch:
+                watch.on_returned()
+            return
         script.extend_path(at_start)
         code = run.prepare()
         if watch:

@@ -24,7 +24,7 @@ from reitos.script.ranks import outcomes
 from reitos.script.step import Step
 
 STOP_S = 900  # the longest that a run takes to save and exit after SIGTERM (kernel/final_save.py)
-RELEASE_S = 300
+RELEASE_S = 2400  # it includes the wait for the mirror (mirror_wait.py)
 MIRROR_S = 150  # a store gives it two minutes
 POLL_S = 0.02
 ATTEMPT_NAME = re.compile(r"attempt-[0-9a-f-]{36}")

@@ -2,6 +2,7 @@ script_files = files('__init__.py', 'command.py', 'host.py', 'run.py', 'run_file
 script_files += files('entry.py', 'invocation.py', 'job.py', 'job_end.py', 'notify.py', 'step.py',
   'step_choice.py', 'step_files.py', 'step_watch.py')
 script_files += files('cell_runs.py', 'command_line.py', 'in_cell.py', 'other_machine.py')
+script_files += files('ending.py', 'mirror_wait.py')
 foreach f : script_files
   fs.copyfile(f)
 endforeach
@@ -9,3 +10,4 @@ install_data(script_files, install_dir: package_dir / 'script')
 subdir('children')
 subdir('hook')
 subdir('ranks')
+subdir('results')

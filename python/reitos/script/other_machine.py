@@ -24,7 +24,8 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.process import secret_values
 
 
-def _masked(arguments: list[str]) -> list[str]:
+def masked(arguments: list[str]) -> list[str]:
+    """Returns them with asterisks in place of secrets."""
     return list(json.loads(secret_values.masked_json(arguments, {})))
 
 
@@ -35,7 +36,7 @@ def _owner(file: RunFile) -> str:
 
 def describe(file: RunFile, carrier: Carrier) -> dict[str, str]:
     """For the record of a savepoint. The fields are JSON text, because a name need not be UTF-8."""
-    record = {**file.record, "arguments": _masked(file.record["arguments"]), "saved_on": os.uname().nodename}
+    record = {**file.record, "arguments": masked(file.record["arguments"]), "saved_on": os.uname().nodename}
     ranks = job.read_json(runs.of_script.script_record(file.key)) if runs.of_script else None
     return {"file": json.dumps(record), "origin": json.dumps(astuple(carrier.origin)), "owner": _owner(file),
             "ranks": secret_values.masked_json(ranks, {})}
@@ -56,12 +57,17 @@ def _unfinished(ask: Ask, file: RunFile,
             yield record, run
 
 
+def has_unfinished(ask: Ask, file: RunFile, script: Script) -> bool:
+    """Returns whether a run with the script's arguments has a savepoint. Raises Refusal or Closed."""
+    return any(record["arguments"] == masked(script.arguments) for record, _ in _unfinished(ask, file))
+
+
 def _restore_commands(text: str, key: str, arguments: list[str]) -> None:
     """Of the ranks that the script has started itself; see children/same_script.py."""
     ranks = json.loads(text)
     if ranks is None or runs.of_script is None or not key.isalnum():
         return
-    unmasked = dict(zip(_masked(arguments), arguments, strict=True))
+    unmasked = dict(zip(masked(arguments), arguments, strict=True))
     for command in ranks["commands"]:
         command["words"] = [unmasked.get(word, word) for word in command["words"]]
     path = runs.of_script.script_record(key)
@@ -81,7 +87,7 @@ def adopt(ask: Ask, file: RunFile, script: Script, carrier: Carrier, is_first_ra
     mark = f"run {carrier.origin.folder_id} {record['reitos_run']}"
     if carrier.marks.is_local(Origin(*json.loads(run["origin"]))) or carrier.marks.time_of(mark):
         return
-    if record["arguments"] == _masked(script.arguments):
+    if record["arguments"] == masked(script.arguments):
         record["arguments"] = script.arguments
     _restore_commands(run["ranks"], record["reitos_run"], script.arguments)
     file.adopt(record)
@@ -93,7 +99,7 @@ def adopt(ask: Ask, file: RunFile, script: Script, carrier: Carrier, is_first_ra
 
 def _report_other_folder(ask: Ask, file: RunFile, script: Script) -> None:
     """Variables have absolute paths, and the hash seed depends on the run file's."""
-    arguments = _masked(script.arguments)
+    arguments = masked(script.arguments)
     for other in ask("notebook")[0].get("namesakes", ()):
         with contextlib.suppress(Refusal):  # that history is damaged, and this run does not need it
             for record, _ in _unfinished(ask, file, other["lineage"]):

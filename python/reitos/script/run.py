@@ -2,8 +2,8 @@
 
 Nothing is saved between cells, because there is only one. Exit code 0 finishes the run, which releases its
 savepoints and removes the run file. After any other end, the same command continues at the last savepoint.
-Before it exits or dies of SIGTERM, the process waits for the one that stores its savepoints, because a job's
-remaining processes are killed. A savepoint that cannot be taken is reported, and never disturbs the script.
+ending.py has the waits at either end. With a mirror, a finished run leaves a result (results/). A savepoint
+that cannot be taken is reported, and never disturbs the script.
 """
 
 from __future__ import annotations
@@ -15,13 +15,12 @@ import io
 import os
 import re
 import signal
-import socket
 import sys
 import threading
 import time
 import traceback
 import types
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable, call_stack, savepoints
@@ -32,16 +31,18 @@ from reitos.kernel import kernel
 from reitos.patching import Patch
 from reitos.script import Refused, source
 from reitos.script.children import runs
+from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.host import Application, report
 from reitos.script.job import Rank
 from reitos.script.ranks import launch
-from reitos.script.run_file import RunFile
+from reitos.script.run_file import PYTHON, RunFile
 from reitos.script.signals import HandledSignals
+from reitos.script.step import Step
 from reitos.state.common import mark, names
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import MainThread
+from reitos.state.common.messages import message
 from reitos.state.common.notices import DETAILS_HINT
-from reitos.state.common.record import Cell
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
@@ -49,8 +50,9 @@ from reitos.state.process import ambient, environment, modules, secret_values
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
+    from reitos.script.results.label import Label
+    from reitos.script.results.of_script import ScriptResult
 
-STORE_EXIT_S = 150  # the mirror gets two minutes
 WARNINGS_MAX = 5
 OVERDUE_INTERVALS = 3  # most obstacles pass sooner, as when the script has set itself up
 LASTING = re.compile("could not be saved|standard input|torch.distributed")
@@ -96,7 +98,10 @@ class Run:
         self.has_continued = False
         self.waits_for_ranks = False  # which it has started; they report what SIGTERM has saved
         self._ranks: RankProcess | None = None  # also if torchrun has started only this one
-        self._script, self._file, self._control = script, file, socket.socket(fileno=control)
+        self.is_setup: Callable[[], bool] = lambda: False  # whether each machine must run it for itself
+        self._result: ScriptResult | None = None
+        self._is_step = False
+        self._script, self._file = script, file
         self._app = Application(script.become_main(), lambda text: report(in_words_of_scripts(text)))
         self._signals = HandledSignals(self._app.iopub_thread)
         self._has_succeeded = self._has_own_ranks = False
@@ -108,6 +113,7 @@ class Run:
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         keeper = kernel.Keeper(self._app, MainThread(), f"{data}/run/state.sock", False, log)
         self._keeper = vars(kernel)["keeper"] = keeper  # for reitos.savepoint()
+        self._ending = Ending(keeper, file, control)
         keeper.kernel, keeper.saver.streaming.spill_folder = kernel_id, f"{data}/run"
         keeper.autosave.savepoints.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
@@ -128,6 +134,32 @@ class Run:
 
     # ---- starting ----
 
+    def _sends_files(self) -> bool:
+        """Returns whether the run's files go to a mirror."""
+        with contextlib.suppress(Closed):  # the next question to the store reports it
+            self._keeper.link.arrive(time.monotonic() + HANDOVER_S)
+        return bool(self._keeper.carrier and self._keeper.carrier.sends_files)
+
+    def return_result(self, step: Step | None) -> bool:
+        """Returns whether the files of a run that finished elsewhere stand in for this one, which then ends.
+
+        Call it before prepare(). Without this call, the run leaves no result either. Raises Refused.
+        """
+        self._is_step = step is not None
+        if not self._sends_files():
+            return False
+        from reitos.script.results.of_script import ScriptResult
+        self._result = ScriptResult(self._keeper, self._script, self._file, step)
+        try:
+            if not self._result.return_files():
+                return False
+        except (Refusal, Closed) as error:
+            raise Refused(f"cannot read the run's savepoints: {error}. {self._file.start_over}") from error
+        atexit.unregister(self._at_exit)
+        self._file.remove()
+        self._ending.await_store()
+        return True
+
     def _find_savepoint(self) -> Autosave | None:
         keeper, file = self._keeper, self._file
         keeper.link.arrive(time.monotonic() + HANDOVER_S)
@@ -143,7 +175,7 @@ class Run:
             return chosen
         if file.earlier is None:
             return None
-        keys, found = set(map(key_of, self._savepoint_names())), None
+        keys, found = set(map(key_of, savepoint_names(self._keeper))), None
         if file.key in keys:
             found = next(iter(savepoints.find_all(keeper.ask, keys - {file.key})), None)
         if found and not found.obstacle:
@@ -161,7 +193,7 @@ class Run:
         """Whether it has done so as rank 0, after join()."""
         if not runs.of_script or not runs.of_script.has_script_ranks(self._file.key):
             return False
-        found = savepoints.current_names(self._keeper.ask) if self._savepoint_names() else {}
+        found = savepoints.current_names(self._keeper.ask) if savepoint_names(self._keeper) else {}
         return any("ranks" in self._keeper.ask("show", version=version)[0]["autosave"]
                    for name, version in found.items() if key_of(name) == self._file.key)
 
@@ -184,6 +216,7 @@ class Run:
         program = self.rank.step if self.rank else self._file.path
         self._ranks = RankProcess(job, program, self._keeper, self._app.iopub_thread)
         self.ended.subscribe(self._ranks.on_ended)
+        self._ending.spans_hosts = job.spans_hosts
         return self._ranks
 
     def join(self, job: launch.Job) -> None:
@@ -194,13 +227,16 @@ class Run:
         ranks.start_late(self._file)
         ranks.attach(cell)
 
-    def _savepoint_names(self) -> list[str]:
-        try:
-            return list(savepoints.current_names(self._keeper.ask))
-        except Refusal as error:
-            if error.is_absence:
-                return []
-            raise
+    def _describe_failure(self, failure: str) -> str:
+        """Returns why the savepoint cannot be loaded, and the user's choices."""
+        sentences = [f"{in_words_of_scripts(failure)}."]
+        saved = self._file.record.get("python", PYTHON)
+        if saved != PYTHON:
+            remedy = f"set REITOS_PYTHON to the path of a Python {saved}"
+            if self._is_step:
+                remedy = f"let the command start Python {saved}"
+            sentences.append(message("script-needs-other-python", saved=saved, here=PYTHON, remedy=remedy))
+        return " ".join([*sentences, self._file.start_over])
 
     def prepare(self) -> types.CodeType:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
@@ -228,7 +264,7 @@ class Run:
         keeper.autosave.on_cell_start(info)
         tree = shell.transform_ast(ast.parse(script.text, script.path))
         if failure := keeper.autosave.failure:
-            raise Refused(f"{in_words_of_scripts(failure)}. {self._file.start_over}")
+            raise Refused(self._describe_failure(failure))
         if cell := keeper.autosave.running:
             cell.execution.key = self._file.key
             if keeper.carrier:
@@ -278,7 +314,7 @@ class Run:
         for stream in sys.stdout, sys.stderr, sys.__stdout__:  # the next process does not print it again
             with contextlib.suppress(OSError, ValueError, AttributeError):  # closed, or replaced
                 stream.flush()  # type: ignore[union-attr]
-        if self._has_durable_savepoint():
+        if has_durable_savepoint(keeper):
             self._file.note_savepoint()
         keeper.notices.show_pending()
         handler = signal.getsignal(signal.SIGINT)
@@ -291,10 +327,6 @@ class Run:
         if is_reading_input(self._script.text):
             raise NotResumable("it is reading its standard input; let it open a file instead")
         self.capturing.emit()
-
-    def _has_durable_savepoint(self) -> bool:
-        execution, queue = self._keeper.autosave.savepoints.running, self._keeper.queue
-        return bool(execution and execution.last_name and not queue.waiting and not queue.complaint)
 
     def _check_progress(self, savepoints_before: int | None) -> None:
         """On the timer's thread."""
@@ -331,7 +363,7 @@ class Run:
             report(f"No savepoint was taken, because {in_words_of_scripts(obstacle)}.")
 
     def _detach_child(self) -> None:
-        self._control.close()
+        self._ending.control.close()
         if self._keeper.link.channel is not None:
             self._keeper.link.channel.close()
         self._keeper.queue.close_files()
@@ -346,23 +378,48 @@ class Run:
         has_savepoint = bool(execution and execution.last_name)
         is_finished = self._has_succeeded and not (has_savepoint and self._signals.may_have_stopped_early())
         has_succeeded = is_finished
+        if is_finished and self._result:
+            self._result.include_files_of_children()
         if self.rank:  # another rank may yet fail, so its launcher finishes the run (job_end.py)
             is_finished = False
             if execution is None and not self._file.earlier:  # it was refused
                 self._file.remove()
             elif not has_succeeded and not keeper.autosave.failure:
-                self._secure_savepoint()
+                self._ending.secure_savepoint(self._ranks, self.waits_for_ranks)
         elif is_finished or not has_savepoint and (execution or not self._file.earlier):
             self._file.remove()
         elif not keeper.autosave.failure:
-            self._secure_savepoint()
-        keeper.autosave.on_cell_end(types.SimpleNamespace(info=keeper.autosave.info, success=is_finished))
-        if is_finished and keeper.link.welcomed and (keeper.queue.seq or self._file.earlier):
-            self._release_savepoints()
+            self._ending.secure_savepoint(self._ranks, self.waits_for_ranks)
+        with self._ending.finishing:
+            self._ending.is_finished = is_finished
+            label = self._finish_result() if has_succeeded else None
+            keeper.autosave.on_cell_end(types.SimpleNamespace(info=keeper.autosave.info, success=is_finished))
+            has_versions = keeper.link.welcomed and (keeper.queue.seq or self._file.earlier)
+            if is_finished and (label or has_versions):
+                self._ending.release_savepoints(self._script.text, label)
         if is_finished:
             self._release_own_ranks()
-        self._await_store()
+        self._ending.await_store()
         self.ended.emit(has_succeeded)
+
+    def _finish_result(self) -> Label | None:
+        """Returns the label of the result that this process is to send, if there is one."""
+        if self._result is None or self.is_ending_early() or self.is_setup():
+            return None
+        try:
+            if is_reading_input(self._script.text):  # nothing tells whether another run gets the same
+                self._result.report_unsent("it has read its standard input")
+                return None
+            if self.rank:
+                self._result.leave_to_launcher()
+                return None
+            if self._has_own_ranks:
+                from reitos.script.children import same_script
+                same_script.await_end()
+            return self._result.finish()
+        except OSError as error:
+            report(message("result-not-mirrored", why=error))
+            return None
 
     def note_savepoint(self) -> None:
         """The last one is durable, and the next may be far off."""
@@ -397,53 +454,17 @@ class Run:
     def is_ending_early(self) -> bool:
         return self._signals.may_have_stopped_early()
 
-    def discard(self) -> None:
+    def discard(self, step: Step) -> None:
         """In place of prepare() and execute(): finishes the run of a rank whose launcher has succeeded."""
         atexit.unregister(self._at_exit)
         self._keeper.cells.began = time.time(), time.monotonic()
-        self._release_savepoints()
+        label = None
+        if step.seals and self._sends_files():
+            from reitos.script.results import of_script
+            label = of_script.gather_ranks(self._keeper, step, self._file)
+        self._ending.release_savepoints(self._script.text, label)
         self._file.remove()
-        self._await_store()
-
-    def _release_savepoints(self) -> None:
-        """Only a save can do that; this one has no variables. Those of abandoned runs go too."""
-        keeper = self._keeper
-        record = Cell(self._script.text, keeper.cells.began, None, self._app.shell)
-        record.error = None
-        try:
-            keeper.link.take_in()  # the run that served the store may have ended since the last save
-            keeper.link.arrive(time.monotonic() + HANDOVER_S)
-            keeper.queue.flush(HANDOVER_S)
-            record.autosave_names = dict.fromkeys(self._savepoint_names(), False)
-            keeper.saver.save_nothing(record)
-            keeper.queue.flush(HANDOVER_S)
-        except (Refusal, Closed) as error:
-            report(f"The savepoints of the finished run were not deleted: {error}.")
-
-    def _secure_savepoint(self) -> None:
-        keeper = self._keeper
-        execution = keeper.autosave.savepoints.running
-        if execution is None or not execution.last_name:
-            return
-        keeper.queue.flush(HANDOVER_S)
-        if self._has_durable_savepoint():
-            if self._ranks:
-                self._ranks.await_mirror()
-            self._file.note_savepoint()
-            if self._ranks:
-                self._ranks.report_savepoint()
-            elif not self.waits_for_ranks:
-                report(f"The same command continues at the savepoint from {execution.time}, {execution.where}.")
-        else:
-            report(f"The last savepoint was not stored: {keeper.queue.complaint or 'the time ran out'}.")
-
-    def _await_store(self) -> None:
-        self._control.settimeout(STORE_EXIT_S)
-        try:
-            self._control.shutdown(socket.SHUT_WR)
-            self._control.recv(1)
-        except OSError as error:
-            report(f"The last savepoint may not be stored: {error}.")
+        self._ending.await_store()
 
     def _die_of_sigterm(self) -> None:
         """At the last savepoint, or from the timer's thread if the script reaches none."""
@@ -451,12 +472,10 @@ class Run:
             if self._ranks:
                 self._ranks.leave()
             if threading.get_ident() == threading.main_thread().ident:
-                self._secure_savepoint()
-            elif self._ranks:
-                self._ranks.report_overdue_stop()
-            elif not self.waits_for_ranks:
-                report("SIGTERM: the script reached no new savepoint in time.")
-            self._await_store()
+                self._ending.secure_savepoint(self._ranks, self.waits_for_ranks)
+            else:
+                self._ending.report_overdue_stop(self._ranks, self.waits_for_ranks)
+            self._ending.await_store()
             if self._has_own_ranks:
                 from reitos.script.children import same_script
                 same_script.await_stop()

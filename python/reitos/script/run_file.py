@@ -11,6 +11,7 @@ import fcntl
 import json
 import os
 import shlex
+import sys
 from typing import Any
 
 from reitos.script import Refused
@@ -18,6 +19,7 @@ from reitos.script.source import Script
 
 BYTES_MAX = 16 << 20
 LOCK_UNTIL_EXIT = 2  # a byte of the file; see script_store.c
+PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 FIELDS = {"reitos_run": str, "script": str, "sha256": str, "arguments": list, "folder": str, "saved_on": str}
 
 
@@ -79,7 +81,7 @@ class RunFile:
 
     def begin(self, script: Script) -> None:
         self._record = {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),
-                        "arguments": script.arguments, "folder": os.getcwd(), "saved_on": ""}
+                        "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON}
         self._write()
 
     @property

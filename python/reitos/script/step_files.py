@@ -34,6 +34,10 @@ FILES_MAX = 50_000
 HASHED_FILE_MAX, HASHED_TOTAL_MAX = 64 << 20, 512 << 20  # bytes; other files are compared by size and time
 SETTINGS_MAX = 1 << 16  # bytes; so small a file is always read, because its variants may have one size and time
 LOG_NAME = re.compile(r"(?<![a-z])logs?(?![a-z])|\.(out|err|txt|pid)$", re.IGNORECASE)
+NOT_OWN_CODE = os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep
+SETTINGS_SUFFIXES = ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".gin"
+WORD = re.compile(r"""[^\s"'=,:\[\]{}]+""")
+VARIABLE_NAME = re.compile(r"[A-Za-z_]\w{0,99}", re.ASCII)
 
 # The kinds of facts. Each has a subject, and some have a state.
 READ, MENTIONED = "read", "mentioned"  # a file, and its State
@@ -268,6 +272,20 @@ def seal(step: str, attempt: Attempt) -> None:
         "outputs": {path: states.of(path) for path in sorted(outputs)}})
 
 
+def seal_returned(step: str, size: int, inputs: set[str], outputs: set[str], variables: Iterable[str]) -> None:
+    """Records a step that has finished on another machine, so that later attempts here skip it too."""
+    states = States()
+    folders = set(map(os.path.dirname, inputs)) - _with_parents(outputs) - {os.getcwd()}
+    forget(step)
+    write_json(step + DONE, {
+        "obstacles": [], "python": describe_python(), "size": size, "listed": {}, "missing": [],
+        "variables": {name: hash_variable(name) for name in variables},
+        "inputs": {path: states.of(path) for path in sorted(inputs - outputs)},
+        "logs": [path for path in outputs if path.endswith(".log")],
+        "holds": {folder: list_names(folder) for folder in folders},
+        "outputs": {path: states.of(path) for path in sorted(outputs)}})
+
+
 def describe_python() -> list[str]:
     return [sys.executable, sys.version, str(sys.flags.optimize), os.environ.get("PYTHONPATH", "")]
 
@@ -323,12 +341,19 @@ def _compare(record: dict[str, Any], folder: str, size: int) -> str:
     return ""
 
 
-def find_change(step: str, attempt: Attempt, size: int) -> str:
-    """Returns why this process must run the finished step again, or "" if it need not."""
+def find_redirection(attempt: Attempt) -> str:
+    """Returns why this process's streams keep it from being skipped, or ""."""
     if not attempt.has_stream(1) or not attempt.has_stream(2):
         return "its output is redirected"
     if not attempt.has_stream(0):
         return "its input is redirected"
+    return ""
+
+
+def find_change(step: str, attempt: Attempt, size: int) -> str:
+    """Returns why this process must run the finished step again, or "" if it need not."""
+    if reason := find_redirection(attempt):
+        return reason
     try:
         return _compare(read_json(step + DONE) or {}, attempt.folder, size)
     except (LookupError, TypeError, ValueError, AttributeError):

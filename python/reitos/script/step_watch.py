@@ -34,22 +34,22 @@ from reitos.script.step_files import (
     MENTIONED,
     MISSING,
     NAMED,
+    NOT_OWN_CODE,
     OBSTACLE,
     READ,
     SEARCHED,
     SETTINGS_MAX,
+    SETTINGS_SUFFIXES,
     STARTED,
     VARIABLE,
+    VARIABLE_NAME,
+    WORD,
     WRITTEN,
 )
 from reitos.state.common import ignored_paths, native_writes
 
 WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 LONG_S = 5  # a shorter step without a savepoint is a helper
-NOT_OWN_CODE = os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep
-SETTINGS_SUFFIXES = ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".gin"
-WORD = re.compile(r"""[^\s"'=,:\[\]{}]+""")
-VARIABLE_NAME = re.compile(r"[A-Za-z_]\w{0,99}", re.ASCII)
 # Libraries start these to describe the machine or the checkout.
 PROBES = re.compile(r"git|uname|file|ldconfig|lscpu|nproc|hostname|which|nvidia-smi|nvcc|rocm-smi|fc-list"
                     r"|lsb_release|gcc|g\+\+|cc|c\+\+|ld|objdump|wandb-core|date|echo|sleep|true")
@@ -92,6 +92,7 @@ class StepWatch:
     def start(self) -> None:
         """Call it just before the script's code runs."""
         self._run.ended.subscribe(self._on_end)
+        self._run.is_setup = self._is_setup
         if self._run.has_continued and self._step.number == 0:
             self._report_differences()
         if not self._is_recording:
@@ -302,8 +303,15 @@ class StepWatch:
                 for word in words:
                     self._note_word(word)
 
+    def _is_short(self) -> bool:
+        return not self._run.has_saved() and time.monotonic() - self._started < LONG_S
+
+    def _is_setup(self) -> bool:
+        """Returns whether the step is short, and has started a program or filled a cache."""
+        return self._is_short() and any(kind in (OBSTACLE, CACHE) for kind, _ in list(self._seen))
+
     def _note_end(self) -> None:
-        if not self._run.has_saved() and time.monotonic() - self._started < LONG_S:
+        if self._is_short():
             return
         self._note(LONG, "")
         if is_reading_input(self._script.text):
@@ -328,6 +336,12 @@ class StepWatch:
             self._record_outcome(has_succeeded)
         except OSError as error:
             report(f"The end of {self._script.name} was not recorded, so it will not be skipped: {error}.")
+
+    def on_returned(self) -> None:
+        """Records that the mirror's result stands in for the step. Call it in place of start()."""
+        if member := self._attempt.member(self._step.member):
+            member.outcome = "finished"
+            self._attempt.record(member)
 
     def _record_outcome(self, has_succeeded: bool) -> None:
         if member := self._attempt.member(self._step.member):

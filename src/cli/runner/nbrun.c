@@ -5,10 +5,12 @@
 
 #include "base/alloc.h"
 #include "base/io/loop.h"
+#include "base/messages.h"
 #include "base/sys.h"
 #include "cli/runner/autosave.h"
 #include "cli/runner/nbcapture.h"
 #include "cli/runner/nbprep.h"
+#include "cli/runner/nbresult.h"
 #include "cli/runner/nbresume.h"
 #include "cli/runner/progress.h"
 #include "cli/runner/resume_log.h"
@@ -23,6 +25,8 @@
 /* The start and end of the kernel's UsageError; see python/reitos/autosave/batch.py. */
 #define EDIT_REFUSED "cannot continue with the edited code"
 #define STARTS_AGAIN "It starts again."
+
+enum step { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_TOOL, RUN_FIND_RESULT, RUN_SEND_RESULT };
 
 struct run_cell {
     json_t *partial_outputs; /* see struct nbrun_conf; NULL for all other cells */
@@ -40,7 +44,8 @@ struct nbrun {
     size_t ncells, at, done;
     int usage_error; /* IPython reports this exception on stderr, without an error output */
     char *refusal;   /* why the edited cell has not continued, or NULL */
-    enum { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_TOOL } step; /* of the request */
+    enum step step;  /* of the request */
+    int result_code; /* see nbresult_exit_code() */
     char session[SYS_UUID_MAX];
     struct jmsg *request; /* the one that is being answered */
     int replied, idle, failed;
@@ -218,6 +223,10 @@ static void finish(struct nbrun *r, int code)
         return;
     r->over = 1;
     stop_timers(r);
+    if (r->step == RUN_FIND_RESULT) { /* the output may by now be that of the finished run */
+        r->conf.done(r->conf.arg, code, !r->replied);
+        return;
+    }
     if (code == 0 && !r->conf.allow_errors)
         code = nbrun_report_shown_errors(r->conf.notebook);
     if (r->conf.steps.ops && r->conf.steps.ops->finish)
@@ -322,12 +331,49 @@ static void send_code(struct nbrun *r, const char *code)
                  NULL);
 }
 
+static bool has_result(const struct nbrun *r)
+{
+    if (!r->conf.mirrored_out)
+        return false;
+    for (size_t i = 0; i < r->ncells; i++)
+        if (nbprep_shown_error(r->cells[i].cell) && !is_tolerated(r, &r->cells[i]))
+            return false;
+    return true;
+}
+
+static void send_result(struct nbrun *r)
+{
+    struct err e = {0};
+    if (nbrun_save(r, &e) < 0) {
+        nbrun_lost(r, &e);
+        return;
+    }
+    autofree char *code = nbresult_finish_code(r->conf.mirrored_out);
+    r->step = RUN_SEND_RESULT;
+    send_code(r, code);
+}
+
+static void find_result(struct nbrun *r)
+{
+    bool is_lost = r->conf.is_output_lost && !r->conf.restore;
+    autofree char *code = nbresult_begin_code(r->conf.mirrored_out, r->conf.allow_errors, is_lost);
+    r->step = RUN_FIND_RESULT;
+    send_code(r, code);
+}
+
+static bool is_about_result(const struct nbrun *r)
+{
+    return r->step == RUN_FIND_RESULT || r->step == RUN_SEND_RESULT;
+}
+
 static void next_cell(struct nbrun *r)
 {
     int complete = !r->ending && r->at == r->ncells;
     if (complete && r->conf.keep && r->step == RUN_CELLS && r->done > r->conf.skip) {
         r->step = RUN_SAVE;
         send_code(r, "__import__('reitos.state.resume', fromlist=['finish']).finish()");
+    } else if (complete && r->step == RUN_SAVE && has_result(r)) {
+        send_result(r);
     } else if (complete || r->ending) {
         finish(r, r->ending);
     } else {
@@ -479,9 +525,28 @@ static void cell_ended(struct nbrun *r)
         next_cell(r);
 }
 
+static void end_result_search(struct nbrun *r)
+{
+    struct err e = {0};
+    if (r->result_code >= 0) {
+        finish(r, r->result_code);
+        return;
+    }
+    r->step = RUN_CELLS;
+    if (!r->conf.is_output_lost || r->conf.restore)
+        return;
+    progress_note(&r->progress, NBRUN_STARTS_OVER);
+    if (nbrun_save(r, &e) < 0) /* the kernel has removed it */
+        nbrun_lost(r, &e);
+}
+
 /* A request of our own has ended. */
 static void step_ended(struct nbrun *r)
 {
+    if (r->step == RUN_FIND_RESULT)
+        end_result_search(r);
+    if (r->over)
+        return;
     if (r->step == RUN_TOOL)
         end_tool_step(r);
     if (r->conf.restore && !r->ending) { /* after seeding, so that the saved generators win */
@@ -530,12 +595,23 @@ static void take_info(struct nbrun *r, const struct jmsg *m)
     r->tick = loop_timer_start(r->loop, TICK_MS, TICK_MS, on_tick, r);
     if (r->conf.steps.ops) {
         begin_tool_step(r, NULL);
+    } else if (r->conf.mirrored_out) {
+        find_result(r);
     } else if (r->conf.restore) {
         r->step = RUN_RESTORE;
         send_code(r, STEAL(r->conf.restore));
     } else {
         next_cell(r);
     }
+}
+
+static void take_result_reply(struct nbrun *r, const json_t *content)
+{
+    r->result_code = nbresult_exit_code(json_get_str(content, "ename", ""));
+    if (!r->failed || r->result_code >= 0)
+        return;
+    autofree char *text = xasprintf(MSG_RESULT_FAILED_TEXT, json_get_str(content, "evalue", ""));
+    progress_note(&r->progress, text);
 }
 
 static void take_reply(struct nbrun *r, const struct jmsg *m)
@@ -545,7 +621,9 @@ static void take_reply(struct nbrun *r, const struct jmsg *m)
     r->failed = rc < 0 || strcmp(json_get_str(content, "status", ""), "ok") != 0;
     r->usage_error = !strcmp(json_get_str(content, "ename", ""), "UsageError");
     const char *text = json_get_str(content, "evalue", "");
-    if (r->failed && r->step != RUN_CELLS)
+    if (is_about_result(r))
+        take_result_reply(r, content);
+    else if (r->failed && r->step != RUN_CELLS)
         progress_note(&r->progress, text);
     else if (r->usage_error && !r->refusal && !strncmp(text, EDIT_REFUSED, strlen(EDIT_REFUSED)))
         r->refusal = xstrdup(text);
@@ -576,6 +654,13 @@ static void log_output(struct jmsg *m)
         progress_output(content);
 }
 
+static void show_notice(struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    if (jmsg_is(m, "stream") && jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0)
+        fputs(json_get_str(content, "text", ""), stderr);
+}
+
 static void take_iopub(struct nbrun *r, struct jmsg *m)
 {
     struct nb_cell *fold = r->at < r->ncells ? r->cells[r->at].fold : NULL;
@@ -588,6 +673,8 @@ static void take_iopub(struct nbrun *r, struct jmsg *m)
         r->dirty = 1;
     if (fold && r->conf.log_output)
         log_output(m);
+    if (is_about_result(r))
+        show_notice(m);
     if (jmsg_is(m, "status")) {
         autojson json_t *content = NULL;
         if (jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0 &&

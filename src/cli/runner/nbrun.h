@@ -15,6 +15,8 @@
 #include "cli/runner/run_steps.h"
 #include "wire/jmsg.h"
 
+#define NBRUN_STARTS_OVER "No previous run to resume; starting from the first cell."
+
 struct nbrun_conf {
     json_t *notebook;  /* checked and upgraded; borrowed, changed in place */
     const char *out;   /* path of the output file */
@@ -23,8 +25,10 @@ struct nbrun_conf {
     int log_output, hide_progress;
     int keep;    /* the kernel's state is kept; the notebook tells how many cells are done */
     size_t skip; /* cells that are done, with what they have said in the notebook */
-    json_t *partial_outputs; /* borrowed; of the next cell, if it continues at an autosave */
-    const char *restore;     /* code that takes a fresh kernel to where they left it; NULL: none */
+    json_t *partial_outputs;  /* borrowed; of the next cell, if it continues at an autosave */
+    const char *restore;      /* code that takes a fresh kernel to where they left it; NULL: none */
+    const char *mirrored_out; /* `out` as an absolute path, if the run has a result (nbresult.h) */
+    bool is_output_lost;      /* with its machine, so the mirror may have that result */
     struct run_steps steps;
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);

@@ -30,6 +30,8 @@
 #define MSG_OUTPUT_DISCARDED "output-discarded"
 #define MSG_OUTPUT_DISCARDED_TEXT "The disk is full, so output of this cell was discarded."
 #define MSG_QUEUE_WAIT "queue-wait"
+#define MSG_RESULT_FAILED "result-failed"
+#define MSG_RESULT_FAILED_TEXT "Cannot exchange the finished run with the mirror: %s. Copy its files before you give up this machine."
 #define MSG_TIME_LIMIT "time-limit"
 #define MSG_VARIABLES_GONE "variables-gone"
 #define MSG_VARIABLES_GONE_TEXT "The kernel crashed (%s) and was restarted: ALL VARIABLES ARE GONE.%s"

@@ -162,7 +162,7 @@ def test_same_files_and_result_as_plain_python(rent, bucket):
     said = [" ".join(line.split()[1:3]) for line in done.err.splitlines()]
     assert said == ["The mirror", "Files restored", "Continuing at"], done.err
     machine.replace()
-    assert machine(*RUN).out == output  # the finished run is not adopted
+    assert machine(*RUN).out == "" and tree(machine.work) == files  # it had finished
 
 
 @pytest.mark.extended
@@ -219,7 +219,8 @@ def test_a_notebook_run_continues_without_its_output(rent):
     last = machine.read("train.out.ipynb")["cells"][-1]
     assert "".join("".join(shown.get("text", "")) for shown in last["outputs"]).endswith(output[-60:])
     assert {name: content for name, content in tree(machine.work).items() if "ipynb" not in name} == files
-    assert "starting from the first cell" in run_on_new_machine()  # it had finished
+    assert "Resuming" not in run_on_new_machine()  # it had finished
+    assert machine.read("train.out.ipynb")["cells"][-1]["outputs"] == last["outputs"]
 
 
 def test_deleting_the_output_of_a_mirrored_run_starts_over(rent):

@@ -1,0 +1,150 @@
+"""What a script's process does with its savepoints when it ends. run.py decides which ending applies.
+
+A finished run releases them, with a result if it has one (results/). An unfinished run waits until the last one
+is stored and mirrored, and only then says that the command continues there. Either then waits for the process
+that holds the store, because a job's remaining processes are killed. A failure here is reported, and does not
+change the exit status. After SIGTERM, the stop's own deadline may cut any of these waits short.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from typing import TYPE_CHECKING, Any
+
+from reitos import script
+from reitos.autosave import savepoints
+from reitos.script import mirror_wait, report
+from reitos.script.run_file import RunFile
+from reitos.state.common.messages import message
+from reitos.state.common.record import Cell, text_of
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import Refusal
+from reitos.state.daemon.save_queue import HANDOVER_S
+
+if TYPE_CHECKING:
+    from reitos.script.ranks.rank import RankProcess
+    from reitos.script.results.label import Label
+
+STORE_EXIT_S = 150  # the mirror gets two minutes
+
+
+def savepoint_names(keeper: Any) -> list[str]:
+    """Returns those of all runs with this run file. Raises Refusal or Closed."""
+    try:
+        return list(savepoints.current_names(keeper.ask))
+    except Refusal as error:
+        if error.is_absence:
+            return []
+        raise
+
+
+def has_durable_savepoint(keeper: Any) -> bool:
+    execution, queue = keeper.autosave.savepoints.running, keeper.queue
+    return bool(execution and execution.last_name and not queue.waiting and not queue.complaint)
+
+
+class Ending:
+    """For the main thread, except where noted. `control` is the socket of the store's process."""
+
+    def __init__(self, keeper: Any, file: RunFile, control: int) -> None:
+        self._keeper = keeper
+        self._file = file
+        self.control = socket.socket(fileno=control)
+        self.finishing = threading.Lock()  # held while a finished run is sent, so that SIGTERM waits for it
+        self.spans_hosts = False  # such a job's ranks wait for the mirror in their own way
+        self.is_finished = False
+        self._overdue_notice: str | None = None  # for a stop whose deadline passes now; None before the end
+
+    def release_savepoints(self, source: str, label: Label | None) -> None:
+        """Releases them, and those of abandoned runs, with a last version that has no variables."""
+        keeper = self._keeper
+        try:
+            keeper.link.take_in()  # the run that served the store may have ended since the last save
+            keeper.link.arrive(time.monotonic() + HANDOVER_S)
+            keeper.queue.flush(HANDOVER_S)
+            if label:
+                self._send_result(source, label)
+                return
+            record = Cell(source, keeper.cells.began, None, keeper.shell)
+            record.error = None
+            record.autosave_names = dict.fromkeys(savepoint_names(keeper), False)
+            keeper.saver.save_nothing(record)
+            keeper.queue.flush(HANDOVER_S)
+        except (Refusal, Closed) as error:
+            report(f"The savepoints of the finished run were not deleted: {error}.")
+            if label:
+                report(message("result-not-mirrored", why=error))
+
+    def _send_result(self, source: str, label: Label) -> None:
+        from reitos.script.results import of_script
+        try:
+            of_script.send(self._keeper, label, source, savepoint_names(self._keeper))
+        except (Exception, KeyboardInterrupt) as error:
+            self._keeper.notices.log_error("cannot send the result")
+            report(message("result-not-mirrored", why=text_of(error)))
+
+    def secure_savepoint(self, ranks: RankProcess | None, is_quiet: bool) -> None:
+        """Waits for the last savepoint, and says where the command continues unless `is_quiet`."""
+        keeper = self._keeper
+        execution = keeper.autosave.savepoints.running
+        if execution is None or not execution.last_name:
+            return
+        self._overdue_notice = message("stop-while-storing")
+        keeper.queue.flush(HANDOVER_S)
+        self._overdue_notice = ""
+        if not has_durable_savepoint(keeper):
+            report(f"The last savepoint was not stored: {keeper.queue.complaint or mirror_wait.TIMED_OUT}.")
+            return
+        if ranks:
+            ranks.await_mirror()
+        self._file.note_savepoint()
+        if is_quiet and not ranks:
+            return
+        if why := self._await_mirror():
+            report(message("savepoint-not-mirrored", why=why))
+        elif ranks:
+            ranks.report_savepoint()
+        else:
+            report(f"The same command continues at the savepoint from {execution.time}, {execution.where}.")
+
+    def _await_mirror(self) -> str:
+        """Returns why the mirror lacks the last savepoint, or "". A cell's kernel watches the mirror itself."""
+        if not self._keeper.recovery.mirror.is_used or self.spans_hosts or script.notices_file:
+            return ""
+        self._overdue_notice = message("savepoint-copying")
+
+        def show_once(seconds: int) -> None:
+            """The stop's deadline may kill the process before the timer's thread can report."""
+            report(self._overdue_notice or "")
+            self._overdue_notice = ""
+
+        try:
+            return mirror_wait.await_copy(self._keeper.ask, mirror_wait.SAVEPOINT_S, 0, show_once)
+        except KeyboardInterrupt:
+            return "the wait was interrupted"
+        finally:
+            self._overdue_notice = ""
+
+    def report_overdue_stop(self, ranks: RankProcess | None, is_quiet: bool) -> None:
+        """Says how far the main thread has got. For the timer's thread, which is about to end the process."""
+        notice = self._overdue_notice
+        if self.is_finished:
+            if self.finishing.acquire(timeout=STORE_EXIT_S):
+                self.finishing.release()
+        elif ranks and (self.spans_hosts or notice is None):
+            ranks.report_overdue_stop()
+        elif notice is not None:
+            report(notice)
+        elif not is_quiet:
+            report("SIGTERM: the script reached no new savepoint in time.")
+
+    def await_store(self) -> None:
+        """From either thread."""
+        self.control.settimeout(STORE_EXIT_S)
+        try:
+            self.control.shutdown(socket.SHUT_WR)
+            self.control.recv(1)
+        except OSError as error:
+            report(f"The last savepoint may not be stored: {error}.")

@@ -1,0 +1,14 @@
+results_files = files(
+  '__init__.py',
+  'fingerprints.py',
+  'inputs.py',
+  'label.py',
+  'lookup.py',
+  'of_notebook.py',
+  'of_script.py',
+  'sending.py',
+)
+foreach f : results_files
+  fs.copyfile(f)
+endforeach
+install_data(results_files, install_dir: package_dir / 'script' / 'results')

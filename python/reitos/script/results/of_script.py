@@ -1,0 +1,189 @@
+"""The result of a script, of a step of a command, or of a launcher's ranks on one machine.
+
+A script ends with one version, which has its files, no variables, and releases its savepoints. The mirror
+therefore has either a savepoint or the result at all times.
+
+A rank cannot know whether its job will succeed, so it leaves a list of its files in the attempt's folder. The
+process that later releases rank 0's savepoints (job_end.py) sends the files of all. On another machine, rank 0
+decides whether the job runs, and the others wait for its decision. If none comes, they run.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from typing import Any
+
+from reitos.carry.manifest import FOLDER
+from reitos.carry.origin import birth_ns
+from reitos.script import Refused, job, other_machine, report, step_files
+from reitos.script.children import runs
+from reitos.script.job import Attempt
+from reitos.script.results import sending
+from reitos.script.results.inputs import Inputs
+from reitos.script.results.label import Label, identify_command
+from reitos.script.results.lookup import Lookup
+from reitos.script.run_file import RunFile
+from reitos.script.source import Script
+from reitos.script.step import Step
+from reitos.state.common.messages import message
+from reitos.state.common.record import Cell
+from reitos.state.daemon.channel import memory_file
+
+START_S, DOWNLOAD_S = 120, 3600  # for rank 0 to start, and to get the files
+POLL_S = 0.02
+DECIDING, RUNS, RETURNED, REFUSED = "deciding", "runs", "returned", "refused"
+
+
+class LastCell(Cell):
+    """The record of a script that has finished."""
+
+    label: Label
+
+    def record(self, notes: list[str]) -> dict[str, Any]:
+        return self.label.add_to(super().record(notes))
+
+
+def _in_attempt(step: Step, suffix: str) -> str:
+    return f"{step.attempt}/{os.path.basename(step.path)}.{suffix}"
+
+
+def _await_decision(path: str) -> bool:
+    """Returns whether rank 0 has returned the job's files. Raises Refused if it did."""
+    started = time.monotonic()
+    while True:
+        decision = job.read_json(path) or {}
+        state = decision.get("state")
+        if state == REFUSED:
+            raise Refused(decision["text"])
+        if state in (RUNS, RETURNED):
+            return bool(state == RETURNED)
+        if time.monotonic() - started > (DOWNLOAD_S if state else START_S):
+            return False
+        time.sleep(POLL_S)
+
+
+class ScriptResult:
+    """Create it before the savepoint is loaded. For the main thread."""
+
+    def __init__(self, keeper: Any, script: Script, file: RunFile, step: Step | None) -> None:
+        self._keeper = keeper
+        self._script = script
+        self._file = file
+        self._step = step
+        self._has_all_ranks = step is None or str(step.size) in ("1", os.environ.get("LOCAL_WORLD_SIZE"))
+        self._command = identify_command(script.digest(), other_machine.masked(script.arguments),
+                                         step.size if step else 1, sys.flags.optimize)
+        ignored = {*keeper.autosave.savepoints.files.ignored, os.path.normpath(script.path)}
+        self._watch = sending.follow_inputs(keeper, script.text, script.arguments, ignored)
+
+    def return_files(self) -> bool:
+        """Returns whether the mirror's result stands in for this run. Raises Refused, Refusal or Closed."""
+        step = self._step
+        if step is None or step.size == 1:
+            return self._decide()
+        if not self._has_all_ranks:
+            return False
+        path = _in_attempt(step, "decision")
+        if step.number > 0 or os.path.exists(path):  # it holds if the launcher restarts its ranks
+            return _await_decision(path)
+        decision = {"state": RUNS}
+        job.write_json(path, {"state": DECIDING})
+        try:
+            if self._decide():
+                decision = {"state": RETURNED}
+        except Refused as error:
+            decision = {"state": REFUSED, "text": str(error)}
+            raise
+        finally:
+            job.write_json(path, decision)
+        return decision["state"] == RETURNED
+
+    def _decide(self) -> bool:
+        keeper, script, step = self._keeper, self._script, self._step
+        if other_machine.has_unfinished(keeper.ask, self._file, script):  # it is newer than any result
+            return False
+        lookup = Lookup(keeper, self._watch, self._command, script.module or script.name, report)
+        if self._file.earlier:
+            lookup.unfinished_run = self._file.key
+        if step is None or step.is_alone:
+            return lookup.return_files() is not None
+        lookup.is_step = True
+        lookup.how_to_run = "repeat the command once it has succeeded"
+        lookup.obstacle = step_files.find_redirection(Attempt(step.attempt))
+        manifest = lookup.return_files()
+        if manifest is None:
+            return False
+        inputs = Inputs.decode(manifest.inputs)
+        step_files.seal_returned(step.path, step.size, {os.path.normpath(script.path), *inputs.files},
+                                 {item.path for item in manifest.items if item.kind != FOLDER},
+                                 self._watch.variable_names())
+        return True
+
+    def include_files_of_children(self) -> None:
+        """Adds what the script's own ranks wrote in earlier attempts. Call it while the run file exists."""
+        if not self._file.earlier or runs.of_script is None or not os.path.isdir(runs.of_script.folder):
+            return
+        if started_ns := birth_ns(self._file.path):
+            self._keeper.carrier.include_changes_since(started_ns)
+
+    def report_unsent(self, why: str) -> None:
+        """Says that the finished run leaves no result, if it has files that end with this machine."""
+        if self.finish():
+            report(message("result-not-mirrored", why=why))
+
+    def finish(self) -> Label | None:
+        """Lists the files of the finished run. Returns their label, or None if there are none."""
+        carrier = self._keeper.carrier
+        carrier.finish(withheld=sending.flush_open_files())
+        if not carrier.manifest.items and not carrier.manifest.left:
+            return None
+        return Label.of_this_run(self._command, self._file.key, carrier.origin)
+
+    def leave_to_launcher(self) -> None:
+        """Records this rank's part of the result, for gather_ranks(). Raises OSError."""
+        assert self._step is not None and self._step.size > 1
+        if not self._has_all_ranks:
+            self.report_unsent("its ranks were not all started by one launcher")
+            return
+        carrier = self._keeper.carrier
+        self.finish()
+        job.write_json(_in_attempt(self._step, f"result{self._step.number}"), {
+            "command": self._command, "size": self._step.size, "inputs": carrier.manifest.inputs,
+            "paths": [item.path for item in carrier.manifest.items],
+            "withheld": carrier.manifest.left | carrier.find_secrets()})
+
+
+def gather_ranks(keeper: Any, step: Step, file: RunFile) -> Label | None:
+    """Does what ScriptResult.finish() does, for all ranks. Returns None unless each has left its part."""
+    first = job.read_json(_in_attempt(step, "result0"))
+    if first is None or not file.earlier:
+        return None
+    inputs = Inputs.decode(first["inputs"])
+    paths: set[str] = set()
+    withheld: dict[str, str] = {}
+    for number in range(first["size"]):
+        part = job.read_json(_in_attempt(step, f"result{number}"))
+        if part is None:
+            return None
+        inputs.add_files(Inputs.decode(part["inputs"]))
+        paths.update(part["paths"], part["withheld"])
+        withheld |= part["withheld"]
+    keeper.carrier.describe_inputs = inputs.encode
+    keeper.carrier.finish(paths, withheld)
+    return Label.of_this_run(first["command"], file.key, keeper.carrier.origin)
+
+
+def send(keeper: Any, label: Label, source: str, savepoints: list[str]) -> None:
+    """Saves the result, which releases the named savepoints, and waits until the mirror has it."""
+    cell = LastCell(source, keeper.cells.began, None, keeper.shell)
+    cell.label = label
+    cell.error = None
+    cell.autosave_names = dict.fromkeys(savepoints, False)
+    keeper.saver.streaming.is_final = True
+    image = memory_file("state")
+    keeper.changes.forget()
+    keeper.changes.save(dict(keeper.carrier.capture()), {}, image, None, None, None)
+    keeper.saver.send(cell, image, True, None, time.monotonic())
+    sending.await_arrival(keeper, report)
