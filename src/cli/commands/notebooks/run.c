@@ -41,6 +41,7 @@ struct run {
     json_t *notebook;
     json_t *partial_outputs; /* see struct nbrun_conf */
     char *in, *out, *folder;
+    char *absolute_out; /* once state is kept */
     int code;
     int stopped; /* the kernel is */
     int has_params;
@@ -219,8 +220,8 @@ static int follow_plan(struct run *r, const struct resume_plan *plan, const json
 {
     nbresume_mark_corrections(r->notebook, plan->corrections);
     if (!plan->done && !plan->autosave) {
-        if (!r->has_lost_place) /* which has been reported */
-            fprintf(stderr, "No previous run to resume; starting from the first cell.\n");
+        if (!r->has_lost_place && !nc->is_output_lost) /* nbrun.c reports these */
+            fprintf(stderr, NBRUN_STARTS_OVER "\n");
         return 0;
     }
     nbresume_take(r->notebook, old, plan->done);
@@ -296,6 +297,7 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     if ((old || is_lost) && rc >= 0)
         rc = read_versions(r, &answer, e);
     const json_t *versions = json_object_get(answer, "versions");
+    nc->is_output_lost = nc->mirrored_out && is_lost && json_array_size(versions) > 0;
     if (is_lost && rc >= 0)
         rc = replace_output(r, versions, nc->allow_errors, &old, e);
     if (rc < 0)
@@ -312,9 +314,12 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
 static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc, char **restore,
                       struct err *e)
 {
-    autofree char *out = absolute_path(r->out, e);
+    free(r->absolute_out);
+    const char *out = r->absolute_out = absolute_path(r->out, e);
     if (!out)
         return ERR_NOT_FOUND;
+    if (*c->conf.mirror && cli_given(c, "resume") && !r->steps.ops)
+        nc->mirrored_out = out;
     int rc = keep_open(&r->loop, c, out, &r->keep, e);
     if (rc >= 0 && cli_given(c, "resume"))
         rc = find_start(r, nc, restore, e);
@@ -552,6 +557,7 @@ void run_free(struct run *r)
     json_decref(r->partial_outputs);
     free(r->in);
     free(r->out);
+    free(r->absolute_out);
     free(r->folder);
     free(r);
 }
