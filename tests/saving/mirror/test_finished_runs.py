@@ -300,8 +300,8 @@ def test_sigterm_promises_nothing_that_the_mirror_lacks(rent, link):
 
 def test_a_refusal_names_the_python_that_saved(rent, tmp_path):
     """The run file claims another Python, and a missing package stands for what that makes unloadable."""
-    machine = rent(f"import gone\n{CUES}\nfor step in range(2):\n    save_if(not step)\n    kill_if(step)\ngone.x",
-                   REITOS_MIRROR="none")
+    script = f"import gone\n{CUES}\nfor step in range(2):\n    save_if(not step)\n    kill_if(step)\ngone.x"
+    machine = rent(script, REITOS_MIRROR="none")
     (tmp_path / "site-packages/gone.py").write_text("x = 1")
     machine(*RUN, rc=-signal.SIGKILL)
     machine.await_exit()
