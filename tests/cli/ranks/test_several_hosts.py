@@ -268,6 +268,7 @@ def test_ddp_under_two_torchruns_continues_with_its_hosts_swapped(job):
     assert len(notices) == 1 and "The same command continues" in notices[0]
     finished, notices = launch_twice(job, "ba", options)
     assert [each.returncode for each in finished] == [0, 0]
+    notices = [line for line in notices if "by one launcher" not in line]  # its files are on a local disk
     assert len(notices) == 1 and "Continuing" in notices[0]
     assert "weights1" in job.results("run") and job.results("run") == job.results("plain")
     assert "".join(each.out for each in stopped + finished).count("step 4 of") == 2

@@ -98,5 +98,6 @@ def test_ranks_swap_nodes_at_two_time_limits(job, slurm, command):
     assert "weights2" in job.results("run") and job.results("run") == job.results("plain")
     assert [output.count(f"step {step} of") for step in range(12)] == [3] * 12
     notices = [line.split(" at ")[0] for line in output.splitlines() if line.startswith("reitos")]
+    notices = [line for line in notices if "by one launcher" not in line]  # its files are on a local disk
     assert notices == ["reitos: The same command continues", "reitos: Continuing"] * 2
     assert not list(job.work.glob("*.resume*"))
