@@ -35,12 +35,14 @@ class Cell:
     autosave = False   # it does not become the kernel's current version (reitos.autosave)
     autosave_names = {}  # {name: whether it refers to this version from now on, or is removed}
     timeline_name = ""  # of an autosave: reitos.state.common.timeline
+    is_script = False  # a script keeps no timeline once it has released its savepoints
 
     def __init__(self, source, began, result, shell):
         ended = time.time(), time.monotonic()
         self.started, begin = began or ended
         self.seconds = ended[1] - begin
         self.source = source
+        self.is_script = hasattr(shell, "is_script")
         self.count = result and result.execution_count or shell.execution_count - 1
         self.error = None
         if result is None:

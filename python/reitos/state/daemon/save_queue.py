@@ -114,6 +114,8 @@ class SaveQueue:
             message.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
         if save.cell.timeline_name:
             message["timeline"] = save.cell.timeline_name
+        if save.cell.is_script:
+            message["script"] = True
         if save.cell.unchanged:
             message["unchanged"] = True
         if save.base is not None:
