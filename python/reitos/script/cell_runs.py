@@ -5,6 +5,7 @@ Each call that starts children has a job's folder (script/job.py), DATA/children
 and a token tells one use from the next.
 
 Only a process of a run can release its savepoints. If that fails, the folder stays for the next sweep.
+The store itself removes the runs of a notebook that never runs again (src/saving/history/child_runs.h).
 """
 
 from __future__ import annotations
@@ -35,7 +36,6 @@ RELEASE_S = 60
 KILL_S = 10
 POLL_S = 0.02
 UNOWNED_S = 3600  # a folder without an owner is being made, or its maker has died
-ORPHAN_S = 30 * 86400  # as long as the store keeps a deleted notebook
 
 
 def new_folder(cell: RunningCell) -> str:
@@ -139,21 +139,17 @@ def release(folder: str, data: str) -> None:
     shutil.rmtree(folder)
 
 
-def _is_obsolete(folder: str, data: str, lineage: str, needed: Keys) -> bool:
-    token, notebook = token_of(folder), os.path.basename(os.path.dirname(folder))
-    age = time.time() - os.path.getmtime(folder)
+def _is_obsolete(folder: str, needed: Keys) -> bool:
+    token = token_of(folder)
     if not token:
-        return age > UNOWNED_S
-    if notebook == lineage:
-        return token.partition(" ")[0] not in needed()
-    # The daemon removes a notebook's undo logs with its last savepoint.
-    return age > ORPHAN_S and not os.path.exists(os.path.join(data, "undo", notebook))
+        return time.time() - os.path.getmtime(folder) > UNOWNED_S
+    return token.partition(" ")[0] not in needed()
 
 
 def sweep(data: str, lineage: str, needed: Keys) -> None:
     """needed() returns the keys of this notebook's unfinished executions. Raises its errors too."""
-    for folder in glob.glob(f"{glob.escape(data)}/children/*/*.resume.d"):
+    for folder in glob.glob(f"{glob.escape(data)}/children/{lineage}/*.resume.d"):
         with contextlib.suppress(BlockingIOError, FileNotFoundError):  # another kernel has it, or was faster
-            if _is_obsolete(folder, data, lineage, needed):
+            if _is_obsolete(folder, needed):
                 with in_use(folder):
                     release(folder, data)

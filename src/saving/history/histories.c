@@ -6,6 +6,7 @@
 #include "base/alloc.h"
 #include "base/io/loop.h"
 #include "base/sys.h"
+#include "history/child_runs.h"
 #include "history/lineage_own.h"
 
 #define CHANGES_MAX 512 /* of one transaction */
@@ -23,12 +24,13 @@ struct history {
 
 struct job {
     struct retention_conf conf;
-    char *lineage; /* to be deleted; NULL for a listing */
-    size_t stage;  /* in `stages` */
-    json_t *rows;  /* lineage -> row of the answer */
+    char *lineage;   /* to be deleted; NULL for a listing */
+    json_t *targets; /* the set of `lineage` and its children */
+    size_t stage;    /* in `stages` */
+    json_t *rows;    /* lineage -> row of the answer */
     struct history *list;
     size_t count;
-    json_t *keys; /* of the records of `lineage`, in the order of `stages` */
+    json_t *keys; /* of the records of `targets`, in the order of `stages` */
     size_t deleted;
     struct loop_timer *gc_wait;
     int64_t gc_deadline_us;
@@ -55,6 +57,7 @@ static void job_end(struct job *j, json_t *answer)
     free(j->list);
     json_decref(j->rows);
     json_decref(j->keys);
+    json_decref(j->targets);
     free(j->lineage);
     free(j);
 }
@@ -145,7 +148,7 @@ static void collect_when_idle(void *arg)
                                .store = j->conf.store,
                                .lineages = j->conf.lineages,
                                .data = j->conf.data,
-                               .deleted = j->lineage,
+                               .deleted = j->targets,
                                .erases = true,
                                .exact = 1,
                                .keep = 1};
@@ -176,19 +179,34 @@ static void delete_more(void *arg, int rc, const struct meta_kv *kv, size_t n)
     j->gc_wait = loop_timer_start(j->conf.loop, 0, GC_POLL_MS, collect_when_idle, j);
 }
 
+static bool is_in_use(const struct job *j, const char *lineage)
+{
+    return json_get_bool(json_object_get(j->rows, lineage), "in_use", 0) ||
+           heads_use(j->conf.lineages, lineage);
+}
+
 static void begin_deletion(struct job *j)
 {
-    const json_t *row = json_object_get(j->rows, j->lineage);
-    if (!row)
+    const char *lineage;
+    json_t *value;
+    size_t used = 0;
+    json_object_foreach(j->targets, lineage, value)
+    {
+        autofree char *file = record_key("file", lineage);
+        json_array_append_new(j->keys, json_string(file));
+        used += is_in_use(j, lineage);
+    }
+    if (!json_object_get(j->rows, j->lineage))
         err_set(&j->e, ERR_NOT_FOUND, "no history has the ID %.60s", j->lineage);
-    else if (json_get_bool(row, "in_use", 0) || heads_use(j->conf.lineages, j->lineage))
+    else if (is_in_use(j, j->lineage))
         err_set(&j->e, ERR_CONFLICT, "a kernel is using this history; shut it down first");
+    else if (used)
+        err_set(&j->e, ERR_CONFLICT,
+                "a program that this notebook or script started is still running; stop it first");
     if (j->e.code) {
         job_end(j, NULL);
         return;
     }
-    autofree char *file = record_key("file", j->lineage);
-    json_array_append_new(j->keys, json_string(file));
     delete_more(j, 0, NULL, 0);
 }
 
@@ -198,7 +216,7 @@ static json_t *add_version(struct job *j, const struct meta_kv *kv, const json_t
 {
     const char *id = kv->key + strlen("version/");
     autofree char *lineage = xstrndup(id, strcspn(id, "/"));
-    if (j->lineage && strcmp(lineage, j->lineage) != 0)
+    if (j->lineage && !json_object_get(j->targets, lineage))
         return NULL;
     if (!json_object_get(j->rows, lineage)) { /* keys are sorted */
         json_t *row =
@@ -279,6 +297,27 @@ static void on_records(void *arg, int rc, const struct meta_kv *kv, size_t n)
         lineages_locate(j->conf.lineages, on_places, j);
 }
 
+static void on_file_records(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct job *j = arg;
+    if (rc != 0) {
+        meta_failed(rc, &j->e);
+        job_end(j, NULL);
+        return;
+    }
+    autojson json_t *parents = child_runs_find_parents(kv, n);
+    const char *child;
+    json_t *parent;
+    j->targets = json_object();
+    json_object_set_new(j->targets, j->lineage, json_true());
+    json_object_foreach(parents, child, parent)
+    {
+        if (!strcmp(json_string_value(parent), j->lineage))
+            json_object_set_new(j->targets, child, json_true());
+    }
+    meta_get(j->conf.lineages->m, stages[0].prefix, 1, on_records, j);
+}
+
 static void job_start(const struct retention_conf *c, const char *lineage, retention_cb cb,
                       void *arg)
 {
@@ -290,7 +329,10 @@ static void job_start(const struct retention_conf *c, const char *lineage, reten
                       .cb = cb,
                       .arg = arg};
     running++;
-    meta_get(c->lineages->m, stages[0].prefix, 1, on_records, j);
+    if (lineage)
+        meta_get(c->lineages->m, "file/", 1, on_file_records, j);
+    else
+        meta_get(c->lineages->m, stages[0].prefix, 1, on_records, j);
 }
 
 void histories_list(const struct retention_conf *c, retention_cb cb, void *arg)

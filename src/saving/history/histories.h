@@ -11,9 +11,9 @@
 /* Answers [{lineage, path, status, versions, tags, last_saved, bytes, in_use}], largest first.
  * `bytes` counts shared chunks for each history; it is null if a chunk cannot be read. */
 void histories_list(const struct retention_conf *c, retention_cb cb, void *arg);
-/* Deletes all versions of a lineage, tags included, and collects garbage. Answers {lineage,
- * versions, freed, remains}; `remains` is null, or why the space was not freed yet.
- * ERR_NOT_FOUND; ERR_CONFLICT while a kernel uses the lineage. */
+/* Deletes all versions of a lineage and of its children (history/child_runs.h), tags included, and
+ * collects garbage. Answers {lineage, versions, freed, remains}; `remains` is null, or why the
+ * space was not freed yet. ERR_NOT_FOUND; ERR_CONFLICT while a kernel uses one of the lineages. */
 void histories_delete(const struct retention_conf *c, const char *lineage, retention_cb cb,
                       void *arg);
 bool histories_idle(void);

@@ -186,6 +186,7 @@ json_t *head_origin(const struct head *h, const json_t *save)
                                json_object_get(save, "autosave"), "autosaves",
                                json_object_get(save, "autosaves"));
     json_object_set(origin, "timeline", json_object_get(save, "timeline"));
+    json_object_set(origin, "script", json_object_get(save, "script"));
     json_object_set_new(origin, "notebook",
                         json_string(file ? file : h->path)); /* if it is UTF-8 */
     if (!h->ls->notebooks)

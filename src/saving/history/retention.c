@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "base/sys.h"
 #include "history/budget_watch.h"
+#include "history/child_runs.h"
 #include "history/lineage_own.h"
 #include "history/timeline.h"
 #include "history/timeline_space.h"
@@ -55,10 +56,12 @@ struct run {
     json_t *revisions; /* of those records */
     json_t *heads;     /* where kernels stand: lineage -> [{key, revision, head, lives}] */
     json_t *used;      /* lineages of kernels that are there */
-    json_t *damaged;   /* set of the lineages with a record that cannot be read */
-    json_t *pruned;    /* set of the chunks of the versions that this run has dropped */
-    bool lost_root;    /* a record that names a chunk cannot be read */
-    bool lost_kernel;  /* likewise that of a live kernel, whose lineage is unknown */
+    json_t *parents;   /* see child_runs_find_parents() */
+    json_t *gone;    /* deleted lineage -> whether the histories of all its children are gone too */
+    json_t *damaged; /* set of the lineages with a record that cannot be read */
+    json_t *pruned;  /* set of the chunks of the versions that this run has dropped */
+    bool lost_root;  /* a record that names a chunk cannot be read */
+    bool lost_kernel; /* likewise that of a live kernel, whose lineage is unknown */
     /* With a size limit, a first pass over the metadata only measures. That takes time, so the pass
      * that prunes reads tags and heads again. */
     int measuring;
@@ -135,6 +138,8 @@ static void run_end(struct run *r)
     json_decref(r->revisions);
     json_decref(r->heads);
     json_decref(r->used);
+    json_decref(r->parents);
+    json_decref(r->gone);
     json_decref(r->damaged);
     json_decref(r->pruned);
     json_decref(r->keys);
@@ -223,6 +228,13 @@ static void collect(void *arg)
                                  .cold_s = r->conf.cold_s};
     if (store_gc(r->conf.store, &o, give_roots, r, &r->result, &r->e) >= 0)
         r->e.code = 0;
+    const char *lineage;
+    json_t *is_childless;
+    json_object_foreach(r->gone, lineage, is_childless)
+    {
+        if (!r->e.code && r->conf.data && json_is_true(is_childless))
+            child_runs_remove_files(r->conf.data, lineage);
+    }
 }
 
 static void finish(void *arg)
@@ -251,7 +263,7 @@ static void collected(void *arg)
             json_object_set_new(closed, lineage, json_true());
     }
     if (r->conf.deleted)
-        json_object_set_new(closed, r->conf.deleted, json_true());
+        json_object_update(closed, r->conf.deleted);
     undo_logs_collect(r->conf.loop, r->conf.lineages, r->conf.data, closed, finish, r);
 }
 
@@ -485,12 +497,20 @@ static bool has_status(const struct run *r, const struct family *f, const char *
     return !strcmp(json_get_str(json_object_get(r->places, f->lineage), "status", ""), status);
 }
 
+static bool has_deleted_notebook(const struct run *r, const struct family *f)
+{
+    const char *parent = json_get_str(r->parents, f->lineage, NULL);
+    if (parent && !json_object_get(r->used, parent))
+        return json_object_get(json_object_get(r->names, parent), "deleted") != NULL;
+    return has_status(r, f, "deleted");
+}
+
 /* A missing file may have been moved, or be on another git branch. */
 static enum history_rank rank_of_latest(const struct run *r, const struct family *f)
 {
     if (is_open(r, f))
         return RANK_KEPT;
-    return has_status(r, f, "deleted") ? RANK_REMOVED : RANK_CLOSED;
+    return has_deleted_notebook(r, f) ? RANK_REMOVED : RANK_CLOSED;
 }
 
 static bool has_lasting_name(const json_t *record, uint64_t number)
@@ -618,9 +638,26 @@ static void drop_run_kernels(struct run *r, const struct family *f)
     }
 }
 
+static bool is_expired_child(const struct run *r, const struct family *f, const char *parent)
+{
+    if (json_object_get(r->used, parent) || json_object_get(r->damaged, parent) || is_open(r, f))
+        return false;
+    if (is_deleted(r, parent))
+        return true;
+    if (!r->conf.data || sys.wall_us() - f->v[f->n - 1].time_us < RETENTION_DELETED_US)
+        return false;
+    return child_runs_is_orphan(r->conf.data, json_object_get(r->names, f->lineage), parent,
+                                json_object_get(r->names, parent));
+}
+
 static void thin_family(struct run *r, struct family *f)
 {
-    if (is_deleted(r, f->lineage)) {
+    const char *parent = json_get_str(r->parents, f->lineage, NULL);
+    bool has_expired = parent && is_expired_child(r, f, parent);
+    if (parent && (!json_object_get(r->names, parent) || is_deleted(r, parent)))
+        json_object_set_new(r->gone, parent,
+                            json_boolean(has_expired && json_get_bool(r->gone, parent, 1)));
+    if (has_expired || is_deleted(r, f->lineage)) {
         drop_all(r, f);
         return;
     }
@@ -649,7 +686,7 @@ static bool limits_latest(const struct run *r, const struct family *f)
     bool is_explicit = !r->conf.limit.since_us;
     if (has_status(r, f, "missing"))
         return is_explicit && r->conf.exact;
-    return has_status(r, f, "deleted") &&
+    return has_deleted_notebook(r, f) &&
            (is_explicit || sys.wall_us() - f->v[f->n - 1].time_us > 7 * DAY_US);
 }
 
@@ -893,13 +930,25 @@ static void on_names(void *arg, int rc, const struct meta_kv *kv, size_t n)
         meta_get(r->conf.lineages->m, "kernel/", 1, on_heads, r);
 }
 
+static void on_file_records(void *arg, int rc, const struct meta_kv *kv, size_t n)
+{
+    struct run *r = arg;
+    if (rc != 0) {
+        meta_failed(rc, &r->e);
+        run_end(r);
+        return;
+    }
+    r->parents = child_runs_find_parents(kv, n);
+    meta_get(r->conf.lineages->m, "lineage/", 1, on_names, r);
+}
+
 static void on_places(void *arg, const struct err *e, const json_t *places)
 {
     struct run *r = arg;
     if (e) /* then no notebook counts as removed */
         log_warn("cannot locate notebooks", "reason", e->msg, NULL);
     r->places = json_deep_copy(places);
-    meta_get(r->conf.lineages->m, "lineage/", 1, on_names, r);
+    meta_get(r->conf.lineages->m, "file/", 1, on_file_records, r);
 }
 
 static void on_paired(void *arg, const struct err *e)
@@ -913,7 +962,7 @@ static void on_paired(void *arg, const struct err *e)
     } else if (budget_is_tight(&r->plan) || (c->limit.bytes && stored > c->limit.bytes)) {
         lineages_locate(c->lineages, on_places, r);
     } else {
-        meta_get(c->lineages->m, "lineage/", 1, on_names, r);
+        meta_get(c->lineages->m, "file/", 1, on_file_records, r);
     }
 }
 
@@ -924,6 +973,7 @@ void retention_run(const struct retention_conf *c, retention_cb cb, void *arg)
         .conf = *c, .names = json_object(), .heads = json_object(), .cb = cb, .arg = arg};
     r->revisions = json_object();
     r->used = json_object();
+    r->gone = c->deleted ? json_copy(c->deleted) : json_object();
     r->damaged = json_object();
     r->pruned = json_object();
     r->keys = json_array();

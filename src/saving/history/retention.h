@@ -13,6 +13,9 @@
  * just finished, and fit (history/timeline_space.h). Undo logs follow the autosaves
  * (history/undo_logs.h).
  *
+ * The history of a child process (history/child_runs.h) goes with that of its deleted parent. If no
+ * savepoint leads to it for another reason, it goes RETENTION_DELETED_US after its last save.
+ *
  * A lineage with a damaged record keeps all its versions, and the others are pruned as usual. If
  * the record named a chunk, the collection frees only what this run has pruned.
  */
@@ -40,12 +43,12 @@ struct retention_conf {
     uv_loop_t *loop;
     struct store *store;
     struct lineages *lineages;
-    const char *data;    /* the data folder; NULL: undo logs stay. Outlives the run, as does: */
-    const char *deleted; /* a lineage whose records the caller has deleted, or NULL */
-    bool erases;         /* fail, after collecting, if a damaged record keeps garbage alive */
-    int64_t cold_s;      /* pieces of packs older than this are compressed; 0: none */
-    int exact;           /* leave no dead byte behind */
-    int keep;            /* all versions: how old they are is not known */
+    const char *data; /* the data folder; NULL: undo logs stay. Outlives the run, as does: */
+    json_t *deleted;  /* the set of the lineages whose records the caller has deleted, or NULL */
+    bool erases;      /* fail, after collecting, if a damaged record keeps garbage alive */
+    int64_t cold_s;   /* pieces of packs older than this are compressed; 0: none */
+    int exact;        /* leave no dead byte behind */
+    int keep;         /* all versions: how old they are is not known */
     struct history_limit limit;
     int only_over_limit;         /* do nothing unless the history exceeds `limit` or the budget */
     bool only_budget;            /* `limit` only says what earlier releases promised */

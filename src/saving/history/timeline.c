@@ -99,14 +99,16 @@ static void remove_execution(json_t *names, const char *key)
     }
 }
 
-static void note_finished(json_t *lineage, json_t *released, int64_t now_us)
+static void note_finished(json_t *lineage, const json_t *save, int64_t now_us)
 {
     const char *name;
     json_t *value;
-    json_object_foreach(released, name, value)
+    json_object_foreach(json_object_get(save, "autosaves"), name, value)
     {
         autofree char *key = xstrndup(name, strcspn(name, "-"));
-        if (has_execution(json_object_get(lineage, "timeline"), key))
+        if (json_get_bool(save, "script", 0))
+            remove_execution(json_object_get(lineage, "timeline"), key);
+        else if (has_execution(json_object_get(lineage, "timeline"), key))
             json_object_set_new(ensure_object(lineage, "finished"), key, json_integer(now_us));
     }
 }
@@ -139,7 +141,7 @@ void timeline_apply_save(json_t *lineage, const json_t *save, uint64_t number, i
 {
     const char *name = json_get_str(save, "timeline", "");
     if (!json_get_bool(save, "autosave", 0))
-        note_finished(lineage, json_object_get(save, "autosaves"), now_us);
+        note_finished(lineage, save, now_us);
     else if (ordinal_of(name))
         add_point(lineage, name, number);
     remove_expired(lineage, now_us);

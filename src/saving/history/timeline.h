@@ -3,7 +3,8 @@
  * The lineage's record names them in `timeline`, as KEY-SERIES-ORDINAL. KEY is the execution, as in
  * `autosaves`. The kernel numbers the points of a series from 1, and starts another series when the
  * run goes back. Each new point thins its own series. `finished` has the time at which an execution
- * released its names in `autosaves`, and its points expire a day later.
+ * released its names in `autosaves`, and its points expire a day later. Those of a script expire at
+ * once, because it cannot go back to them.
  *
  * A name does not keep its version: history/timeline_space.h decides which points fit. Releases
  * that do not know these fields prune the points as superseded autosaves.
@@ -23,7 +24,7 @@
 /* The distance in ordinals between the points that last as long as this one. */
 uint64_t timeline_spacing(const char *name);
 /* Applies a published save to `lineage`, the record. `save` is the kernel's message, or a version's
- * origin: {autosave, autosaves, timeline}. It may be NULL. */
+ * origin: {autosave, autosaves, timeline, script}. It may be NULL. */
 void timeline_apply_save(json_t *lineage, const json_t *save, uint64_t number, int64_t now_us);
 /* The name of a version in the timeline, or NULL. Borrowed. */
 const char *timeline_name_of(const json_t *lineage, uint64_t number);

@@ -407,15 +407,98 @@ static void test_undo_logs(void **state)
     place_close(&p);
 }
 
+#define ID(digit) digit "0000000-0000-0000-0000-000000000000"
+#define COMMAND_OF(digit) "/children/data/children/" ID(digit) "/1.resume.d/train.resume"
+#define RANK_OF(digit) "/data/ranks.resume.d/" ID(digit) "/ranks-k-1/rank0.resume"
+#define UNFINISHED NO_NAMES ",\"autosaves\":{\"k\":1}"
+
+static void put_run(struct place *p, const char *id, const char *path, const char *record,
+                    int64_t age_us)
+{
+    autofree char *file_key = xasprintf("file/%s", id);
+    autofree char *file = xasprintf("{\"path\":\"%s\"}", path);
+    autofree char *lineage_key = xasprintf("lineage/%s", id);
+    autofree char *version_key = xasprintf("version/%s/0000000001", id);
+    put(p, file_key, file);
+    put(p, lineage_key, record);
+    put_version(p, version_key, strstr(record, "autosaves") ? AUTOSAVE : "", age_us);
+}
+
+static void test_children_follow_their_parents(void **state)
+{
+    static const struct lineages_ops ops = {.lives = lives};
+    static const struct {
+        const char *id, *path, *record;
+        int days, versions_left;
+    } runs[] = {{ID("1"), "/unfinished.ipynb", UNFINISHED "}", 90, 1},
+                {"of-unfinished", COMMAND_OF("1"), UNFINISHED "}", 90, 1},
+                {ID("2"), "/deleted.ipynb", UNFINISHED ",\"deleted\":1}", 90, 0},
+                {"of-deleted", COMMAND_OF("2"), UNFINISHED "}", 2, 0},
+                {"rank-of-deleted", RANK_OF("2"), UNFINISHED "}", 2, 0},
+                {ID("3"), "/finished.ipynb", NO_NAMES "}", 90, 1},
+                {"of-finished", COMMAND_OF("3"), UNFINISHED "}", 31, 0},
+                {"finished-too", RANK_OF("3"), NO_NAMES "}", 31, 1},
+                {"of-unknown", COMMAND_OF("4"), UNFINISHED "}", 31, 0},
+                {"recent", RANK_OF("4"), UNFINISHED "}", 29, 1},
+                {"tagged", RANK_OF("5"), "{\"branches\":{},\"tags\":{\"best\":1}}", 90, 1},
+                {ID("6"), "/damaged.ipynb", "{", 90, 1},
+                {"of-damaged", COMMAND_OF("6"), UNFINISHED "}", 90, 1},
+                {"of-running", COMMAND_OF("7"), UNFINISHED "}", 90, 1},
+                {"of-one-with-undo-logs", COMMAND_OF("8"), UNFINISHED "}", 90, 1},
+                {"script", "/a.resume", UNFINISHED "}", 90, 1},
+                {"of-script", "/a.resume.d/ranks-k-1/rank0.resume", UNFINISHED "}", 90, 1},
+                {"finished-script", "/b.resume", NO_NAMES "}", 90, 1},
+                {"of-finished-script", "/b.resume.d/ranks-k-1/rank0.resume", UNFINISHED "}", 90, 0},
+                {"step-named-ranks", "/b.resume.d/ranks-12345678.resume", UNFINISHED "}", 90, 1},
+                {"no-child", "/children/study/job.resume.d/train.resume", UNFINISHED "}", 90, 1}};
+    static const struct {
+        const char *name;
+        bool stays;
+    } folders[] = {{"children/" ID("1"), true},
+                   {"children/" ID("2"), false},
+                   {"ranks.resume.d/" ID("2"), false},
+                   {"ranks.resume.d/" ID("4"), true},
+                   {"undo/" ID("8"), true}};
+    struct place p;
+    (void)state;
+    place_open(&p);
+    lineages_watch(p.ls, &ops, NULL);
+    put(&p, "kernel/lives", "{\"lineage\":\"" ID("7") "\"}");
+    put(&p, "file/damaged", "{");
+    for (size_t i = 0; i < COUNTOF(runs); i++)
+        put_run(&p, runs[i].id, runs[i].path, runs[i].record, runs[i].days * DAY);
+    for (size_t i = 0; i < COUNTOF(folders); i++) {
+        autofree char *path = xasprintf("%s/%s/run", p.dir, folders[i].name);
+        assert_int_equal(fs_mkdirs(path, 0700, NULL), 0);
+    }
+    thin(&p);
+    for (size_t i = 0; i < COUNTOF(runs); i++) {
+        autofree char *prefix = xasprintf("version/%s/", runs[i].id);
+        if (count(&p, prefix) != runs[i].versions_left)
+            fail_msg("%s should have %d versions", runs[i].id, runs[i].versions_left);
+    }
+    for (size_t i = 0; i < COUNTOF(folders); i++) {
+        autofree char *path = xasprintf("%s/%s", p.dir, folders[i].name);
+        assert_int_equal(access(path, F_OK) == 0, folders[i].stays);
+    }
+    place_close(&p);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_recent_stay),      cmocka_unit_test(test_newest_stay),
-        cmocka_unit_test(test_thinned),          cmocka_unit_test(test_pinned_stay),
-        cmocka_unit_test(test_stable),           cmocka_unit_test(test_one_at_a_time),
-        cmocka_unit_test(test_deleted),          cmocka_unit_test(test_latest_savepoints_stay),
-        cmocka_unit_test(test_damaged_records),  cmocka_unit_test(test_undo_logs),
+        cmocka_unit_test(test_recent_stay),
+        cmocka_unit_test(test_newest_stay),
+        cmocka_unit_test(test_thinned),
+        cmocka_unit_test(test_pinned_stay),
+        cmocka_unit_test(test_stable),
+        cmocka_unit_test(test_one_at_a_time),
+        cmocka_unit_test(test_deleted),
+        cmocka_unit_test(test_latest_savepoints_stay),
+        cmocka_unit_test(test_damaged_records),
+        cmocka_unit_test(test_undo_logs),
         cmocka_unit_test(test_timelines_expire),
+        cmocka_unit_test(test_children_follow_their_parents),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

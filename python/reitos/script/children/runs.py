@@ -5,7 +5,8 @@ They are in a folder beside the parent's run file, or in the data folder for a n
     ranks-KEY-LAUNCH/rankN.resume   run files. KEY is that of the parent's execution.
     ranks-KEY-LAUNCH/meeting-ID/    where the ranks of one start meet (ranks/local_meeting.py)
 
-A release that fails leaves its files, and is tried again by the next one.
+A release that fails leaves its files, and is tried again by the next one. The store finds the runs of a
+deleted parent by these paths (src/saving/history/child_runs.h).
 """
 
 from __future__ import annotations
