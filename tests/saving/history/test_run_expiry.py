@@ -1,4 +1,4 @@
-"""The savepoints of a finished script, and of the programs that a deleted notebook started, free their space."""
+"""The savepoints of a finished script, and those of a deleted notebook's programs, free their space."""
 
 import signal
 from contextlib import closing
