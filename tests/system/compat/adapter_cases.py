@@ -160,6 +160,20 @@ for each in boosters[0], lgb.train(lgb_options, lgb_data, 2):
     assert np.allclose(each.predict(X), predictions[0])
 for each in boosters[1], *(xgb.train(xgb_options, matrix, 2) for matrix in matrices):
     assert np.allclose(each.inplace_predict(X), predictions[1])"""),
+    "rich": Case("""\
+import io, rich.console, rich.progress
+progress = rich.progress.Progress(console=rich.console.Console(file=io.StringIO(), force_jupyter=False))
+progress_task = progress.add_task("train", total=10, completed=3)""", """\
+with progress:
+    progress.advance(progress_task)
+assert "40%" in progress.console.file.getvalue()"""),
+    "pyarrow readers": Case("""\
+import pyarrow, pyarrow.parquet
+pyarrow.parquet.write_table(pyarrow.table({"x": range(6)}), "batches.parquet")
+parquet_batches = pyarrow.parquet.ParquetFile("batches.parquet").iter_batches(2); next(parquet_batches)
+arrow_file = pyarrow.OSFile("batches.parquet"); arrow_file.read(1)""", """\
+assert [batch["x"].to_pylist() for batch in parquet_batches] == [[2, 3], [4, 5]]
+assert arrow_file.read(3) == b"AR1\""""),
 }
 
 # Only a savepoint holds a pass over a loader, a booster in training or a call of joblib.

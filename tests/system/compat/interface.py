@@ -1,7 +1,7 @@
 """Uses the public interface of a build and describes what it observes, one fact per line.
 
 record_release.py records the facts of the release; a later build may add facts but must not lose any.
-Messages are not facts, because they may be reworded.
+The code of a message is a fact, but its text may be reworded.
 """
 
 import json
@@ -60,7 +60,8 @@ def describe(name, value):
     elif inspect.isclass(value):
         for key in dir(value):
             if key == "__init__" or not key.startswith("_"): describe(f"{name}.{key}", getattr(value, key))
-for module, extra in [(reitos, "savepoint devices lent compose sticky tune serve_bench"), (reitos.contexts, ""),
+for module, extra in [(reitos, "savepoint devices lent compose sticky tune serve_bench load"),
+                      (reitos, "load_ipython_extension unload_ipython_extension"), (reitos.contexts, ""),
                       (reitos.pool, "list"), (reitos.tasks, ""), (reitos.adapters, ""),
                       (reitos.serving, "serve_bench ServeBenchResult ServeBenchError")]:
     for key in [*getattr(module, "__all__", ()), *extra.split()]:
@@ -128,6 +129,7 @@ GET reitos/api/kernels/{kernel}/versions
 POST reitos/api/kernels/{kernel}/versions {"what": "cells"}
 POST reitos/api/kernels/{kernel}/replay {}
 POST reitos/api/kernels/{kernel}/move {}
+POST reitos/api/kernels/{kernel}/notebooks {"path": "/missing.ipynb"}
 GET reitos/api/versions?notebook=a.ipynb&what=show&version=1
 POST reitos/api/versions?notebook=a.ipynb {"what": "tag", "name": "posted", "version": 1}
 GET reitos/api/nodes
@@ -194,6 +196,19 @@ def probe_commands(build, daemon, kernel):
             yield from describe_json(json.loads(done.stdout), f"reitos {command} ")
 
 
+def probe_message_codes(checkout):
+    for path in checkout.glob("messages/*.toml"):
+        yield from (f"message {code}" for code in re.findall(r"^\[([\w-]+)\]$", path.read_text(), re.M))
+
+
+def probe_magics(checkout):
+    """Covers those that CELLS cannot run, such as `%reitos open`, through their generated reference."""
+    reference = next(checkout.glob("docs/**/magics.md")).read_text()
+    for name, rest in re.findall(r"^\| `(%+reitos [a-z]+)(.*)", reference, re.M):
+        yield f"magic {name}"
+        yield from (f"magic {name} {flag}" for flag in re.findall(r"--[a-z][\w-]*", rest))
+
+
 def probe_routes(notebook):
     server = notebook.server
     for line in REQUESTS.strip().splitlines():
@@ -233,6 +248,7 @@ def probe_interface(checkout, build, daemon):
     wait_until(lambda: list(Path(daemon.data).glob("usage/*.jsonl")), "the usage log")
     specification = next(checkout.glob("docs/**/openapi.yaml"))  # its folder differs between releases
     facts = {*probe_flags(build), *probe_symbols(build), *probe_specification(specification),
+             *probe_message_codes(checkout), *probe_magics(checkout),
              *probe_commands(build, daemon, notebook.kid), *probe_routes(notebook), *python_api.splitlines()}
     facts.add(f"reitos kill --all --now -> {run_command(build, daemon, 'kill', '--all', '--now').returncode}")
     facts.add(f"POST api/shutdown -> {notebook.server.api('POST', 'api/shutdown').status_code}")

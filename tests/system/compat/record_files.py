@@ -135,10 +135,17 @@ def record_caches(reitos):
 
 
 def record_killed_run(reitos):
+    def has_saved_both_cells():
+        log = reitos.start("log", "long.out.ipynb", "-o", "json")
+        output, _ = log.communicate(timeout=DEADLINE)
+        return log.returncode == 0 and len(json.loads(output)["versions"]) == 2
+
+    reitos.env["REITOS_STATE_COALESCE"] = "off"  # a busy machine would defer the second save
     reitos.notebook("long.ipynb", *LONG)
     (reitos.work / "stop").touch()
     with reitos.start("run", "long.ipynb", "--resume") as run:
         wait_until(lambda: not (reitos.work / "stop").exists(), "the last cell")
+        wait_until(has_saved_both_cells, "the second cell's version")
         run.kill()
     wait_until(lambda: not reitos.processes(), "all processes to exit")
     assert (reitos.work / ".long.out.ipynb.resume").exists()

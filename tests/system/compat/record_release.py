@@ -8,6 +8,7 @@ another user ID. The programs run from a copy in STAGE with an empty environment
 hold no path or variable of this machine. Each NAME selects one of FIXTURES; the default is all.
 """
 
+import contextlib
 import json
 import os
 import shutil
@@ -19,17 +20,22 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 from daemon import REPO, VENV, Daemon  # noqa: E402
 from interface import DAEMON_OPTIONS, probe_interface, run_command  # noqa: E402
+from job_cases import JOBS  # noqa: E402
 from live_notebook import Notebook  # noqa: E402
 from record_adapters import record_adapters  # noqa: E402
+from record_cells import record_carried_cell, record_cells  # noqa: E402
 from record_files import BOOT_ID, RECORDED_BOOT_ID, record_files, record_images  # noqa: E402
 from record_in_place import PLACE, exclusive_place, note_inodes, record_in_place  # noqa: E402
 from record_interrupted import record_rules, record_savepoints  # noqa: E402
+from record_jobs import record_bucket, record_job  # noqa: E402
 from record_on_demand import record_on_demand  # noqa: E402
 from record_script import record_script  # noqa: E402
+from s3_server import S3Server  # noqa: E402
 from waiting import scaled, wait_until  # noqa: E402
 
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/interface.txt"))
-FIXTURES = "interface", "data", "images", "files", "interrupted", "on-demand", "in-place", "script", "adapters"
+FIXTURES = ("interface", "data", "images", "files", "interrupted", "on-demand", "in-place", "script",
+            "adapters", "cells", "carried-cell", *JOBS)
 STAGE = Path("/tmp/reitos-compat")
 PRIVATE = [bytes(REPO), bytes(Path.home()) + b"/."]
 HEADERS = ["store/store.h", "store/hash.h", "base/err.h", "base/buf.h"]
@@ -159,9 +165,9 @@ def write_archive(path, folder, names):
     def anonymize(member):
         assert not (member.isfile() and is_private((folder / member.name).read_bytes())), member.name
         member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
-        if folder == PLACE:  # an undo log compares nanoseconds, which tarfile would round
-            seconds, rest = divmod((folder / member.name).lstat().st_mtime_ns, 10 ** 9)
-            member.pax_headers["mtime"] = f"{seconds}.{rest:09}"
+        # Savepoints and undo logs compare nanoseconds, which tarfile would round.
+        seconds, rest = divmod((folder / member.name).lstat().st_mtime_ns, 10 ** 9)
+        member.pax_headers["mtime"] = f"{seconds}.{rest:09}"
         return member
 
     with tarfile.open(path, "w:xz") as archive:
@@ -169,13 +175,17 @@ def write_archive(path, folder, names):
             archive.add(folder / name, name, filter=anonymize)
 
 
-def record(name, checkout, output):
+def record(name, checkout, output, s3_server):
     archive, folder = output / f"{name}.tar.xz", STAGE / name
     # The usual cues create files, which an undo log would list.
     cues = (checkout / "tests/lib/autosave_cues.py").read_text() + "\nfirst_time = lambda name: True\n"
     in_place = {"in-place": lambda: record_in_place(ReleasedDaemon, STAGE, cues),
                 "script": lambda: record_script(STAGE, cues),
-                "adapters": lambda: record_adapters(ReleasedDaemon, cues)}
+                "adapters": lambda: record_adapters(ReleasedDaemon, cues),
+                "cells": lambda: record_cells(checkout, STAGE, ReleasedDaemon),
+                "carried-cell": lambda: record_carried_cell(checkout, STAGE, ReleasedDaemon),
+                **dict.fromkeys(JOBS, lambda: record_job(checkout, STAGE, JOBS[name])),
+                "bucket": lambda: record_bucket(checkout, STAGE, JOBS[name], s3_server)}
     movable = {"images": lambda: record_images(checkout, STAGE, folder, is_private),
                "files": lambda: record_files(checkout, STAGE, folder),
                "interrupted": lambda: record_interrupted(checkout, folder),
@@ -212,15 +222,18 @@ def main():
     checkout, output = (Path(argument).resolve() for argument in sys.argv[1:3])
     output.mkdir(exist_ok=True)
     PRIVATE.append(bytes(checkout))
-    os.environ.clear()
-    os.environ.update(PATH="/usr/bin:/bin", LANG="C.UTF-8")
-    STAGE.mkdir()
-    try:
+    names = sys.argv[3:] or FIXTURES
+    with contextlib.ExitStack() as stack:
+        s3_server = None
+        if "bucket" in names:  # installing it needs the user's environment
+            s3_server = stack.enter_context(contextlib.closing(S3Server()))
+        os.environ.clear()
+        os.environ.update(PATH="/usr/bin:/bin", LANG="C.UTF-8")
+        STAGE.mkdir()
+        stack.callback(shutil.rmtree, STAGE)
         stage_release(checkout)
-        for name in sys.argv[3:] or FIXTURES:
-            record(name, checkout, output)
-    finally:
-        shutil.rmtree(STAGE)
+        for name in names:
+            record(name, checkout, output, s3_server)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,29 @@
-"""Relocate a recorded data folder, and compare answers with the recorded ones."""
+"""Find and relocate a recorded data folder, and compare answers with the recorded ones."""
 
 import json
 import os
 import re
 import sqlite3
 from contextlib import closing
+from pathlib import Path
+
+import pytest
+from rented_machine import tree
+
+
+def with_archives(pattern):
+    """Returns a mark that gives a test each release's `archive` of that name."""
+    archives = sorted(Path(__file__).parent.glob(f"*/{pattern}.tar.xz"))
+    assert archives, pattern
+    ids = [f"{path.parent.name}-{path.name.removesuffix('.tar.xz')}" for path in archives]
+    return pytest.mark.parametrize("archive", archives, ids=ids)
+
+
+def results_in(folder):
+    """Returns the contents of a folder, without the copies that a continued run has set aside."""
+    results = {name: content for name, content in tree(folder).items() if ".after-savepoint" not in name}
+    assert results, folder
+    return results
 
 
 def move_metadata(recorded_home, home):

@@ -21,9 +21,9 @@ from waiting import scaled, wait_until
 
 WORKER = REPO / "tests/saving/state/worker.py"
 ML_PYTHON = REPO / "build/venv-ml/bin/python"
-# Format 2 of tools/impact/trace/format.h
+# Formats 2 and 3 of tools/impact/trace/format.h
 TRACE_HEADER_SIZE, TRACE_PEEKED = 256, 5
-TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST = range(1, 6)
+TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST, TRACE_SAMPLE = range(1, 7)
 
 
 @pytest.fixture(params=[release for release in RELEASES if (release / "files.tar.xz").exists()],
@@ -128,22 +128,24 @@ def test_trace_gives_a_table(reitos):
     assert lines[-1] == "Affected: 7 of 8 functions, in 3 of 3 processes."
 
 
-def trace_records(path):
+def trace_records(path, version):
     """Yields the type and the bytes of each."""
     data, offset = path.read_bytes(), TRACE_HEADER_SIZE
     magic, length = struct.unpack_from("<8sQ", data)
-    assert magic == b"RTRACE2\0"
+    assert magic == f"RTRACE{version}\0".encode()
     while offset < length:
         kind, size = struct.unpack_from("<HH", data, offset)
         yield kind, data[offset:offset + size]
         offset += size
 
 
-@pytest.mark.parametrize("release", [Path(__file__).with_name("53f30a77")], ids=["53f30a77"])
-def test_trace_of_format_2_is_followed_across_hosts(reitos):
-    records = [record for path in reitos.work.glob("*/*.trace") for record in trace_records(path)]
+@pytest.mark.parametrize("release, version, added_kinds", [
+    (Path(__file__).with_name("53f30a77"), 2, []), (Path(__file__).with_name("1f9231c4"), 3, [TRACE_SAMPLE]),
+], ids=["format-2", "format-3"])
+def test_trace_is_followed_across_hosts(reitos, version, added_kinds):
+    records = [record for path in reitos.work.glob("*/*.trace") for record in trace_records(path, version)]
     kinds = {kind for kind, _ in records}
-    assert kinds == {TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST}
+    assert kinds == {TRACE_FUNCTION, TRACE_CHANNEL, TRACE_TRANSFER, TRACE_CALL, TRACE_HOST, *added_kinds}
     assert any(kind == TRACE_TRANSFER and data[28] == TRACE_PEEKED for kind, data in records)
     assert any(kind == TRACE_CHANNEL and data[7] and b"tcp" in data for kind, data in records)  # spans_hosts
 

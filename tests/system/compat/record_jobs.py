@@ -1,0 +1,95 @@
+"""Has a released build run the programs of job_cases.py until they are killed. See record_release.py.
+
+Run files and savepoints name absolute paths, so these fixtures too are recorded and tested in PLACE. Beside
+what the release wrote, an archive has job.json, plain Python's results in plain/, and a bucket's objects.
+"""
+
+import contextlib
+import json
+import shutil
+import subprocess
+
+from daemon import REPO
+from job_cases import CUES
+from record_files import Installation
+from record_in_place import PLACE
+from s3_server import Bucket
+from waiting import scaled, wait_until
+
+BUCKET_PATH = "compat"
+
+
+def install_cues(checkout, stage):
+    library = PLACE / "site-packages"
+    library.mkdir()
+    (library / "cues.py").write_text(CUES.replace("STAGE", repr(f"{stage}/")))
+    for name in "autosave_cues.py", "child_cues.py":
+        shutil.copy(checkout / "tests/lib" / name, library)
+
+
+@contextlib.contextmanager
+def installed_in_place(build, environment):
+    """Yields an Installation whose interpreter has the same path on every machine."""
+    (PLACE / "venv").symlink_to(REPO / "build" / environment)
+    (PLACE / "tmp").mkdir()
+    reitos = Installation(build, PLACE, PLACE / "venv/bin/python")
+    reitos.env.update(PATH=f"{PLACE}/venv/bin:/usr/bin:/bin", PYTHONPATH=str(PLACE / "site-packages"),
+                      TMPDIR=str(PLACE / "tmp"), REITOS_STATE_AUTOSAVE="1000000", PYTHONDONTWRITEBYTECODE="1",
+                      OMP_NUM_THREADS="1", GLOO_SOCKET_IFNAME="lo", CUDA_VISIBLE_DEVICES="")
+    try:
+        yield reitos
+        wait_until(lambda: not reitos.processes(), "all processes to exit")
+    finally:
+        reitos.kill_processes()
+    (PLACE / "venv").unlink()
+    shutil.rmtree(PLACE / "tmp")
+
+
+def write_files(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def take_steps(folder):
+    """Returns the numbers of the steps that each program has run in the folder since the last call."""
+    lines = (folder / ".cache/steps").read_text().splitlines()
+    taken = folder / ".cache/taken"  # the list itself is an output of a finished step, and must stay
+    first = int(taken.read_text()) if taken.exists() else 0
+    taken.write_text(str(len(lines)))
+    steps = {}
+    for line in lines[first:]:
+        name, number = line.split()
+        steps.setdefault(name, []).append(int(number))
+    return steps
+
+
+def run_plainly(reitos, job):
+    write_files(PLACE / "plain", job.files)
+    subprocess.run(job.plain.split(), cwd=PLACE / "plain", env=reitos.env, check=True, timeout=scaled(600))
+
+
+def record_job(checkout, stage, job, env=()):
+    install_cues(checkout, stage)
+    with installed_in_place(stage / "build", job.environment) as reitos:
+        run_plainly(reitos, job)
+        reitos.env.update(env)
+        write_files(reitos.work, job.files)
+        killed = reitos.start("run", *job.command.split())
+        output = killed.communicate(timeout=scaled(600))
+        assert killed.returncode and list(range(5)) in take_steps(reitos.work).values(), output
+        for notebook in reitos.work.glob("*.out.ipynb"):  # its outputs name this machine's environment
+            text = notebook.read_text().replace(str((PLACE / "venv").resolve()), str(PLACE / "venv"))
+            notebook.write_text(text)
+    (PLACE / "job.json").write_text(json.dumps(job._asdict(), indent=1))
+    for path in PLACE / "data/run", *PLACE.glob(".*"):  # sockets, locks, and the caches of libraries
+        shutil.rmtree(path)
+
+
+def record_bucket(checkout, stage, job, server):
+    bucket = Bucket(server, BUCKET_PATH)
+    record_job(checkout, stage, job, bucket.env())
+    for name in bucket.names():
+        path = PLACE / "bucket" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bucket.get(name))

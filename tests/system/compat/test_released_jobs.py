@@ -1,0 +1,93 @@
+"""A release's steps, ranks, carried files and bucket continue to plain Python's results. See record_jobs.py."""
+
+import json
+import shutil
+
+import pytest
+from daemon import BUILD
+from job_cases import Job
+from record_in_place import PLACE, extracted_in_place
+from record_jobs import BUCKET_PATH, installed_in_place, take_steps, write_files
+from released_data import results_in, with_archives
+from s3_server import Bucket
+from waiting import scaled
+
+REMAINING = [3, 4, 5]
+
+
+@pytest.fixture
+def reitos(archive):
+    """This build, on the release's folders. `job` is what the release ran."""
+    with extracted_in_place(archive):
+        job = Job(**json.loads((PLACE / "job.json").read_text()))
+        with installed_in_place(BUILD, job.environment) as reitos:
+            reitos.job = job
+            yield reitos
+
+
+def assert_continues(reitos, **steps):
+    continued = reitos("run", *reitos.job.command.split(), timeout=scaled(300))
+    assert take_steps(reitos.work) == steps, continued.err
+    assert results_in(reitos.work / "out") == results_in(PLACE / "plain/out"), continued.err
+    assert not list(reitos.work.glob("*.resume*"))
+
+
+def replace_machine(reitos):
+    shutil.rmtree(reitos.data)
+    shutil.rmtree(reitos.work)
+    write_files(reitos.work, reitos.job.files)
+
+
+@with_archives("steps")
+def test_finished_step_is_skipped_and_killed_step_continues(reitos):
+    # A real upgrade keeps the interpreter. This machine may have another build of it.
+    (done,) = reitos.work.glob("job.resume.d/*.done")
+    record = json.loads(done.read_text())
+    record["python"][1] = reitos.python("-c", "import sys; print(sys.version, end='')")
+    done.write_text(json.dumps(record))
+    assert_continues(reitos, killed=REMAINING, last=list(range(6)))
+
+
+@with_archives("ranks")
+def test_ranks_of_torchrun_continue(reitos):
+    assert_continues(reitos, rank0=REMAINING, rank1=REMAINING)
+
+
+@pytest.mark.extended
+@with_archives("children")
+def test_ranks_of_a_script_continue(reitos):
+    assert_continues(reitos, rank0=REMAINING, rank1=REMAINING, parent=[1])
+
+
+@pytest.mark.extended
+@with_archives("cell-children")
+def test_ranks_of_a_cell_continue(reitos):
+    assert_continues(reitos, rank0=REMAINING, rank1=REMAINING, parent=[1])
+    assert not list(reitos.data.glob("ranks.resume.d/*"))
+
+
+@with_archives("*children")
+def test_ranks_are_deleted_with_their_parent(reitos):
+    assert len(reitos.json("store", "du")["histories"]) == 3
+    reitos("store", "delete", "train.out.ipynb" if "train.ipynb" in reitos.job.files else "train.resume")
+    assert reitos.json("store", "du")["histories"] == []
+    assert not list(reitos.data.glob("ranks.resume.d/*")) and not list(reitos.data.glob("undo/*"))
+
+
+@with_archives("carried")
+def test_script_gets_its_files_on_a_new_machine(reitos):
+    replace_machine(reitos)
+    assert_continues(reitos, killed=REMAINING)
+
+
+@with_archives("bucket")
+def test_script_continues_from_a_bucket(s3_server, reitos):
+    bucket = Bucket(s3_server, BUCKET_PATH)
+    for name in bucket.names():  # of an earlier test
+        bucket.delete(name)
+    for path in (PLACE / "bucket").rglob("*"):
+        if path.is_file():
+            bucket.put(str(path.relative_to(PLACE / "bucket")), path.read_bytes())
+    reitos.env.update(bucket.env())
+    replace_machine(reitos)
+    assert_continues(reitos, killed=REMAINING)
