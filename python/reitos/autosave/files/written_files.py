@@ -92,6 +92,7 @@ class WrittenFiles:
         self.may_have_run_on = True  # the cell that continues next, beyond its savepoint
         self.is_mirrored = False  # see reitos.carry
         self.arrived_ns: int | None = None  # when the mirror brought the files of that savepoint, if it did
+        self.unlike_mirror: set[str] | None = None  # if it is another disk's: its files that differ here
         self._pid, self._lock = os.getpid(), threading.RLock()
         self._is_inside = False  # the thread that holds the lock writes files of its own
         self._source = self._folder = ""  # of the running cell, and of its logs
@@ -112,6 +113,13 @@ class WrittenFiles:
 
     def _lineage_folder(self) -> str:
         return self._root if self._has_one_lineage else os.path.join(self._root, self.lineage)
+
+    def find_log(self, name: str) -> str | None:
+        """Returns the folder of a savepoint's undo log, if this host has it."""
+        if not name:
+            return None
+        with self._exclusive():
+            return min(glob.glob(f"{glob.escape(self._lineage_folder())}/*/{glob.escape(name)}"), default=None)
 
     @contextlib.contextmanager
     def _exclusive(self) -> Iterator[None]:
@@ -248,7 +256,7 @@ class WrittenFiles:
             self._log_error("cannot remove the undo logs of finished cells")
 
     def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
-        if os.getpid() != self._pid or not self._logs and event != "open":
+        if os.getpid() != self._pid or not self._logs and event not in ("open", "os.rename"):
             return
         with self._lock:
             if self._is_inside:
@@ -308,10 +316,9 @@ class WrittenFiles:
                    caller: types.FrameType | None) -> None:
         opens = event == "open"
         if opens:
-            self._recent.pop(change.path, None)
-            self._recent[change.path] = self._folder
-            if len(self._recent) > RECENT_MAX:
-                del self._recent[next(iter(self._recent))]
+            self._note_recent(change.path)
+        elif change.kind == events.RENAME:
+            self._note_renamed(change.path, change.target)
         if not self._logs:
             return
         if opens and change in self._recorded:
@@ -331,6 +338,22 @@ class WrittenFiles:
         self._record(change._replace(path=path, target=target), opens)
         if opens:
             self._recorded.add(change)
+
+    def _note_recent(self, path: str) -> None:
+        self._recent.pop(path, None)
+        self._recent[path] = self._folder
+        if len(self._recent) > RECENT_MAX:
+            del self._recent[next(iter(self._recent))]
+
+    def _note_renamed(self, source: str, target: str) -> None:
+        """Follows outputs to their final names, because checkpoints are often written under temporary ones."""
+        if not os.path.isdir(source):
+            self._note_recent(target)
+            return
+        prefix = os.path.join(os.path.normpath(source), "")
+        for path in list(map(os.path.normpath, self._recent)):
+            if path.startswith(prefix):
+                self._note_recent(os.path.join(target, path.removeprefix(prefix)))
 
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
