@@ -4,6 +4,9 @@ Each is written to the data folder first. It then takes its path only if that is
 that an earlier arrival has put there. Otherwise its copy stays in the data folder. A path that the rules would
 not have let travel, or that leads through a symbolic link, is not written.
 
+A run that returns to a machine finds the files that it left there. Those that are older than the version make
+way for the mirror's, and are kept under another name.
+
 The ranks of a job each bring all its files, as of slightly different moments. The newest version of each wins
 among histories that were saved on one machine. Those of two machines have unrelated files at a path.
 """
@@ -120,8 +123,20 @@ class Arrival:
         shutil.copy2(path, kept, follow_symlinks=False)
         self.kept.append(kept)
 
-    def run(self, manifest: Manifest) -> None:
-        """Its removed paths must be this machine's, like the items. Raises OSError or ValueError."""
+    def _makes_way(self, path: str, manifest: Manifest, first_save_ns: int | None) -> bool:
+        """Returns whether this machine's file is left over from another attempt of the same run."""
+        if self._is_repeat(path):
+            return True
+        if first_save_ns is None or first_save_ns > manifest.time_ns:  # the run is not returning
+            return False
+        return os.lstat(path).st_uid == os.geteuid() and not _is_later(path, manifest.time_ns)
+
+    def run(self, manifest: Manifest, first_save_ns: int | None = None) -> None:
+        """Places the files. Raises OSError or ValueError.
+
+        The manifest's removed paths must be this machine's, like the items.
+        first_save_ns: when this machine first saved the history, if it has.
+        """
         transfer = self._transfer
         transfer.load()
         ours, theirs = _unchanged(transfer), placed_by_others(self._folder, manifest.machine)
@@ -136,7 +151,8 @@ class Arrival:
                     or item.version[::-1] > (version_at(item.path) or [])[::-1]]  # by time, then size
         replaceable = theirs | ours
         files = {item.path for item in arriving if item.kind != FOLDER} - replaceable.keys()
-        repeated = {path: found for path in files if (found := version_at(path)) and self._is_repeat(path)}
+        repeated = {path: found for path in files
+                    if (found := version_at(path)) and self._makes_way(path, manifest, first_save_ns)}
         for item in arriving:
             try:
                 self._check(item)
