@@ -77,6 +77,10 @@ class Marks:
     def time_of(self, name: str) -> int | None:
         return self._read().get(name)
 
+    def first_save_ns(self) -> int | None:
+        """Returns when the history was first saved here. Only the marks of tokens are single words."""
+        return min((time_ns for name, time_ns in self._read().items() if " " not in name), default=None)
+
     def add(self, name: str) -> None:
         """Raises OSError."""
         marks = [*self._read().items(), (name, time.time_ns())][-MARKS_MAX:]

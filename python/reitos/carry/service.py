@@ -386,7 +386,7 @@ class Carrier:
             self._notices.tell(text, loud)
 
     def _on_load(self, image: Sequence[int]) -> None:
-        self._files.arrived_ns = moved_folder.carried = None
+        self._files.arrived_ns = self._files.unlike_mirror = moved_folder.carried = None
         try:
             if manifest := read_manifest(image):
                 with self._files.unobserved():
@@ -439,7 +439,10 @@ class Carrier:
                 self.marks.add(name)
         differing = {item.path for item in items
                      if version_at(item.path) != self._equal.get(item, item.version)}
-        if not has_disk and differing <= placed_by_others(self._folder, manifest.machine).keys():
+        differing -= placed_by_others(self._folder, manifest.machine).keys()
+        if not has_disk and not self.rules.is_shared(here.folder):
+            self._files.unlike_mirror = differing - failures.keys()
+        if not has_disk and not differing:
             self._files.arrived_ns = self.marks.time_of(name) or 0
         self._lost = {path: why for path, why in left.items() if not os.path.isfile(path)} | failures
         if self._lost:
@@ -462,7 +465,7 @@ class Carrier:
             return stored
 
         arrival = Arrival(self._folder, self.rules, items, read_contents, self.repeats.has_written)
-        arrival.run(manifest)
+        arrival.run(manifest, self.marks.first_save_ns())
         self.brought |= {os.path.dirname(path): [] for path in arrival.placed}
         self.brought |= {item.path: item.version for item in items}
         self.brought |= {item.path: version for item, version in arrival.equal.items()}
