@@ -142,10 +142,11 @@ PYTHON_ALLOWED = {
     "state/idling": f"modules {STATE_BASE} state/saving state/restoring",
     "state": f"modules {STATE_BASE} state/saving state/restoring",
     "autosave/files": f"modules {STATE_BASE}",
+    "autosave/checks": f"modules {STATE_BASE} autosave/files",
     "autosave/clocks": f"modules analysis {STATE_BASE}",
     "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge "
-                "autosave/clocks",
+                "autosave/checks autosave/clocks",
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",

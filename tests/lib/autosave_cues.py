@@ -87,3 +87,10 @@ def hold_if(condition, name="hold"):
 def work_for(seconds):
     """Advances the clock that measures the work which a continued cell does not repeat."""
     service._active.execution.work._seconds += seconds
+
+
+def is_stale(and_superseded=True):
+    """Returns whether the run has marked its last savepoint so. Its timer needs a short interval for that."""
+    from reitos.autosave.checks import unsaved_time  # earlier releases import this file too
+    marks = unsaved_time.read_marks(service._active.execution.unsaved._log)
+    return (unsaved_time.SUPERSEDED if and_superseded else unsaved_time.STALE) in marks

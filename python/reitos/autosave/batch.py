@@ -12,8 +12,12 @@ REFUSED = "cannot continue with the edited code"
 STARTS_AGAIN = "It starts again."
 
 
+def in_words_of_commands(text: str) -> str:
+    return re.sub(r"first run `%env (\S+)`", r"set \1", text)
+
+
 def describe_refusal(error: NotResumable) -> str:
-    reason = re.sub(r"first run `%env (\S+)`", r"set \1", str(error))
+    reason = in_words_of_commands(str(error))
     if isinstance(error, PlaceGone):
         return f"{REFUSED} because {reason}. {STARTS_AGAIN}"
     return f"{REFUSED} because {reason}. To start the cell again instead, set {VARIABLE}={START_AGAIN}."

@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.autosave import NotResumable
+from reitos.autosave import NotResumable, file_guard
 from reitos.autosave.clocks.downtime import Downtime
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
@@ -190,11 +190,14 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(f"{continue_options.VARIABLE} has the unknown word {min(unknown)} "
                            f"(use {', '.join(continue_options.WORDS)})")
+    file_guard.require_current(cell.execution, autosave)
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
     with _merging(checkout, later) as free_saved:
         running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:
             raise NotResumable(f"its position ({running['where']}) is not that of its variables")
+        has_waited = "frames" in running and waits_for_command(running["frames"])
+        notes += file_guard.require_outputs(cell, running.get("written"), has_waited)
         downtime = Downtime(checkout.shell, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])
@@ -210,7 +213,6 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             corrections.require_unedited()
             cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
-        has_waited = "frames" in running and waits_for_command(running["frames"])
         notes += cell.execution.rewind_files(running.get("written"), has_waited)
         notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
     notes = corrections.apply() + later.notes + notes
@@ -222,4 +224,5 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     checkout.saver.coalescer.note_continued(running.get("includes", []))
     output.begin(autosave, running.get("transcript"), notes)
     work: dict[str, float] | None = running.get("work")
+    cell.execution.resume_clocks(work, running.get("written"))
     return work

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from reitos.autosave.checks import evidence, unsaved_time
+from reitos.autosave.checks.outputs import Outputs
 from reitos.autosave.files.without_log import Written
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.obstacles import Inexact
@@ -47,6 +49,11 @@ class WorkClock:
         self.is_counted = True  # false in a job's ranks other than the first, which run at the same time
         self._seconds = self._continued_at = 0.0
         self._since: float | None = time.monotonic()  # None while it is stopped
+
+    @property
+    def seconds(self) -> float:
+        """Returns the reading at the last savepoint or wait."""
+        return self._seconds
 
     def capture(self) -> dict[str, float] | None:
         assert self._since is None
@@ -95,6 +102,9 @@ class Execution:
         self.inexact: str | None = None  # the obstacle of its latest savepoint, if that is only inexact
         self.timeline = Timeline()
         self.work = WorkClock()
+        self.unsaved = unsaved_time.UnsavedTime(files.unobserved)
+        self._outputs = Outputs()
+        self.gather: evidence.Gather = evidence.alone
         self.point: Point | None = None  # of the savepoint that is being taken
         self.counters: str | None = None  # of its loops; None if it is not at a loop's boundary
         self.going_back: GoingBack | None = None  # if it continues from an earlier savepoint than its last
@@ -142,15 +152,34 @@ class Execution:
         details = {"time": moment(time.time()), "counters": self.counters, "output": output}
         return {field: text for field, text in details.items() if text}
 
-    def describe_ranks(self) -> dict[str, Any]:
-        """For the record of the savepoint that is being taken."""
-        if self.describe_generation is None or self._written is None:
+    def describe_log(self) -> dict[str, Any]:
+        """Returns the fields that name the undo log, for the record of the savepoint that is being taken."""
+        if self._written is None:
             return {}
-        return {"ranks": self.describe_generation(self._written["log"])}
+        details: dict[str, Any] = {"undo_log": self._written["log"]}
+        if self.describe_generation is not None:
+            details["ranks"] = self.describe_generation(self._written["log"])
+        return details
 
-    def capture_files(self) -> Written:
+    def capture_files(self) -> dict[str, Any]:
+        """Returns a Written, with further entries for reitos.autosave.checks."""
         self._written = self._files.capture(self.key)
-        return self._written
+        return {**self._written, "outputs": self._outputs.capture(self._written["signatures"]),
+                "host": os.uname().nodename, "delays": self.unsaved.capture(), "seconds": self.work.seconds}
+
+    def resume_clocks(self, work: dict[str, float] | None, written: dict[str, Any] | None) -> None:
+        """Measures from the savepoint that has just been loaded. Older savepoints lack either argument."""
+        self.work.resume(work)
+        if written is None:
+            return
+        log = self._files.find_log(written["log"])
+        if work is None:  # only a job's first rank stores its clock there
+            self.work.resume({"seconds": written.get("seconds", 0)})
+        self.unsaved.restart(log, self.work.seconds)
+        self.unsaved.resume(written.get("delays", [0, 0]))
+        if log is not None:
+            with self._files.unobserved():
+                unsaved_time.remove_marks(log)
 
     def rewind_files(self, written: Written | None, has_waited: bool = False) -> list[str]:
         """Takes the result of capture_files(), which older savepoints lack. Returns notices.
@@ -184,6 +213,8 @@ class Execution:
             self._files.start_log(self._written, open_files.saved or {}, not obstacle, point)
         if obstacle:
             return {snapshot: True}
+        if self._written:
+            self.unsaved.restart(self._files.find_log(self._written["log"]), self.work.seconds)
         self.where, self.time = where, time.strftime("%H:%M")
         self.last_name = second if self.last_name == first else first
         self.has_progressed = True
@@ -210,7 +241,7 @@ class AutosaveRecord(Savepoint):
         self.timeline_name = str(self._execution.point or "")
         details: dict[str, Any] = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle,
                                    **self._progress}
-        details.update(self._execution.describe_ranks())
+        details.update(self._execution.describe_log())
         if self._execution.describe_run:
             details["run"] = self._execution.describe_run()
         if isinstance(obstacle, Inexact):

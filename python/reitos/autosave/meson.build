@@ -12,6 +12,7 @@ autosave_files = files(
   'continued_output.py',
   'displays.py',
   'execution.py',
+  'file_guard.py',
   'interrupts.py',
   'going_back.py',
   'lightning_display.py',
@@ -37,6 +38,7 @@ foreach f : autosave_files
   fs.copyfile(f)
 endforeach
 install_data(autosave_files, install_dir: package_dir / 'autosave')
+subdir('checks')
 subdir('clocks')
 subdir('corrections')
 subdir('files')

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from reitos import resource_requests
+from reitos.autosave.checks import evidence
 from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, left_name, savepoint_names
 from reitos.autosave.files.written_files import WrittenFiles
@@ -57,6 +58,7 @@ class Autosave:
     later: Autosave | None = None  # an inexact savepoint of the same execution
     is_earlier: bool = False  # its run has a later one, or has finished, so to continue from it is to go back
     point: Point | None = None  # in the timeline, if it is the last of its series
+    undo_log: str = ""  # the name of its log; older savepoints lack it
 
     @classmethod
     def read(cls, ask: Ask, version: int) -> Autosave:
@@ -81,7 +83,7 @@ class Autosave:
                    max(earlier, default=None), shown.get("cell_id", ""),
                    shown["autosave"].get("gpu_job", False),
                    inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None,
-                   is_earlier=not name, point=point)
+                   is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""))
 
     def accepting_inexact(self) -> Autosave:
         """What `--inexact` continues from."""
@@ -212,6 +214,7 @@ class Savepoints:
         self.lost_key = ""  # of the execution that the previous process was running, whose cell may be edited
         self.why_none = ""  # a sentence on the last cell that was lost or failed, if it could take no savepoint
         self.name_default: Callable[[], str | None] = lambda: None  # a version, for a bare `%reitos continue`
+        self.gather: evidence.Gather = evidence.alone  # a job's rank replaces it
         self._is_continued = False
         self._offered_before: Autosave | None = None  # the running cell continued
         self._is_overtaken = False  # the latest savepoint is not that of the latest long or lost cell
@@ -225,6 +228,7 @@ class Savepoints:
         execution = Execution(self._cells, self.files, self._saver.status_changed.emit,
                               continued.name if continued else "", transcript)
         execution.cell_id = cell_id or ""
+        execution.gather = self.gather
         self.running, self._is_continued = execution, continued is not None
         self.files.begin(execution.source, execution.key if continued else self._find_repeated(execution))
         if continued:

@@ -16,7 +16,8 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from reitos import resource_requests
-from reitos.autosave import NotResumable, batch, before_pause, cell_code, command, continuation
+from reitos.autosave import NotResumable, batch, before_pause, cell_code, command, continuation, file_guard
+from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
@@ -200,6 +201,8 @@ class Autosaver:
             return  # a cell that another one runs, or a subshell's
         armed = self._armed if self._continues(info.raw_cell) else None
         self._armed = None
+        if armed and self._starts_plainly(armed):
+            armed = None
         self._file_recorder.is_continued = armed is not None
         can_observe = info.shell_futures and self._shell.compile is self._compiler
         is_wanted = self.observer or self.interval and not self._saver.off
@@ -303,6 +306,7 @@ class Autosaver:
         self._saver.health.poll()
         if cell.poll() and not _step_hooks():  # PyTorch cannot be in the middle of an empty table
             self._add_step_hook()
+        file_guard.poll_unsaved_time(cell)
         cell.review_pause_delay()
         cell.prepare_savepoint()
         if not self._polls_for_pause:
@@ -335,6 +339,18 @@ class Autosaver:
         if self._armed is None:
             return False
         return source in (self._armed.source, self._command.source) or BATCH in self._request_part("metadata")
+
+    def _starts_plainly(self, autosave: Autosave) -> bool:
+        """Returns whether a batch notebook's cell runs from its first line, to keep newer work, and says so."""
+        if BATCH not in self._request_part("metadata"):
+            return False
+        if self._command.earlier_cells:  # only loading the savepoint applies their corrections
+            return False
+        newer = newer_work.find_unless_waived(autosave.undo_log, self.savepoints.files)
+        if newer is None or not newer.supersedes:
+            return False
+        self._notices.show(newer.describe_plain_start(autosave.time), loud=True)
+        return True
 
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
         if BATCH in metadata or self._transcript is None:
@@ -429,11 +445,17 @@ class Autosaver:
             except LoadAgain as again:
                 with generators.translating(again.places):
                     work = load()
-            cell.execution.work.resume(work)
             if work and SUSPENDED not in self._request_part("metadata"):  # a move to a GPU job spares nothing
                 from reitos.autosave import spared_work
                 spared_work.record(cell, work, is_script=self._transcript is None)
             self.failure = None
+        except file_guard.FilesDiffer as error:
+            self.failure = f"cannot continue the cell because {error}"
+            if BATCH in self._request_part("metadata"):
+                self.failure += ". To start over, leave out --resume"
+                self.failure = batch.in_words_of_commands(self.failure)
+            elif self._transcript:  # a script names its run file instead
+                self.failure += ". To start over, run the cell again"
         except NotResumable as error:
             hint = autosave.previous_hint()
             if corrections.has_refused and policy is Policy.ALL:

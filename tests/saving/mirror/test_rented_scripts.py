@@ -262,6 +262,34 @@ def test_undo_log_of_the_last_machine_is_not_used(rent, tmp_path):
     assert tree(machine.work) == files
 
 
+def test_returning_to_a_machine_takes_the_newer_files(rent):
+    machine = rent(f"""{CUES}
+import os, pathlib
+for step in range(8):
+    if step in (0, 3):
+        pathlib.Path("best").write_text(str(step))
+    with open("rows", "a") as rows:
+        rows.write(str(step))
+    save_if(step in (1, 4), f"save{{step}}")
+    kill_if(str(step) == os.environ.get("KILL_AT"))
+print(open("best").read(), open("rows").read())
+""")
+    machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "KILL_AT": "2"})
+    machine.await_exit()
+    first = machine.home.rename(f"{machine.home}-first")
+    try:
+        machine.home.mkdir()
+        machine.replace()
+        machine(*RUN, rc=-signal.SIGKILL, env={**machine.env, "KILL_AT": "5"})
+        machine.await_exit()
+    finally:
+        shutil.rmtree(machine.home)
+        first.rename(machine.home)
+    done = machine(*RUN)
+    assert done.out == "3 01234567\n", done.err
+    assert (machine.work / "best.after-savepoint").read_text() == "0"
+
+
 def test_working_folder_on_a_volume_is_left_to_the_undo(rent):
     machine = rent(TRAIN)
     kill_in_training(machine)
@@ -292,9 +320,10 @@ for name in "out/small.txt", "taken.txt", "tokenizer.json":
     for path in (tmp_path / "bucket/mirror").iterdir():
         assert TOKEN.encode() not in path.read_bytes() and b"by-name" not in path.read_bytes()
     (machine.work / "taken.txt").write_text("the machine's")
-    done = machine(*RUN, "--", TOKEN)
-    assert done.out == "end True\n"
-    before = done.err[:done.err.index("Continuing")]
+    before = machine(*RUN, "--", TOKEN, rc=2).err
+    assert "have changed: taken.txt (replaced)." in before
+    machine.env["REITOS_CONTINUE"] = "changed-outputs"
+    assert machine(*RUN, "--", TOKEN).out == "end True\n"
     assert "credentials (may hold a credential)" in before and "and 1 more" in before, before
     assert "Not replaced, because this machine has other content: taken.txt." in before
     assert tree(machine.work) == {"train.py": machine.script.encode(), "out": False,

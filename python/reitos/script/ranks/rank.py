@@ -5,6 +5,7 @@ collective. The main thread waits at boundaries and saves. No collective is adde
 
 A round that takes too long is abandoned, with one notice for the job. If the launcher's store is lost, or the
 job uses something that cannot be saved, it runs on without further savepoints, and keeps those that it has.
+They soon become stale (autosave/checks), so that they cannot displace what the job writes from then on.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from reitos.autosave.files.undo_log import UndoLog
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.schedule import RESUMABLE_SHARE
-from reitos.script import Refused, report
+from reitos.script import Refused, report, stale_savepoint
 from reitos.script.host import TimerThread
 from reitos.script.ranks import agreement, hosts, launch, local_meeting, outcomes
 from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
@@ -53,7 +54,8 @@ CONFIRM_S = 0.25  # once in a round, to learn that the last savepoint is in the 
 MIRROR_S = 120  # at the end
 NO_SAVEPOINT, CONTINUES = "No savepoint was taken", "The same command continues"
 NOT_MIRRORED = "The last savepoint has not reached the mirror"
-ONCE_PER_JOB = NO_SAVEPOINT, CONTINUES, NOT_MIRRORED, "This job is not saved", "SIGTERM"  # whatever follows
+ONCE_PER_JOB = (NO_SAVEPOINT, CONTINUES, NOT_MIRRORED, "This job is not saved", "SIGTERM",
+                "Starting from the beginning")  # whatever follows
 
 
 class Stored(NamedTuple):
@@ -114,6 +116,7 @@ class RankProcess:
         if self._meeting:
             self._undo = keeper.autosave.savepoints.files.ranks = SharedUndo(self._meeting, job.rank,
                                                                              self._on_loaded)
+            keeper.autosave.savepoints.gather = self._undo.gather
             UndoLog.notes_times = True
             distributed.follow(job.restarts, self._stop_saving)
         if job.folder:
@@ -137,6 +140,8 @@ class RankProcess:
         if self._obstacle or os.getpid() != self._pid:
             return
         self._obstacle = obstacle
+        if execution := self._keeper.autosave.savepoints.running:
+            execution.unsaved.has_stopped_saving = True
         report(f"This job is not saved from here on, because {obstacle}.")
         self._is_news(NO_SAVEPOINT)  # that would add nothing
         self.leave()
@@ -203,9 +208,14 @@ class RankProcess:
                 report("Starting from the beginning. The last run has no savepoint that all ranks have.")
             return None
         chosen = stock[start.generation]
+        found = Autosave.read(self._keeper.ask, chosen.version)
+        try:
+            if stale_savepoint.starts_plainly(found, self._keeper.autosave.savepoints.files, self._undo.gather):
+                return None
+        except NotResumable as error:
+            raise Refused(f"the job cannot continue, because {error}. {file.start_over}") from error
         self._undo.kept_log = chosen.label["log"]
         process_groups.expect(chosen.label["groups"])
-        found = Autosave.read(self._keeper.ask, chosen.version)
         found.name, found.is_earlier, found.previous, found.point = chosen.name, False, None, None
         return found
 
@@ -513,3 +523,4 @@ class RankProcess:
             return
         if generation := agreement.newest_common(stocks):
             report(f"{CONTINUES} at the savepoint from {found[generation].time}, {found[generation].where}.")
+            stale_savepoint.warn_at_exit(self._cell.execution)

@@ -159,6 +159,10 @@ class SharedUndo:
     def after_undo(self) -> None:
         self._await_all("undone", [])
 
+    def gather(self, topic: str, values: list[str]) -> list[str]:
+        """Implements checks.evidence.Gather. A topic that is used again returns its first result."""
+        return [value for post in self._await_all(topic, list(values)) for value in post]
+
     def _await_all(self, topic: str, value: list[object]) -> list[Any]:
         posts = self._meeting.exchange(topic, value, LOAD_S)
         if None in posts:

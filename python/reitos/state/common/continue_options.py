@@ -12,10 +12,13 @@ OTHER_BATCHES = "other-batches"  # a DataLoader continues although its workers p
 CHANGED_MODULES = "changed-modules"  # the user's modules may differ, except in the running functions
 CHANGED_CODE = "changed-code"  # a script or batch notebook takes edits to code that has run, and to modules
 CHANGED_INPUTS = "changed-inputs"  # a step continues although its command has rewritten what it read
+CHANGED_OUTPUTS = "changed-outputs"  # a run continues although its earlier outputs were replaced or erased
+STALE = "stale"  # a run continues although it has written files long after its savepoint
 IF_SAVED = "if-saved"  # having no savepoint is not an error
 INEXACT = "inexact"  # objects that are not restored exactly are no obstacle
 START_AGAIN = "start-again"  # a batch notebook's edited cell does not continue; the runner acts on it
-WORDS = KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, IF_SAVED, INEXACT, START_AGAIN
+WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
+         IF_SAVED, INEXACT, START_AGAIN)
 
 
 def chosen() -> set[str]:

@@ -1,0 +1,12 @@
+check_files = files(
+  '__init__.py',
+  'evidence.py',
+  'newer_work.py',
+  'outputs.py',
+  'replaced_outputs.py',
+  'unsaved_time.py',
+)
+foreach f : check_files
+  fs.copyfile(f)
+endforeach
+install_data(check_files, install_dir: package_dir / 'autosave' / 'checks')

@@ -1,0 +1,82 @@
+"""Applies the checks of reitos.autosave.checks to a cell or script that is about to continue.
+
+A finding raises FilesDiffer before any of the user's code has run or any file has been returned, and the
+savepoint stays. A word in REITOS_CONTINUE accepts each kind of finding.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from typing import Any
+
+from reitos.autosave import NotResumable, call_stack
+from reitos.autosave.checks import evidence, newer_work, replaced_outputs
+from reitos.autosave.execution import Execution
+from reitos.autosave.running_cell import RunningCell
+from reitos.autosave.savepoints import Autosave
+from reitos.state.common import continue_options
+from reitos.state.common.messages import message
+from reitos.state.objects import open_files
+
+PASSING_OBSTACLES = call_stack.NOT_AT_BOUNDARY, "waiting for backward()"  # every training step has these
+
+
+class FilesDiffer(NotResumable):
+    """The files do not fit the savepoint. The text names them, and how to continue all the same."""
+
+
+def require_current(execution: Execution, autosave: Autosave) -> None:
+    """Raises FilesDiffer if continuing would displace newer work. To go back is to ask for just that."""
+    if autosave.is_earlier:
+        return
+    if newer := newer_work.find_unless_waived(autosave.undo_log, execution.files, execution.gather):
+        raise FilesDiffer(newer.describe(autosave.time))
+
+
+def require_outputs(cell: RunningCell, written: dict[str, Any] | None, has_waited: bool) -> list[str]:
+    """Raises FilesDiffer if earlier outputs were replaced or erased. Returns a notice if that is accepted.
+
+    has_waited: the savepoint was taken while a command ran.
+    """
+    files = cell.files
+    gather = cell.execution.gather
+    if written is None or not files.may_have_run_on:  # a move to a GPU job reports its own files
+        return []
+    options = gather("options", list(continue_options.chosen()))
+    if continue_options.KEEP_FILES in options:
+        return []
+    # The shim records when a kernel has died. For a script, only its last heartbeat is known.
+    knows_end = not hasattr(cell.shell, "is_script")
+    has_started_ranks = files.ranks is not None and gather is evidence.alone
+    trusts_times = knows_end or has_waited or has_started_ranks
+    assert open_files.reopening is not None
+    found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
+    if found is None:
+        return []
+    if continue_options.CHANGED_OUTPUTS in options:
+        return [message("outputs-accepted", files=found.list_files())]
+    raise FilesDiffer(found.describe())
+
+
+def _waits_for_saving_children(cell: RunningCell) -> bool:
+    if cell.waits_for_runs:
+        return cell.execution.obstacle is None
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)
+    return frame is not None and call_stack.find_wait_for_children(frame) == call_stack.FOR_SAVING_RANKS
+
+
+def poll_unsaved_time(cell: RunningCell) -> None:
+    """Measures how long the cell has lacked a savepoint. For the timer's thread."""
+    execution = cell.execution
+    if cell.saving:
+        return
+    obstacle = execution.obstacle
+    is_blocked = obstacle is not None and not any(text in obstacle for text in PASSING_OBSTACLES)
+    is_due = execution.work.is_counted and cell.schedule.is_own_time()  # a job's first rank keeps its time
+    if (is_due or is_blocked) and _waits_for_saving_children(cell):  # their savepoints hold the newer work
+        return
+    try:
+        execution.unsaved.poll(cell.schedule.interval, is_due, is_blocked)
+    except OSError:
+        cell.notices.log_error("cannot mark a savepoint as stale")
