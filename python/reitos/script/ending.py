@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from reitos import script
 from reitos.autosave import savepoints
-from reitos.script import mirror_wait, report
+from reitos.script import mirror_wait, report, stale_savepoint
 from reitos.script.run_file import RunFile
 from reitos.state.common.messages import message
 from reitos.state.common.record import Cell, text_of
@@ -108,6 +108,7 @@ class Ending:
             ranks.report_savepoint()
         else:
             report(f"The same command continues at the savepoint from {execution.time}, {execution.where}.")
+            stale_savepoint.warn_at_exit(execution)
 
     def _await_mirror(self) -> str:
         """Returns why the mirror lacks the last savepoint, or "". A cell's kernel watches the mirror itself."""

@@ -29,7 +29,7 @@ from reitos.autosave.execution import key_of
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.patching import Patch
-from reitos.script import Refused, source
+from reitos.script import Refused, source, stale_savepoint
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.host import Application, report
@@ -180,6 +180,8 @@ class Run:
             found = next(iter(savepoints.find_all(keeper.ask, keys - {file.key})), None)
         if found and not found.obstacle:
             file.require_same(self._script)
+            if stale_savepoint.starts_plainly(found, keeper.autosave.savepoints.files):
+                return None
             return found
         if host := file.earlier["saved_on"]:
             raise Refused(f"the savepoint of the unfinished run, taken on {host}, is not in this data folder. "
