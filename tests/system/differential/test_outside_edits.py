@@ -1,4 +1,4 @@
-"""After an outside edit of its output, a killed script ends as in plain Python, or stops and changes nothing."""
+"""After an outside edit, a killed script ends as in plain Python, or stops and changes nothing."""
 
 import itertools
 import signal
