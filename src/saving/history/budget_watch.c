@@ -30,7 +30,7 @@ struct budget_watch {
     uint64_t last_budget;    /* at the last run */
     uint64_t mirror_wanted;  /* that a run has been started for */
     uint64_t lowest_stored;  /* since the last run; see struct timeline_space */
-    uint64_t caches;
+    uint64_t caches, undo;
     int64_t caches_due_us; /* monotonic: when to measure them again */
     json_t *warnings;      /* history/budget_warnings.h */
     json_t *at_risk;       /* {lineage: path}, the next to go first */
@@ -53,13 +53,25 @@ static struct space measure_mirror(struct budget_watch *w)
     return space;
 }
 
-static uint64_t measure_caches(struct budget_watch *w)
+static struct space measure_data_folder(struct budget_watch *w)
 {
     if (sys.mono_us() >= w->caches_due_us) {
         w->caches = cache_space_used(w->conf.data);
+        w->undo = cache_space_undo_used(w->conf.data);
         w->caches_due_us = sys.mono_us() + CACHES_POLL_US;
     }
-    return w->caches;
+    struct space space = space_measure(w->conf.data, store_file_bytes(w->conf.store));
+    space.caches = w->caches;
+    space.undo = w->undo;
+    return space;
+}
+
+uint64_t budget_watch_undo_budget(struct budget_watch *w)
+{
+    if (!w)
+        return SPACE_UNLIMITED;
+    struct space space = measure_data_folder(w);
+    return space_allowance(&space, w->conf.setting).undo_budget;
 }
 
 void budget_watch_measure(struct budget_watch *w)
@@ -67,12 +79,10 @@ void budget_watch_measure(struct budget_watch *w)
     struct space space;
     if (!w)
         return;
-    if (remote_of(w->conf.store)) {
+    if (remote_of(w->conf.store))
         space = measure_mirror(w);
-    } else {
-        space = space_measure(w->conf.data, store_file_bytes(w->conf.store));
-        space.caches = measure_caches(w);
-    }
+    else
+        space = measure_data_folder(w);
     w->plan.used = space.used;
     w->plan.allowance = space_allowance(&space, w->conf.setting);
     w->lowest_used = space_min(w->lowest_used, space.used);

@@ -32,6 +32,8 @@ struct budget_watch *budget_watch_start(const struct budget_watch_conf *c);
 void budget_watch_stop(struct budget_watch *w); /* runs the loop until pruning has ended */
 /* Call before a save: other files may have grown. */
 void budget_watch_measure(struct budget_watch *w);
+/* The bytes that all undo logs may hold. They are in the data folder, also with a mirror. */
+uint64_t budget_watch_undo_budget(struct budget_watch *w);
 /* Prunes soon if that is due. `wanted`: the bytes of a save that was refused, or 0. Unless its
  * user `is_warned`, closed notebooks stay, and the warning is sent if they are in the way. */
 void budget_watch_check(struct budget_watch *w, uint64_t wanted, bool is_warned);

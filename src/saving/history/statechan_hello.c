@@ -92,6 +92,8 @@ static void welcome(struct conn *c, uint64_t seq, const struct statejob *j)
                                          "ended", json_object_get(c->run, "ended")));
     if (head_evicted_us(c->head))
         json_object_set_new(m, "evicted", json_integer(head_evicted_us(c->head)));
+    json_object_set_new(m, "undo_budget",
+                        json_integer((json_int_t)budget_watch_undo_budget(c->sc->budget)));
     budget_watch_note_opened(c->sc->budget, head_lineage(c->head));
     const char *warning = budget_watch_unread_warning(c->sc->budget);
     if (warning)

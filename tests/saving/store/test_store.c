@@ -10,6 +10,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/files/cache_space.h"
 #include "store/blake3_plain.h"
 #include "store/ceiling.h"
 
@@ -575,6 +576,23 @@ static void test_threads(void **state)
     assert_int_equal(store_verify(f->s, &(struct store_check){0}, NULL), 0);
 }
 
+static void test_undo_logs_take_budget_but_refuse_no_save(void **state)
+{
+    const struct fixture *f = *state;
+    const char *const sizes[] = {"100", "200", "damaged"};
+    for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++) {
+        autofree char *cell = xasprintf("%s/undo/lineage%zu/cell", f->path, i);
+        autofree char *file = xasprintf("%s/.bytes", cell);
+        assert_int_equal(fs_mkdirs(cell, 0700, NULL), 0);
+        assert_int_equal(fs_write_path(file, sizes[i], strlen(sizes[i]), 0600, NULL), 0);
+    }
+    struct space space = {.undo = cache_space_undo_used(f->path)};
+    struct allowance a = space_allowance(&space, 1000);
+    assert_int_equal(a.budget, 700);
+    assert_int_equal(a.undo_budget, 500);
+    assert_int_equal(a.ceiling, 1500);
+}
+
 /* The allowance dates from when the volume had far more free space: other files have grown. */
 static void test_batch_stops_at_the_margin(void **state)
 {
@@ -609,6 +627,7 @@ int main(void)
         T(test_cold_noise_stays_mappable),
         T(test_quota),
         T(test_batch_stops_at_the_margin),
+        T(test_undo_logs_take_budget_but_refuse_no_save),
         T(test_dropped_batch),
         T(test_sync_after_a_drop),
         T(test_full_disk),

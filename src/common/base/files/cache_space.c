@@ -12,15 +12,20 @@
 #define NUMBER_MAX 32
 #define CACHE_BYTES_MAX ((int64_t)1 << 48)
 
-static uint64_t recorded_size(const char *cache)
+static uint64_t read_size(const char *folder, const char *name)
 {
-    autofree char *path = xasprintf("%s/local/bytes", cache);
+    autofree char *path = xasprintf("%s/%s", folder, name);
     autobuf struct buf text = BUF_INIT(NUMBER_MAX);
     int64_t bytes;
     if (fs_read_path(path, NUMBER_MAX, &text, NULL) < 0 || !text.len ||
         number_decimal(text.data, text.len, 1, CACHE_BYTES_MAX, &bytes) < 0)
         return 0;
     return (uint64_t)bytes;
+}
+
+static uint64_t recorded_size(const char *cache)
+{
+    return read_size(cache, "local/bytes");
 }
 
 static uint64_t file_size(const char *path)
@@ -51,6 +56,21 @@ static uint64_t sum_entries(const char *parent, const char *name,
 uint64_t cache_space_used(const char *data)
 {
     return sum_entries(data, "repeat", recorded_size);
+}
+
+static uint64_t undo_size_of_cell(const char *folder)
+{
+    return read_size(folder, ".bytes");
+}
+
+static uint64_t undo_size_of_lineage(const char *folder)
+{
+    return sum_entries(folder, ".", undo_size_of_cell);
+}
+
+uint64_t cache_space_undo_used(const char *data)
+{
+    return sum_entries(data, "undo", undo_size_of_lineage);
 }
 
 struct cache_limits cache_space_limits(const char *data, const char *cache, int64_t setting)

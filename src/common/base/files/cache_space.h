@@ -1,4 +1,4 @@
-/* The part of the space budget (base/files/space.h) that the caches in DATA/repeat take.
+/* What the caches in DATA/repeat and the undo logs take of the space budget (base/files/space.h).
  *
  * Each run records the size of its cache in the file local/bytes, so nobody else has to walk it.
  * A cache without that file counts among the user's files. Any thread; calls block on the disk.
@@ -17,6 +17,9 @@ struct cache_limits {
 
 /* The bytes of all caches in a data folder or a mirror. */
 uint64_t cache_space_used(const char *data);
+/* The bytes that undo logs hold. Kernels record them in DATA/undo/LINEAGE/CELL/.bytes
+ * (python/reitos/autosave/files/undo_space.py). */
+uint64_t cache_space_undo_used(const char *data);
 /* For the folder `cache` in DATA/repeat, which need not exist yet. */
 struct cache_limits cache_space_limits(const char *data, const char *cache, int64_t setting);
 

@@ -20,6 +20,7 @@
 #define FLOOR_SHARE 10
 #define SMALL_BYTES ((uint64_t)16 << 20)
 #define SMALL_SHARE 16
+#define UNDO_SHARE 2
 #define CACHE_SHARE 2 /* what can be recomputed must not displace all saved state */
 
 /* statvfs() reflects the quota of a project or folder, but not that of a user. */
@@ -45,7 +46,7 @@ struct space space_measure(const char *folder, uint64_t used)
     if (statvfs(folder, &disk) < 0 || disk.f_blocks == 0)
         return (struct space){.free = SPACE_UNLIMITED, .used = used};
     struct space s = {(uint64_t)disk.f_blocks * disk.f_frsize,
-                      (uint64_t)disk.f_bavail * disk.f_frsize, used, 0};
+                      (uint64_t)disk.f_bavail * disk.f_frsize, used, 0, 0};
     apply_quota(folder, &s);
     return s;
 }
@@ -59,14 +60,15 @@ int64_t space_setting(const char *option)
 
 struct allowance space_allowance(const struct space *s, int64_t setting)
 {
-    uint64_t available = s->used + s->caches + s->free;
+    uint64_t available = s->used + s->caches + s->undo + s->free;
     struct allowance a = {.budget = (uint64_t)setting};
     if (!setting || (setting == SPACE_AUTO && !s->capacity))
         return (struct allowance){.budget = SPACE_UNLIMITED,
                                   .ceiling = SPACE_UNLIMITED,
                                   .small = SMALL_BYTES,
                                   .cache_budget = SPACE_UNLIMITED,
-                                  .cache_ceiling = SPACE_UNLIMITED};
+                                  .cache_ceiling = SPACE_UNLIMITED,
+                                  .undo_budget = SPACE_UNLIMITED};
     /* Without the floor, a program that fills the volume for a moment would erase all state. */
     if (setting == SPACE_AUTO)
         a.budget = space_max(available / 2, space_min(s->capacity / FLOOR_SHARE, FLOOR_BYTES));
@@ -77,6 +79,8 @@ struct allowance space_allowance(const struct space *s, int64_t setting)
     a.cache_budget = a.budget / CACHE_SHARE;
     a.cache_ceiling = space_min(a.ceiling / CACHE_SHARE, space_left(a.ceiling, s->used));
     a.budget -= space_min(s->caches, a.cache_budget);
+    a.undo_budget = a.budget / UNDO_SHARE;
+    a.budget -= space_min(s->undo, a.undo_budget);
     a.ceiling -= space_min(s->caches, a.ceiling / CACHE_SHARE);
     return a;
 }

@@ -14,6 +14,7 @@ struct space {
     uint64_t free;
     uint64_t used;   /* by saved state */
     uint64_t caches; /* base/files/cache_space.h */
+    uint64_t undo;   /* undo logs; likewise */
 };
 
 struct allowance {
@@ -23,6 +24,9 @@ struct allowance {
     uint64_t margin;  /* writes also stop at this much free space, since other files grow too */
     /* For all caches together. What they use of it is not in `budget` and `ceiling`. */
     uint64_t cache_budget, cache_ceiling;
+    /* For all undo logs together. What they use of it is not in `budget`, but it stays in
+     * `ceiling`: a log must not keep out the savepoint that would replace it. */
+    uint64_t undo_budget;
 };
 
 struct space space_measure(const char *folder, uint64_t used);
