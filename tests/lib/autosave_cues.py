@@ -40,6 +40,12 @@ def save_now():
         service.Autosaver._add_step_hook()
 
 
+def pause_now():
+    """Pauses the cell at its next boundary."""
+    service._active.pause.request()
+    save_now()
+
+
 def kill_now():
     wait_until_durable()
     os.kill(os.getpid(), signal.SIGKILL)

@@ -2,8 +2,9 @@
 
 A request makes a savepoint due. Once one that the cell can continue from is on disk, CellPaused is raised at
 that boundary. It unwinds `finally` and `with` blocks, whose changes to variables and files come after the
-savepoint, so continuing reverses them. The cell takes no further savepoint. If it swallows the error, the error
-is raised again at the next boundary or top-level statement.
+savepoint, so continuing reverses them. Until then, the files that they delete or overwrite are kept under other
+names (files/later_files.py). The cell takes no further savepoint. If it swallows the error, the error is raised
+again at the next boundary or top-level statement.
 
 If no running loop can take such a savepoint, or the save fails, the request is dropped with a notice.
 """
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 import time
 import traceback
+from collections.abc import Callable
 
 from reitos.autosave.schedule import Schedule
 from reitos.state.common.messages import message
@@ -33,7 +35,9 @@ class CellPaused(BaseException):
 class Pause:
     """Of one cell. For the main thread, except request()."""
 
-    def __init__(self, schedule: Schedule, queue: SaveQueue, notices: Notices) -> None:
+    def __init__(self, schedule: Schedule, queue: SaveQueue, notices: Notices,
+                 on_paused: Callable[[], None]) -> None:
+        self._on_paused = on_paused
         self._schedule, self._queue, self._notices = schedule, queue, notices
         self._explain_at: float | None = None
         self.error: CellPaused | None = None  # once the cell has been told to stop
@@ -67,6 +71,7 @@ class Pause:
         elif self._queue.complaint:
             self.refuse(f"saving failed ({self._queue.complaint})")
         elif is_resumable:
+            self._on_paused()
             self.error = CellPaused(f"stopped {where}")
             self._schedule.pausing = False
 

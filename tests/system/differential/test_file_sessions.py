@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from drivers import Output
-from file_sessions import folders
+from file_sessions import folders, histories
 from file_sessions.runner import FULL, PARTIAL, Outcome, Run, Runner, judge
 from file_sessions.sessions import ITERATIONS, NAMES, generate
 from variations import quick_and_extended
@@ -28,6 +28,11 @@ def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
         session = generate(seed)
         result = runner.run(session)
         assert result.outcome is not Outcome.FAILED, f"seed {seed}:\n{session}\n{result.detail}"
+
+
+@pytest.mark.parametrize("seed", quick_and_extended(range(100), range(4)))
+def test_no_content_is_lost_through_kills_pauses_going_back_and_edits(runner, seed):
+    histories.check(runner, seed)
 
 
 def test_a_seed_decides_the_session():

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import fcntl
 import gc
+import glob
 import io
 import linecache
 import os
 import re
+import shlex
 import stat
 import sys
 import types
@@ -36,6 +39,42 @@ class Change(NamedTuple):
     target: str = ""  # RENAME
 
 
+class Effect(enum.Enum):
+    """What a call does to an existing file, where its Change does not say enough to keep that file."""
+
+    TRUNCATES = enum.auto()
+    MAY_TRUNCATE = enum.auto()
+    CREATES = enum.auto()  # it fails if the file exists
+    REMOVES_FOLDER = enum.auto()
+    OTHER = enum.auto()
+
+
+def _may_redirect_open(caller: types.FrameType | None) -> bool:
+    """Returns whether the caller passes `opener` or `dir_fd`, which the event of open() does not show."""
+    if caller is not None and caller.f_code.co_name == "_modified_open":  # IPython's wrapper
+        caller = caller.f_back
+    if caller is None:
+        return False
+    keywords = (constant for constant in caller.f_code.co_consts if type(constant) is tuple)
+    return any("opener" in names or "dir_fd" in names for names in keywords)
+
+
+def effect_of(event: str, args: tuple[Any, ...], caller: types.FrameType | None) -> Effect:
+    if event == "os.rmdir":
+        return Effect.REMOVES_FOLDER
+    if event == "os.truncate":
+        return Effect.MAY_TRUNCATE
+    if event != "open":
+        return Effect.OTHER
+    if args[2] & os.O_EXCL:
+        return Effect.CREATES
+    if not args[2] & os.O_TRUNC:
+        return Effect.OTHER
+    if args[2] & os.O_NOFOLLOW or _may_redirect_open(caller):
+        return Effect.MAY_TRUNCATE
+    return Effect.TRUNCATES
+
+
 def _absolute(path: Any, folder_fd: int | None = None) -> str:
     if isinstance(path, int):
         return os.readlink(f"/proc/self/fd/{path}")
@@ -60,6 +99,36 @@ def _program_changes(command: Any) -> list[Change]:
     words = command if isinstance(command, (list, tuple)) else [command or ""]
     text = " ".join(os.fsdecode(word) for word in words[len(words) > 1:] if isinstance(word, (str, bytes)))
     return [Change(PROGRAM, path) for path in (os.getcwd(), *paths_in(text))]
+
+
+def removed_by_program(event: str, args: tuple[Any, ...]) -> Iterator[str]:
+    """Yields the files that a child's command gives to `rm`, also through patterns and folders."""
+    index = PROGRAM_EVENTS[event]
+    if index is None:
+        return
+    command = args[index] if isinstance(args[index], (list, tuple)) else [args[index]]
+    words = [os.fsdecode(word) for word in command]
+    if len(words) == 1 or "-c" in words:
+        lexer = shlex.shlex(words[-1], posix=True, punctuation_chars=True)
+        lexer.whitespace_split = True
+        words = list(lexer)
+    is_operand = False
+    for word in words:
+        if word in (";", "&&", "||", "|", "&"):
+            is_operand = False
+        elif not is_operand:
+            is_operand = os.path.basename(word) == "rm"
+        else:
+            for match in glob.glob(os.path.expanduser(os.path.expandvars(word))):
+                yield from _files_below(resolved(_absolute(match), False))
+
+
+def _files_below(path: str) -> Iterator[str]:
+    if os.path.islink(path) or not os.path.isdir(path):
+        yield path
+        return
+    for folder, _, names in os.walk(path):
+        yield from (os.path.join(folder, name) for name in names)
 
 
 def paths_in(text: str) -> list[str]:

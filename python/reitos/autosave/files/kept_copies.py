@@ -34,6 +34,11 @@ def _with_suffix(path: str) -> str:
     return os.path.join(folder, os.fsdecode(os.fsencode(name)[:220]) + SUFFIX)
 
 
+def unused_name(path: str, is_folder: bool = False) -> str:
+    """Returns a free name for a kept copy, beside `path`."""
+    return _unused(_with_suffix(_disguised(path, is_folder)))
+
+
 class KeptCopies:
     """leaving: the folders that the undo removes. used: those that the cell has listed, renamed or replaced.
 
@@ -56,7 +61,7 @@ class KeptCopies:
             return _unused(_disguised(os.path.join(self._moved[folder], os.path.basename(path)), is_folder))
         if self._uses_any or folder in self._used or _is_in_store(path):
             folder = self._hidden_folder(folder)
-        return _unused(_with_suffix(_disguised(os.path.join(folder, os.path.basename(path)), is_folder)))
+        return unused_name(os.path.join(folder, os.path.basename(path)), is_folder)
 
     def summarize(self, copies: list[str]) -> list[str]:
         """For a notice: a folder that holds only copies stands for them, if they are several."""

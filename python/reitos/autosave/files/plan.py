@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from reitos.autosave.files import databases
+from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, TOO_LARGE, Changes, Name, Original
 from reitos.state.common import file_prefix
@@ -227,4 +228,7 @@ class Planner:
                 return
             missing[folder], folder = parent.was, os.path.dirname(folder)
         plan.fill.update(missing)
+        for home in self._homes.get(was.inode, ()):
+            if SUFFIX in home and SUFFIX not in name.path:  # later_files.py has renamed it aside
+                plan.vacate[home] = was
         plan.modes.update((path, node.mode) for path, node in missing.items() if node.mode)

@@ -9,20 +9,16 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
-import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
-from reitos.autosave.files import databases
+from reitos.autosave.files import aside, databases
 from reitos.autosave.files.events import ALL_BYTES, CONNECT, NAME, REMOVE, RENAME, WRITE, Change
 from reitos.autosave.files.kept_copies import SUFFIX, KeptCopies
-from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, free_bytes, is_folder, node_at, survey
+from reitos.autosave.files.nodes import FILE, FOLDER, LINK, Node, is_folder, node_at
 from reitos.autosave.files.plan import CUT, Plan, kept_link
 from reitos.autosave.files.records import Changes, Original
 from reitos.state.common.ignored_paths import is_shared
 from reitos.state.common.restored import abridged
-
-LATER_FILES_MAX = 100
-LATER_FREE_SHARE = 4
 
 
 def shown(path: str) -> str:
@@ -51,7 +47,6 @@ class Rewind:
         self._homes = {inode: list(paths) for inode, paths in plan.homes.items()}
         self._spare: dict[str, list[str]] = {}  # inode -> names of it that must go, and may be renamed
         self._kept: list[str] = []
-        self._not_copied: list[str] = []
 
     def run(self) -> None:
         plan = self._plan
@@ -70,34 +65,17 @@ class Rewind:
             self._set_mode(path, original.node.mode)
         for path in sorted(plan.modes, reverse=True):
             self._set_mode(path, plan.modes[path])
+        for path in plan.vacate:
+            aside.remove_empty_folders(path)
 
-    def copy_later_files(self) -> None:
-        """After a partial plan: copies the changed files that stay, newest first, as far as they fit."""
-        plan, names = self._plan, self._changes.names
-        if not plan.obstacles:
-            return
-        staying = survey((plan.obstacles.keys() | names.keys()) - plan.content.keys() - plan.fill.keys())
-        later = {path: node for path, node in staying.items()
-                 if node and node.kind == FILE and node.size and (path not in names or names[path].was != node)}
-        copied_bytes = 0
-        for index, path in enumerate(sorted(later, key=lambda path: -later[path].mtime_ns)):
-            allowance = (free_bytes(path) + copied_bytes) // LATER_FREE_SHARE
-            if index >= LATER_FILES_MAX or copied_bytes + later[path].size > allowance:
-                self._not_copied.append(path)
-                continue
-            try:
-                self._keep(path, 0)
-                copied_bytes += later[path].size
-            except OSError:  # a read-only folder or a quota; the notice names the file
-                self._not_copied.append(path)
-
-    def notices(self) -> list[str]:
+    def notices(self, other_copies: Iterable[str] = ()) -> list[str]:
         plan = self._plan
-        copies = self._kept_copies.summarize(self._kept)
+        copies = self._kept_copies.summarize([*self._kept, *other_copies])
         kept = f"What was written after it is kept in {_list(copies)}." if copies else ""
         folders = {path for path, node in (*plan.vacate.items(), *plan.fill.items()) if node.kind == FOLDER}
         if not plan.obstacles:
-            changed = _outermost(sorted({*plan.vacate, *plan.fill, *plan.content, *plan.modes}), folders)
+            vacated = [path for path in plan.vacate if SUFFIX not in path]
+            changed = _outermost(sorted({*vacated, *plan.fill, *plan.content, *plan.modes}), folders)
             return [f"Files returned to the savepoint: {_list(changed)}. {kept}".strip()] * bool(changed)
         causes = abridged([f"{shown(path)} ({why})" for path, why in plan.obstacles.items()])
         parts = ["Files NOT returned to the savepoint, so output may be repeated or skipped,",
@@ -106,8 +84,6 @@ class Rewind:
             parts.append(f"Brought back: {_list(brought)}.")
         parts += [f"Cut to the savepoint: {_list([*plan.content])}."] * bool(plan.content)
         parts += [kept] * bool(kept)
-        if self._not_copied:
-            parts.append(f"No copy could be kept of {_list(self._not_copied)}, which the cell may overwrite.")
         return [" ".join(parts)]
 
     # ---- names ----
@@ -206,18 +182,8 @@ class Rewind:
             return copy.read()
 
     def _keep(self, path: str, start: int) -> None:
-        """Copies the file from byte `start`, durably and with its permissions."""
-        kept, mode = self._kept_copies.name_for(path), os.stat(path).st_mode & 0o777
-        with open(path, "rb") as source, \
-                open(kept, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as copy:
-            try:
-                source.seek(start)
-                shutil.copyfileobj(source, copy)
-                copy.flush()
-                os.fsync(copy.fileno())
-            except OSError:
-                os.unlink(kept)  # a part would pass for the whole
-                raise
+        kept = self._kept_copies.name_for(path)
+        aside.copy(path, kept, start)
         self._kept.append(kept)
 
     def _restore_content(self, path: str, original: Original, remedy: str) -> None:
@@ -241,8 +207,7 @@ class Rewind:
 
     def _restore_database(self, path: str, original: Original) -> None:
         kept = self._kept_copies.name_for(path)
-        os.close(os.open(kept, os.O_CREAT | os.O_EXCL | os.O_WRONLY, original.node.mode | 0o600))
-        databases.copy(path, kept, is_durable=True)
+        aside.copy_database(path, kept)
         self._kept.append(kept)
         self._announce(Change(CONNECT, path))
         databases.copy(os.path.join(self._log_folder, original.copy), path, is_durable=True)

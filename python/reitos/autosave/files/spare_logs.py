@@ -35,9 +35,14 @@ def _value(log: UndoLog) -> tuple[int, int]:
     return log.point.spacing if log.point else 0, log.time_ns
 
 
+def least_valued_first(logs: list[UndoLog]) -> list[UndoLog]:
+    """Returns the spare ones among the logs."""
+    return sorted((log for log in logs if log.is_spare), key=_value)
+
+
 def find_surplus(logs: list[UndoLog]) -> list[UndoLog]:
     """Those to remove, of all the logs of a cell."""
-    spare = sorted((log for log in logs if log.is_spare), key=_value, reverse=True)
+    spare = least_valued_first(logs)[::-1]
     if not spare:
         return []
     points = [log.point for log in logs]

@@ -7,7 +7,8 @@ other files are copies of overwritten content, and hard links to deleted files. 
 What cannot be kept becomes an obstacle, and never fails the cell's call. Methods raise OSError only if the log
 itself cannot be read or written. Paths are resolved. The caller serializes access.
 
-Empty files mark a log's point in the timeline (`point-NAME`), and that it is `spare` (spare_logs.py).
+Empty files mark a log's point in the timeline (`point-NAME`), that it is `spare` (spare_logs.py), and when the
+run went back to it (`back-TIME`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 
 from reitos.autosave.files import databases, events, format_1, records, unseen_changes
+from reitos.autosave.files.holdings import Holdings
 from reitos.autosave.files.kept_copies import SUFFIX
 from reitos.autosave.files.nodes import FILE, FOLDER, SPECIAL, Node, free_bytes, is_folder, node_at, survey
 from reitos.autosave.files.plan import kept_link
@@ -39,8 +41,10 @@ from reitos.state.common import file_prefix
 from reitos.state.common.timeline import Point
 
 COPIES_BYTES_MAX = 256 << 20  # per log
+RELEASE_MARGIN_SHARE = 16  # of the limit, so that not every further file needs a release
 NAMES_MAX, SPARE_NAMES_MAX = 100_000, 1000
 POINT_MARK, SPARE_MARK = "point-", "spare"
+BACK_MARK = "back-"
 PLACES_MAX = 1000  # of each role
 HORIZON_NS = 2 * 10 ** 9  # ahead of the last heartbeat
 OVERFLOW = "/further files"  # the name that stands for those beyond NAMES_MAX
@@ -70,9 +74,12 @@ class UndoLog:
         self.changes = Changes()
         self.in_use: set[str] = set()
         self._copied_bytes = self._linked_bytes = 0
+        self._holdings = Holdings()
+        self._held: dict[str, int] = {}  # sizes, by the keys of Holdings
         self._unread_databases: list[Name] = []
         self.point: Point | None = None
         self.is_spare = False
+        self.went_back_ns = 0
         self.record_bytes = 0
         taken = folder.rpartition("-")[2]
         self.time_ns = int(taken) if taken.isdecimal() else 0  # of its savepoint
@@ -116,9 +123,13 @@ class UndoLog:
             log.is_spare |= entry == SPARE_MARK
             if entry.startswith(POINT_MARK):
                 log.point = Point.parse(entry.removeprefix(POINT_MARK))
+            elif entry.startswith(BACK_MARK) and entry.removeprefix(BACK_MARK).isdecimal():
+                log.went_back_ns = max(log.went_back_ns, int(entry.removeprefix(BACK_MARK)))
         for original in log.changes.originals.values():
-            log._copied_bytes += original.node.size * bool(original.copy)
-            log._linked_bytes += original.node.size * bool(original.link)
+            if original.copy:
+                log._count_copy(original)
+            if original.link:
+                log._count_link(original)
         log.in_use = {path for path, name in log.changes.names.items() if name.in_use}
         log.follow(leaders)
         is_same_crash = crashed_ns is not None and crashed_ns > horizon - HORIZON_NS
@@ -150,6 +161,62 @@ class UndoLog:
 
     def remove(self) -> None:
         shutil.rmtree(self.folder, ignore_errors=True)  # the daemon removes what remains
+        for key in list(self._held):
+            self._uncount(key)
+
+    # ---- disk space ----
+
+    def count_in(self, holdings: Holdings) -> None:
+        """Counts its copies and links together with those of the cell's other logs from now on."""
+        self._holdings = holdings
+        for key, size in self._held.items():
+            holdings.add(key, size)
+
+    def _count(self, key: str, size: int) -> int:
+        self._held[key] = size
+        self._holdings.add(key, size)
+        return size
+
+    def _count_copy(self, original: Original) -> None:
+        copy = node_at(os.path.join(self.folder, original.copy))
+        self._copied_bytes += self._count(original.copy, copy.size if copy else 0)
+
+    def _count_link(self, original: Original) -> None:
+        link = node_at(os.path.join(self.folder, original.link))  # it may have grown since the savepoint
+        self._linked_bytes += self._count(original.node.inode, link.size if link else 0)
+
+    def _uncount(self, key: str) -> int:
+        self._holdings.remove(key)
+        return self._held.pop(key)
+
+    def _bytes_left(self) -> int:
+        """Returns how much more it may hold, if the cell's other logs give way."""
+        return self._holdings.limit(free_bytes(self.folder)) - self.held_bytes
+
+    def release_down_to(self, limit: int) -> None:
+        """Gives up its largest files until the cell's logs hold at most `limit` bytes."""
+        if self._holdings.bytes <= limit or not self._held:
+            return
+        held = [original for original in self.changes.originals.values() if original.copy or original.link]
+        for original in sorted(held, key=lambda original: -original.node.size):
+            self._release(original)
+            if self._holdings.bytes <= limit - limit // RELEASE_MARGIN_SHARE:
+                return
+
+    def _release(self, original: Original) -> None:
+        if link := kept_link(original, self.folder):
+            original.is_gone = os.lstat(link).st_nlink <= self._holdings.holders[original.node.inode]
+        if original.copy or original.is_gone:
+            original.obstacle = original.obstacle or TOO_LARGE
+        for name in filter(None, (original.copy, original.link)):  # first, because the record needs space
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(os.path.join(self.folder, name))
+        if original.copy:
+            self._copied_bytes -= self._uncount(original.copy)
+        if original.link:
+            self._linked_bytes -= self._uncount(original.node.inode)
+        original.copy = original.link = ""
+        self._write(original)
 
     # ---- spare logs ----
 
@@ -162,6 +229,11 @@ class UndoLog:
         elif self.is_spare and not is_spare:
             os.unlink(os.path.join(self.folder, SPARE_MARK))
         self.is_spare = is_spare
+
+    def mark_going_back(self, folder: str, time_ns: int) -> None:
+        """Records, if this is the log in `folder`, what a crash before the next savepoint would forget."""
+        if folder == self.folder:
+            self._mark(f"{BACK_MARK}{time_ns}")
 
     def is_led_by(self, other: UndoLog) -> bool:
         return self.is_spare and not other.is_spare and other.time_ns > self.time_ns
@@ -331,6 +403,7 @@ class UndoLog:
         with self._keeping(original):
             if self._has_space_for_copy(original, databases.size(path)):
                 original.copy = self._new_file(lambda copy: databases.copy(path, copy))
+                self._count_copy(original)
                 original.digest = databases.digest_of_copy(os.path.join(self.folder, original.copy))
         return True
 
@@ -353,7 +426,7 @@ class UndoLog:
 
     def _copy_bytes_max(self) -> int:
         limit = min(file_prefix.COPY_BYTES_MAX, COPIES_BYTES_MAX - self._copied_bytes)
-        return min(limit, free_bytes(self.folder) // 2)
+        return min(limit, self._bytes_left())
 
     def cannot_copy(self, path: str) -> bool:
         """Whether overwriting the file now would lose content of the savepoint."""
@@ -373,7 +446,6 @@ class UndoLog:
         if size > self._copy_bytes_max():
             original.obstacle = TOO_LARGE
             return False
-        self._copied_bytes += size
         return True
 
     def _new_file(self, create: Callable[[str], object]) -> str:
@@ -396,6 +468,7 @@ class UndoLog:
                 original.obstacle = OTHER_WRITER
             elif self._has_space_for_copy(original, size):
                 original.copy = self._new_file(write)
+                self._count_copy(original)
 
     # ---- deleting and renaming ----
 
@@ -409,26 +482,20 @@ class UndoLog:
         original = self.changes.living_original(now)
         if now is None or original is None or original.link:
             return
-        if self._linked_bytes + now.size <= free_bytes(self.folder) // 2:
+        if now.size <= self._bytes_left():
             with contextlib.suppress(OSError):  # another file system, or one without links: try a copy
                 original.link = self._new_file(lambda link: os.link(path, link))
-                self._linked_bytes += now.size
+                self._count_link(original)
         if not original.link:
             self._copy(original, path)
             original.is_gone = os.lstat(path).st_nlink == 1
         self._write(original)
 
-    def release_links_if_short(self) -> None:
-        """The cell may have deleted files because it needs their space."""
-        if not self._linked_bytes or free_bytes(self.folder) >= self._linked_bytes:
-            return
-        for original in [original for original in self.changes.originals.values() if original.link]:
-            link, original.link = os.path.join(self.folder, original.link), ""
-            original.is_gone = os.lstat(link).st_nlink == 1
-            original.obstacle = original.obstacle or TOO_LARGE
-            self._write(original)
-            os.unlink(link)
-        self._linked_bytes = 0
+    def before_keeping(self, path: str, kept: str) -> None:
+        """Follows a file of the savepoint to the name under which later_files.py keeps it."""
+        self.before_naming(path)
+        if self.changes.living_original(node_at(path)):
+            self.before_naming(kept)
 
     def before_rename(self, source: str, target: str | None) -> None:
         """A folder's entries are recorded one by one. target: None if it is not followed."""

@@ -18,6 +18,7 @@ from reitos.state.common.disk_walk import DiskWalk
 from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS, is_followed, is_incidental, is_shared
 
 SCANNED_MAX, LISTED_MAX, PER_FOLDER_MAX = 50_000, 5000, 2000
+THOROUGH_MAX = 1_000_000  # entries, in all and per folder
 
 
 def _folder_of(path: str) -> str | None:
@@ -28,9 +29,10 @@ def _folder_of(path: str) -> str | None:
     return None if is_shared(path) or not is_followed(os.path.join(path, "")) else path
 
 
-def _walk(tops: Iterable[str | None], limit: int) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
-    """Folders with up to PER_FOLDER_MAX entries each. Links to folders are followed, as the cell would."""
-    walk = DiskWalk(filter(None, tops), limit, PER_FOLDER_MAX, (OSError,))
+def _walk(tops: Iterable[str | None], limit: int,
+          per_folder: int = PER_FOLDER_MAX) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
+    """Folders with up to `per_folder` entries each. Links to folders are followed, as the cell would."""
+    walk = DiskWalk(filter(None, tops), limit, per_folder, (OSError,))
     for folder, entries in walk:
         if folder != os.getcwd() and not OUR_FOLDER_MARKS.isdisjoint(entry.name for entry in entries):
             continue
@@ -74,13 +76,14 @@ class Search:
         self._inodes = {inode for inode, original in changes.originals.items() if not original.is_gone}
         self._inodes.update(name.left.inode for name in changes.names.values() if name.left)
 
-    def run(self) -> dict[str, str]:
-        """Returns obstacles by path."""
+    def run(self, is_thorough: bool = False) -> dict[str, str]:
+        """Returns obstacles by path. is_thorough: every changed file matters, not just that there is one."""
+        per_folder = THOROUGH_MAX if is_thorough else PER_FOLDER_MAX
         found = [path for path in map(os.path.realpath, self._mentioned) if self._has_changed(path)]
         tops = {os.getcwd(), *map(_folder_of, self._mentioned | self._changed_folders)}
-        for folder, entries in _walk(tops, SCANNED_MAX):
+        for folder, entries in _walk(tops, max(SCANNED_MAX, per_folder), per_folder):
             found += [entry.path for entry in entries if self._has_changed(entry.path)]
-            if len(entries) == PER_FOLDER_MAX and folder not in self._changed_folders:
+            if len(entries) == per_folder and folder not in self._changed_folders:
                 found += [folder] * self._changes.was_running(os.stat(folder).st_mtime_ns)
         return dict.fromkeys(sorted({*found, *self._removed()}), UNSEEN_WRITER)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from reitos.autosave.files.nodes import node_at
 from reitos.autosave.files.records import Changes, Name, Original, Run
@@ -13,7 +13,11 @@ from reitos.state.objects.open_files import Reopened
 NO_LOG = "changed, and this host has no record of how"
 
 
-class Written(TypedDict):
+class _Continued(TypedDict, total=False):
+    later: dict[str, Any]  # see Gaps.capture(); only a run that has been continued has it
+
+
+class Written(_Continued):
     """Stored in a savepoint."""
 
     log: str

@@ -8,6 +8,8 @@ last savepoint.
 An audit event precedes each change, and the logs record what it would destroy. A heartbeat notes how the cell
 left the files that it has closed, so that a later change is known to be somebody else's. A log that cannot be
 written is removed, which never fails the cell: `%reitos continue` then says that there is none.
+
+The same events let later_files.py keep what a continued or paused cell would destroy, with or without a log.
 """
 
 from __future__ import annotations
@@ -32,20 +34,26 @@ from reitos.autosave.files import (
     events,
     file_clock,
     large_files,
+    named_files,
     other_writers,
     reopening,
     skipping,
     spare_logs,
     unseen_changes,
+    unseen_results,
     without_log,
 )
-from reitos.autosave.files.events import Change
+from reitos.autosave.files.events import Change, Effect
+from reitos.autosave.files.gaps import Gap, Gaps
+from reitos.autosave.files.holdings import UNLIMITED
 from reitos.autosave.files.kept_copies import KeptCopies
-from reitos.autosave.files.nodes import is_folder
+from reitos.autosave.files.later_files import FileNotKept, LaterFiles
+from reitos.autosave.files.nodes import is_folder, node_at
 from reitos.autosave.files.plan import Plan, Planner
 from reitos.autosave.files.records import IGNORED, LISTED, OTHER_WRITER, Changes
 from reitos.autosave.files.rewind import Rewind
 from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
+from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
 from reitos.state.common.ignored_paths import is_followed
@@ -105,11 +113,20 @@ class WrittenFiles:
         self._closes = other_writers.CloseCounter()
         self._heartbeat_is_set = False
         self._expiry_due = 0.0  # monotonic
+        self._notices = notices
+        self._later = LaterFiles(notices, self._before_keeping)
+        self._cleaned: set[str] = set()  # paths that a child process of a paused cell may delete at any time
+        self._space = UndoSpace(glob.escape(self._root) + "/*/*")
+        self._is_watching = False
+
+    def on_welcome(self, message: dict[str, Any]) -> None:
+        self._space.budget = message.get("undo_budget", UNLIMITED)
 
     def keep_logs_in(self, folder: str) -> None:
         """Instead of the data folder. Call it before the first cell."""
         os.makedirs(folder, 0o700, exist_ok=True)
         self._root, self._has_one_lineage = os.path.realpath(folder), True  # whose ID may differ between hosts
+        self._space.cells = glob.escape(self._root) + "/*"
 
     def _lineage_folder(self) -> str:
         return self._root if self._has_one_lineage else os.path.join(self._root, self.lineage)
@@ -146,6 +163,15 @@ class WrittenFiles:
 
     def _remove_surplus(self) -> None:
         self._remove(spare_logs.find_surplus(self._logs))
+
+    def _check_space(self, publishes: bool = False) -> None:
+        """Lets the logs give way. Do not call it during an undo, whose plan relies on their content."""
+        try:
+            self._space.check(self._logs, self._remove)
+            if publishes and self._logs:
+                self._space.record()
+        except OSError:
+            self._log_error("cannot limit the disk space of the undo logs")
 
     def _make_spare(self, logs: list[UndoLog]) -> None:
         self._for_each_log(lambda log: log.set_spare(log.is_spare or log in logs))
@@ -187,9 +213,12 @@ class WrittenFiles:
         if continued:
             for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
                 self._folder = os.path.dirname(log)
-        if os.path.exists(self._folder):
-            with self._exclusive():
+        with self._exclusive():
+            self._space.begin(self._folder)
+            if os.path.exists(self._folder):
                 self._logs = self._load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
+            for log in self._logs:
+                log.count_in(self._space.holdings)
 
     def watch(self) -> None:
         """The cell's code is about to run."""
@@ -198,12 +227,19 @@ class WrittenFiles:
                 self._begin_run()
                 for path in events.open_databases():
                     self._record(Change(events.CONNECT, path))
+        self._is_watching = True
         _state.watch_writes(self._on_event)
         native_writes.watcher = self._native_write
 
     def _begin_run(self) -> None:
         self._for_each_log(UndoLog.begin_run, file_clock.barrier())
         self._set_heartbeat()
+
+    def on_paused(self) -> None:
+        """Keeps, until the cell ends, each file that its clean-up code deletes or overwrites."""
+        with self._lock:
+            self._later.is_paused = True
+            self._recorded.clear()
 
     def unobserved(self) -> contextlib.AbstractContextManager[None]:
         """What this thread writes in the context is not the cell's output."""
@@ -213,6 +249,10 @@ class WrittenFiles:
         """What cells have opened for writing, also through a library's native code."""
         with self._lock:
             return list(self._recent)
+
+    def _opened_paths(self) -> set[str]:
+        """Returns the resolved paths that this cell has last opened for writing, also in earlier runs."""
+        return {os.path.realpath(path) for path, folder in self._recent.items() if folder == self._folder}
 
     def ignore(self, path: str) -> None:
         """Native code is about to write this file, and no continued cell reads it."""
@@ -225,6 +265,8 @@ class WrittenFiles:
         _state.watch_writes(None)
         native_writes.watcher = None
         with self._exclusive():
+            self._is_watching = False
+            self._end_keeping()
             has_logs = bool(self._logs)
             self._for_each_log(UndoLog.follow, self._logs)
             if finished:
@@ -238,11 +280,20 @@ class WrittenFiles:
                 self._note_other_writers(self._closes.closed_by_others())
                 self._for_each_log(UndoLog.end_run, file_clock.barrier())
                 self._for_each_log(UndoLog.note_databases, functools.cache(databases.digest))
+                self._check_space(publishes=True)
             if has_logs and finished or time.monotonic() >= self._expiry_due:
                 self._expire_logs(has_logs and finished)
             self._logs = []
             self._recorded.clear()
             self._closes.stop()
+
+    def _end_keeping(self) -> None:
+        try:
+            self._later.end()
+        except OSError:
+            self._log_error("cannot remove the links to a paused cell's files")
+        self._later = LaterFiles(self._notices, self._before_keeping)
+        self._cleaned.clear()
 
     def _expire_logs(self, has_finished: bool) -> None:
         self._expiry_due = time.monotonic() + EXPIRY_CHECK_S
@@ -255,8 +306,12 @@ class WrittenFiles:
         except OSError:
             self._log_error("cannot remove the undo logs of finished cells")
 
-    def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
-        if os.getpid() != self._pid or not self._logs and event not in ("open", "os.rename"):
+    def _on_event(self, event: str, args: tuple[Any, ...], effect: Effect | None = None) -> None:
+        """Handles an audit event. effect: that of a native call, for which the event only stands."""
+        if os.getpid() != self._pid:
+            return
+        may_write = event in ("open", "os.rename") or event in events.PROGRAM_EVENTS
+        if not (may_write or self._logs or self._later.is_active):
             return
         with self._lock:
             if self._is_inside:
@@ -264,7 +319,12 @@ class WrittenFiles:
             self._is_inside = True
             try:
                 for change in events.changes_of(event, args):
-                    self._on_change(change, event, args, sys._getframe().f_back)
+                    self._on_change(change, event, args, sys._getframe().f_back, effect)
+                if may_write:
+                    self._check_space()
+                    self._set_heartbeat()
+                if self._later.is_paused and event in events.PROGRAM_EVENTS:
+                    self._before_cleaning_program(event, args)
             except (OSError, ValueError, TypeError):  # a bad path, which the call itself reports
                 self._log_error(f"cannot follow {event}")
             finally:
@@ -302,24 +362,27 @@ class WrittenFiles:
             paths = [events.resolved(path, True), events.resolved(path, False)]
             can_replace = manner is native_writes.Manner.TRUNCATES and self._is_followed(paths[0])
             can_replace &= os.path.isfile(path)  # "a.pt/" resolves to a file that the call will not touch
+            if can_replace:
+                with self._exclusive():
+                    self._keep_later(Change(events.WRITE, paths[0]), Effect.TRUNCATES)
             if can_replace and any(log.cannot_copy(paths[0]) for log in self._logs):
                 own_links = sum(log.has_link_to(paths[0]) for log in self._logs)
                 large_files.replace_by_empty(paths[0], self._root, own_links)
         except (OSError, ValueError):  # the call reports a bad path, and the log a file that it cannot keep
             self._log_error(f"cannot keep {path!r}")
-        self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC))
+        self._on_event("open", (path, "w", os.O_WRONLY | os.O_CREAT | os.O_TRUNC), Effect.MAY_TRUNCATE)
         if manner is native_writes.Manner.UNKNOWN:  # a rename links the old file, but does not call it deleted
             self._on_event("os.rename", (path, path, -1, -1))
         return paths
 
     def _on_change(self, change: Change, event: str, args: tuple[Any, ...],
-                   caller: types.FrameType | None) -> None:
+                   caller: types.FrameType | None, effect: Effect | None) -> None:
         opens = event == "open"
         if opens:
             self._note_recent(change.path)
         elif change.kind == events.RENAME:
             self._note_renamed(change.path, change.target)
-        if not self._logs:
+        if not self._logs and not self._later.is_active:
             return
         if opens and change in self._recorded:
             if change.keeps:  # a new file cannot be watched before its second use
@@ -335,8 +398,17 @@ class WrittenFiles:
             self._for_each_log(UndoLog.note_place, path, IGNORED)
             return
         target = change.target and events.resolved(change.target, False)
-        self._record(change._replace(path=path, target=target), opens)
-        if opens:
+        resolved = change._replace(path=path, target=target)
+        if self._later.is_active:
+            effect = effect or events.effect_of(event, args, caller)
+            if not change.path.endswith(os.sep) or os.path.isdir(path):  # otherwise the call fails
+                self._keep_later(resolved, effect)
+        if not self._logs:
+            return
+        self._record(resolved, opens)
+        # These modes give the same Change as "w", which may still have to keep the file.
+        is_ambiguous = not change.keeps and effect in (Effect.CREATES, Effect.OTHER)
+        if opens and not is_ambiguous:
             self._recorded.add(change)
 
     def _note_recent(self, path: str) -> None:
@@ -354,6 +426,36 @@ class WrittenFiles:
         for path in list(map(os.path.normpath, self._recent)):
             if path.startswith(prefix):
                 self._note_recent(os.path.join(target, path.removeprefix(prefix)))
+
+    def _is_users(self, path: str) -> bool:
+        return self._is_followed(path) and path not in self.ignored and not path.startswith(self.data + os.sep)
+
+    def _keep_later(self, change: Change, effect: Effect = Effect.OTHER) -> None:
+        """Keeps what the change would destroy, if the cell was continued or paused. Raises FileNotKept."""
+        if not self._later.is_active or change.kind in (events.PROGRAM, events.LIST):
+            return
+        if self._is_users(change.target or change.path):
+            self._later.before_change(change, effect)
+
+    def _before_keeping(self, path: str, kept: str) -> None:
+        self._just_changed.update((path, kept))
+        if path in self._cleaned:
+            self._cleaned.add(kept)
+        self._for_each_log(UndoLog.before_keeping, path, kept)
+
+    def _before_cleaning_program(self, event: str, args: tuple[Any, ...]) -> None:
+        """Keeps the files that the cell wrote last, and those that the command gives to `rm`."""
+        paths = self._opened_paths()
+        paths.update(events.removed_by_program(event, args))
+        paths = {path for path in paths - self._cleaned if self._is_users(path) and os.path.isfile(path)}
+        folders = {str(folder) for path in paths for folder in pathlib.Path(path).parents}
+        folders -= {os.getcwd(), *map(str, pathlib.Path.cwd().parents)}
+        self._cleaned |= paths | folders
+        for folder in sorted(folders):
+            self._record(Change(events.NAME, folder))
+        self._later.before_cleaning_program(paths)
+        for path in paths:
+            self._record(Change(events.REMOVE, path))
 
     def _is_followed(self, path: str) -> bool:
         return is_followed(path) and not path.startswith(self._root + os.sep)
@@ -397,7 +499,9 @@ class WrittenFiles:
 
     def _set_heartbeat(self) -> None:
         with self._lock:
-            if self._logs and not self._heartbeat_is_set:
+            if self._heartbeat_is_set:
+                return
+            if self._logs or (self._is_watching and self._space.others_bytes):
                 self._heartbeat_is_set = True
                 loop = self._thread.io_loop
                 loop.add_callback(loop.call_later, HEARTBEAT_S, self._on_heartbeat)
@@ -413,9 +517,10 @@ class WrittenFiles:
                 self._note_other_writers(self._closes.closed_by_others())
                 if any(log.in_use for log in self._logs):
                     busy = {*events.open_for_writing(), *self._just_changed, *self._in_native_call}
-                    self._for_each_log(self._close_except, busy)
+                    self._for_each_log(self._close_except, busy | self._cleaned)
                 self._remove_surplus()
-                self._for_each_log(UndoLog.release_links_if_short)
+                if self._is_watching:
+                    self._check_space(publishes=True)
                 self._for_each_log(UndoLog.extend_horizon)
                 self._just_changed.clear()
                 self._recorded.clear()
@@ -433,8 +538,11 @@ class WrittenFiles:
             paths = {os.path.realpath(path) for path, folder in self._recent.items()
                      if folder == self._folder and is_followed(path) and os.path.isfile(path)}
         now = time.time_ns()
-        return {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
-                "signatures": {path: without_log.signature(path) for path in paths}}
+        written: Written = {"log": f"{execution}-{now}", "time_ns": now, "final": self.stopping,
+                            "signatures": {path: without_log.signature(path) for path in paths}}
+        if self._later.gaps:
+            written["later"] = self._later.gaps.capture()
+        return written
 
     def start_log(self, written: Written, writers: dict[str, bool], is_exact: bool = True,
                   point: Point | None = None) -> None:
@@ -453,6 +561,7 @@ class WrittenFiles:
             self._note_other_writers(self._closes.closed_by_others())
             self._for_each_log(UndoLog.follow, self._logs)
             self._logs.append(log)
+            log.count_in(self._space.holdings)
             for path in log.in_use:
                 self._closes.watch(path)
             self._note_other_writers(other_writers.held_by_others(log.in_use))
@@ -487,7 +596,7 @@ class WrittenFiles:
     def rewind(self, written: Written, reopened: list[Reopened], goes_back: bool = False,
                has_waited: bool = False) -> list[str]:
         """Returns notices. reopened: the files that loading the savepoint has opened. Raises NotResumable.
-        goes_back: the cell may not produce its later files again, so those that stay are copied.
+        goes_back: the cell may not produce its later files again, so none of them may be lost.
         has_waited: unseen changes are those of a child that continues too."""
         folder, writers = os.path.join(self._folder, written["log"]), [file for file in reopened if file.writes]
         signatures = {after_arrival(path): signature for path, signature in written["signatures"].items()}
@@ -503,23 +612,13 @@ class WrittenFiles:
             changes = log.changes if log else without_log.changes_since(written, writers)
             if is_as_saved and self.ranks:  # another rank may have saved a shared file a moment later
                 changes = Changes()
+            self._later.gaps = Gaps(written.get("later"))
+            if log and log.went_back_ns:
+                self._later.gaps.add(Gap(written["time_ns"], log.went_back_ns, status_start_ns=0))
+            gap = self._gap_since(written, changes, goes_back)
+            self._later.gaps.add(gap)
             try:
-                spare_logs.mark_unfinished(self._folder)
-                if log:  # its savepoint is the run's last again
-                    log.set_spare(False)
-                    self._logs.sort(key=lambda other: other is log)
-                if self.ranks:
-                    changes = self.ranks.before_undo(changes, folder if log else None, self.ignored)
-                plan = self._plan(changes, folder, has_waited or is_as_saved, has_log=log is not None)
-                leaving = {path for path, node in plan.vacate.items() if is_folder(node)}
-                kept = KeptCopies(leaving, {*changes.places[LISTED], *changes.names}, self._source)
-                rewind = Rewind(plan, changes, folder, kept, self._record)
-                self._begin_run()
-                rewind.run()
-                if self.ranks:
-                    self.ranks.after_undo()
-                if goes_back and continue_options.KEEP_FILES not in continue_options.chosen():
-                    rewind.copy_later_files()
+                notices = self._undo(changes, log, folder, has_waited or is_as_saved, goes_back)
                 for file in reopened:
                     reopening.bind(file, self._root)
             except OSError as error:
@@ -528,19 +627,76 @@ class WrittenFiles:
             self._closes.stop()  # it has counted the undo's own writes
             self._recent.update(dict.fromkeys(written["signatures"], self._folder))
             for writer in writers:
-                self._record(Change(events.WRITE, writer.content[0], events.ALL_BYTES * writer.appends))
-                self._closes.watch(writer.content[0])
+                self._resume_writer(writer)
             if log is None:
                 self.start_log(written, {writer.content[0]: not writer.appends for writer in writers})
-        return rewind.notices()
+            if goes_back:
+                self._for_each_log(UndoLog.mark_going_back, folder, gap.end_ns)
+        return notices
 
-    def _plan(self, changes: Changes, folder: str, has_waited: bool, has_log: bool) -> Plan:
+    def _undo(self, changes: Changes, log: UndoLog | None, folder: str, has_waited: bool,
+              goes_back: bool) -> list[str]:
+        """Plans the undo, carries it out and returns notices. NotResumable precedes any change to a file."""
+        self._later.before_undo(changes)
+        if self.ranks:
+            changes = self.ranks.before_undo(changes, folder if log else None, self.ignored)
+        plan = self._plan(changes, folder, has_waited, log is not None, goes_back)
+        leaving = {path for path, node in plan.vacate.items() if is_folder(node)}
+        kept = KeptCopies(leaving, {*changes.places[LISTED], *changes.names}, self._source)
+        copies = self._copy_unseen_results(plan, changes, kept) if goes_back else []
+        spare_logs.mark_unfinished(self._folder)
+        if log:  # its savepoint is the run's last again
+            log.set_spare(False)
+            self._logs.sort(key=lambda other: other is log)
+        rewind = Rewind(plan, changes, folder, kept, self._record)
+        self._begin_run()
+        rewind.run()
+        if self.ranks:
+            self.ranks.after_undo()
+        return rewind.notices(copies)
+
+    def _gap_since(self, written: Written, changes: Changes, goes_back: bool) -> Gap:
+        gap = Gap(written["time_ns"], file_clock.barrier(), status_start_ns=written["time_ns"])
+        if goes_back:
+            return gap._replace(status_start_ns=0)
+        if self.arrived_ns is not None or not self.may_have_run_on:  # its files may just have been copied here
+            gap = gap._replace(status_start_ns=gap.end_ns)
+        if not changes.runs:
+            return gap
+        last = changes.runs[max(changes.runs)]
+        return gap._replace(repeated_start_ns=last.start_ns, repeated_end_ns=last.end_ns or gap.end_ns)
+
+    def _copy_unseen_results(self, plan: Plan, changes: Changes, names: KeptCopies) -> list[str]:
+        files = unseen_results.find(plan, changes, seen={*self._opened_paths(), *changes.names})
+        copies = unseen_results.copy_all(files, names)
+        for node in files.values():
+            self._later.gaps.release(node)
+        return copies
+
+    def _resume_writer(self, writer: Reopened) -> None:
+        """Follows a file that the savepoint holds open, for which there will be no event."""
+        path, size, _, modified = writer.content
+        node = node_at(path)
+        if node is not None and (node.size, node.mtime_ns) == (size, modified):
+            self._later.gaps.mark_own(node)  # the save flushed it, just after it read the time
+        change = Change(events.WRITE, path, events.ALL_BYTES * writer.appends)
+        try:
+            self._keep_later(change)
+        except FileNotKept as error:
+            raise NotResumable(error.args[0]) from None
+        self._record(change)
+        self._closes.watch(path)
+
+    def _plan(self, changes: Changes, folder: str, has_waited: bool, has_log: bool, goes_back: bool) -> Plan:
         if continue_options.KEEP_FILES in continue_options.chosen():
             return Plan(dict.fromkeys(changes.names, f"{continue_options.VARIABLE} has keep-files"))
         shared = other_writers.held_by_others(changes.names)
         obstacles = dict.fromkeys(shared, OTHER_WRITER)
         if self.may_have_run_on and not has_waited:
-            unseen = unseen_changes.Search(changes, self._mentioned_paths(), self.data).run()
+            mentioned = self._mentioned_paths()
+            if goes_back:
+                mentioned += self._paths_in_settings()
+            unseen = unseen_changes.Search(changes, mentioned, self.data).run(is_thorough=goes_back)
             obstacles.update(unseen if has_log else dict.fromkeys(unseen, without_log.NO_LOG))
         obstacles = {path: why for path, why in obstacles.items()
                      if path in changes.names or path not in self.ignored}
@@ -553,3 +709,12 @@ class WrittenFiles:
                   if type(value) in (str, pathlib.PosixPath) and not name.startswith("_")]
         texts = [self._source, *(value for value in values if len(value) < PATH_MAX)]
         return [path for text in texts for path in events.paths_in(text)][:RECENT_MAX]
+
+    def _paths_in_settings(self) -> list[str]:
+        """Returns the files and folders that objects such as `args` or `config` name."""
+        paths: list[str] = []
+        for name, value in list(self._namespace.items()):
+            if not name.startswith("_") and name not in ("In", "Out"):
+                files, folders = named_files.find([value])
+                paths += [*files, *folders]
+        return paths

@@ -87,6 +87,12 @@ def describe(folder):
             for name, status in found.items()}
 
 
+def all_data(folder):
+    """Returns the content of every file, including those that were set aside."""
+    files = [path for path in Path(folder).rglob("*") if path.is_file() and path.suffix != ".ipynb"]
+    return b"\0".join(run for path in files for _, run in _data(path))
+
+
 def differences(expected, actual):
     return [str(difference) for difference in compare(expected, actual)]
 

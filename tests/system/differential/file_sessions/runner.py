@@ -92,13 +92,19 @@ class Runner(contextlib.ExitStack):
                            timeout=TIMEOUT_S)
             return folders.describe(folder)
 
+    def new_kernel(self):
+        return ReitosKernel(self.server, f"session{next(self._numbers)}")
+
+    def set_cues(self, **cues):
+        self._plan.write_text(json.dumps(cues))
+
     def run_killed(self, session):
-        with ReitosKernel(self.server, f"session{next(self._numbers)}") as kernel:
+        with self.new_kernel() as kernel:
             output = kernel.run(session.setup)
             assert not output.error, output.text()
             run, is_killed = Run([]), False
             for crash in *session.crashes, Crash((), ()):
-                self._plan.write_text(json.dumps(vars(crash)))
+                self.set_cues(**vars(crash))
                 kernel.notices.clear()
                 run.output = kernel.continue_cell() if is_killed else kernel.run(session.cell)
                 if is_killed:

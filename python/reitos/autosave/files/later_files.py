@@ -1,0 +1,211 @@
+"""Keeps the later files (gaps.py) that a continued run is about to overwrite or delete.
+
+Each call that changes a file is checked just before it happens. If it would destroy a later file, that file is
+renamed aside (aside.py), or copied if the call needs its content. While the clean-up code of a paused cell
+runs, every file is treated so. The undo logs learn the new name, so that continuing renames the file back.
+
+If a file cannot be kept, FileNotKept stops the cell before the call. The exception is what an interrupted
+attempt wrote and the run now writes again: plain Python would overwrite that too, so there is only a notice.
+
+The caller serializes access, and does not report the calls that are made here as the cell's.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterable
+
+from reitos.autosave.files import aside
+from reitos.autosave.files.events import CONNECT, REMOVE, RENAME, WRITE, Change, Effect
+from reitos.autosave.files.gaps import Gaps
+from reitos.autosave.files.kept_copies import SUFFIX
+from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_at, survey
+from reitos.autosave.files.records import Changes
+from reitos.autosave.files.rewind import shown
+from reitos.state.common import continue_options, file_prefix
+from reitos.state.common.messages import message
+from reitos.state.common.notices import Notices
+
+PAUSED = ".paused"  # in the name of a file that was kept from clean-up code
+REPEATED_FREE_SHARE = 2
+
+
+class FileNotKept(BaseException):
+    """Stops the cell. It is no Exception, because code that catches errors would skip the write unnoticed."""
+
+    def _render_traceback_(self) -> list[str]:
+        """Returns what IPython shows instead of the frames."""
+        return [f"FileNotKept: {self}"]
+
+
+class LaterFiles:
+    """Of one run. announce(path, kept) reports to the undo logs that a file is about to get a kept name."""
+
+    def __init__(self, notices: Notices, announce: aside.Method) -> None:
+        self._notices = notices
+        self._announce = announce
+        self.gaps = Gaps()
+        self.is_paused = False
+        self._reported: set[tuple[str, str]] = set()  # message codes, and the folders that they have named
+        self._precautions: dict[str, str] = {}  # path -> the link that keeps it from a child process
+
+    @property
+    def is_active(self) -> bool:
+        return self.is_paused or bool(self.gaps)
+
+    def before_undo(self, changes: Changes) -> None:
+        """Classifies the files of an undo log, whose status times the log's own links and renames disturb."""
+        for path, node in survey(changes.names).items():
+            if node is None or node.kind != FILE:
+                continue
+            original = changes.living_original(node)
+            is_as_saved = original is not None and original.node == node
+            if PAUSED + SUFFIX in path:
+                self.gaps.mark_own(node)
+            elif SUFFIX in path or (is_as_saved and self.gaps.has_gone_back):
+                self.gaps.mark_later(node)
+            elif is_as_saved and not self.gaps.was_modified_in_gap(node):
+                self.gaps.mark_own(node)
+
+    def before_change(self, change: Change, effect: Effect = Effect.OTHER) -> None:
+        """Keeps what the change would destroy. Its paths are resolved. Raises FileNotKept."""
+        path = change.path
+        node = node_at(path)
+        if node is None or effect is Effect.CREATES:
+            return
+        if change.kind == RENAME:
+            self._before_replacing(change.target, path, node)
+        if effect is Effect.REMOVES_FOLDER:
+            self._clear_folder(path)
+            return
+        if node.kind != FILE:
+            return
+        overwrites = change.kind == WRITE and change.keeps < node.size and os.access(path, os.W_OK)
+        if change.kind == REMOVE:
+            self._keep(path, node, [aside.rename, aside.copy])
+        elif change.kind == CONNECT:
+            self._before_update(path, node, [aside.copy_database, aside.copy])
+        elif overwrites and effect is Effect.TRUNCATES:
+            self._before_truncating(path, node)
+        elif overwrites and effect is Effect.MAY_TRUNCATE:
+            self._keep(path, node, [aside.copy])
+        elif overwrites:
+            self._before_update(path, node, [aside.copy])
+        elif not node.size or not self.gaps.is_later(path, node):
+            self.gaps.mark_own(node)  # shutil.copy2() may be about to give it the time of a later file
+        elif change.kind == WRITE or not self.gaps.was_modified_in_gap(node):
+            self.gaps.mark_later(node)
+
+    def _is_protected(self, path: str, node: Node) -> bool:
+        if not node.size:
+            return False
+        return self.is_paused or self.gaps.is_later(path, node)
+
+    def _before_truncating(self, path: str, node: Node) -> None:
+        if self._is_protected(path, node) and aside.is_replaceable(path):
+            self._keep(path, node, [aside.rename, aside.copy])
+        else:
+            self._keep(path, node, [aside.copy])
+
+    def _before_update(self, path: str, node: Node, methods: list[aside.Method]) -> None:
+        """Copies a later file that may change in place.
+
+        A large array or database may only be read, and copying it after each crash would fill the disk. It is
+        copied only if it is the result of a run that the user has left by going back.
+        """
+        gaps = self.gaps
+        if not gaps.is_later(path, node):
+            return
+        is_result = gaps.has_gone_back and gaps.was_modified_in_gap(node) and not gaps.is_repeated(node)
+        if is_result or node.size <= file_prefix.COPY_BYTES_MAX:
+            self._keep(path, node, methods)
+        else:
+            gaps.mark_later(node)
+
+    def _before_replacing(self, target: str, source: str, moved: Node) -> None:
+        if is_folder(moved):
+            self._clear_folder(target)
+            return
+        node = node_at(target)
+        if node is None or node.kind != FILE or node.inode == moved.inode:
+            return
+        if os.stat(os.path.dirname(source)).st_dev == os.stat(os.path.dirname(target)).st_dev:  # or it fails
+            self._keep(target, node, [aside.link, aside.copy])
+
+    def _clear_folder(self, folder: str) -> None:
+        """Moves kept files out of a folder that is being removed, if plain Python would find it empty."""
+        if not is_folder(node_at(folder)) or any(SUFFIX not in entry for entry in os.listdir(folder)):
+            return
+        for parent, _, entries in os.walk(folder, topdown=False):
+            for path, node in survey(os.path.join(parent, entry) for entry in entries).items():
+                if node is not None and node.kind == FILE:
+                    self._keep(path, node, [aside.rename, aside.copy], leaving=folder)
+                os.unlink(path)
+            if parent != folder:
+                os.rmdir(parent)
+
+    def _keep(self, path: str, node: Node, methods: list[aside.Method], leaving: str = "") -> None:
+        if not self._is_protected(path, node):
+            return
+        is_repeated = self.gaps.is_repeated(node) and not self.is_paused
+        try:
+            if is_repeated and node.size > free_bytes(path) // REPEATED_FREE_SHARE:
+                raise OSError(errno.ENOSPC, "the run needs its disk space")
+            kept = aside.keep(path, methods, self._announce, self._label(path, node), leaving)
+        except OSError as error:
+            if node_at(path) == node:  # otherwise another rank has kept it
+                self._on_failure(path, error, is_repeated)
+                self.gaps.release(node)
+            return
+        remaining = node_at(path)
+        if remaining is not None and not os.path.samefile(path, kept):
+            self.gaps.release(remaining)
+        self._report_kept(path, kept)
+
+    def _label(self, path: str, node: Node) -> str:
+        """Returns the part of a kept name by which before_undo() knows that the file is not a later one."""
+        return "" if self.gaps.is_later(path, node) else PAUSED
+
+    def _on_failure(self, path: str, error: OSError, is_repeated: bool) -> None:
+        why = error.strerror or str(error)
+        if not is_repeated and continue_options.KEEP_FILES not in continue_options.chosen():
+            raise FileNotKept(message("file-cannot-be-kept", path=shown(path), why=why)) from None
+        if self._is_first("later-file-not-kept", os.path.dirname(path)):
+            self._notices.show(message("later-file-not-kept", path=shown(path), why=why), True)
+
+    def _is_first(self, code: str, folder: str) -> bool:
+        is_first = (code, folder) not in self._reported
+        self._reported.add((code, folder))
+        return is_first
+
+    def _report_kept(self, path: str, kept: str) -> None:
+        if self.is_paused:
+            text = message("paused-file-kept", path=shown(path), kept=shown(kept))
+        else:
+            text = message("later-file-kept", path=shown(path), kept=shown(kept))
+        if self._is_first(text.code, kept.partition(SUFFIX)[0]):
+            self._notices.show(text, False)
+
+    def before_cleaning_program(self, paths: Iterable[str]) -> None:
+        """Links the files that a child process of a paused cell may delete, such as `rm -r`."""
+        for path, node in survey(paths).items():
+            if node is None or node.kind != FILE or path in self._precautions:
+                continue
+            label = self._label(path, node)
+            try:
+                self._precautions[path] = aside.keep(path, [aside.link, aside.copy], self._announce, label,
+                                                     leaving=aside.outermost_removable(path))
+            except OSError as error:
+                self._on_failure(path, error, is_repeated=False)
+
+    def end(self) -> None:
+        """Removes the links to files that no child process has deleted after all. Raises OSError."""
+        for path, kept in self._precautions.items():
+            if not os.path.exists(kept):
+                continue
+            if os.path.exists(path) and os.path.samefile(path, kept):
+                os.unlink(kept)
+                aside.remove_empty_folders(kept)
+            else:
+                self._report_kept(path, kept)

@@ -1,0 +1,199 @@
+"""A continued or paused run destroys no file, and its undo logs leave the disk to the user's files."""
+
+import re
+import shutil
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import small_disk
+from long_cells import LongCellNotebook, install_cues, start_daemon
+from variations import quick_and_extended
+
+small_home = small_disk.small_home  # a fixture
+MIB = 1 << 20
+SETUP = """
+import argparse, os, shutil, subprocess, tempfile
+from pathlib import Path
+from autosave_cues import pause_now
+word = 'first'
+def write(path, mib=0, mode='w'):
+    with open(path, mode) as file:
+        file.write(word.ljust(mib << 20))
+"""
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    with closing(start_daemon()) as started:
+        yield started
+
+
+@pytest.fixture
+def nb(daemon, request):
+    with closing(LongCellNotebook(daemon, re.sub(r"\W", "-", request.node.name))) as notebook:
+        notebook.run(SETUP)
+        yield notebook
+
+
+@pytest.fixture
+def small(small_home):
+    """A notebook on a disk of 48 MiB, which also has the data folder."""
+    small_home.env.update(REITOS_STATE_AUTOSAVE="1000000", PYTHONPATH=install_cues(Path(small_home.home)))
+    with closing(LongCellNotebook(small_home.start(), "small")) as notebook:
+        notebook.run(SETUP)
+        yield notebook
+
+
+@pytest.fixture
+def elsewhere():
+    """A folder on another file system."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        yield Path(folder)
+
+
+def loop(body="pass", after=""):
+    return f"for i in range(6):\n    {body}\n    save_if(i in (1, 3), f'{{word}}{{i}}')\n{after}"
+
+
+def prepare_going_back(nb, loses_logs=True):
+    """Returns the command that goes back to the first savepoint."""
+    nb.run("word = 'other'")
+    nb.calm(compared=False)
+    if loses_logs:
+        shutil.rmtree(Path(nb.d.data, "undo"))
+    return f"%reitos continue {min(each['version'] for each in nb.timeline())}"
+
+
+def holding(folder, word):
+    """Returns the files that start with the word."""
+    return [path for path in folder.rglob("*") if path.is_file() and path.read_bytes()[:5] == word.encode()]
+
+
+def codes(result):
+    return [each["content"]["metadata"].get("reitos", {}).get("code") for each in result.of("display_data")]
+
+
+WRITES = {
+    "overwritten": "write(path)",
+    "replaced": "write(path + '.new'); os.replace(path + '.new', path)",
+    "deleted": "Path(path).unlink(True); write(path)",
+    "folder_removed": "n or (shutil.rmtree(args.out), os.mkdir(args.out)); write(path)",
+    "in_place": "Path(path).touch(); write(path, mode='r+')",
+    "by_child": "os.system(f'echo {word} > {path}')",
+}
+
+
+@pytest.mark.parametrize("name", quick_and_extended(WRITES, ["overwritten", "folder_removed", "by_child"]))
+def test_going_back_without_a_log_keeps_every_result_once(nb, elsewhere, name):
+    nb.run(f"args = argparse.Namespace(out='{elsewhere}/run'); os.mkdir(args.out)\n"
+           f"def save(n):\n    path = f'{{args.out}}/{{n}}'; {WRITES[name]}")
+    nb.run(loop(after="for n in range(120): save(n)"))
+    nb.run(prepare_going_back(nb))
+    assert len(holding(elsewhere, "first")) == 120
+    assert len(holding(elsewhere, "other")) == len(list((elsewhere / "run").iterdir())) == 120
+
+
+@pytest.mark.parametrize("killed_at", [2, 5], ids=["before_a_savepoint", "after_one"])
+def test_results_stay_protected_after_a_further_crash(nb, killed_at):
+    nb.run("write('best')")
+    nb.run(loop(f"kill_if(word == 'other' and i == {killed_at})",
+                "write('model')\nif word == 'other': write('best')"))
+    inodes = {(nb.folder / name).stat().st_ino for name in ("best", "model")}
+    nb.run_until_killed(prepare_going_back(nb))
+    assert "later-file-kept" in codes(nb.run("%reitos continue"))
+    assert {path.stat().st_ino for path in holding(nb.folder, "first")} == inodes
+    assert len(holding(nb.folder, "other")) == 2
+
+
+def test_outermost_folder_can_be_removed_with_a_later_file_in_it(nb, elsewhere):
+    nb.run_until_killed(loop("kill_if(i == 4)", f"shutil.rmtree('{elsewhere}')"))
+    nb.run(f"write('{elsewhere}/notes')")
+    kept = elsewhere.with_name(f"_{elsewhere.name}.after-savepoint")
+    try:
+        nb.run("%reitos continue")
+        assert not elsewhere.exists() and len(holding(kept, "first")) == 1
+    finally:
+        shutil.rmtree(kept, ignore_errors=True)
+
+
+CLEAN_UPS = {
+    "removes": "shutil.rmtree(folder)",
+    "overwrites": "open(folder + '/check', 'w').close()",
+    "child_removes": "subprocess.run(['rm', '-r', folder])",
+}
+
+
+@pytest.mark.parametrize("name", CLEAN_UPS)
+def test_pause_returns_a_large_file_on_another_file_system(nb, elsewhere, name):
+    nb.run(f"folder = '{elsewhere}/work'; os.mkdir(folder)\n"
+           "write(folder + '/check'); os.truncate(folder + '/check', 70 << 20)")
+    paused = nb.run("try:\n    for i in range(4):\n        if i == 1: pause_now()\n"
+                    f"    found = open(folder + '/check').read(5)\nfinally:\n    {CLEAN_UPS[name]}", "error")
+    assert "paused-file-kept" in codes(paused)
+    nb.run("%reitos continue")
+    assert nb.value("found") == "'first'"
+    assert not list(elsewhere.rglob("*after-savepoint*"))
+    assert not list(elsewhere.parent.glob(f"_{elsewhere.name}*"))
+
+
+def test_pause_returns_the_files_of_a_temporary_directory(nb):
+    nb.run("with tempfile.TemporaryDirectory(dir='/dev/shm') as folder:\n"
+           "    write(folder + '/check'); os.truncate(folder + '/check', 70 << 20)\n"
+           "    for i in range(4):\n        if i == 1: pause_now()\n"
+           "    found = open(folder + '/check').read(5)", "error")
+    nb.run("%reitos continue")
+    assert nb.value("found") == "'first'"
+    assert not list(Path("/dev/shm").glob(f"*{Path(nb.value('folder')[1:-1]).name}*"))
+
+
+def test_going_back_is_refused_if_a_childs_result_does_not_fit(small):
+    small.run(loop(after="os.system(f'yes {word} | head -c 30M > model')"))
+    command = prepare_going_back(small, loses_logs=False)
+    before = sorted(small.folder.rglob("*"))
+    assert "model" in small.run(command, "error").text
+    assert sorted(small.folder.rglob("*")) == before
+    assert holding(small.folder, "first") == [small.folder / "model"]
+
+
+def test_run_stops_before_it_changes_a_file_that_cannot_be_kept(small):
+    small.run(loop(after="Path('model').touch(); write('model', 30, 'r+')"))
+    stopped = small.run(prepare_going_back(small), "error")
+    assert [each["content"]["ename"] for each in stopped.of("error")] == ["FileNotKept"]
+    assert holding(small.folder, "first") == [small.folder / "model"]
+
+
+def test_repeated_checkpoint_is_not_kept_if_the_run_needs_its_space(small):
+    small.run_until_killed(loop("write('last', 25); kill_if(i == 4)"))
+    assert "later-file-not-kept" in codes(small.run("%reitos continue"))
+
+
+def test_final_save_fits_after_rotating_checkpoints(small):
+    small.run(loop("write(f'check{i}', 5); Path(f'check{i - 1}').unlink(True)", "write('model', 36)"))
+    assert (small.folder / "model").stat().st_size == 36 * MIB
+
+
+def held_bytes(daemon):
+    files = [path.stat() for path in Path(daemon.data, "undo").glob("*/*/*/*") if path.name != "changes"]
+    return sum({status.st_ino: status.st_size for status in files}.values())
+
+
+@pytest.mark.parametrize("status", ["ok", "error"])
+def test_logs_of_an_earlier_cell_give_way_when_the_disk_fills(small, status):
+    small.run("Path('input').write_bytes(bytes(500_000))")
+    small.run(loop("if i == 4: os.remove('input')", f"assert {status == 'ok'}"), status)
+    assert held_bytes(small.d) == 500_000
+    small.run("write('large', 35); write('next')")
+    assert held_bytes(small.d) == 0
+
+
+def test_logs_stay_within_the_budget_and_the_last_one_still_works():
+    with closing(start_daemon(space_budget=20)) as daemon, closing(LongCellNotebook(daemon, "a")) as nb:
+        nb.run(SETUP)
+        nb.run("for i in range(9):\n    word = f'step{i}'; write('last', 4)\n"
+               "    assert i < 8 or os.path.exists('go')\n    save_if(True, word)", "error")
+        [recorded] = Path(daemon.data, "undo").glob("*/*/.bytes")
+        assert int(recorded.read_text()) == held_bytes(daemon) == 8 * MIB
+        (nb.folder / "go").touch()
+        assert "Files returned" in nb.shown(nb.run("%reitos continue"))
