@@ -100,7 +100,7 @@ class RunningCell:
         from reitos.autosave.rewrites import Rewrites
         self._rewrites = Rewrites(self.schedule, saver.streaming, changes, notices.log)
         self.pause_delay = PauseDelay(self.schedule)
-        self.pause = Pause(self.schedule, queue, notices)
+        self.pause = Pause(self.schedule, queue, notices, execution.files.on_paused)
         self.interrupts = Interrupts()  # those since its last resumable savepoint
         self.source, self.count = cells.source, cells.count
         self.shell = shell

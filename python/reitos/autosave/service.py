@@ -141,6 +141,7 @@ class Autosaver:
         return _active
 
     def on_welcome(self, message: dict[str, Any]) -> None:
+        self.savepoints.files.on_welcome(message)
         if "autosave_interval" not in message:  # an older daemon would restore an autosave after a crash
             self.interval = 0
             return
