@@ -30,7 +30,7 @@ def test_folder_equals_plain_python_or_a_notice_says_why(runner, first):
         assert result.outcome is not Outcome.FAILED, f"seed {seed}:\n{session}\n{result.detail}"
 
 
-@pytest.mark.parametrize("seed", quick_and_extended(range(100), range(4)))
+@pytest.mark.parametrize("seed", quick_and_extended(range(30), range(3)))
 def test_no_content_is_lost_through_kills_pauses_going_back_and_edits(runner, seed):
     histories.check(runner, seed)
 

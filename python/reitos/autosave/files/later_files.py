@@ -24,6 +24,7 @@ from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
 from reitos.state.common import continue_options, file_prefix
+from reitos.state.common.losses import Note
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 
@@ -47,7 +48,7 @@ class LaterFiles:
         self._announce = announce
         self.gaps = Gaps()
         self.is_paused = False
-        self._reported: set[tuple[str, str]] = set()  # message codes, and the folders that they have named
+        self._reported: set[tuple[str | None, str]] = set()  # message codes, with the folders that they named
         self._precautions: dict[str, str] = {}  # path -> the link that keeps it from a child process
 
     @property
@@ -171,12 +172,13 @@ class LaterFiles:
         why = error.strerror or str(error)
         if not is_repeated and continue_options.KEEP_FILES not in continue_options.chosen():
             raise FileNotKept(message("file-cannot-be-kept", path=shown(path), why=why)) from None
-        if self._is_first("later-file-not-kept", os.path.dirname(path)):
-            self._notices.show(message("later-file-not-kept", path=shown(path), why=why), True)
+        text = message("later-file-not-kept", path=shown(path), why=why)
+        if self._is_first(text, os.path.dirname(path)):
+            self._notices.show(text, True)
 
-    def _is_first(self, code: str, folder: str) -> bool:
-        is_first = (code, folder) not in self._reported
-        self._reported.add((code, folder))
+    def _is_first(self, text: Note, folder: str) -> bool:
+        is_first = (text.code, folder) not in self._reported
+        self._reported.add((text.code, folder))
         return is_first
 
     def _report_kept(self, path: str, kept: str) -> None:
@@ -184,7 +186,7 @@ class LaterFiles:
             text = message("paused-file-kept", path=shown(path), kept=shown(kept))
         else:
             text = message("later-file-kept", path=shown(path), kept=shown(kept))
-        if self._is_first(text.code, kept.partition(SUFFIX)[0]):
+        if self._is_first(text, kept.partition(SUFFIX)[0]):
             self._notices.show(text, False)
 
     def before_cleaning_program(self, paths: Iterable[str]) -> None:

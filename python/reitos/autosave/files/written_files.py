@@ -217,8 +217,7 @@ class WrittenFiles:
             self._space.begin(self._folder)
             if os.path.exists(self._folder):
                 self._logs = self._load(glob.escape(self._folder) + "/*", self.crashed_by_ns)
-            for log in self._logs:
-                log.count_in(self._space.holdings)
+                self._for_each_log(UndoLog.count_in, self._space.holdings)
 
     def watch(self) -> None:
         """The cell's code is about to run."""

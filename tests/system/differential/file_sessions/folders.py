@@ -16,6 +16,8 @@ from pathlib import Path
 from verdicts import compare
 
 KEPT = ".after-savepoint"
+NONZERO = re.compile(rb"[^\0]+")
+ZEROS = bytes(1 << 16)
 
 
 @dataclass(frozen=True)
@@ -28,6 +30,20 @@ class Entry:
 
     def __repr__(self):
         return f"{self.kind} {self.mode} {self.content or self.rows} {self.names if self.names[1:] else ''}"
+
+
+def _runs(extent):
+    """Yields the matches of NONZERO. A copy of a sparse file has no holes, and its zeros are slow to search."""
+    position = 0
+    while position < len(extent):
+        if extent.startswith(ZEROS, position):
+            position += len(ZEROS)
+        elif first := NONZERO.search(extent, position, position + len(ZEROS)):
+            run = NONZERO.match(extent, first.start())
+            position = run.end()
+            yield run
+        else:
+            return
 
 
 def _data(path):
@@ -43,7 +59,7 @@ def _data(path):
                 return tuple(found)
             end = os.lseek(file.fileno(), start, os.SEEK_HOLE)
             extent = os.pread(file.fileno(), end - start, start)
-            found += [(start + run.start(), run[0]) for run in re.finditer(rb"[^\0]+", extent)]
+            found += [(start + run.start(), run[0]) for run in _runs(extent)]
 
 
 def _database_rows(path):
