@@ -30,7 +30,7 @@ def server(daemon_factory, tmp_path):
 def begin(nb, code):
     """Sends it, and waits until its kernel says that it is busy."""
     cell = nb.c.execute_async(code)
-    nb.server.wait_state(nb.kid, "busy")
+    nb.c.wait_busy(cell)
     return cell
 
 

@@ -143,7 +143,7 @@ def test_interrupt_while_queued_and_while_running(notebooks):
     a, b = notebooks(2)
     runs = start_cell(a, ALL)
     waits = b.c.execute_async("%%reitos cpu=1\nprint('never')")
-    b.server.wait_state(b.kid, "busy")  # for people, a cell that waits is under way
+    b.c.wait_busy(waits)  # for people, a cell that waits is under way
     interrupt(b)
     r = b.collect(waits)
     note = r.of("update_display_data")[-1]["content"]["data"]["text/plain"]

@@ -246,7 +246,7 @@ def test_kernel_info_is_answered_while_a_cell_runs(server, kernel):
     c = server.connect(kernel)
     c.execute("0")
     mid = c.execute_async(UNTIL_INTERRUPTED)
-    wait_until(lambda: server.model(kernel)["execution_state"] == "busy")
+    c.wait_busy(mid)
     d = server.connect(kernel)
     got = d.collect(d.request("kernel_info_request"))
     reply = [m for m in got if m["header"]["msg_type"] == "kernel_info_reply"][0]["content"]
@@ -264,7 +264,7 @@ def test_kernel_info_is_answered_while_a_cell_runs(server, kernel):
 def test_interrupt(server, kernel):
     c = server.connect(kernel)
     mid = c.execute_async(UNTIL_INTERRUPTED)
-    wait_until(lambda: server.model(kernel)["execution_state"] == "busy")
+    c.wait_busy(mid)
     server.api("POST", f"api/kernels/{kernel}/interrupt", expect=204)
     got = c.collect(mid)
     assert [m for m in got if m["header"]["msg_type"] == "error"][0]["content"]["ename"] == (
@@ -311,7 +311,6 @@ def test_death_is_told_with_its_cause(server, kernel):
     mid = c.execute_async(f"print('on', flush=True); {UNTIL_INTERRUPTED}")
     while c.recv(DEADLINE)["header"]["msg_type"] != "stream":
         pass  # killed earlier, the cell would run in the next process
-    wait_until(lambda: server.model(kernel)["execution_state"] == "busy")
     waiting = c.execute_async("1")
     c.collect(c.request("kernel_info_request"))  # the shim has queued the cell
     os.kill(pid, signal.SIGKILL)

@@ -126,7 +126,7 @@ def test_reload_in_mid_cell_and_save(book, cell):
     saved = b.save(page)
     assert {k: saved[k] for k in VISIBLE} == b.visible()
     assert b.text().startswith(seen) and len(b.text()) > len(seen)
-    b.server.wait_state(b.kid, "busy")
+    wait_until(lambda: b.server.model(b.kid)["execution_state"] == "busy", "the model to show the held cell")
     cell.finish()
     b.server.wait_state(b.kid, "idle")
     page["cells"][1]["source"] = "edited again"
@@ -269,7 +269,7 @@ def test_deleted_cell_and_deleted_file(book, cell):
     del page["cells"][0]
     b.save(page)
     b.leave()
-    b.server.wait_state(b.kid, "busy")
+    wait_until(lambda: b.server.model(b.kid)["execution_state"] == "busy", "the model to show the held cell")
     cell.finish()
     b.server.wait_state(b.kid, "idle")
     b.load()  # reading merges pending output

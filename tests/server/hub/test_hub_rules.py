@@ -39,8 +39,8 @@ def test_queued_cell_counts_as_activity(daemon_factory):
     d = daemon_factory(simulated_devices=1)
     holder, waiter = Notebook(d, "holder.ipynb"), Notebook(d, "waiter.ipynb")
     holder.run("%reitos hold 10m gpu=1")  # the kernel is idle, and keeps the device
-    waiter.c.execute_async("%%reitos gpu=1\npass")
-    waiter.server.wait_state(waiter.kid, "busy")
+    waiter.c.wait_busy(waiter.c.execute_async("%%reitos gpu=1\npass"))
+    wait_until(lambda: waiter.server.model(waiter.kid)["execution_state"] == "busy", "the model to show it")
     now = time.time()
     status = waiter.server.api("GET", "api/status").json()
     assert datetime.fromisoformat(status["last_activity"]).timestamp() >= now - 0.001

@@ -282,8 +282,7 @@ def test_shim_and_kernel_killed(daemon_factory):
     for victim in ("reitos-shim", "zygote", "ipykernel", "reitos-shim"):
         kid = server.start_kernel(name="python3")
         client = server.connect(kid)
-        client.execute_async(UNTIL_INTERRUPTED)
-        server.wait_state(kid, "busy")
+        client.wait_busy(client.execute_async(UNTIL_INTERRUPTED))
         for pid in d.processes():
             try:
                 line = Path(f"/proc/{pid}/cmdline").read_bytes().decode()

@@ -37,8 +37,7 @@ def cells(d):
     for mid in queued:
         b.done(mid)
     assert second.execute("'y' * 300_000").value
-    b.run(2)
-    b.server.wait_state(b.kid, "busy")  # a page that leaves at once may take the request with it
+    b.client.wait_busy(b.run(2))  # a page that leaves at once may take the request with it
     second.drop()
     b.leave()
     wait_until(lambda: "late" in text_of(b.disk()["cells"][2]))
@@ -99,9 +98,8 @@ def test_ended_in_the_middle(daemon_factory):
     d = daemon_factory(python=PYTHON)
     b = Book(d, UNTIL_INTERRUPTED)
     watchers = [b.connect()] + [b.server.connect(b.kid, v1=i % 2 == 0) for i in range(5)]
-    for _ in range(10):
-        b.run(0)
-    b.server.wait_state(b.kid, "busy")
+    requests = [b.run(0) for _ in range(10)]
+    b.client.wait_busy(requests[0])
     t = Socket(d, b.server.api("POST", "api/terminals").json()["name"])
     t.run("yes")
     dead = Server(d.url, d.token)

@@ -82,13 +82,12 @@ def test_environment(daemon, other):
 def test_more_cells_than_the_queue_takes(daemon, other):
     """280 MB of cells wait behind a running one: the one too many gets an error, not silence."""
     client = other.server.connect(other.server.start_kernel(name="python3"), timeout=DEADLINE)
-    client.execute_async(UNTIL_INTERRUPTED)
-    other.server.wait_state(client.kid, "busy")
+    client.wait_busy(client.execute_async(UNTIL_INTERRUPTED))
     code = "z = 5\n#" + "x" * 140_000_000
     waiting = [client.execute_async(code) for _ in range(2)]
     refused = Result(client.collect(waiting[1])).reply
     assert refused["status"] == "error" and refused["ename"] == "QueueFull", refused
-    other.server.wait_state(client.kid, "busy")
+    assert other.server.model(client.kid)["execution_state"] == "busy"
     unharmed(daemon, other)
     other.server.api("POST", f"api/kernels/{client.kid}/interrupt", expect=204)
     assert Result(client.collect(waiting[0])).status == "aborted"
