@@ -6,6 +6,9 @@ A *reading* is a point in time: what a clock returned, plus or minus a duration.
 
 The graph ignores the order of statements, and connects calls and attributes by name. It therefore shows more
 paths than exist, and the saved values have the last word.
+
+A *place* is the node of a variable, a field or a function's result. For `deadline = time() + 60`, the place
+`deadline` has one source: a SUM whose `added` terms are the call and a NUMBER.
 """
 
 from __future__ import annotations
@@ -36,6 +39,8 @@ class Kind(enum.Enum):
 
 @dataclass(eq=False)
 class Node:
+    """An expression or a place."""
+
     kind: Kind
     package: str = USER
     sources: list[Node] = field(default_factory=list)  # it may have the value of each
@@ -50,6 +55,7 @@ class Node:
     renewed_in: list[object] = field(default_factory=list)  # the innermost loops around its assignments
 
     def take(self, source: Node) -> None:
+        """Records that this node may get the value of `source`."""
         self.sources.append(source)
         source.users.append(self)
 
@@ -69,14 +75,17 @@ class Limit:
 
 @dataclass
 class Origins:
+    """What the code may have assigned to some places."""
+
     clocks: set[Clock] = field(default_factory=set)
-    may_be_duration: bool = False
-    may_be_foreign: bool = False
+    may_be_duration: bool = False  # a literal, or the result of a measurement
+    may_be_foreign: bool = False  # a value from code that the graph does not follow
     may_be_count: bool = False  # or any other number that nothing in the graph explains
-    is_scaled: bool = False
+    is_scaled: bool = False  # a reading was multiplied or divided
 
 
 def closure(start: Iterable[Node], following: Callable[[Node], Iterable[Node]]) -> set[Node]:
+    """Returns the `start` nodes, and all that repeated calls of following(node) lead to."""
     found = set(start)
     waiting = list(found)
     while waiting:
@@ -88,7 +97,7 @@ def closure(start: Iterable[Node], following: Callable[[Node], Iterable[Node]]) 
 
 
 class Flow:
-    """scanner.py fills it. Call solve() before the other methods."""
+    """The graph. scanner.py fills it, and solve() must run before any query."""
 
     def __init__(self) -> None:
         self.places: dict[tuple[Hashable, str], Node] = {}  # by scope and name
@@ -105,18 +114,24 @@ class Flow:
         self._from_clocks: set[Node] = set()  # all that depends on one
 
     def place(self, scope: Hashable, name: str, kind: Kind, package: str) -> Node:
+        """Returns the node for a name in a scope, which is created on first use."""
         if (scope, name) not in self.places:
             self.places[scope, name] = Node(kind, package)
         return self.places[scope, name]
 
-    def solve(self) -> None:
-        """`a - b` is a reading only if b is none, so each round takes b from the round before."""
+    def _find_calls_of_clocks(self) -> None:
+        """Marks each call of a clock, also through an alias such as `timer = time.time`."""
         for function, clock in self.clock_functions:
             for alias in closure([function], lambda node: node.users):
                 for result in self.calls.get(alias, ()):
                     result.clocks.add(clock)
                     self._calls_of_clocks.append(result)
+
+    def solve(self) -> None:
+        """Computes `readings`, `measurements` and `unbalanced`."""
+        self._find_calls_of_clocks()
         self._from_clocks = closure(self._calls_of_clocks, lambda node: node.users)
+        # `a - b` is a reading only if b is not one, so each round judges b by the round before.
         previous = None
         for _ in range(ROUNDS):
             previous = self._find_readings(previous)
@@ -130,6 +145,11 @@ class Flow:
                 self.unbalanced.add(node)
 
     def _find_readings(self, previous: set[Node] | None) -> set[Node]:
+        """Returns the nodes that may be readings, given those of the previous round.
+
+        A sum is a reading if it adds more readings than it subtracts. The first round, in which `previous` is
+        None, takes every subtracted term for a reading.
+        """
         found = set(self._calls_of_clocks)
         waiting = list(found)
         while waiting:
@@ -143,7 +163,10 @@ class Flow:
         return found
 
     def behind(self, nodes: Iterable[Node], stops: Callable[[Node], bool] | None = None) -> set[Node]:
-        """The readings among `nodes`, and those from which they derive. It does not pass what `stops`."""
+        """Returns the readings among `nodes`, and those from which they derive.
+
+        A node for which stops(node) is true is included, but not followed further.
+        """
         def earlier(node: Node) -> Iterable[Node]:
             if stops is not None and stops(node):
                 return ()
@@ -152,12 +175,15 @@ class Flow:
         return closure(self.readings.intersection(nodes), earlier)
 
     def ahead(self, nodes: Iterable[Node]) -> set[Node]:
-        """`nodes`, and the readings that derive from them."""
+        """Returns `nodes`, and the readings that derive from them."""
         return closure(nodes, lambda node: self.readings.intersection(node.users))
 
     def inputs(self, node: Node) -> list[Node]:
-        """Those that depend on a clock. A meter that averages both times and losses does not mix them, so a
-        parameter that gets both kinds has none."""
+        """Returns the sources and terms of a node that depend on a clock.
+
+        A parameter that gets both durations and other values has no inputs: a class of meters may average times
+        and losses, but no single meter mixes the two.
+        """
         found = [each for each in node.sources + node.terms if each in self._from_clocks]
         if node.is_parameter and node not in self.readings:
             if any(source.sources and source not in self._from_clocks for source in node.sources):
@@ -165,6 +191,7 @@ class Flow:
         return found
 
     def origins(self, nodes: Collection[Node]) -> Origins:
+        """Returns which clocks, and which other kinds of value, may reach the nodes."""
         found = Origins()
         readings = self.behind(nodes)
         for node in readings:
@@ -173,23 +200,32 @@ class Flow:
         assigned = [source for node in readings if not node.clocks for source in node.sources]
         others = {*nodes, *assigned} - readings
         for node in closure(others, lambda node: node.sources):
-            is_duration = node.kind is Kind.NUMBER or node in self.measurements
-            found.may_be_duration |= is_duration
-            found.may_be_foreign |= not is_duration and node.kind in (Kind.UNKNOWN, Kind.SUM)
-            found.may_be_count |= not node.sources and node.kind not in (Kind.BLANK, Kind.RESULT)
+            if node.kind is Kind.NUMBER or node in self.measurements:
+                found.may_be_duration = True
+            elif node.kind in (Kind.UNKNOWN, Kind.SUM):
+                found.may_be_foreign = True
+            if not node.sources and node.kind not in (Kind.BLANK, Kind.RESULT):
+                found.may_be_count = True
         summed = readings.intersection(term for node in readings for term in node.added)
         for node in closure(summed, lambda node: () if node.clocks else node.sources):
             found.may_be_count |= node.is_zero  # as in `t = 0` and `t += 1`
         return found
 
     def is_renewed(self, place: Node, loop: object, among: set[Node]) -> bool:
-        """Whether `place` is the later time in its measurements `among` these nodes, as `now` is in a loop."""
-        others = [term for user in among.intersection(place.users) for term in user.terms if term is not place]
-        return loop in place.renewed_in and not any(term.clocks or loop in term.renewed_in
-                                                    for term in self.readings.intersection(others))
+        """Returns whether `place` is the later time in its measurements `among` these nodes.
+
+        An example is `now` in `now - start`, if the loop assigns `now` and does not assign `start`.
+        """
+        if loop not in place.renewed_in:
+            return False
+        for user in among.intersection(place.users):
+            for other in self.readings.intersection(user.terms) - {place}:
+                if other.clocks or loop in other.renewed_in:
+                    return False
+        return True
 
     def is_present(self, node: Node) -> bool:
-        """Whether it can come from a clock without having been kept in an object."""
+        """Returns whether the value can come from a clock without having been kept in an object."""
         return any(each.clocks for each in self.behind([node], lambda each: each.kind is Kind.FIELD))
 
 

@@ -1,6 +1,10 @@
 """Finds the numbers and dates that a restored cell can reach, and the code that it may run.
 
 The search is breadth first and bounded, and runs none of the objects' code.
+
+With `start = time.time()` and `timer.start = start`, the search finds a Variable for `start` and a Holder for
+`timer`. A *scope* identifies the function or module that a variable belongs to (scopes.py). readings.py then
+decides which of the values are readings of a clock.
 """
 
 from __future__ import annotations
@@ -56,16 +60,21 @@ class Holder:
 
 
 def package_of(module: object) -> str:
+    """Returns the top-level package for a module's name, or USER if the module is the user's own."""
     name = str(module)
     if name == "__main__" or name in own_modules:
         return USER
     package = name.partition(".")[0]
-    file = getattr(sys.modules.get(name), "__dict__", {}).get("__file__") or "-packages/"
-    return package if package in sys.stdlib_module_names or package in OUTSIDE or "-packages/" in file else USER
+    file = getattr(sys.modules.get(name), "__dict__", {}).get("__file__")
+    if package in sys.stdlib_module_names or package in OUTSIDE:
+        return package
+    if not file or "-packages/" in file:  # site-packages or dist-packages
+        return package
+    return USER
 
 
 def fields_of(value: Any) -> dict[Any, Any]:
-    """The attributes of an object or class, or the first entries of a dict."""
+    """Returns the attributes of an object or class, or the first entries of a dict."""
     kind = type(value)
     if is_a(value, dict):
         return dict(itertools.islice(dict.items(value), ITEMS_MAX))
@@ -83,7 +92,7 @@ def fields_of(value: Any) -> dict[Any, Any]:
 
 
 def _members(kind: type) -> list[tuple[str, Any]]:
-    """The descriptors of its own slots and __dict__."""
+    """Returns the names and descriptors of a class's own slots and __dict__."""
     names: Iterable[str] = DICT(kind) if "__slots__" in DICT(kind) else ["__dict__"]
     native = types.MemberDescriptorType, types.GetSetDescriptorType
     return [(name, DICT(kind)[name]) for name in names
@@ -91,7 +100,7 @@ def _members(kind: type) -> list[tuple[str, Any]]:
 
 
 def set_field(holder: Any, name: Any, value: object) -> None:
-    """Also of a frozen dataclass."""
+    """Assigns an entry or attribute without running the holder's code, so a frozen dataclass works too."""
     if is_a(holder, dict):
         dict.__setitem__(holder, name, value)
     elif is_a(holder, type):
@@ -103,6 +112,7 @@ def set_field(holder: Any, name: Any, value: object) -> None:
 
 
 def _set_local(frame: types.FrameType, name: str, value: object) -> None:
+    """Assigns a local variable of a suspended generator."""
     variables = frame.f_locals
     variables[name] = value
     if type(variables) is dict:  # before Python 3.13, a copy
@@ -123,7 +133,7 @@ def _set_argument(partial: Any, index: int, value: object) -> None:
 
 
 class Search:
-    """Add the roots, and then call run()."""
+    """Collects `variables` and `holders`. Add the roots with the add methods, and then call run()."""
 
     def __init__(self, notebook: Namespace) -> None:
         self.variables: list[Variable] = []
@@ -138,6 +148,10 @@ class Search:
         self._modules: list[types.ModuleType] = []  # the user's
 
     def add(self, value: object, name: str = "") -> Holder | None:
+        """Queues an object, and records `name` as one of its names.
+
+        Returns the object's Holder, or None for a namespace of globals or a value without fields.
+        """
         if type(type(value)) is type and type(value) in ATOMS:
             return None
         if id(value) not in self._seen:
@@ -151,6 +165,7 @@ class Search:
 
     def _add_variable(self, scope: Hashable, package: str, name: str, value: object, identity: Hashable,
                       write: Callable[[Any], object]) -> None:
+        """Records a variable whose value may be a reading, and queues any other value."""
         if may_be_reading(value):
             self.variables.append(Variable(scope, name, value, package, identity, write))
         else:
@@ -168,22 +183,27 @@ class Search:
                 self._add_variable(scope, package, name, value, id(cell), write)
 
     def add_globals(self, namespace: Namespace, names: Iterable[str]) -> None:
-        """Of the user's code."""
+        """Adds the global variables with these names, from a namespace of the user's code."""
         self.namespaces[id(namespace)] = namespace, USER
         self._seen[id(namespace)] = namespace
-        new = [name for name in names if name in namespace and (id(namespace), name) not in self._globals
-               and not name.startswith("__")]
+        new = []
+        for name in names:
+            if name not in namespace or name.startswith("__"):
+                continue
+            if (id(namespace), name) not in self._globals:
+                new.append(name)
         self._globals.update((id(namespace), name) for name in new)
         self._add_entries(id(namespace), USER, namespace, new)
 
     def add_attributes(self, names: Iterable[str]) -> None:
-        """Names by which the user's code may reach the variables of the user's modules."""
+        """Adds the variables with these names from the user's modules, also from those found later."""
         new = set(names) - self._attributes
         self._attributes |= new
         for module in self._modules:
             self.add_globals(vars(module), new)
 
     def _add_code(self, code: types.CodeType, namespace: Namespace) -> tuple[Hashable, str]:
+        """Returns the scope and package of code. For the user's code, also adds the globals that it names."""
         module = str(namespace.get("__name__"))
         package = package_of(module) if module in sys.modules else USER
         self.namespaces[id(namespace)] = namespace, package
@@ -195,7 +215,9 @@ class Search:
         return scope_of(code, namespace), package
 
     def add_frame(self, saved: SavedFunction) -> None:
-        code, variables = saved["function"].__code__, saved["variables"]
+        """Adds a running function's values, except numbers and dates that it will not read again."""
+        code = saved["function"].__code__
+        variables = saved["variables"]
         scope, package = self._add_code(code, saved["function"].__globals__)
         self.scopes.add(scope)
         live = frame_reader.live_at(definitions.from_text(code, saved["text"]).body, saved["point"])
@@ -205,16 +227,19 @@ class Search:
         self.add_stack(saved["stack"])
 
     def add_stack(self, stack: list[Any]) -> None:
+        """Adds a frame's operands and iterators, except our own functions that re-enter frames."""
         for value in stack:
             if type(value) is not types.FunctionType or not reentry.entry_of(value.__code__):
                 self.add(value)
 
     def run(self) -> None:
+        """Visits the queued objects. If it stops at OBJECTS_MAX, `is_complete` is false."""
         while self._waiting and len(self.holders) < OBJECTS_MAX:
             self._visit(self._waiting.popleft().value)
         self.is_complete = not self._waiting
 
     def _visit(self, value: Any) -> None:
+        """Adds what one object refers to."""
         kind = type(value)
         if kind is types.FunctionType:
             self._visit_function(value)
@@ -256,6 +281,7 @@ class Search:
             self.add(part, name if type(name) is str else "")
 
     def _add_items(self, items: Iterable[object]) -> None:
+        """Adds the items of one container, and marks those that share their class with another item."""
         holders = [holder for holder in map(self.add, items) if holder is not None]
         counts = collections.Counter(id(type(holder.value)) for holder in holders)
         for holder in holders:
@@ -263,16 +289,20 @@ class Search:
             holder.has_peers |= counts[id(type(holder.value))] > 1
 
     def _visit_function(self, function: types.FunctionType) -> None:
-        code, defaults = function.__code__, function.__defaults__ or ()
+        """Adds a function's globals, closure and defaults."""
+        code = function.__code__
+        defaults = function.__defaults__ or ()
         scope, package = self._add_code(code, function.__globals__)
         self._add_cells(scope, package, zip(code.co_freevars, function.__closure__ or (), strict=True))
         names = code.co_varnames[:code.co_argcount][-len(defaults):]
         for index, (name, value) in enumerate(zip(names, defaults, strict=False)):
             write = functools.partial(_set_default, function, index)
             self._add_variable(scope, package, name, value, (id(function), name), write)
-        self._add_entries(scope, package, function.__kwdefaults__ or {}, function.__kwdefaults__ or ())
+        if function.__kwdefaults__:
+            self._add_entries(scope, package, function.__kwdefaults__, function.__kwdefaults__)
 
     def _visit_partial(self, partial: functools.partial[Any]) -> None:
+        """Adds the arguments of a functools.partial as variables of the function that it calls."""
         self.add(partial.func)
         is_bound = type(partial.func) is types.MethodType
         function = getattr(partial.func, "__func__", None) if is_bound else partial.func
@@ -281,18 +311,23 @@ class Search:
             return
         code = function.__code__
         scope, package = self._add_code(code, function.__globals__)
-        names = itertools.chain(code.co_varnames[is_bound:code.co_argcount], itertools.repeat(""))
+        first = 1 if is_bound else 0  # a bound method has its `self` already
+        names = itertools.chain(code.co_varnames[first:code.co_argcount], itertools.repeat(""))
         for index, (name, value) in enumerate(zip(names, partial.args, strict=False)):
             write = functools.partial(_set_argument, partial, index)
             self._add_variable(scope, package, name, value, (id(partial), index), write)
         self._add_entries(scope, package, partial.keywords, partial.keywords)
 
     def _visit_generator(self, generator: Any) -> None:
-        frame, code = generator.gi_frame, generator.gi_code
+        """Adds the variables and iterators of a suspended generator."""
+        frame = generator.gi_frame
+        code = generator.gi_code
         if frame is None or generator.gi_running:
             return
         entry = reentry.entry_of(code)
-        original = entry.copy.definition.code if entry is not None and entry.copy is not None else code
+        original = code
+        if entry is not None and entry.copy is not None:  # a restored generator runs a copy of its code
+            original = entry.copy.definition.code
         scope, package = self._add_code(original, frame.f_globals)
         self.scopes.add(scope)
         if entry is not None:  # it has these until it starts
@@ -308,7 +343,7 @@ class Search:
                 self.add(part)
 
     def values(self) -> Iterator[Any]:
-        """All that may be readings."""
+        """Yields every number and date found that may be a reading."""
         yield from (variable.value for variable in self.variables)
         for holder in self.holders.values():
             yield from filter(may_be_reading, fields_of(holder.value).values())

@@ -1,4 +1,9 @@
-"""The clocks that a savepoint records, and how a reading of one moves to a later moment."""
+"""The clocks that a savepoint records, and how a reading of one moves to a later moment.
+
+A *reading* is a value that a clock returned, such as that of time.time(). A *base* is the system clock behind
+one or more such functions, and a *moment* has the values of all bases at one instant. A reading from 10 s
+before the saved moment moves to 10 s before the present one.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,11 @@ from reitos.state.common.reflection import class_name, is_a
 
 Moment = dict[str, int]  # nanoseconds, by the base of a clock. Savepoints store it.
 
-WALL, LOCAL, MONOTONIC, PROCESS, THREAD = "wall", "local", "monotonic", "process", "thread"
+WALL = "wall"
+LOCAL = "local"  # the wall clock plus the offset of the time zone
+MONOTONIC = "monotonic"
+PROCESS = "process"
+THREAD = "thread"
 SECOND = 10 ** 9
 WALL_UNITS = SECOND, 10 ** 6, 10 ** 3, 1
 NEAR_NS = 366 * 86400 * SECOND  # a value that is further from the savepoint is no reading of the wall clock
@@ -39,6 +48,7 @@ _DATE_PACKAGES = "arrow", "pendulum"
 
 
 def clock_of(function: object) -> Clock | None:
+    """Returns the clock that a function such as time.time reads, or None for any other object."""
     if type(function) is not types.BuiltinFunctionType and type(function) is not types.MethodType:
         return None
     if function.__self__ is time:
@@ -47,7 +57,7 @@ def clock_of(function: object) -> Clock | None:
 
 
 def clock_in(owner: Any, attribute: str) -> Clock | None:
-    """The clock that is this attribute of a class or module."""
+    """Returns the clock that is this attribute of a class or module, or None."""
     if owner is time:
         return _FUNCTIONS.get(attribute)
     if is_a(owner, type) and issubclass(owner, datetime.datetime):
@@ -68,7 +78,10 @@ def is_date(value: object) -> bool:
 
 
 def may_be_reading(value: Any) -> bool:
-    """Zero and infinity stand for "not started" and "no limit"."""
+    """Returns whether a clock could have given the value.
+
+    Zero and infinity do not count, because they stand for "not started" and "no limit".
+    """
     if type(value) is int:
         return 0 < value.bit_length() < 80
     if is_a(value, float):
@@ -77,7 +90,10 @@ def may_be_reading(value: Any) -> bool:
 
 
 def as_wall_reading(value: Any, clocks: set[Clock], moment: Moment) -> Clock | None:
-    """The one of `clocks` that `value` fits, with the unit that its size shows."""
+    """Returns a clock among `clocks` that tells the date, if `value` is a time near `moment`.
+
+    For a number, the result has the unit that the number's size shows. Returns None if nothing fits.
+    """
     dated = sorted(clock for clock in clocks if clock.tells_date)
     if not dated:
         return None
@@ -92,7 +108,7 @@ def as_wall_reading(value: Any, clocks: set[Clock], moment: Moment) -> Clock | N
 
 
 def moved(value: Any, clock: Clock, saved: Moment, present: Moment) -> Any:
-    """What is as far from `present` as `value` was from `saved`."""
+    """Returns the value that is as far from `present` as `value` was from `saved`."""
     shift = present[clock.base] - saved[clock.base]
     if is_date(value):
         return value + datetime.timedelta(microseconds=shift // 1000)

@@ -1,4 +1,17 @@
-"""Finds the saved readings that running code measures from, and decides which of them may move."""
+"""Finds the saved readings that running code measures from, and decides which of them may move.
+
+    start = time.time()
+    while time.time() - start < 3600:
+        step()
+
+Here `start` holds a *reading*: a point in time from a clock. The subtraction is a *measurement*, and the
+comparison is a *limit*. To *move* `start` is to add the downtime to it, so that the loop gets its whole hour.
+If the code also had `log.append(start)`, the value might be a timestamp, and would have to *stay*.
+
+This file matches the saved values (holders.py) with their *places*, the nodes for variables and fields in the
+graph of the source (flow.py). A *holder* is an object or dict that has a value as a field. Nothing is written
+here: downtime.py moves each Reading whose `stays` is false.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +34,8 @@ TIMESTAMP = re.compile(r"created|modified|stamp|(?<![a-z])date(?!time)", re.I)
 
 @dataclass(eq=False)
 class Reading:
+    """A saved value that a measurement depends on. write(value) replaces it where it is stored."""
+
     name: str
     value: Any
     places: set[Node]
@@ -32,10 +47,15 @@ class Reading:
 
 
 class Readings:
-    """`found`: those that a measurement depends on."""
+    """Collects in `found` the readings that a measurement depends on.
+
+    concerns(holder) returns whether a library's object times the cell's work. `saved` has the clocks' values at
+    the savepoint.
+    """
 
     def __init__(self, flow: Flow, search: Search, concerns: Callable[[Holder], bool], saved: Moment) -> None:
-        self._flow, self._saved = flow, saved
+        self._flow = flow
+        self._saved = saved
         self._measured = flow.behind(term for node in flow.measurements for term in node.terms)
         self._timed = self._find_timed()
         self._fields: dict[str, dict[Hashable, Node]] = {}  # by name and scope
@@ -43,14 +63,21 @@ class Readings:
             if node.kind is Kind.FIELD and node in flow.readings:
                 self._fields.setdefault(name, {})[scope] = node
         self.found = list(self._in_variables(search))
-        for holder in search.holders.values() if self._fields else ():
-            is_dict = is_a(holder.value, dict)
-            self.found += self._in_dict(holder) if is_dict else self._in_object(holder, concerns)
+        if not self._fields:
+            return
+        for holder in search.holders.values():
+            if is_a(holder.value, dict):
+                self.found += self._in_dict(holder)
+            else:
+                self.found += self._in_object(holder, concerns)
 
     def _find_timed(self) -> set[Node]:
-        """What is measured against the present, or against something that is. A library's record of when
-        something began and ended is not."""
-        flow, timed = self._flow, set[Node]()
+        """Returns the nodes that are measured against the present time, or against a node that is.
+
+        That leaves out a library's record of when something started and ended.
+        """
+        flow = self._flow
+        timed: set[Node] = set()
         for node in flow.measurements:
             if any(map(flow.is_present, node.terms)):
                 timed |= flow.behind(node.terms)
@@ -59,33 +86,44 @@ class Readings:
 
     def _create(self, name: str, value: Any, places: set[Node], package: str,
                 write: Callable[[Any], object]) -> Reading | None:
+        """Returns the Reading for a saved value, or None if the code does not measure from the value."""
         if places.isdisjoint(self._measured if package == USER else self._timed):
             return None
         if package != USER and EXPIRY.search(name):
             return None
         origins = self._flow.origins(places)
-        stays = bool(EXPIRY.search(name)) or self._meets_other_values(places)
-        if clock := moments.as_wall_reading(value, origins.clocks, self._saved):
-            stays |= self._may_be_shown(places) or package == USER and origins.may_be_foreign
-            return Reading(name, value, places, package, write, clock, stays)
-        clocks = sorted(clock for clock in origins.clocks if origins.is_scaled or not clock.tells_date)
-        if not clocks or moments.is_date(value):
-            return None
-        stays |= not _is_certain(origins, clocks)
-        return Reading(name, value, places, package, write, clocks[0], stays)
+        clock = moments.as_wall_reading(value, origins.clocks, self._saved)
+        if clock is not None:
+            stays = self._may_be_shown(places)
+            if package == USER and origins.may_be_foreign:
+                stays = True
+        else:
+            # The value's size does not identify a clock, so only the source can.
+            clocks = _clocks_of_plain_numbers(origins)
+            if not clocks or moments.is_date(value):
+                return None
+            clock = clocks[0]
+            stays = not _is_certain(origins, clocks)
+        if EXPIRY.search(name) or self._meets_other_values(places):
+            stays = True
+        return Reading(name, value, places, package, write, clock, stays)
 
     def _meets_other_values(self, places: set[Node]) -> bool:
-        """As in `event_time - start`, where the other time would not move."""
+        """Returns whether the value is set against one that would not move, as in `event_time - start`."""
         return any(not self._flow.unbalanced.isdisjoint(node.users) for node in self._flow.ahead(places))
 
     def _may_be_shown(self, places: set[Node]) -> bool:
+        """Returns whether the value may be printed, or kept for another purpose than measuring."""
         for node in self._flow.ahead(places):
+            if node.escapes:
+                return True
             is_kept = node.kind in (Kind.GLOBAL, Kind.FIELD, Kind.RESULT)
-            if node.escapes or is_kept and node not in self._measured:
+            if is_kept and node not in self._measured:
                 return True
         return False
 
     def _in_variables(self, search: Search) -> Iterator[Reading]:
+        """Yields the readings in variables. A cell that several closures share counts once."""
         done = set()
         for variable in search.variables:
             place = self._flow.places.get((variable.scope, variable.name))
@@ -98,20 +136,34 @@ class Readings:
                 yield reading
 
     def _in_dict(self, holder: Holder) -> Iterator[Reading]:
+        """Yields the readings among the entries of a dict, each under the first name of the dict that fits."""
         for key, value in fields_of(holder.value).items():
-            for name in holder.names if moments.may_be_reading(value) else ():
-                place = self._fields.get(key, {}).get((ENTRY, name)) if type(key) is str else None
-                place = place or self._fields.get(ANY_KEY, {}).get((ENTRY, name))
+            if not moments.may_be_reading(value):
+                continue
+            for name in holder.names:
+                place = self._place_of_entry(name, key)
                 if place is None:
                     continue
                 label = f"{name}[{key!r}]" if type(key) is str else name
                 write = functools.partial(set_field, holder.value, key)
-                if reading := self._create(label, value, {place}, place.package, write):
-                    reading.stays |= place.package == USER and self._is_data(holder, reading)
-                    yield reading
-                    break
+                reading = self._create(label, value, {place}, place.package, write)
+                if reading is None:
+                    continue
+                if place.package == USER:
+                    reading.stays |= self._is_data(holder, reading)
+                yield reading
+                break
+
+    def _place_of_entry(self, name: str, key: object) -> Node | None:
+        """Returns the place for `name[key]`, or else the one that stands for any key of `name`."""
+        if type(key) is str:
+            place = self._fields.get(key, {}).get((ENTRY, name))
+            if place is not None:
+                return place
+        return self._fields.get(ANY_KEY, {}).get((ENTRY, name))
 
     def _in_object(self, holder: Holder, concerns: Callable[[Holder], bool]) -> Iterator[Reading]:
+        """Yields the readings among the attributes of an object or class."""
         kind = holder.value if is_a(holder.value, type) else type(holder.value)
         for name, value in fields_of(holder.value).items():
             if name not in self._fields or not moments.may_be_reading(value):
@@ -125,50 +177,104 @@ class Readings:
                 continue
             write = functools.partial(set_field, holder.value, name)
             if reading := self._create(f"{classes[0]}.{name}", value, places, package, write):
-                reading.stays |= is_a(holder.value, tuple) or self._is_record(holder, classes, name, reading)
+                if is_a(holder.value, tuple):
+                    reading.stays = True  # a named tuple cannot be changed
+                else:
+                    reading.stays |= self._is_record(holder, classes, name, reading)
                 yield reading
 
     def _is_record(self, holder: Holder, classes: list[str], name: str, reading: Reading) -> bool:
-        """As opposed to an object that keeps time for itself, such as a callback."""
+        """Returns whether the holder is a record of events, whose timestamps must not move.
+
+        An object that times itself, such as a callback, is not a record. `classes` names the holder's class and
+        its bases, and `name` is the attribute that has the reading.
+        """
         measures_itself = any(self._flow.own_reads.get((each, name)) in self._measured for each in classes)
         if reading.clock.tells_date and TIMESTAMP.search(name):
             return True
         if reading.package != USER:
-            return moments.is_date(reading.value) and (holder.has_peers or not measures_itself)
+            if not moments.is_date(reading.value):
+                return False
+            return holder.has_peers or not measures_itself
         if not measures_itself:
             return self._is_data(holder, reading)
         if not reading.clock.tells_date:
             return False
-        return holder.has_peers or not self._flow.listed.isdisjoint([*classes, *holder.names])
+        if holder.has_peers:
+            return True
+        return not self._flow.listed.isdisjoint([*classes, *holder.names])  # as by vars(holder)
 
     def _is_data(self, holder: Holder, reading: Reading) -> bool:
+        """Returns whether a holder of the user's looks like data, such as a row of a log."""
         if not reading.clock.tells_date:
             return holder.has_peers
-        is_passed_on = not self._flow.used_whole.isdisjoint(holder.names)
-        return holder.is_item or is_passed_on or bool(TIMESTAMP.search(reading.name))
+        if holder.is_item:
+            return True
+        if not self._flow.used_whole.isdisjoint(holder.names):  # as in save(holder)
+            return True
+        return bool(TIMESTAMP.search(reading.name))
 
     def keep_differences(self, deciding: set[Node]) -> None:
-        """What is measured against a reading that stays must stay too. deciding: what limits depend on."""
-        flow, count = self._flow, -1
-        stored = {node for fields in self._fields.values() for scope, node in fields.items()
-                  if node.package == USER and scope in {(ENTRY, name) for name in flow.used_whole}}
-        stored -= {place for reading in self.found if not reading.stays for place in reading.places}
-        while count != (count := sum(reading.stays for reading in self.found)):
-            staying = stored.union(*(reading.places for reading in self.found if reading.stays))
-            held = {place for reading in self.found for place in reading.places}
-            for node in flow.measurements:
-                behind = flow.behind(node.terms, held.__contains__)
-                fixed = behind & staying
-                if node in deciding:
-                    fixed = {place for place in fixed if node.loop not in place.renewed_in}
-                for term in node.terms if fixed else ():
-                    opposite = flow.behind([term], held.__contains__)
-                    for reading in self.found if opposite.isdisjoint(fixed) else ():
-                        reading.stays |= not reading.places.isdisjoint(opposite)
+        """Marks as staying each reading that is measured against one that stays.
+
+        If `end` stayed and `start` moved, `end - start` would change. One mark can require another, so this
+        repeats until nothing changes. `deciding` has the nodes that limits depend on.
+        """
+        stored = self._entries_that_stay()
+        held = {place for reading in self.found for place in reading.places}
+        while True:
+            before = self._staying_readings()
+            staying = stored.union(*(reading.places for reading in before))
+            for measurement in self._flow.measurements:
+                fixed = self._flow.behind(measurement.terms, held.__contains__) & staying
+                if measurement in deciding:
+                    # A place that the limit's loop assigns again will not keep its saved value.
+                    fixed = {place for place in fixed if measurement.loop not in place.renewed_in}
+                if fixed:
+                    self._keep_other_terms(measurement, fixed, held)
+            if len(self._staying_readings()) == len(before):
+                return
+
+    def _staying_readings(self) -> list[Reading]:
+        return [reading for reading in self.found if reading.stays]
+
+    def _entries_that_stay(self) -> set[Node]:
+        """Returns the places in dicts that the user's code passes on, except those whose readings move."""
+        passed_on = {(ENTRY, name) for name in self._flow.used_whole}
+        entries = set()
+        for fields in self._fields.values():
+            for scope, node in fields.items():
+                if node.package == USER and scope in passed_on:
+                    entries.add(node)
+        for reading in self.found:
+            if not reading.stays:
+                entries -= reading.places
+        return entries
+
+    def _keep_other_terms(self, measurement: Node, fixed: set[Node], held: set[Node]) -> None:
+        """Marks as staying the readings behind each term that does not derive from a `fixed` place.
+
+        A term is followed back as far as `held`, the places that have saved readings.
+        """
+        for term in measurement.terms:
+            behind = self._flow.behind([term], held.__contains__)
+            if not behind.isdisjoint(fixed):
+                continue
+            for reading in self.found:
+                if not reading.places.isdisjoint(behind):
+                    reading.stays = True
+
+
+def _clocks_of_plain_numbers(origins: Origins) -> list[Clock]:
+    """Returns the clocks that may have given a value which does not look like a date."""
+    if origins.is_scaled:  # as in `time.time() / 60`
+        return sorted(origins.clocks)
+    return sorted(clock for clock in origins.clocks if not clock.tells_date)
 
 
 def _is_certain(origins: Origins, clocks: list[Clock]) -> bool:
-    """For the clocks whose readings look like any other number."""
-    if origins.may_be_duration or origins.may_be_foreign or origins.may_be_count or origins.is_scaled:
+    """Returns whether the source shows that a number can only be a reading, of one clock and in one unit."""
+    doubts = [origins.may_be_duration, origins.may_be_foreign, origins.may_be_count, origins.is_scaled]
+    if any(doubts):
         return False
     return len({(clock.base, clock.unit) for clock in clocks}) == 1

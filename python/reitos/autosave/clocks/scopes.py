@@ -1,4 +1,9 @@
-"""Resolves the names in source code: to the variables that they mean, or to the objects that they have now."""
+"""Resolves the names in source code: to the variables that they mean, or to the objects that they have now.
+
+After `import time as t`, Scope.object_of() resolves `t.time` to the function itself, without running any code.
+A scope's *key* is the same whether it is computed from source or from a code object, which is how a saved
+variable is matched with its uses.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,10 @@ AnyFunction = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
 
 def function_scope(namespace: Namespace, name: str, parameters: Iterable[str]) -> Hashable:
-    """Line numbers and file names change with the process, so equal signatures share their variables."""
+    """Returns the key of a function's scope, from its name and positional parameters.
+
+    Line numbers and file names change with the process, so equal signatures share their variables.
+    """
     return id(namespace), name, tuple(parameters)
 
 
@@ -34,7 +42,9 @@ def _walk(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
 
 
 def assigned_in(nodes: Iterable[ast.AST]) -> set[str]:
-    assigned, declared = set(), set()
+    """Returns the variables that the statements assign, except those declared global or nonlocal."""
+    assigned = set()
+    declared = set()
     for node in _walk(nodes):
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
             assigned.add(node.id)
@@ -44,12 +54,14 @@ def assigned_in(nodes: Iterable[ast.AST]) -> set[str]:
 
 
 def member(owner: object, name: str) -> object:
-    """Of a module, without running its __getattr__()."""
+    """Returns an attribute of a module without running its __getattr__(). Otherwise returns None."""
     return vars(owner).get(name) if type(owner) is types.ModuleType else None
 
 
 @dataclass
 class Scope:
+    """The local variables and imports of a function, or of top-level code."""
+
     key: Hashable
     variables: set[str]
     outer: Scope | None = None
@@ -58,12 +70,14 @@ class Scope:
     imported: dict[str, object] = field(default_factory=dict)
 
     def chain(self) -> Iterator[Scope]:
+        """Yields this scope, and then those around it."""
         scope: Scope | None = self
         while scope is not None:
             yield scope
             scope = scope.outer
 
     def add_import(self, statement: ast.Import | ast.ImportFrom) -> None:
+        """Records the objects that an import binds. It only looks at modules that are already loaded."""
         for alias in statement.names:
             if isinstance(statement, ast.ImportFrom):
                 value = member(sys.modules.get(statement.module or ""), alias.name)
@@ -73,7 +87,7 @@ class Scope:
                 self.imported[alias.asname or name] = sys.modules.get(name)
 
     def object_of(self, node: ast.AST, namespace: Namespace) -> object:
-        """The value of a global variable, an imported name or a module's attribute. Otherwise None."""
+        """Returns the value of a global variable, an imported name or a module's attribute, or else None."""
         if isinstance(node, ast.Attribute):
             return member(self.object_of(node.value, namespace), node.attr)
         if not isinstance(node, ast.Name):

@@ -1,4 +1,9 @@
-"""Chooses and parses the code in which to follow readings: the user's, and that of the libraries in use."""
+"""Chooses and parses the code in which to follow readings: the user's, and that of the libraries in use.
+
+A *reading* is a value from a clock, such as `start = time.time()`. For a cell that is running `trainer.fit()`,
+the code consists of the notebook's cells, the user's modules, the running modules of the trainer's package, and
+their helpers that mention a clock. Sources.analyze() turns that code into one graph (flow.py).
+"""
 
 from __future__ import annotations
 
@@ -33,14 +38,29 @@ Transform = Callable[[str], str]
 
 @dataclass
 class Unit:
+    """The text of a script or module, with its globals."""
+
     text: str
     namespace: Namespace
     package: str = USER
     scope: object = None  # of its top-level code
 
 
+def _code_of_magic(statement: ast.stmt) -> str | None:
+    """Returns the code that a magic such as %%time runs, if the statement is IPython's call of one."""
+    call = getattr(statement, "value", None)
+    if not isinstance(call, ast.Call) or not call.args:
+        return None
+    if not getattr(call.func, "attr", "").endswith("_magic"):
+        return None
+    if getattr(call.args[0], "value", None) not in MAGICS_WITH_CODE:
+        return None
+    code = getattr(call.args[-1], "value", None)
+    return code if isinstance(code, str) else None
+
+
 def _parse(text: str, transform: Transform) -> list[ast.stmt]:
-    """With the code of magics such as %%time in their place. Empty for a cell that could not run."""
+    """Returns the statements of `text`, with the code of magics in their place. Invalid code has none."""
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
@@ -49,21 +69,21 @@ def _parse(text: str, transform: Transform) -> list[ast.stmt]:
         return []
     statements = []
     for statement in body:
-        call: Any = getattr(statement, "value", None)
-        is_magic = isinstance(call, ast.Call) and getattr(call.func, "attr", "").endswith("_magic")
-        words = [getattr(argument, "value", None) for argument in call.args] if is_magic else []
-        if words and words[0] in MAGICS_WITH_CODE and isinstance(words[-1], str):
-            statements += _parse(transform(words[-1]), transform)
+        code = _code_of_magic(statement)
+        if code is not None:
+            statements += _parse(transform(code), transform)
         else:
             statements.append(statement)
     return statements
 
 
 def _replaced_by(statements: list[ast.stmt]) -> set[str]:
+    """Returns the variables that the statements assign without reading their earlier values."""
     return assigned_in(statements) - live_variables(statements)
 
 
 def _modules_of(kind: type) -> list[Namespace]:
+    """Returns the globals of the modules that define a class and its bases."""
     modules = (sys.modules.get(str(class_name(base)[0])) for base in MRO(kind))
     return [vars(module) for module in modules if type(module) is types.ModuleType]
 
@@ -74,25 +94,31 @@ def _text_of(namespace: Namespace) -> str:
 
 
 class Sources:
-    """source and count: those of the cell that continues."""
+    """The code that a continued cell may run. `source` and `count` are its text and execution count."""
 
     def __init__(self, shell: Any, source: str, count: int, position: Position, search: Search) -> None:
         self._notebook: Namespace = shell.user_ns
         self._transform: Transform = getattr(shell, "transform_cell", str)
-        self._position, self._search = position, search
-        self._source, self._count = self._transform(source), count
+        self._position = position
+        self._search = search
+        self._source = self._transform(source)
+        self._count = count
         self._running = {id(call["function"].__globals__): call["function"].__globals__
                          for call in position["functions"]}
         self._packages = {package_of(each.get("__name__")) for each in self._running.values()} - {USER}
 
     def concerns(self, holder: Holder) -> bool:
-        """Other libraries' objects, such as connections and credentials, count in real time."""
+        """Returns whether an object is the user's, a running library's, or named like a timer.
+
+        Other libraries' objects, such as connections and credentials, count in real time.
+        """
         kinds = [class_name(kind) for kind in MRO(type(holder.value))]
         if package_of(kinds[0][0]) == USER:
             return True
         return any(package_of(module) in self._packages or KEEPS_TIME.search(name) for module, name in kinds)
 
     def _libraries(self) -> Iterator[Namespace]:
+        """Yields the globals of the library modules that may time the cell's work, some repeatedly."""
         yield from (namespace for namespace, package in self._search.namespaces.values()
                     if package in self._packages)
         for namespace in self._running.values():  # and the helpers that it has imported
@@ -110,6 +136,7 @@ class Sources:
                 yield function.__globals__
 
     def _files(self) -> Iterator[Unit]:
+        """Yields the running scripts, and then each module that is worth scanning."""
         scripts = [top["script"] for top in self._position["top_levels"] if "script" in top]
         done = {id(self._notebook)}
         for script in scripts:
@@ -121,15 +148,18 @@ class Sources:
         own = [vars(sys.modules[name]) for name in sorted(own_modules & sys.modules.keys())]
         for namespace in (*reached.values(), *own, *self._running.values(), *self._libraries()):
             package = USER if id(namespace) in reached else package_of(namespace.get("__name__"))
-            if id(namespace) in done or package in OUTSIDE or package in sys.stdlib_module_names:
+            if id(namespace) in done:
+                continue
+            if package in OUTSIDE or package in sys.stdlib_module_names:
                 continue
             done.add(id(namespace))
             text = _text_of(namespace)
-            if id(namespace) in reached or id(namespace) in self._running or MENTIONS_CLOCK.search(text):
+            is_in_use = id(namespace) in reached or id(namespace) in self._running
+            if is_in_use or MENTIONS_CLOCK.search(text):
                 yield Unit(text, namespace, package)
 
     def analyze(self) -> Flow | None:
-        """None if no code mentions a clock."""
+        """Returns the solved graph of all the code, or None if no code mentions a clock."""
         history = [text for text in names.cell_sources(self._notebook) if isinstance(text, str)]
         files = list(self._files())
         if not any(map(MENTIONS_CLOCK.search, [self._source, *history, *(unit.text for unit in files)])):
@@ -147,10 +177,17 @@ class Sources:
         return links.flow
 
     def _scan_cells(self, links: Links, history: list[str], replaced: set[str]) -> None:
-        """From the running cell backwards, because notebooks use `start` for many things in turn."""
+        """Scans the running cell, the earlier cells from the latest, and the definitions of later cells.
+
+        Notebooks use a name like `start` for many things in turn. A variable that later code has `replaced`
+        therefore counts as local to an earlier cell.
+        """
         for index, text in enumerate(dict.fromkeys([self._source, *reversed(history[:self._count])])):
             statements = _parse(text, self._transform)
-            top = Scope(("cell", index) if index else RUNNING, set(replaced if index else ()))
+            if index == 0:
+                top = Scope(RUNNING, set())
+            else:
+                top = Scope(("cell", index), set(replaced))
             Scanner(links, self._notebook, USER, top).scan(statements)
             replaced = replaced | _replaced_by(statements)
         for text in history[self._count + 1:]:  # they may have corrected its functions
