@@ -1,6 +1,9 @@
 """Passes edited arguments on to a call that is running, as in `fit(eval_batch=32)`.
 
 That is possible for a constant which the function has not used yet, other than in the loops that are running.
+
+The call is not made again. Instead, pass_on() assigns the new value to the parameter in the function's saved
+frame. If that is not possible, the user is told that the edit has no effect.
 """
 
 from __future__ import annotations
@@ -18,21 +21,35 @@ from reitos.state.frames.frame_reader import SavedFunction
 
 @dataclass
 class Argument:
+    """An argument that was edited or added, with its old and new values."""
+
     key: str | int  # its keyword or position
     old: object  # ABSENT if the call did not have it
     new: object
 
 
+@dataclass
+class Target:
+    """The parameter of a running function that takes an edited argument."""
+
+    frame: SavedFunction
+    name: str
+
+
 def _by_key(call: ast.Call) -> dict[str | int, ast.expr]:
+    """Returns a call's arguments by position or keyword. A `**mapping` gets a key such as "**0"."""
     found: dict[str | int, ast.expr] = dict(enumerate(call.args))
     return found | {keyword.arg or f"**{index}": keyword.value for index, keyword in enumerate(call.keywords)}
 
 
 def _find_edited(call: EditedCall) -> list[Argument] | None:
-    """None unless only constants were edited or added."""
-    old, new = _by_key(call.old), _by_key(call.new)
-    if not old.keys() <= new.keys() or any(isinstance(node, ast.Starred) for node in call.old.args):
-        return None
+    """Returns the edited and added arguments, or None if the edit is more than new constants."""
+    old = _by_key(call.old)
+    new = _by_key(call.new)
+    if not old.keys() <= new.keys():
+        return None  # an argument was removed
+    if any(isinstance(node, ast.Starred) for node in call.old.args):
+        return None  # the positions are not known
     found = []
     for key, node in new.items():
         if key in old and ast.dump(old[key]) == ast.dump(node):
@@ -45,6 +62,10 @@ def _find_edited(call: EditedCall) -> list[Argument] | None:
 
 
 def _parameter_of(argument: Argument, frame: SavedFunction) -> str | None:
+    """Returns the parameter that received the argument, or None if that is not certain.
+
+    A positional argument is recognized by its old value, because `self` may have shifted its position.
+    """
     names = parameter_names(frame["function"].__code__)
     if isinstance(argument.key, str):
         return argument.key if argument.key in names else None
@@ -55,7 +76,7 @@ def _parameter_of(argument: Argument, frame: SavedFunction) -> str | None:
 
 
 def _is_unused(name: str, frame: SavedFunction) -> bool:
-    """Whether the function will read the parameter, and has derived nothing from it."""
+    """Returns whether the function will read the parameter, and has derived nothing from it."""
     body = definitions.from_text(frame["function"].__code__, frame["text"]).body
     if name not in frame["variables"] or name not in frame_reader.live_at(body, frame["point"]):
         return False
@@ -65,10 +86,11 @@ def _is_unused(name: str, frame: SavedFunction) -> bool:
     return not any(isinstance(node, ast.Name) and node.id == name for part in passed for node in ast.walk(part))
 
 
-def _find_target(argument: Argument, callees: list[SavedFunction]) -> tuple[SavedFunction, str] | None:
+def _find_target(argument: Argument, callees: list[SavedFunction]) -> Target | None:
+    """Returns the parameter that can take the argument, or None. It looks through decorators' wrappers."""
     for frame in callees:
         if name := _parameter_of(argument, frame):
-            return (frame, name) if _is_unused(name, frame) else None
+            return Target(frame, name) if _is_unused(name, frame) else None
         if parameter_names(frame["function"].__code__) not in ((), ("self",)):  # it is not merely a wrapper
             return None
     return None
@@ -76,12 +98,15 @@ def _find_target(argument: Argument, callees: list[SavedFunction]) -> tuple[Save
 
 def pass_on(call: EditedCall, frames: list[SavedFunction], plan: Plan) -> None:
     """Changes the variables of `frames`, if all the edited arguments allow it."""
-    arguments = _find_edited(call) or []
-    targets = [_find_target(argument, frames[call.callee:]) for argument in arguments]
-    if not targets or None in targets:
+    arguments = _find_edited(call)
+    if not arguments:
         return
-    for argument, (frame, name) in zip(arguments, filter(None, targets), strict=True):
-        frame["variables"][name] = argument.new
-        plan.changed.append(f"{name} of {frame['function'].__name__}()")
+    targets = [_find_target(argument, frames[call.callee:]) for argument in arguments]
+    if None in targets:
+        return
+    for argument, target in zip(arguments, targets, strict=True):
+        assert target is not None
+        target.frame["variables"][target.name] = argument.new
+        plan.changed.append(f"{target.name} of {target.frame['function'].__name__}()")
     if call.text in plan.ineffective:
         plan.ineffective.remove(call.text)

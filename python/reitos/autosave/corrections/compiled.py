@@ -1,4 +1,8 @@
-"""Deals with libraries that have compiled functions, or cached their results, before their correction."""
+"""Deals with libraries that have compiled functions, or cached their results, before their correction.
+
+If the user edits a function under `@functools.cache` or `@jax.jit`, the cache is cleared. Code that Numba,
+TensorFlow or TorchScript has compiled is not cleared, so a notice names the variables that hold it.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +19,16 @@ CACHED: Any = type(functools.cache(int))
 
 
 def is_compiled(value: object) -> bool:
+    """Returns whether the value is a callable object of one of the COMPILERS."""
     return f"{type(value).__module__}.".startswith(COMPILERS) and callable(value)
 
 
 def refresh(plan: Plan, namespaces: list[dict[str, Any]], objects: list[Any]) -> None:
-    """Call it if functions were edited. torch.compile() notices new code by itself."""
+    """Plans to clear outdated caches, and adds a notice about compiled functions that stay.
+
+    Call it if functions were edited. `objects` are all that the garbage collector tracks. torch.compile()
+    notices new code by itself.
+    """
     for value in objects:
         if type(value) is CACHED and id(vars(value).get("__wrapped__")) in plan.edited_functions:
             plan.defer(value.cache_clear)

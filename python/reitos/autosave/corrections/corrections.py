@@ -4,6 +4,13 @@ Once the savepoint is loaded, resume() compares its code with the present one: t
 classes, and the user's modules. It moves each saved frame into the new code, and drafts the changes to existing
 functions and classes. If anything does not fit, it raises NotResumable, and no object has changed; only edited
 imports and definitions may have run. apply() then makes the changes, and cannot fail.
+
+For example, a user edits `evaluate()` after it has raised an error in the third epoch. The loop continues from
+its savepoint, and its next call runs the new `evaluate()`.
+
+A *position* has the saved frames: its "top_levels" are those of the cell, its magics and its script, and its
+"functions" are the running calls, from the outermost. A *revision* pairs old functions with new ones
+(revision.py). The *plan* collects the changes and notices (plan.py).
 """
 
 from __future__ import annotations
@@ -58,7 +65,10 @@ class Policy(enum.Enum):
 
 
 def _require_same_source(saved: SavedFunction) -> None:
-    """The rest of a module is imported again, and might not fit the saved function."""
+    """Raises NotResumable if a running function's text is no longer in its module's file.
+
+    The rest of a module is imported again, and might not fit the saved function.
+    """
     function = saved["function"]
     file = function.__globals__.get("__file__")
     if function.__module__ in MAIN_MODULES or not isinstance(file, str):
@@ -76,11 +86,12 @@ def _require_same_source(saved: SavedFunction) -> None:
 
 
 def _running(position: Position) -> set[str]:
+    """Returns the names of the running functions."""
     return {saved["function"].__name__ for saved in position["functions"]}
 
 
 class Corrections:
-    """For one attempt to continue, on the main thread.
+    """Corrects the code for one attempt to continue. Use it on the main thread.
 
     `count` and `saved_source` are those of the saved cell, and `source` is that of the cell that continues it.
     transform(tree) applies the shell's own transformers of syntax trees.
@@ -89,7 +100,9 @@ class Corrections:
     def __init__(self, shell: Any, transform: Callable[[ast.Module], ast.Module], constants: Constants,
                  policy: Policy, count: int, saved_source: str, source: str) -> None:
         self._shell, self._transform, self._constants, self._policy = shell, transform, constants, policy
-        self._count, self._saved_source, self._source = count, saved_source, source
+        self._count = count
+        self._saved_source = saved_source
+        self._source = source
         self._plan = Plan()
         self._is_second_load = False
         self._ineffective_in_generators: list[str] = []  # found by the first load
@@ -98,15 +111,17 @@ class Corrections:
         self.applied: list[str] = []  # the names of what apply() has changed
 
     def require_unedited(self) -> None:
-        """For a savepoint that has no frames."""
+        """Raises NotResumable if the cell was edited. It replaces resume() for a savepoint without frames."""
         if self._source != self._saved_source:
             self.has_refused = True
             raise NotResumable("it was edited, and its savepoint is from release 0.2.0")
 
     def resume(self, position: Position, redefined: dict[str, object]) -> Resumption:
-        """Call it once the savepoint's variables are loaded. Raises NotResumable, or LoadAgain once.
+        """Drafts all corrections, and returns the frames with which the cell continues.
 
-        redefined: by variable, the functions and classes that later cells put in the place of the savepoint's.
+        Call it once the savepoint's variables are loaded. `redefined` has, by variable, the functions and
+        classes that later cells put in the place of the savepoint's. Raises NotResumable if an edit does not
+        fit, and LoadAgain, at most once, if a suspended generator was edited.
         """
         self._plan = Plan(takes_constants=self._policy is Policy.NOT_RUN)
         position = {**position, "functions": list(map(self._with_aliases, position["functions"]))}
@@ -124,20 +139,27 @@ class Corrections:
         return Resumption(position, self._constants, preambles)
 
     def _accepts(self, *words: str) -> bool:
+        """Returns whether the policy allows all edits, or the user has chosen one of these options."""
         return self._policy is Policy.ALL or not continue_options.chosen().isdisjoint(words)
 
     def _with_aliases(self, saved: SavedFunction) -> SavedFunction:
+        """Returns the frame, with those local variables added that were saved as the names of globals."""
         namespace = self._shell.user_ns
         aliases = saved.get("aliases", {})
         known = {name: namespace[alias] for name, alias in aliases.items() if alias in namespace}
         return {**saved, "variables": known | saved["variables"]}
 
     def _correct_top_levels(self, position: Position, has_others: bool) -> bool:
-        """Returns whether they are in a loop. has_others: there are corrections to the code that they call."""
+        """Replaces the top-level frames of `position`, and returns whether one of them is in a loop.
+
+        `has_others` says that there are corrections to the code that they call. With nothing to correct, the
+        result is False.
+        """
         scripts = running_code.edited_scripts(position["top_levels"])
         if scripts and self._policy is Policy.NONE:
             raise NotResumable(f"{scripts[0]['path']} has changed since the savepoint")
-        if not scripts and self._source == self._saved_source and not has_others:
+        is_edited = bool(scripts) or self._source != self._saved_source
+        if not is_edited and not has_others:
             return False
         if resource_requests.request_line(self._source) != resource_requests.request_line(self._saved_source):
             raise NotResumable("its resource request was edited")
@@ -146,9 +168,11 @@ class Corrections:
         return code.is_in_loop
 
     def _adopt(self, redefined: dict[str, object]) -> None:
+        """Plans to update the savepoint's functions and classes from those that later cells defined."""
         namespace = self._shell.user_ns
         sources = names.cell_sources(namespace)
-        earlier, later = sources[:self._count + 1], sources[self._count + 1:]
+        earlier = sources[:self._count + 1]
+        later = sources[self._count + 1:]
         for name, new in redefined.items():
             old_node = new_node = None
             assigned: frozenset[str] = frozenset()
@@ -156,10 +180,11 @@ class Corrections:
                 old_node = history.class_statement(earlier, name)
                 new_node = history.class_statement(later, name) or old_node
                 assigned = history.assigned_attributes(later, name)
-            adopter = Redefinitions(self._plan, namespace, True, assigned)
+            adopter = Redefinitions(self._plan, namespace, is_later=True, assigned=assigned)
             adopter.adopt(name, namespace.get(name), new, old_node, new_node)
 
     def _correct_modules(self, position: Position) -> None:
+        """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
         imported_anew = modules.others(position["modules"])
         if imported_anew and not self._accepts(CHANGED_MODULES, CHANGED_CODE):
             raise NotResumable(f"{sys.modules[imported_anew[0]].__file__} has changed since the savepoint. "
@@ -170,7 +195,11 @@ class Corrections:
                                 self._shell.user_ns)
 
     def _correct_frames(self, position: Position, is_in_loop: bool) -> dict[int, tuple[int, ...]]:
-        """Returns the statements that run before a frame continues, by its index."""
+        """Replaces the function frames of `position` with frames in the corrected code.
+
+        Returns each frame's *preamble* by the frame's index: the numbers of the statements that run before it
+        continues. `is_in_loop` says whether the top-level code is in a loop.
+        """
         corrected: list[SavedFunction] = []
         preambles = {}
         for saved in position["functions"]:
@@ -178,14 +207,13 @@ class Corrections:
             if code is None:
                 _require_same_source(saved)
                 corrected.append(saved)
-                is_in_loop = is_in_loop or frames.is_in_loop(saved)
+                if not is_in_loop:
+                    is_in_loop = frames.is_in_loop(saved)
                 continue
-            is_in_module = saved["function"].__module__ not in MAIN_MODULES
-            if is_in_module and differs(saved["function"].__code__, code) and not self._accepts(CHANGED_CODE):
-                raise NotResumable(f"{code.co_name}() in {code.co_filename} has changed since the savepoint. "
-                                   + ACCEPT)
+            self._require_accepted(saved["function"], code)
             frame = frames.CorrectedFrame(saved, code, corrected, self._plan, is_in_loop)
-            preambles[len(corrected)], is_in_loop = frame.preamble, is_in_loop or frame.is_in_loop
+            preambles[len(corrected)] = frame.preamble
+            is_in_loop |= frame.is_in_loop
             corrected.append(frame.saved)
         position["functions"] = corrected
         for call in self._plan.calls:
@@ -194,20 +222,40 @@ class Corrections:
             self._review(position)
         return preambles
 
+    def _require_accepted(self, function: types.FunctionType, code: types.CodeType) -> None:
+        """Raises NotResumable if `code` changes a module's running function without the user's consent."""
+        if function.__module__ in MAIN_MODULES:
+            return
+        if differs(function.__code__, code) and not self._accepts(CHANGED_CODE):
+            raise NotResumable(f"{code.co_name}() in {code.co_filename} has changed since the savepoint. "
+                               + ACCEPT)
+
     def _review(self, position: Position) -> None:
+        """Raises NotResumable if edited code may have run already, unless the user has accepted that."""
         edit = review.find_edit_that_ran(self._plan, _running(position))
         if edit and not self._accepts(CHANGED_CODE):
             raise NotResumable(f"{edit} has changed since the savepoint, and may have run already. {ACCEPT}")
 
     def _correct_objects(self, position: Position) -> None:
-        plan, objects = self._plan, gc.get_objects()
+        """Drafts the changes to existing functions, generators, instances and caches."""
+        plan = self._plan
+        objects = gc.get_objects()
         namespaces = {id(each.namespace): each.namespace for each in plan.revisions}
         own = [value for value in objects
                if type(value) is types.FunctionType and id(value.__globals__) in namespaces]
         roots = [position, *(value for namespace in namespaces.values() for value in namespace.values())]
-        running = [(saved["function"], frames.values_of(saved)) for saved in position["functions"]]
+        running = [frames.running_call(saved) for saved in position["functions"]]
         functions.update(plan, own, running, roots)
-        generators = suspended.find_edited(objects, plan, roots)
+        self._correct_generators(suspended.find_edited(objects, plan, roots))
+        if plan.classes:
+            plan.defer(unify_classes, plan.classes, objects)
+        self._name_functions(position, own, {type(value).__qualname__ for value in objects})
+        if plan.changed:
+            compiled.refresh(plan, list(namespaces.values()), objects)
+
+    def _correct_generators(self, generators: list[Any]) -> None:
+        """Raises LoadAgain if the first load has edited generators. The second load reports those left."""
+        plan = self._plan
         if generators and not self._is_second_load:
             self._is_second_load = True
             plan.ineffective.clear()
@@ -217,14 +265,13 @@ class Corrections:
         plan.ineffective += self._ineffective_in_generators
         plan.notes += [f"A generator of {each.__name__}() that already exists keeps its old code."
                        for each in generators]
-        if plan.classes:
-            plan.defer(unify_classes, plan.classes, objects)
-        self._name_functions(position, own, {type(value).__qualname__ for value in objects})
-        if plan.changed:
-            compiled.refresh(plan, list(namespaces.values()), objects)
 
     def _name_functions(self, position: Position, own: list[types.FunctionType], kinds: set[str]) -> None:
-        """kinds: the names of the classes that have objects."""
+        """Lists the edited functions in the plan, and those whose edits come too late to have an effect.
+
+        `own` has the existing functions of the corrected namespaces, and `kinds` the names of the classes that
+        have instances.
+        """
         plan = self._plan
         running = _running(position)
         others = [function.__code__ for function in own if function.__name__ not in running]
@@ -233,17 +280,20 @@ class Corrections:
                 label = f"{'.'.join(name)}()"
                 if name[-1] == "__init__" and ".".join(name[:-1]) in kinds:
                     plan.ineffective.append(f"{label} for existing objects")
-                elif len(name) == 1 and name[0] not in running and review.has_finished(code, plan, others):
-                    if not revision.edits_only_inner_functions(code):
+                elif len(name) == 1 and name[0] not in running:
+                    has_finished = review.has_finished(code, plan, others)
+                    if has_finished and not revision.edits_only_inner_functions(code):
                         plan.ineffective.append(label)
                 if revision.namespace.get("__name__") in MAIN_MODULES:
                     plan.changed.append(label)
 
     def apply(self) -> list[str]:
-        """Call it when nothing can be refused any more. Returns notices."""
-        plan, self._plan = self._plan, Plan()
+        """Makes the drafted changes, and returns notices. Call it when nothing can be refused any more."""
+        plan = self._plan
+        self._plan = Plan()
         plan.apply()
-        lines, self.applied = [], list(dict.fromkeys(plan.changed))
+        self.applied = list(dict.fromkeys(plan.changed))
+        lines = []
         if self.applied:
             lines.append(f"With your changes to {abridged(self.applied)}.")
         if plan.ineffective:

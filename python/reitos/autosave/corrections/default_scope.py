@@ -2,6 +2,11 @@
 
 Python evaluated the default in the scope around the `def`. Only the globals and the running functions remain,
 so a variable of a finished call or of a class body is gone. A global of the same name must not replace it.
+
+    def make(rate):
+        def step(size=rate * 2): ...
+
+An edit of this default can be evaluated only while make() is running.
 """
 
 from __future__ import annotations
@@ -15,10 +20,11 @@ from reitos.state.frames.syntax import walk_scope
 
 
 class Gone(Exception):
-    """The message says which variable, and what to do."""
+    """A default reads a variable that no longer exists. The message says which, and what to do."""
 
 
 def _read_by(expression: ast.expr) -> set[str]:
+    """Returns the variables that an expression reads, except those that it binds itself."""
     parts = list(ast.walk(expression))
     own = {part.arg for part in parts if isinstance(part, ast.arg)}.union(edits.bindings(expression))
     return {part.id for part in parts if isinstance(part, ast.Name)} - own
@@ -29,20 +35,27 @@ def _bound_by(statements: Iterable[ast.AST]) -> set[str]:
 
 
 def _variables_of(scope: edits.Definition) -> set[str]:
+    """Returns the local variables of a function or class body."""
     names = _bound_by(scope.body)
     if not isinstance(scope, ast.ClassDef):
         names.update(part.arg for part in ast.walk(scope.args) if isinstance(part, ast.arg))
-    for part in (part for statement in scope.body for part in walk_scope(statement)):
-        if isinstance(part, (ast.Global, ast.Nonlocal)):
-            names.difference_update(part.names)
+    for statement in scope.body:
+        for part in walk_scope(statement):
+            if isinstance(part, (ast.Global, ast.Nonlocal)):
+                names.difference_update(part.names)
     return names
 
 
 def local_variables(expression: ast.expr, around: list[ast.AST],
                     running: dict[ast.AST, dict[str, Any]]) -> dict[str, Any]:
-    """around: the statements around the `def`, from the innermost. running: by their `def`. Raises Gone."""
+    """Returns the values of the local variables that a default reads. Raises Gone if one is missing.
+
+    `around` has the statements around the `def`, from the innermost. `running` has the variables of each
+    running function, by its `def`.
+    """
     scopes = [node for node in around if isinstance(node, edits.Definition)]
-    wanted, found = _read_by(expression), {}
+    wanted = _read_by(expression)
+    found = {}
     for scope in scopes:
         if isinstance(scope, ast.ClassDef) and scope is not scopes[0]:  # inner scopes do not see its body
             continue
@@ -56,6 +69,9 @@ def local_variables(expression: ast.expr, around: list[ast.AST],
 
 
 def reads_loop_variable(expression: ast.expr, around: list[ast.AST]) -> bool:
-    """If so, each function that the loop has made had a value of its own."""
+    """Returns whether a default reads a variable that a loop around its `def` assigns.
+
+    If so, each function that the loop has made had a value of its own.
+    """
     loops = [node for node in around if isinstance(node, (ast.For, ast.While))]
     return not _read_by(expression).isdisjoint(_bound_by(loops))

@@ -1,4 +1,8 @@
-"""Corrects the finished cells of a batch notebook that only define functions and classes."""
+"""Corrects the finished cells of a batch notebook that only define functions and classes.
+
+For example, cell [2] defines `evaluate()`, and the run was saved in cell [5]. If the user edits `evaluate()`,
+the existing function takes the new code, and cells [3] and [4] do not run again.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +22,16 @@ EarlierCell = tuple[int, Sequence[str], str]
 
 
 def _edited_names(old: Unit, new: Unit) -> set[str]:
+    """Returns the variables that new or edited statements assign."""
     known = set(map(ast.dump, old.tree.body))
     return {name for node in new.tree.body if ast.dump(node) not in known for name in edits.bindings(node)}
 
 
 def _require_last_binding(edited: set[str], count: int, sources: Sequence[str]) -> None:
-    """Otherwise the correction would replace what a later cell has put there."""
+    """Raises NotResumable if a cell after number `count` assigns one of the `edited` variables.
+
+    Otherwise the correction would replace what a later cell has put there.
+    """
     for later in range(count + 1, len(sources)):
         bound = {name for node in parse_cell(sources[later]).body for name in edits.bindings(node)}
         if again := edited & bound:
@@ -32,10 +40,17 @@ def _require_last_binding(edited: set[str], count: int, sources: Sequence[str]) 
 
 def correct(cells: Sequence[EarlierCell], saved_count: int, parse: Callable[[str, bool], Unit],
             namespace: dict[str, Any], plan: Plan) -> None:
-    """As for an edited module, only statements that differ take effect. `saved_count` is the long cell's."""
+    """Drafts the corrections of `cells` in `plan`. Only statements that differ take effect.
+
+    `saved_count` is the execution count of the cell that continues. parse(source, is_about_to_run) compiles a
+    cell.
+    """
     for count, earlier, source in cells:
         new = parse(source, True)
-        for old in (parse(text, False) for text in earlier if text != source):
+        for text in earlier:
+            if text == source:
+                continue
+            old = parse(text, False)
             _require_last_binding(_edited_names(old, new), count, names.cell_sources(namespace)[:saved_count])
             Correction(old, new, namespace, f" of cell [{count}]", plan).reload()
         if count + 1 < saved_count:

@@ -2,6 +2,15 @@
 
 A line has either *passed* (it has run, or was skipped, and will not run again), or it *repeats* in a loop that
 is running, or it is *ahead*. Function bodies are not compared here, because they run when they are called.
+
+    model = build()           # passed
+    for batch in batches:     # passed, because the iterator exists already
+        step(model, batch)    # repeats; the frame was saved here
+    report(model)             # ahead
+
+Regions sorts the lines of one version in this way, and compare() finds the edits within one region. A *point*
+is the saved place: a kind, such as BEFORE a statement or INSIDE a call, and the number of a node. Its *path*
+has the nodes from the body's root down to that node. A *header* is a statement without its blocks.
 """
 
 from __future__ import annotations
@@ -10,7 +19,7 @@ import ast
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from reitos.autosave.corrections.places import Clause, without_blocks
+from reitos.autosave.corrections.places import Clause, Path, without_blocks
 from reitos.state.frames.syntax import BEFORE, INSIDE, Body, Point, clone, operands_before, walk_scope
 
 FUNCTIONS = ast.FunctionDef, ast.AsyncFunctionDef
@@ -19,12 +28,14 @@ QUOTE_MAX = 60  # characters
 
 
 def is_text(node: ast.AST) -> bool:
-    """A docstring, or another statement that does nothing."""
-    return isinstance(node, ast.Pass) or isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    """Returns whether a statement does nothing, as a docstring or `pass` does."""
+    if isinstance(node, ast.Expr):
+        return isinstance(node.value, ast.Constant)
+    return isinstance(node, ast.Pass)
 
 
 def outline(node: ast.AST) -> str:
-    """A statement without the bodies of the functions that it defines."""
+    """Returns a dump of a statement without the bodies of the functions that it defines."""
     copy = clone(node)
     for inner in ast.walk(copy):
         if isinstance(inner, FUNCTIONS):
@@ -35,16 +46,20 @@ def outline(node: ast.AST) -> str:
 
 
 def without_inner_functions(node: ast.AST) -> str:
-    """A function, apart from the parameters and bodies of those that it defines. They change in place."""
+    """Returns a dump of a function without the parameters and bodies of its inner functions.
+
+    Those are corrected in place, so an edit to them is not an edit to the outer function.
+    """
     copy = clone(node)
     for inner in ast.walk(copy):
         if inner is not copy and isinstance(inner, FUNCTIONS):
-            inner.args, inner.body = ast.arguments([], [], None, [], [], None, []), []
+            inner.args = ast.arguments([], [], None, [], [], None, [])
+            inner.body = []
     return ast.dump(copy)
 
 
 def only_returns_inner_functions(node: ast.AST) -> bool:
-    """Whether a function does nothing else with those that it defines, so that its call has not run them."""
+    """Returns whether a function only returns its inner functions, so that its call has not run them."""
     parts = [part for child in ast.iter_child_nodes(node) for part in walk_scope(child)]
     inner = {part.name for part in parts if isinstance(part, Definition)}
     results = [part.value for part in parts if isinstance(part, ast.Return)]
@@ -53,7 +68,7 @@ def only_returns_inner_functions(node: ast.AST) -> bool:
 
 
 def without_lambdas(node: ast.AST) -> str:
-    """A statement's header, apart from the bodies of its lambdas. Those are corrected like other functions."""
+    """Returns a dump of a statement's header without its lambdas' bodies, which are corrected in place."""
     copy = clone(without_blocks(node))
     for inner in ast.walk(copy):
         if isinstance(inner, ast.Lambda):
@@ -62,7 +77,7 @@ def without_lambdas(node: ast.AST) -> str:
 
 
 def quote(node: ast.AST) -> str:
-    """Names a statement for the user."""
+    """Returns a statement's name for the user, such as "line 3 (`rate = 0.1`)"."""
     node = getattr(node, "pattern", node)  # a `case` has no line number
     shown = clone(node)
     vars(shown)["decorator_list"] = []
@@ -75,14 +90,14 @@ def quote(node: ast.AST) -> str:
 
 
 def names_in(nodes: Iterable[ast.AST]) -> set[str]:
-    """Of variables and attributes."""
+    """Returns the names of all variables and attributes that occur in the nodes."""
     inner = [part for node in nodes for part in ast.walk(node)]
     return ({node.id for node in inner if isinstance(node, ast.Name)}
             | {node.attr for node in inner if isinstance(node, ast.Attribute)})
 
 
 def bindings(node: ast.AST) -> list[str]:
-    """The variables that a statement assigns, once for each place."""
+    """Returns the variables that a statement assigns or deletes, once for each occurrence."""
     found = []
     for inner in walk_scope(node):
         if isinstance(inner, ast.Name) and not isinstance(inner.ctx, ast.Load):
@@ -110,7 +125,13 @@ class Line:
         return without_blocks(self.node)
 
 
+def variables_of(lines: Iterable[Line]) -> set[str]:
+    """Returns the variables that the lines assign."""
+    return {name for line in lines for name in bindings(line.header)}
+
+
 def _parts(node: ast.AST) -> list[ast.AST]:
+    """Returns the nodes that are evaluated when a line runs. That leaves out blocks and function bodies."""
     if isinstance(node, FUNCTIONS):
         return [*node.decorator_list, node.args]
     if isinstance(node, ast.ClassDef):
@@ -120,20 +141,39 @@ def _parts(node: ast.AST) -> list[ast.AST]:
 
 
 def names_evaluated(node: ast.AST) -> set[str]:
-    """Without those in the bodies of functions."""
+    """Returns the names that occur in a line, except in its blocks and function bodies."""
     return names_in(_parts(node))
 
 
-def _clauses(parent: ast.AST, context: str) -> Iterator[tuple[ast.AST, ast.AST, str, str]]:
-    """(clause, parent, field, the statements around it), in the order of the source."""
-    for field, value in ast.iter_fields(parent):
-        for node in value if isinstance(value, list) else ():
+@dataclass
+class NestedClause:
+    """A statement, `except` or `case`, and where it stands."""
+
+    node: ast.AST
+    parent: ast.AST
+    field: str  # the parent's block that has it, such as "body" or "orelse"
+    context: str  # all blocks around it, such as "Module.body For.body "
+
+    def is_beside(self, path: Path) -> bool:
+        """Returns whether the path leads through another clause of the same block."""
+        if self.parent not in path or self.node in path:
+            return False
+        return not set(getattr(self.parent, self.field)).isdisjoint(path)
+
+
+def _clauses(parent: ast.AST, context: str) -> Iterator[NestedClause]:
+    """Yields the clauses within `parent` in the order of the source, without entering definitions."""
+    for field, block in ast.iter_fields(parent):
+        if not isinstance(block, list):
+            continue
+        if isinstance(parent, ast.Try) and field == "body":
+            inner = context  # a new `try` around a line does not edit that line
+        else:
+            inner = f"{context}{type(parent).__name__}.{field} "
+        for node in block:
             if not isinstance(node, Clause):
                 continue
-            inner = context
-            if not (isinstance(parent, ast.Try) and field == "body"):
-                inner += f"{type(parent).__name__}.{field} "
-            yield node, parent, field, inner
+            yield NestedClause(node, parent, field, inner)
             if not isinstance(node, Definition):
                 yield from _clauses(node, inner)
 
@@ -148,38 +188,59 @@ class Regions:
         self.passed: list[Line] = []
         self.repeating: list[Line] = []
         self.ahead: list[Line] = []
-        path = body.paths[point[1]]
-        last = [node for node in path if isinstance(node, Clause)][-1]
-        loops = [node for node, inner in zip(path, (*path[1:], None), strict=True)
-                 if isinstance(node, (ast.For, ast.While)) and _is_iterating(node, inner, point)]
-        self.is_in_loop = bool(loops)
-        repeated = set(loops[0].body if loops else ())
-        if loops and isinstance(loops[0], ast.While):
-            repeated.add(loops[0])
+        kind, number = point
+        path = body.paths[number]
+        current = [node for node in path if isinstance(node, Clause)][-1]
+        loop = _outermost_running_loop(path, point)
+        self.is_in_loop = loop is not None
+        repeated = _repeated_by(loop)
         is_ahead = False
-        for node, parent, field, context in _clauses(body.root, ""):
-            if parent in repeated and (parent is not loops[0] or field == "body"):
-                repeated.add(node)  # type: ignore[arg-type]
-            is_ahead = is_ahead or node is last and point[0] == BEFORE
-            is_beside_path = parent in path and not set(getattr(parent, field)).isdisjoint(path)
-            line = _line(node, context, is_beside_path and not is_ahead and node not in path)
-            if node is last and point[0] == INSIDE:
+        for clause in _clauses(body.root, ""):
+            node = clause.node
+            if node is current and kind == BEFORE:
+                is_ahead = True
+            is_certain = not is_ahead and clause.is_beside(path)
+            line = _line(node, clause.context, is_certain)
+            if node is current and kind == INSIDE:
+                # This statement is half done: its operands have passed, and what follows the call is ahead.
                 if not repeats_call:
                     self.ahead.append(replace(line, key=line.key.replace(ast.dump(path[-1]), "")))
                 if node not in repeated:
-                    line = _evaluated_part(path[path.index(last):], context, repeats_call)
+                    line = _evaluated_part(path[path.index(current):], clause.context, repeats_call)
             if is_text(node) or isinstance(node, ast.Try):
-                pass
+                pass  # the line itself does nothing
             elif node in repeated:
                 self.repeating.append(line)
             elif is_ahead:
                 self.ahead.append(line)
             else:
                 self.passed.append(line)
-            is_ahead = is_ahead or node is last
+            if node is current:
+                is_ahead = True
+
+
+def _outermost_running_loop(path: Path, point: Point) -> ast.For | ast.While | None:
+    for node, inner in zip(path, (*path[1:], None), strict=True):
+        if isinstance(node, (ast.For, ast.While)) and _is_iterating(node, inner, point):
+            return node
+    return None
+
+
+def _repeated_by(loop: ast.For | ast.While | None) -> set[ast.AST]:
+    """Returns the clauses that each iteration may run: the loop's body, and the test of a `while`."""
+    if loop is None:
+        return set()
+    repeated: set[ast.AST] = set(loop.body)
+    for clause in _clauses(loop, ""):
+        if clause.parent in repeated:
+            repeated.add(clause.node)
+    if isinstance(loop, ast.While):
+        repeated.add(loop)
+    return repeated
 
 
 def _is_iterating(loop: ast.For | ast.While, inner: ast.AST | None, point: Point) -> bool:
+    """Returns whether a loop on the point's path is running. `inner` is the path's next node, if any."""
     if inner is None:
         return point[0] != BEFORE or isinstance(loop, ast.While)
     return inner in loop.body
@@ -192,7 +253,7 @@ def _line(node: ast.AST, context: str, is_certain: bool) -> Line:
 
 
 def _evaluated_part(path: tuple[ast.AST, ...], context: str, repeats_call: bool) -> Line:
-    """Of a statement that is waiting for a call or `yield`."""
+    """Returns what has been evaluated of the statement path[0], which waits for a call or `yield`."""
     parts: list[ast.AST] = []
     for parent, child in zip(path, path[1:], strict=False):
         if isinstance(parent, (ast.ListComp, ast.DictComp)):
@@ -222,6 +283,7 @@ class Difference:
 
 
 def compare(old: list[Line], new: list[Line]) -> Difference:
+    """Returns the lines that were written or removed between two versions of a region."""
     import difflib  # a plain kernel starts without it
     result = Difference([], [])
     matcher = difflib.SequenceMatcher(None, [line.key for line in old], [line.key for line in new], False)
@@ -229,7 +291,9 @@ def compare(old: list[Line], new: list[Line]) -> Difference:
         if action == "equal":
             continue
         result.written += new[start:end]
-        assigned = {name for line in new[start:end] for name in bindings(line.header)}
+        # An old line was edited, not removed, if a new one assigns the same variable. Each new line that
+        # assigns nothing replaces one more old line.
+        assigned = variables_of(new[start:end])
         unmatched = [line for line in old[old_start:old_end] if assigned.isdisjoint(bindings(line.header))]
         others = [line for line in new[start:end] if not bindings(line.header)]
         result.removed += unmatched[len(others):]

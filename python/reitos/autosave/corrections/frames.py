@@ -1,4 +1,13 @@
-"""Moves the saved frame of a function into its corrected code."""
+"""Moves the saved frame of a function into its corrected code.
+
+Suppose that train() was saved in its loop, and the user adds `import math` above that loop. CorrectedFrame
+finds the saved *point*, the place at which the frame stopped, in the new train(). It carries the variables
+over, and puts the import in the *preamble*: the statements that run before the frame continues.
+
+A variable is *live* if the code may read it after the point. A savepoint may leave out the others, which are
+then *lost*. If the new code needs a lost variable, or lacks the point, this file raises NotResumable. A *cell*
+below is a closure's cell.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +32,18 @@ class PlaceGone(NotResumable):
 
 
 def relocate(old: Body, point: Point, new: Body, where: str) -> Point:
+    """Returns the point of `new` that corresponds to `point` of `old`. `where` completes "line 3".
+
+    Raises PlaceGone if there is none, and NotResumable if there are several.
+    """
     try:
         return places.relocate(old, point, new)
     except places.Lost as lost:
         kind: type[NotResumable] = PlaceGone
         fate = "the corrected code no longer has"
         if lost.is_ambiguous:
-            kind, fate = NotResumable, "cannot be told from a similar line of the corrected code"
+            kind = NotResumable
+            fate = "cannot be told from a similar line of the corrected code"
         raise kind(f"it was saved in {edits.quote(lost.node)}{where}, which {fate}") from None
 
 
@@ -44,25 +58,38 @@ def _content(cell: types.CellType) -> object:
 
 
 def values_of(saved: SavedFunction) -> dict[str, Any]:
-    """The frame's variables that are bound."""
+    """Returns the values of the frame's bound variables, including those in cells."""
     contents = {name: _content(cell) for name, cell in saved["cells"].items()}
     return saved["variables"] | {name: value for name, value in contents.items() if value is not ABSENT}
 
 
+def running_call(saved: SavedFunction) -> functions.RunningCall:
+    """Returns the frame's function and variables, with which an edited default can be evaluated."""
+    return functions.RunningCall(saved["function"], values_of(saved))
+
+
 def is_in_loop(saved: SavedFunction) -> bool:
+    """Returns whether the frame was saved at or within a loop."""
     body = definitions.from_text(saved["function"].__code__, saved["text"]).body
     return any(isinstance(node, (ast.For, ast.While)) for node in body.paths[saved["point"][1]])
 
 
 def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
-    """None if no correction concerns the frame."""
+    """Returns the corrected code of the frame's function, or None if no correction concerns it.
+
+    Raises PlaceGone if the function was removed or is of another kind now, such as a generator. Raises
+    NotResumable if several functions could be meant.
+    """
     code = saved["function"].__code__
     revision = plan.revision_of(saved["function"].__globals__, code)
     if revision is None:
         return None
-    kind: type[NotResumable] = NotResumable
-    with contextlib.suppress(Ambiguous):
-        new, kind = revision.successor(code), PlaceGone
+    kind: type[NotResumable] = PlaceGone
+    try:
+        new = revision.successor(code)
+    except Ambiguous:
+        kind = NotResumable
+    else:
         if new and not (new.co_flags ^ code.co_flags) & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
             return new
     raise kind(f"it was saved in {code.co_name}() on line {code.co_firstlineno}, which has no clear "
@@ -70,92 +97,130 @@ def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
 
 
 class CorrectedFrame:
-    """`saved` is the new frame, and `preamble` has the numbers of the statements that run before it continues.
+    """Builds a frame in the corrected `code` from the `old` one, and reports the edits to `plan`.
+
+    `saved` is the new frame, and `preamble` has the numbers of the statements that run before it continues.
 
     callers: the corrected frames around it. is_called_again: one of them is in a loop.
     """
 
     def __init__(self, old: SavedFunction, code: types.CodeType, callers: list[SavedFunction], plan: Plan,
                  is_called_again: bool) -> None:
-        self._old, self._plan, self._where = old, plan, f" of {code.co_name}()"
+        self._old = old
+        self._plan = plan
+        self._where = f" of {code.co_name}()"
         self._was = definitions.from_text(old["function"].__code__, old["text"])
-        self._definition = definition = definitions.find(code)
-        point = relocate(self._was.body, old["point"], definition.body, self._where)
-        self._live, self._values = frame_reader.live_at(definition.body, point), values_of(old)
-        edit = FrameEdit(self._was.body, old["point"], definition.body, point, self._where)
+        self._definition = definitions.find(code)
+
+        body = self._definition.body
+        point = relocate(self._was.body, old["point"], body, self._where)
+        self._live = frame_reader.live_at(body, point)
+        self._values = values_of(old)
+        edit = FrameEdit(self._was.body, old["point"], body, point, self._where)
         self.is_in_loop = edit.new.is_in_loop
         self._compare_signatures(callers, is_called_again)
+
         lost = self._find_lost()
-        statements = edit.select(plan, lambda name: name in self._values or name in lost, is_called_again)
+        bound = self._values.keys() | lost
+        statements = edit.select(plan, bound.__contains__, is_called_again)
         edit.report_call(plan, len(callers) + 1)
-        statements += [new for _, new in edit.definitions() if new not in statements and self._is_rebuilt(new)]
+        for definition in edit.definitions():
+            if definition.new not in statements and self._is_rebuilt(definition.new):
+                statements.append(definition.new)
         self.preamble = tuple(map(number_of, sorted(statements, key=lambda node: node.lineno)))
+
         assigned = {name for statement in statements for name in edits.bindings(statement)}
         self._require_variables(lost - assigned)
         cells = self._cells(callers)
         plan.superseded.update(id(cells[name]) for name in assigned & cells.keys())
-        variables = {name: value for name, value in self._values.items()
-                     if name in definition.variables and name not in cells and name not in assigned}
-        if "__class__" in cells and code.co_argcount and code.co_varnames[0] in cells:
-            variables[RECEIVER] = self._values[code.co_varnames[0]]
+        self.saved = self._build_frame(code, point, cells, assigned)
+
+    def _build_frame(self, code: types.CodeType, point: Point, cells: dict[str, types.CellType],
+                     assigned: set[str]) -> SavedFunction:
+        """Returns the new frame. It leaves out the variables that are `assigned` by the preamble."""
+        kept = set(self._definition.variables) - cells.keys() - assigned
+        variables = {name: value for name, value in self._values.items() if name in kept}
+        if "__class__" in cells and code.co_argcount:  # super() needs the method's first argument
+            receiver = code.co_varnames[0]
+            if receiver in cells:
+                variables[RECEIVER] = self._values[receiver]
         closure = tuple(cells[name] for name in code.co_freevars)
-        function = types.FunctionType(code, old["function"].__globals__, None, None, closure)
-        self.saved: SavedFunction = {"function": function, "text": definition.text, "point": point,
-                                     "cells": cells, "variables": variables, "stack": old["stack"]}
+        function = types.FunctionType(code, self._old["function"].__globals__, None, None, closure)
+        return {"function": function, "text": self._definition.text, "point": point,
+                "cells": cells, "variables": variables, "stack": self._old["stack"]}
 
     def _find_lost(self) -> set[str]:
-        """The variables that had a value, which the savepoint has left out."""
+        """Returns the variables that had a value, which the savepoint has left out."""
         if "dropped" in self._old:
             return set(self._old["dropped"]) - self._values.keys()
         live = frame_reader.live_at(self._was.body, self._old["point"])
         return set(self._was.variables) - live - self._values.keys()
 
     def _compare_signatures(self, callers: list[SavedFunction], is_called_again: bool) -> None:
-        """The call has its arguments already. A new parameter takes its default."""
-        node, old_node = self._definition.node, self._was.node
+        """Reports an edited signature to the plan, and gives each new parameter its default.
+
+        The running call has its other arguments already. Raises NotResumable if it needs a new parameter that
+        has no default.
+        """
+        node = self._definition.node
+        old_node = self._was.node
         if ast.dump(node.args) == ast.dump(old_node.args):
             return
         text = edits.quote(node)
         self._plan.edits_that_ran.append(text)
-        defaults, old_defaults = functions.default_expressions(node), functions.default_expressions(old_node)
+        defaults = functions.default_expressions(node)
+        old_defaults = functions.default_expressions(old_node)
         old_names = {part.arg for part in ast.walk(old_node.args) if isinstance(part, ast.arg)}
         for name in (part.arg for part in ast.iter_child_nodes(node.args) if isinstance(part, ast.arg)):
             if name in old_names:
-                dumps = [ast.dump(found[name]) for found in (defaults, old_defaults) if name in found]
-                if len(set(dumps)) == 2 and not is_called_again:
+                if name not in defaults or name not in old_defaults:
+                    continue
+                is_edited = ast.dump(defaults[name]) != ast.dump(old_defaults[name])
+                if is_edited and not is_called_again:
                     self._plan.ineffective.append(f"the default of {name} for the running call{self._where}")
-            elif name in defaults and name not in self._values:
+            elif name in self._values:
+                continue  # a local variable has become a parameter, and keeps its value
+            elif name in defaults:
                 self._values[name] = self._evaluate_default(name, defaults[name], callers)
-            elif name in self._live and name not in self._values:
+            elif name in self._live:
                 raise NotResumable(f"{text} has the new parameter {name}, which the running call lacks")
 
     def _evaluate_default(self, name: str, expression: ast.expr, callers: list[SavedFunction]) -> object:
         function = self._old["function"]
         revision = self._plan.revision_of(function.__globals__, function.__code__)
         assert revision is not None
-        running = [(caller["function"], values_of(caller)) for caller in callers]
+        running = [running_call(caller) for caller in callers]
         try:
             return functions.evaluate_default(name, expression, self._definition.code, revision, running)
         except default_scope.Gone as gone:
             raise NotResumable(f"{edits.quote(self._definition.node)} cannot be corrected: {gone}") from None
 
     def _is_rebuilt(self, node: edits.Definition) -> bool:
-        """Whether an inner function is gone, or now reads other variables, so that its `def` must run again."""
-        closures = [[inner.co_freevars for inner in definition.code.co_consts
-                     if isinstance(inner, types.CodeType) and inner.co_name == node.name]
-                    for definition in (self._was, self._definition)]
-        return closures[0] != closures[1] or node.name in self._find_lost() & self._live
+        """Returns whether an inner `def` must run again: it reads other variables, or its function is lost."""
+        if _closures(self._was.code, node.name) != _closures(self._definition.code, node.name):
+            return True
+        return node.name in self._find_lost() & self._live
 
     def _require_variables(self, lost: set[str]) -> None:
-        for name in sorted(lost & self._live & set(self._definition.variables)):
-            uses = [node.lineno for node in ast.walk(self._definition.node)
-                    if isinstance(node, ast.Name) and node.id == name and not isinstance(node.ctx, ast.Store)]
-            raise NotResumable(f"line {max(uses, default=self._definition.node.lineno)}{self._where} reads "
-                               f"{name}, which the savepoint lacks because the old code no longer needed it. "
-                               f"Assign {name} again just before that line")
+        """Raises NotResumable if the corrected code needs one of the `lost` variables."""
+        missing = lost & self._live & set(self._definition.variables)
+        if not missing:
+            return
+        name = min(missing)
+        names = [node for node in ast.walk(self._definition.node) if isinstance(node, ast.Name)]
+        uses = [node.lineno for node in names if node.id == name and not isinstance(node.ctx, ast.Store)]
+        raise NotResumable(f"line {max(uses, default=self._definition.node.lineno)}{self._where} reads "
+                           f"{name}, which the savepoint lacks because the old code no longer needed it. "
+                           f"Assign {name} again just before that line")
 
     def _cells(self, callers: list[SavedFunction]) -> dict[str, types.CellType]:
-        code, old = self._definition.code, self._old["cells"]
+        """Returns the new frame's cells. Existing cells are kept, because closures share them.
+
+        A new free variable takes its cell from the innermost caller that defines this function. Raises
+        NotResumable if there is none.
+        """
+        code = self._definition.code
+        old = self._old["cells"]
         cells = {}
         for name in code.co_cellvars:
             if name in old:
@@ -174,6 +239,13 @@ class CorrectedFrame:
         return cells
 
 
+def _closures(outer: types.CodeType, name: str) -> list[tuple[str, ...]]:
+    """Returns the free variables of each function called `name` that `outer` defines."""
+    return [inner.co_freevars for inner in outer.co_consts
+            if isinstance(inner, types.CodeType) and inner.co_name == name]
+
+
 def _defines(outer: types.CodeType, inner: types.CodeType) -> bool:
+    """Returns whether `inner` is nested in `outer`, at any depth."""
     return any(code is inner or _defines(code, inner) for code in outer.co_consts
                if isinstance(code, types.CodeType))

@@ -1,4 +1,12 @@
-"""Gives existing functions their corrected code, in place, so that every object that holds one sees it."""
+"""Gives existing functions their corrected code, in place, so that every object that holds one sees it.
+
+If the user edits `def schedule(step, warmup=100)`, a scheduler that holds the old function must call the new
+code. update() therefore plans to replace the function's __code__ and defaults. A *revision* pairs the old code
+with the new (revision.py).
+
+A function is *stuck* if it cannot take the new code, for example because that needs another closure. update()
+raises NotResumable only if the cell can still reach a stuck function.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +14,7 @@ import ast
 import gc
 import types
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from reitos.autosave.corrections import default_scope
@@ -14,25 +23,44 @@ from reitos.autosave.corrections.revision import Ambiguous, Function, Revision, 
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable
 
-Running = list[tuple[types.FunctionType, dict[str, Any]]]  # with their variables, from the outermost
-
 SCALARS = type(None), bool, int, float, complex, str, bytes
 
 
+@dataclass
+class RunningCall:
+    """A function that has a saved frame, and the variables of that frame."""
+
+    function: types.FunctionType
+    variables: dict[str, Any]
+
+
+Running = list[RunningCall]  # from the outermost
+
+
+@dataclass
+class Defaults:
+    """The defaults that a corrected function gets."""
+
+    values: dict[str, Any]  # by parameter
+    reads_loop_variable: bool = False  # an edited default reads a variable of a loop around the `def`
+
+
 def is_plain(value: object) -> bool:
-    """It is immutable, and refers to nothing else."""
+    """Returns whether the value is a scalar or a tuple of plain values, and so cannot have state."""
     if type(value) is tuple:
         return all(map(is_plain, value))
     return type(value) in SCALARS
 
 
 def default_values(function: types.FunctionType) -> dict[str, Any]:
+    """Returns a function's defaults by parameter."""
     positional = function.__code__.co_varnames[:function.__code__.co_argcount]
     values = dict(zip(reversed(positional), reversed(function.__defaults__ or ()), strict=False))
     return values | (function.__kwdefaults__ or {})
 
 
 def default_expressions(node: Function) -> dict[str, ast.expr]:
+    """Returns the expressions of a definition's defaults by parameter."""
     arguments = node.args
     positional = [*arguments.posonlyargs, *arguments.args]
     pairs = [*zip(reversed(positional), reversed(arguments.defaults), strict=False),
@@ -42,7 +70,10 @@ def default_expressions(node: Function) -> dict[str, ast.expr]:
 
 def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revision: Revision,
                      running: Running) -> object:
-    """code: the corrected function. Raises default_scope.Gone and NotResumable."""
+    """Evaluates the default of the parameter `name` in the scope around the corrected function `code`.
+
+    Raises default_scope.Gone if a variable of that scope is gone, and NotResumable if the expression fails.
+    """
     node = revision.new.node_of(code)
     around = revision.new.around(node) if node else []
     variables = dict(revision.class_variables)
@@ -57,6 +88,7 @@ def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revi
 
 
 def literal(expression: ast.expr) -> object:
+    """Returns the value of a literal, or ABSENT for any other expression."""
     try:
         return ast.literal_eval(expression)
     except (ValueError, TypeError):
@@ -64,42 +96,69 @@ def literal(expression: ast.expr) -> object:
 
 
 def _running_in(revision: Revision, running: Running) -> dict[ast.AST, dict[str, Any]]:
-    nodes = [(revision.new.node_of(function.__code__), variables) for function, variables in running
-             if function.__globals__ is revision.namespace]
-    return {node: variables for node, variables in nodes if node}
+    """Returns the variables of each running function, by its `def` in the revision's new source."""
+    found: dict[ast.AST, dict[str, Any]] = {}
+    for call in running:
+        if call.function.__globals__ is not revision.namespace:
+            continue
+        node = revision.new.node_of(call.function.__code__)
+        if node is not None:
+            found[node] = call.variables
+    return found
+
+
+def _is_unedited(name: str, expression: ast.expr, old_node: Function | None) -> bool:
+    """Returns whether the old `def` has the same default. If its text is not known, that is assumed."""
+    if old_node is None:
+        return True
+    old = default_expressions(old_node)
+    return name in old and ast.dump(old[name]) == ast.dump(expression)
+
+
+def _defaults_without_source(saved: dict[str, Any], present: types.FunctionType | None) -> Defaults:
+    """Returns the defaults of `present`, but with the saved object for each that may have state."""
+    if present is None:
+        return Defaults(saved)
+    values = default_values(present)
+    for name, value in values.items():
+        if not is_plain(value):
+            values[name] = saved.get(name, value)
+    return Defaults(values)
 
 
 def _new_defaults(function: types.FunctionType, code: types.CodeType, revision: Revision,
-                  present: types.FunctionType | None, running: Running,
-                  from_loops: list[types.FunctionType]) -> dict[str, Any]:
-    """An unedited default keeps its object, which may have state. Raises default_scope.Gone.
+                  present: types.FunctionType | None, running: Running) -> Defaults:
+    """Returns the defaults that `function` gets with its corrected `code`. Raises default_scope.Gone.
 
-    Adds the function to `from_loops` if an edited default reads a variable of a loop around its `def`.
+    An unedited default keeps its object, which may have state. `present` is the version of the function that a
+    later cell has defined, if there is one.
     """
-    saved, node = default_values(function), revision.new.node_of(code)
-    later = default_values(present) if present else {}
+    saved = default_values(function)
+    if revision.old is None and not differs(function.__code__, code):
+        return Defaults(saved)  # they may have been restored, with their state
+    node = revision.new.node_of(code)
     if node is None:
-        if not present:
-            return saved
-        return {name: value if is_plain(value) else saved.get(name, value) for name, value in later.items()}
-    old_node = revision.old and revision.old.node_of(function.__code__)
-    old = default_expressions(old_node) if old_node else {}
-    values = {}
+        return _defaults_without_source(saved, present)
+    later = default_values(present) if present else {}
+    old_node = revision.old.node_of(function.__code__) if revision.old else None
+    defaults = Defaults({})
     for name, expression in default_expressions(node).items():
         if name in later and is_plain(later[name]):
-            values[name] = later[name]
+            value = later[name]
         elif is_plain(constant := literal(expression)):
-            values[name] = constant
-        elif name in saved and (not old_node or name in old and ast.dump(old[name]) == ast.dump(expression)):
-            values[name] = saved[name]
+            value = constant
+        elif name in saved and _is_unedited(name, expression, old_node):
+            value = saved[name]
         else:
-            values[name] = evaluate_default(name, expression, code, revision, running)
+            value = evaluate_default(name, expression, code, revision, running)
             if default_scope.reads_loop_variable(expression, revision.new.around(node)):
-                from_loops.append(function)
-    return values
+                defaults.reads_loop_variable = True
+        defaults.values[name] = value
+    return defaults
 
 
 def _are_same(new: dict[str, Any], old: dict[str, Any]) -> bool:
+    """Returns whether two sets of defaults have the same objects, or equal plain values."""
     if new.keys() != old.keys():
         return False
     pairs = [(value, old[name]) for name, value in new.items() if value is not old[name]]
@@ -111,12 +170,16 @@ def _replace_code(function: types.FunctionType, code: types.CodeType, defaults: 
     function.__code__ = code
     positional = [defaults[name] for name in names[:code.co_argcount] if name in defaults]
     function.__defaults__ = tuple(positional) or None
-    function.__kwdefaults__ = {name: defaults[name] for name in names[code.co_argcount:]
-                               if name in defaults} or None
+    keyword_only = {name: defaults[name] for name in names[code.co_argcount:] if name in defaults}
+    function.__kwdefaults__ = keyword_only or None
 
 
 def reachable(roots: Iterable[object], wanted: list[Any], skipped: set[int]) -> list[Any]:
-    """Others exist only in tracebacks and garbage. Modules, globals and the shell are not entered."""
+    """Returns those of the `wanted` objects that the roots lead to.
+
+    The others exist only in tracebacks and garbage. The search does not enter modules, globals, the shell, or
+    the objects whose id() is in `skipped`.
+    """
     seen: set[int] = set()
     todo = list(roots)
     while todo:
@@ -140,8 +203,23 @@ def _refusal(function: types.FunctionType, reason: str) -> NotResumable:
                         f"correction: {reason}")
 
 
+def _require_correctable(in_use: list[types.FunctionType], stuck: dict[types.FunctionType, str]) -> None:
+    """Raises NotResumable if a function is stuck, or is one of several that a loop has made.
+
+    `in_use` has the reachable functions that are stuck, or whose edited default reads a loop's variable.
+    """
+    for function in in_use:
+        if function in stuck:
+            raise _refusal(function, stuck[function])
+        if any(other is not function and other.__code__ == function.__code__ for other in in_use):
+            raise _refusal(function, "a loop has made several, and a default reads a variable of that loop")
+
+
 def update(plan: Plan, functions: list[types.FunctionType], running: Running, roots: list[object]) -> None:
-    """functions: all that exist. roots: the objects from which the cell's own can be reached."""
+    """Plans to give each function its corrected code and defaults. Raises NotResumable.
+
+    `functions` are all that exist. `roots` are the objects from which the cell's own can be reached.
+    """
     stuck: dict[types.FunctionType, str] = {}  # why they cannot take the corrected code
     from_loops: list[types.FunctionType] = []
     for function in functions:
@@ -160,22 +238,18 @@ def update(plan: Plan, functions: list[types.FunctionType], running: Running, ro
             stuck[function] = "it reads other variables of the function around it"
             continue
         present = plan.present.get(id(function))
-        if revision.old is None and not differs(old, new):
-            defaults = default_values(function)  # they may have been restored, with their state
-        else:
-            try:
-                defaults = _new_defaults(function, new, revision, present, running, from_loops)
-            except default_scope.Gone as gone:
-                stuck[function] = str(gone)
-                continue
-        if present and not _are_same(defaults, default_values(function)):
+        try:
+            defaults = _new_defaults(function, new, revision, present, running)
+        except default_scope.Gone as gone:
+            stuck[function] = str(gone)
+            continue
+        if defaults.reads_loop_variable:
+            from_loops.append(function)
+        if present and not _are_same(defaults.values, default_values(function)):
             plan.changed.append(f"{function.__qualname__}()")
         if differs(old, new):
             plan.edited_functions.add(id(function))
-        plan.defer(_replace_code, function, new, defaults)
-    in_use = reachable(roots, [*stuck, *from_loops], plan.superseded) if stuck or from_loops else []
-    for function in in_use:
-        if function in stuck:
-            raise _refusal(function, stuck[function])
-        if any(other is not function and other.__code__ == function.__code__ for other in in_use):
-            raise _refusal(function, "a loop has made several, and a default reads a variable of that loop")
+        plan.defer(_replace_code, function, new, defaults.values)
+    doubtful = [*stuck, *from_loops]
+    if doubtful:
+        _require_correctable(reachable(roots, doubtful, plan.superseded), stuck)

@@ -1,4 +1,8 @@
-"""Updates the variables that `from module import name` has copied from a corrected module."""
+"""Updates the variables that `from module import name` has copied from a corrected module.
+
+If a notebook has run `from settings import RATE`, and the user edits RATE in settings.py, the notebook's RATE
+gets the new value too. Below, `variable` is the importer's name for a value, and `name` is the module's.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +17,21 @@ from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.state.restoring.reloaded import Definitions, read_source
 
 
+def _imports_from(node: ast.ImportFrom, module: str) -> bool:
+    if not node.module:
+        return False
+    if node.module == module:
+        return True
+    is_relative = bool(node.level)
+    return is_relative and module.endswith("." + node.module)
+
+
 def _imported_names(statements: list[ast.AST], module: str) -> dict[str, str]:
-    """By variable, the module's own name for it."""
-    namespace, found = vars(sys.modules[module]), {}
+    """Returns the module's own name for each variable that the statements import from it."""
+    namespace = vars(sys.modules[module])
+    found = {}
     for node in statements:
-        if not isinstance(node, ast.ImportFrom) or not node.module:
-            continue
-        if node.module == module or node.level and module.endswith("." + node.module):
+        if isinstance(node, ast.ImportFrom) and _imports_from(node, module):
             found.update({alias.asname or alias.name: alias.name for alias in node.names})
     if found.pop("*", None):
         found.update({name: name for name in namespace.get("__all__", namespace) if name[0] != "_"})
@@ -27,34 +39,43 @@ def _imported_names(statements: list[ast.AST], module: str) -> dict[str, str]:
 
 
 def _is_outdated(copy: Any, value: Any, earlier: object) -> bool:
+    """Returns whether the importer's `copy` lags behind the module's `value`, which was `earlier` before."""
     if is_plain(copy) and is_plain(value):
         return type(copy) is not type(value) or copy != value
     return copy is earlier and copy is not value
 
 
 def _is_assigned(variable: str, name: str, sources: Sequence[object]) -> bool:
-    """As `variable`, or as an attribute `name`."""
+    """Returns whether the sources assign `variable`, or an attribute `name` of any object."""
     for node in *history.statements(sources, variable), *history.statements(sources, name):
         if isinstance(node, edits.Definition) and node.name == variable:
             return True
-        is_stored = isinstance(getattr(node, "ctx", None), ast.Store)
-        if is_stored and (getattr(node, "id", None) == variable or getattr(node, "attr", None) == name):
+        if not isinstance(getattr(node, "ctx", None), ast.Store):
+            continue
+        if getattr(node, "id", None) == variable or getattr(node, "attr", None) == name:
             return True
     return False
 
 
 def update(plan: Plan, module: str, before: dict[str, Any], namespace: dict[str, Any],
            sources: Sequence[object]) -> None:
-    """before: the module's variables before its correction. sources: the code whose globals are `namespace`.
+    """Plans to assign the module's new values to the variables that `namespace` has imported from it.
+
+    before: the module's variables before its correction. sources: the code whose globals are `namespace`.
 
     A variable that any other code assigns is left alone, because the two may differ on purpose.
     """
     present = vars(sys.modules[module])
     imported = _imported_names(list(history.statements(sources, module.rpartition(".")[2])), module)
-    outdated = {variable: name for variable, name in imported.items()
-                if variable in namespace and name in present
-                and _is_outdated(namespace[variable], present[name], before.get(name, ABSENT))}
-    state = Definitions(read_source(module)).changed_by_functions() if outdated else set()
+    outdated = {}
+    for variable, name in imported.items():
+        if variable not in namespace or name not in present:
+            continue
+        if _is_outdated(namespace[variable], present[name], before.get(name, ABSENT)):
+            outdated[variable] = name
+    if not outdated:
+        return
+    state = Definitions(read_source(module)).changed_by_functions()
     for variable, name in outdated.items():
         if name not in state and not _is_assigned(variable, name, sources):
             plan.bind(namespace, variable, present[name])

@@ -4,12 +4,20 @@ Imports and definitions there still run, and so does the assignment of a new var
 depend on when it is computed. Other edits have no effect, and are named, except that a script takes edited
 constants. If the rest of the code reads a variable that only such an edit would assign, the frame cannot
 continue.
+
+    best = float("inf")     # new: runs before the frame continues
+    model = build(depth=4)  # edited: has no effect
+    for batch in batches:   # the frame was saved in this loop
+
+A line has *passed* if it will not run again, *repeats* if it is in a running loop, and otherwise is *ahead*
+(edits.py). A line is *certain* if the frame could not have reached the saved place without running it.
 """
 
 from __future__ import annotations
 
 import ast
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from reitos.autosave.corrections import edits, functions
 from reitos.autosave.corrections.edits import Definition, Line, Regions
@@ -18,18 +26,34 @@ from reitos.state.frames import NotResumable, frame_reader
 from reitos.state.frames.syntax import Body, Point
 
 Import = ast.Import | ast.ImportFrom
+# The syntax that a new constant may consist of. It has no calls, attributes or subscripts.
 TIMELESS = (ast.Constant, ast.Name, ast.Tuple, ast.List, ast.Set, ast.Dict, ast.UnaryOp, ast.BinOp,
             ast.operator, ast.unaryop, ast.expr_context)
 
 
+@dataclass
+class DefinitionPair:
+    """The statements that define one function or class in the old and the new code."""
+
+    old: Definition | None  # None if the definition is new
+    new: Definition
+
+
 def _origins(lines: list[Line]) -> dict[str, str]:
-    """Of imported names."""
-    return {edits.bindings(alias)[0]: f"{getattr(line.node, 'module', '')}:{alias.name}"
-            for line in lines if isinstance(line.node, Import) for alias in line.node.names}
+    """Returns "module:name" for each variable that the lines import."""
+    origins = {}
+    for line in lines:
+        if not isinstance(line.node, Import):
+            continue
+        module = getattr(line.node, "module", "")
+        for alias in line.node.names:
+            [variable] = edits.bindings(alias)
+            origins[variable] = f"{module}:{alias.name}"
+    return origins
 
 
 def _is_literal_call(node: ast.AST) -> bool:
-    """Such as float("inf") or set()."""
+    """Returns whether the node is a call that serves as a literal, such as float("inf") or set()."""
     if not isinstance(node, ast.Call) or getattr(node.func, "id", "") not in ("float", "set", "list", "dict"):
         return False
     return not node.keywords and all(isinstance(argument, ast.Constant) for argument in node.args)
@@ -40,37 +64,48 @@ class FrameEdit:
 
     def __init__(self, old: Body, old_point: Point, new: Body, point: Point, where: str,
                  repeats_call: bool = False) -> None:
-        self.old, self.new = Regions(old, old_point, repeats_call), Regions(new, point, repeats_call)
-        self._body, self._point, self.where = new, point, where
+        self.old = Regions(old, old_point, repeats_call)
+        self.new = Regions(new, point, repeats_call)
+        self.where = where
+        self._body = new
+        self._point = point
         self._old_node = old.paths[old_point[1]][-1]
         self._no_longer_read = frame_reader.live_at(old, old_point) - edits.names_in([new.root])
         self._passed = edits.compare(self.old.passed, self.new.passed)
         self._repeating = edits.compare(self.old.repeating, self.new.repeating)
 
     def changes_the_rest(self) -> bool:
-        return bool(self._repeating.lines or edits.compare(self.old.ahead, self.new.ahead).lines)
+        """Returns whether a line that is still to run was edited."""
+        if self._repeating.lines:
+            return True
+        return bool(edits.compare(self.old.ahead, self.new.ahead).lines)
 
     def report_call(self, plan: Plan, callee: int) -> None:
-        """Tells `plan` if the running call has other arguments."""
-        old, path = self._old_node, self._body.paths[self._point[1]]
+        """Adds the running call to `plan` if it was edited. `callee` is the index of the called frame."""
+        path = self._body.paths[self._point[1]]
+        old = self._old_node
         new = path[-1]
-        if isinstance(old, ast.Call) and isinstance(new, ast.Call) and ast.dump(old) != ast.dump(new):
+        if not isinstance(old, ast.Call) or not isinstance(new, ast.Call):
+            return
+        if ast.dump(old) != ast.dump(new):
             statement = [node for node in path if isinstance(node, ast.stmt)][-1]
             plan.calls.append(EditedCall(old, new, callee, edits.quote(statement) + self.where))
 
-    def definitions(self) -> list[tuple[ast.AST | None, Definition]]:
-        """Those above the saved place whose variables still hold them, each after its old statement."""
+    def definitions(self) -> list[DefinitionPair]:
+        """Returns the definitions above the saved place whose variables still hold them."""
         old = {line.node.name: line.node for line in self.old.passed + self.old.repeating
                if isinstance(line.node, Definition)}
         lines = self.new.passed + [line for line in self.new.repeating if line.is_certain]
-        found: list[tuple[ast.AST | None, Definition]] = []
+        found = []
         for index, line in enumerate(lines):
-            later = [name for other in lines[index + 1:] for name in edits.bindings(other.header)]
-            if isinstance(line.node, Definition) and line.is_certain and line.node.name not in later:
-                found.append((old.get(line.node.name), line.node))
+            if not isinstance(line.node, Definition) or not line.is_certain:
+                continue
+            if line.node.name not in edits.variables_of(lines[index + 1:]):
+                found.append(DefinitionPair(old.get(line.node.name), line.node))
         return found
 
     def _is_new_constant(self, node: ast.AST, is_bound: Callable[[str], bool]) -> bool:
+        """Returns whether a statement gives new variables a value that does not depend on when it runs."""
         if not isinstance(node, (ast.Assign, ast.AnnAssign)) or node.value is None:
             return False
         targets = node.targets if isinstance(node, ast.Assign) else [node.target]
@@ -81,16 +116,21 @@ class FrameEdit:
         if not all(isinstance(part, TIMELESS) or _is_literal_call(part) for part in ast.walk(node.value)):
             return False
         assigned = edits.bindings(self._body.root)
-        in_loop = {name for line in self.new.repeating for name in edits.bindings(line.header)}
+        in_loop = edits.variables_of(self.new.repeating)
         return all(assigned.count(name) <= 1 and name not in in_loop for name in edits.names_in([node.value]))
 
     def _is_edited_constant(self, line: Line) -> bool:
-        """Such as `BATCH = 64`, if nothing else assigns the variable, and no passed line has read it."""
+        """Returns whether a passed line such as `BATCH = 64` can still take effect.
+
+        That requires that nothing else assigns the variable, and that no passed line has read it.
+        """
         node = line.node
         if not isinstance(node, (ast.Assign, ast.AnnAssign)) or node.value is None:
             return False
         targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-        if not line.is_certain or line not in self.new.passed or list(map(type, targets)) != [ast.Name]:
+        if not line.is_certain or line not in self.new.passed:
+            return False
+        if list(map(type, targets)) != [ast.Name]:
             return False
         [name] = edits.bindings(node)
         declared = [part.names for part in ast.walk(self._body.root)
@@ -101,24 +141,36 @@ class FrameEdit:
         return name not in read and functions.is_plain(functions.literal(node.value))
 
     def _old_variables(self) -> set[str]:
-        return {name for line in self.old.passed + self.old.repeating for name in edits.bindings(line.header)}
+        """Returns the variables that the old code may have assigned before the savepoint."""
+        return edits.variables_of(self.old.passed + self.old.repeating)
 
     def _require_no_rename(self, text: str) -> None:
-        """A new variable would silently lose what the loop has accumulated in the old one."""
-        for name in sorted(self._old_variables() & self._no_longer_read):
+        """Raises NotResumable if the new line `text` may replace a variable that only the old code reads.
+
+        A new variable would silently lose what the loop has accumulated in the old one.
+        """
+        abandoned = self._old_variables() & self._no_longer_read
+        if abandoned:
+            name = min(abandoned)
             raise NotResumable(f"{text} seems to rename {name}. Keep that name until the cell has finished")
 
     def select(self, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> list[ast.stmt]:
-        """Returns the edited statements to run before continuing, and reports the others to `plan`."""
-        definitions = [node for _, node in self.definitions()]
+        """Returns the edited statements to run before continuing, and reports the others to `plan`.
+
+        is_bound(name) returns whether the frame had that variable. `is_called_again` says that a caller is in a
+        loop, so that an edit to a passed line may still take effect in the next call.
+        """
+        definitions = [pair.new for pair in self.definitions()]
         old_origins = _origins(self.old.passed + self.old.repeating)
         selected: list[ast.stmt] = []
         for line in self._passed.written + self._repeating.written:
-            node, text = line.node, edits.quote(line.node) + self.where
+            node = line.node
+            text = edits.quote(node) + self.where
             if isinstance(node, Import) and line.is_certain:
                 selected.append(node)
-                plan.edited_names.update((name, text) for name, origin in _origins([line]).items()
-                                         if is_bound(name) and old_origins.get(name) != origin)
+                for name, origin in _origins([line]).items():
+                    if is_bound(name) and old_origins.get(name) != origin:
+                        plan.edited_names[name] = text
             elif isinstance(node, Definition) and node in definitions:
                 selected.append(node)
                 plan.edited_names[node.name] = text
@@ -134,34 +186,40 @@ class FrameEdit:
                 plan.notes.append(f"From the savepoint on, {text} applies. Earlier results keep the old value.")
             else:
                 self._skip(line, plan, is_bound, is_called_again)
-        for line in self._passed.removed + self._repeating.removed:
-            if not isinstance(line.node, Import | Definition):
-                text = f"the removed {edits.quote(line.node)}{self.where}"
-                plan.edits_that_ran.append(text)
-                if line in self.old.passed and not is_called_again:
-                    plan.ineffective.append(text)
+        self._report_removed(plan, is_called_again)
         plan.lines_that_ran += self.old.passed + self.old.repeating
         plan.lines_to_run += self.new.repeating + self.new.ahead
         return selected
 
+    def _report_removed(self, plan: Plan, is_called_again: bool) -> None:
+        """Reports the removed lines that may have run, other than imports and definitions."""
+        for line in self._passed.removed + self._repeating.removed:
+            if isinstance(line.node, Import | Definition):
+                continue
+            text = f"the removed {edits.quote(line.node)}{self.where}"
+            plan.edits_that_ran.append(text)
+            if line in self.old.passed and not is_called_again:
+                plan.ineffective.append(text)
+
     def _old_forms(self) -> set[str]:
-        """Of the passed lines that have lambdas."""
+        """Returns a dump of each old passed line that has lambdas, without the bodies of those."""
         return {edits.without_lambdas(line.node) for line in self.old.passed
                 if any(isinstance(node, ast.Lambda) for node in ast.walk(line.header))}
 
     def _skip(self, line: Line, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> None:
-        text, has_passed = edits.quote(line.node) + self.where, line in self.new.passed
+        """Reports an edited line that does not run now. Raises NotResumable if its variable is needed."""
+        text = edits.quote(line.node) + self.where
+        has_passed = line in self.new.passed
         plan.edits_that_ran.append(text)
         is_in_lambda = edits.without_lambdas(line.node) in self._old_forms()
-        if has_passed and not is_called_again and not is_in_lambda:
-            plan.ineffective.append(text)
         if is_in_lambda:
             plan.changed.append(f"the lambda on {text}")
+        elif has_passed and not is_called_again:
+            plan.ineffective.append(text)
         if not has_passed and not line.is_certain:
             return
-        known = self._old_variables()
-        live = frame_reader.live_at(self._body, self._point)
+        needed = frame_reader.live_at(self._body, self._point) - self._old_variables()
         for name in edits.bindings(line.header):
-            if name in live and name not in known and not is_bound(name):
+            if name in needed and not is_bound(name):
                 raise NotResumable(f"{text} is above the saved place, so {name} would have no value. Move that "
                                    f"line to just before the one that uses {name}")

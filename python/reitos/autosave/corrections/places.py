@@ -4,6 +4,12 @@ The place is followed from the outermost statement inwards. A statement is recog
 all of it except its blocks. If no statement has that header any more, one of the same form serves, provided
 that the frame's saved iterators and operands fit it. Lookalikes are told apart by their order if their number
 is the same, and otherwise only if the running one is unedited. Anything else raises Lost.
+
+For example, a frame saved in `for epoch in range(10):` finds its place in `for epoch in range(20):`, which has
+the same *form*, but not in `for step in range(10):`.
+
+A *point* is a saved place: a kind, such as BEFORE a statement, and the number of a node. A *path* is a list of
+nodes, each a child of the one before, that ends at the point. Start with relocate().
 """
 
 from __future__ import annotations
@@ -33,10 +39,12 @@ class Lost(Exception):
     """`node`, of the old code, has no certain counterpart."""
 
     def __init__(self, node: ast.AST, is_ambiguous: bool = False) -> None:
-        self.node, self.is_ambiguous = node, is_ambiguous
+        self.node = node
+        self.is_ambiguous = is_ambiguous
 
 
 def without_blocks(node: ast.AST) -> ast.AST:
+    """Returns a statement's header: a copy whose blocks are empty."""
     return replaced(node, **{name: [] for name in BLOCKS if name in node._fields})
 
 
@@ -45,7 +53,7 @@ def _header(node: ast.AST) -> str:
 
 
 def _step(parent: ast.AST, child: ast.AST) -> tuple[str, int | None]:
-    """The field of `parent` that holds `child`, and its index if that field is a list."""
+    """Returns the field of `parent` that holds `child`, and the child's index if that field is a list."""
     for name, value in ast.iter_fields(parent):
         if value is child:
             return name, None
@@ -55,6 +63,7 @@ def _step(parent: ast.AST, child: ast.AST) -> tuple[str, int | None]:
 
 
 def _child(parent: ast.AST, name: str, index: int | None) -> object:
+    """Returns what `parent` has at a field and index from _step(), or None."""
     value = getattr(parent, name, None)
     if index is None:
         return value
@@ -64,23 +73,28 @@ def _child(parent: ast.AST, name: str, index: int | None) -> object:
 
 
 def _loop_variables(node: ast.AST) -> list[str]:
-    """If they differ, so do the items that the saved iterator would have to give."""
+    """Returns dumps of the targets of a `for` or a comprehension.
+
+    If they differ, so do the items that the saved iterator would have to give.
+    """
     loops = getattr(node, "generators", [node])
     return [ast.dump(loop.target) for loop in loops if isinstance(loop, (ast.For, ast.comprehension))]
 
 
 def _has_same_form(old: ast.AST, new: ast.AST) -> bool:
+    """Returns whether the state that a frame has saved within `old` also fits `new`."""
     if isinstance(old, CALLING_STATEMENTS):
         return isinstance(new, CALLING_STATEMENTS)
     if type(old) is not type(new) or _loop_variables(old) != _loop_variables(new):
         return False
     if isinstance(old, ast.ExceptHandler):
         return handles_end_of_iteration(new)
+    # A `with` needs one saved context manager for each item.
     return len(getattr(old, "items", ())) == len(getattr(new, "items", ()))
 
 
 def _follow_expression(old: Path, statement: ast.AST) -> ast.AST | None:
-    """The call or `yield` of `statement` that corresponds to the end of `old`, a path from a statement."""
+    """Returns the call or `yield` of `statement` that corresponds to the end of the path `old`, or None."""
     new = statement
     for parent, child in zip(old, old[1:], strict=False):
         found = _child(new, *_step(parent, child))
@@ -96,6 +110,7 @@ def _follow_expression(old: Path, statement: ast.AST) -> ast.AST | None:
 
 
 def _has_same_operands(old: ast.AST, old_child: ast.AST, new: ast.AST, new_child: ast.AST) -> bool:
+    """Returns whether both nodes evaluate the same kinds of operand before they reach their child."""
     try:
         operands = operands_before(new, new_child)
     except NotResumable:
@@ -104,7 +119,10 @@ def _has_same_operands(old: ast.AST, old_child: ast.AST, new: ast.AST, new_child
 
 
 def _with_try_bodies(block: Sequence[ast.AST]) -> list[ast.AST]:
-    """A `try` holds no state, so one may be added around a running statement."""
+    """Returns the statements of a block, and those in the bodies of its `try` statements, in order.
+
+    A `try` holds no state, so one may be added around a running statement.
+    """
     found = list(block)
     for node in block:
         if isinstance(node, ast.Try):
@@ -113,6 +131,7 @@ def _with_try_bodies(block: Sequence[ast.AST]) -> list[ast.AST]:
 
 
 def _fits(old: Path, candidate: ast.AST) -> bool:
+    """Returns whether the path `old` can be followed from `candidate`, even if in several ways."""
     if not _has_same_form(old[0], candidate):
         return False
     try:
@@ -123,7 +142,10 @@ def _fits(old: Path, candidate: ast.AST) -> bool:
 
 
 def _choose(node: ast.AST, olds: list[ast.AST], news: list[ast.AST]) -> ast.AST:
-    """`olds`, which include `node`, and `news` all look alike."""
+    """Returns the one of `news` that corresponds to `node`, or raises Lost.
+
+    `olds`, which include `node`, and `news` all look alike.
+    """
     text = ast.dump(node)
     unedited = [new for new in news if ast.dump(new) == text]
     if len(unedited) == 1 and sum(ast.dump(old) == text for old in olds) == 1:
@@ -136,23 +158,27 @@ def _choose(node: ast.AST, olds: list[ast.AST], news: list[ast.AST]) -> ast.AST:
 
 
 def _counterpart(old: Path, old_block: Sequence[ast.AST], new_block: Sequence[ast.AST]) -> ast.AST:
-    node, header = old[0], _header(old[0])
-    olds, news = _with_try_bodies(old_block), _with_try_bodies(new_block)
-    same = [new for new in news if _header(new) == header]
-    if same:
-        alike = [other for other in olds if _header(other) == header]
-    else:
+    """Returns the statement of `new_block` that corresponds to old[0] of `old_block`, or raises Lost."""
+    node = old[0]
+    header = _header(node)
+    olds = _with_try_bodies(old_block)
+    news = _with_try_bodies(new_block)
+    candidates = [new for new in news if _header(new) == header]
+    is_header_edited = not candidates
+    if is_header_edited:  # any statement with an edited header may be the one
         kept = set(map(_header, olds)) & set(map(_header, news))
-        same = [new for new in news if _header(new) not in kept]
-        alike = [other for other in olds if _header(other) not in kept]
-    if len(same) != len(alike) or _header(same[0]) != header:
-        same = [new for new in same if _fits(old, new)]
-        alike = [other for other in alike if _fits(old, other)]
-    return _choose(node, alike, same)
+        candidates = [new for new in news if _header(new) not in kept]
+        lookalikes = [other for other in olds if _header(other) not in kept]
+    else:
+        lookalikes = [other for other in olds if _header(other) == header]
+    if is_header_edited or len(candidates) != len(lookalikes):
+        candidates = [new for new in candidates if _fits(old, new)]
+        lookalikes = [other for other in lookalikes if _fits(old, other)]
+    return _choose(node, lookalikes, candidates)
 
 
 def _follow(old: Path, new: ast.AST) -> ast.AST:
-    """`new` corresponds to old[0]. Returns what corresponds to old[-1]."""
+    """Returns the node that corresponds to old[-1], given that `new` corresponds to old[0]. Raises Lost."""
     if len(old) == 1:
         return new
     if not isinstance(old[1], Clause):
@@ -165,10 +191,14 @@ def _follow(old: Path, new: ast.AST) -> ast.AST:
 
 
 def _follow_start(old: Path, new: ast.Module) -> ast.AST:
-    """For a statement that has not started, and so may itself be edited."""
+    """Returns the counterpart of a statement that has not started, and so may itself be edited.
+
+    If the statements before it in its block are unedited, that is whichever statement follows them now.
+    """
     field, index = _step(old[-2], old[-1])
     assert index is not None
-    olds, news = getattr(old[-2], field), getattr(_follow(old[:-1], new), field)
+    olds = getattr(old[-2], field)
+    news = getattr(_follow(old[:-1], new), field)
     if list(map(ast.dump, olds[:index])) == list(map(ast.dump, news[:index])):
         following: list[ast.AST] = [node for node in news[index:] if not isinstance(node, ast.Pass)]
         if following and number_of(following[0]):  # `break` and `continue` have none
@@ -177,8 +207,10 @@ def _follow_start(old: Path, new: ast.Module) -> ast.AST:
 
 
 def relocate(old: Body, point: Point, new: Body) -> Point:
-    path = old.paths[point[1]]
+    """Returns the point of `new` that corresponds to `point` of `old`, or raises Lost."""
+    kind, number = point
+    path = old.paths[number]
     assert new.paths, "the nodes are numbered now"
-    if point[0] == BEFORE:
+    if kind == BEFORE:
         return BEFORE, number_of(_follow_start(path, new.root))
-    return point[0], number_of(_follow(path, new.root))
+    return kind, number_of(_follow(path, new.root))

@@ -1,4 +1,13 @@
-"""What a correction will change. Nothing is changed until every part of it has been checked."""
+"""Collects what a correction will change, so that nothing changes until every part has been checked.
+
+    with plan.drafting():
+        plan.bind(namespace, "rate", 0.1)  # visible until the block ends
+        plan.defer(cache.clear)            # does not run yet
+    plan.apply()                           # clears the cache, and assigns `rate`
+
+If drafting raises an exception, the caller drops the plan, and the variables have their earlier values. Other
+side effects of run(), such as an import, are not undone. A plan also collects the facts for the notices.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +23,19 @@ from reitos.autosave.corrections.revision import Revision
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable, definitions
 
-ABSENT = object()
+ABSENT = object()  # stands for a variable or value that does not exist
+
+
+class Binding(NamedTuple):
+    """A variable that was assigned while drafting."""
+
+    namespace: dict[str, Any]
+    name: str
+    earlier: object  # its value before, or ABSENT
 
 
 class EditedCall(NamedTuple):
-    """One that is running."""
+    """A running call whose arguments were edited."""
 
     old: ast.Call
     new: ast.Call
@@ -27,7 +44,10 @@ class EditedCall(NamedTuple):
 
 
 class Plan:
-    """takes_constants: edited constants above the saved place apply, because no other cell can assign them."""
+    """The pending changes of one attempt to continue, and what to report about them.
+
+    takes_constants: edited constants above the saved place apply, because no other cell can assign them.
+    """
 
     def __init__(self, takes_constants: bool = False) -> None:
         self.takes_constants = takes_constants
@@ -45,30 +65,37 @@ class Plan:
         self.edited_functions: set[int] = set()  # id() of those that get other code
         self.classes: dict[type, type] = {}  # the savepoint's class for each of a later cell
         self._actions: list[Callable[[], object]] = []
-        self._bindings: list[tuple[dict[str, Any], str, object]] = []  # with the earlier value
+        self._bindings: list[Binding] = []
 
     def defer(self, action: Callable[..., object], *arguments: object) -> None:
-        """The action must not fail."""
+        """Queues action(*arguments) for apply(). The action must not fail."""
         self._actions.append(functools.partial(action, *arguments))
 
     def revision_of(self, namespace: dict[str, Any], code: types.CodeType) -> Revision | None:
+        """Returns the first revision that covers a function with these globals and this code, or None."""
         for revision in self.revisions:
             if revision.namespace is namespace and revision.covers(code):
                 return revision
         return None
 
     def bind(self, namespace: dict[str, Any], name: str, value: object) -> None:
-        """Only within drafting(). The binding is visible to the rest of it."""
-        self._bindings.append((namespace, name, namespace.get(name, ABSENT)))
+        """Assigns a variable for the rest of drafting(), and again in apply(). Call it only while drafting."""
+        self._bindings.append(Binding(namespace, name, namespace.get(name, ABSENT)))
         namespace[name] = value
 
     def has_bound(self, namespace: dict[str, Any], name: str) -> bool:
-        """Whether the variable has another value than before drafting()."""
-        earlier = [value for bound, key, value in self._bindings if bound is namespace and key == name]
-        return bool(earlier) and earlier[0] is not namespace.get(name, ABSENT)
+        """Returns whether the variable has another value than before drafting()."""
+        for binding in self._bindings:
+            if binding.namespace is namespace and binding.name == name:
+                return binding.earlier is not namespace.get(name, ABSENT)
+        return False
 
     def run(self, statement: ast.stmt, namespace: dict[str, Any], like: types.CodeType, where: str) -> None:
-        """Runs a new or edited line, as bind() would assign. `like` has its file name and compiler flags."""
+        """Runs a new or edited statement now, and records its assignments as bind() does.
+
+        `like` supplies the file name and compiler flags, and `where` completes "line 3". Raises NotResumable if
+        the statement fails.
+        """
         before = dict(namespace)
         try:
             exec(definitions.compile_quietly(ast.Module([statement], []), like), namespace)  # noqa: S102
@@ -77,21 +104,24 @@ class Plan:
         finally:
             for name in namespace.keys() | before.keys():
                 if namespace.get(name, ABSENT) is not before.get(name, ABSENT):
-                    self._bindings.append((namespace, name, before.get(name, ABSENT)))
+                    self._bindings.append(Binding(namespace, name, before.get(name, ABSENT)))
 
     @contextlib.contextmanager
     def drafting(self) -> Iterator[None]:
-        """On leaving, the bindings are taken back until apply()."""
+        """Allows bind() and run(). On leaving, it undoes their assignments, and queues them for apply()."""
         try:
             yield
         finally:
             for namespace, name, _ in self._bindings:
                 self.defer(_assign, namespace, name, namespace.get(name, ABSENT))
             while self._bindings:
-                _assign(*self._bindings.pop())
+                binding = self._bindings.pop()
+                _assign(binding.namespace, binding.name, binding.earlier)
 
     def apply(self) -> None:
-        actions, self._actions = self._actions, []
+        """Runs the queued actions once, in order."""
+        actions = self._actions
+        self._actions = []
         for action in actions:
             action()
 

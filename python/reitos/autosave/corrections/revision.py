@@ -1,4 +1,10 @@
-"""Pairs the code objects of old functions with those of their corrected source."""
+"""Pairs the code objects of old functions with those of their corrected source.
+
+A Source lists the functions of one version of the code by qualified name, such as ("Model", "forward"). A
+Revision has an old and a new Source. It *covers* the functions that came from the old one, and finds the
+*successor* of each: the code that replaces it. Functions with the same qualified name are *namesakes*, and are
+paired in order if their number has not changed.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +13,7 @@ import contextlib
 import inspect
 import types
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
 from reitos.autosave.corrections import edits
@@ -24,7 +31,17 @@ class Ambiguous(Exception):
     """Several functions of the new source could be the successor."""
 
 
+@dataclass
+class Namesakes:
+    """The functions of the old source that have one name, and which of them is meant."""
+
+    name: Name
+    codes: list[types.CodeType]
+    meant: types.CodeType
+
+
 def _walk(code: types.CodeType, outer: Name) -> Iterator[tuple[Name, types.CodeType]]:
+    """Yields the name and code of each function in `code`, including itself. `outer` prefixes the names."""
     name = outer
     if code.co_name != "<module>" and not code.co_name.startswith("<generic parameters"):
         name = *outer, code.co_name
@@ -36,19 +53,35 @@ def _walk(code: types.CodeType, outer: Name) -> Iterator[tuple[Name, types.CodeT
 
 
 def qualified_name(code: types.CodeType) -> Name:
-    """Python 3.10 records only the last part."""
+    """Returns the parts of a function's qualified name. Python 3.10 records only the last part."""
     return tuple(part for part in getattr(code, "co_qualname", code.co_name).split(".") if part != "<locals>")
 
 
 def parameter_names(code: types.CodeType) -> tuple[str, ...]:
+    """Returns the positional and keyword-only parameters, without *args and **kwargs."""
     return code.co_varnames[:code.co_argcount + code.co_kwonlyargcount]
 
 
 def differs(old: types.CodeType, new: types.CodeType) -> bool:
-    """Apart from line numbers, and from the named functions that they define."""
-    if parameter_names(old) != parameter_names(new) or (old.co_flags ^ new.co_flags) & SIGNATURE_FLAGS:
+    """Returns whether two functions differ, apart from line numbers and their named inner functions."""
+    if parameter_names(old) != parameter_names(new):
+        return True
+    if (old.co_flags & SIGNATURE_FLAGS) != (new.co_flags & SIGNATURE_FLAGS):
         return True
     return definitions.behaviour(old, with_inner=False) != definitions.behaviour(new, with_inner=False)
+
+
+def _nearest_unedited(code: types.CodeType, candidates: list[types.CodeType]) -> types.CodeType | None:
+    """Returns the candidate nearest to the line of `code`, among those that do not differ from it.
+
+    Returns None if there are no candidates, and raises Ambiguous if all of them differ.
+    """
+    if not candidates:
+        return None
+    unedited = [new for new in candidates if not differs(code, new)]
+    if not unedited:
+        raise Ambiguous
+    return min(unedited, key=lambda new: abs(new.co_firstlineno - code.co_firstlineno))
 
 
 class Source:
@@ -62,7 +95,10 @@ class Source:
 
     @classmethod
     def of_function(cls, code: types.CodeType, outer: Name, statement: ast.AST | None = None) -> Source:
-        """statement: one that may contain it. Its file may have another signature by now."""
+        """Returns the Source of a single function, within the classes that `outer` names.
+
+        Its text is first looked for in `statement`, because its file may have another signature by now.
+        """
         if node := cls(code, statement, outer).node_of(code):
             return cls(code, node, outer)
         with contextlib.suppress(NotResumable):
@@ -70,11 +106,14 @@ class Source:
         return cls(code, None, outer)
 
     def named(self, name: str) -> list[types.CodeType]:
+        """Returns the functions whose qualified name ends with `name`."""
         return [code for path, alike in self.functions.items() if path[-1] == name for code in alike]
 
     def statement_of(self, code: types.CodeType) -> str | None:
-        """For a lambda: the form of the statement that creates it."""
-        statements = [node for node in ast.walk(self._tree) if isinstance(node, ast.stmt)] if self._tree else []
+        """Returns a dump of the statement that creates a lambda, without lambdas' bodies, or None."""
+        if self._tree is None:
+            return None
+        statements = [node for node in ast.walk(self._tree) if isinstance(node, ast.stmt)]
         for statement in statements:
             if any(isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno
                    for node in ast.walk(without_blocks(statement))):
@@ -82,16 +121,21 @@ class Source:
         return None
 
     def node_of(self, code: types.CodeType) -> Function | None:
+        """Returns the `def` or lambda with the code's name and first line, if there is exactly one."""
+        if self._tree is None:
+            return None
         found = []
-        for node in ast.walk(self._tree) if self._tree else ():
-            if isinstance(node, Function) and getattr(node, "name", "<lambda>") == code.co_name:
-                first = [*getattr(node, "decorator_list", ()), node][0]
-                if first.lineno == code.co_firstlineno:
-                    found.append(node)
+        for node in ast.walk(self._tree):
+            if not isinstance(node, Function) or getattr(node, "name", "<lambda>") != code.co_name:
+                continue
+            decorators = getattr(node, "decorator_list", [])
+            first = decorators[0] if decorators else node
+            if first.lineno == code.co_firstlineno:
+                found.append(node)
         return found[0] if len(found) == 1 else None
 
     def around(self, node: ast.AST) -> list[ast.AST]:
-        """The nodes that contain one of this source, from the innermost."""
+        """Returns the nodes that contain a node of this source, from the innermost."""
         assert self._tree is not None
         parents = {child: parent for parent in ast.walk(self._tree) for child in ast.iter_child_nodes(parent)}
         found = []
@@ -102,7 +146,7 @@ class Source:
 
 
 class Revision:
-    """Applies to the functions whose globals are `namespace`.
+    """Finds the corrected code of functions whose globals are `namespace`.
 
     With `old`, they are those of that source. Without it, they are all that came from the file `path`.
     If the sources are those of one method, `class_variables` are what its `def` can read of its class.
@@ -112,61 +156,90 @@ class Revision:
                  class_variables: dict[str, Any] | None = None) -> None:
         assert bool(path) != bool(old)
         self.class_variables = class_variables or {}
-        self.namespace, self.old, self.new, self._path = namespace, old, new, path
+        self.namespace = namespace
+        self.old = old
+        self.new = new
+        self._path = path
 
-    def _place_of(self, code: types.CodeType) -> tuple[Name, list[types.CodeType], int] | None:
-        """In the old source: its name, all functions of that name, and its index among them."""
-        assert self.old is not None
-        for name, alike in self.old.functions.items():
-            for index, known in enumerate(alike if name[-1] == code.co_name else ()):
+    def _find_old(self, code: types.CodeType) -> Namesakes | None:
+        """Finds a function in the old source. Returns None if it is not there, or that source is not known."""
+        if self.old is None:
+            return None
+        for name, codes in self.old.functions.items():
+            if name[-1] != code.co_name:
+                continue
+            for known in codes:
                 if known.co_firstlineno == code.co_firstlineno and not differs(known, code):
-                    return name, alike, index
+                    return Namesakes(name, codes, known)
         return None
 
     def covers(self, code: types.CodeType) -> bool:
+        """Returns whether the function comes from the code that this revision corrects."""
         if self.old is None:
             return code.co_filename == self._path
-        return self._place_of(code) is not None
+        return self._find_old(code) is not None
 
     def successor(self, code: types.CodeType) -> types.CodeType | None:
-        """For code that it covers. Returns None if the function was removed. Raises Ambiguous."""
-        place = self._place_of(code) if self.old else None
-        if place:
-            name, alike, index = place
-            candidates = self.new.functions.get(name, [])
-            if self.old and code.co_name == "<lambda>":  # it has no name, so its statement must be the same
-                form, known = self.old.statement_of(alike[index]), alike[index]
-                alike = [each for each in alike if self.old.statement_of(each) == form]
-                candidates = [each for each in candidates if self.new.statement_of(each) == form]
-                index = next(number for number, each in enumerate(alike) if each is known)
-            if len(candidates) == len(alike):
-                return candidates[index]
-        elif hasattr(code, "co_qualname"):
+        """Returns the new code of a covered function, or None if it was removed. Raises Ambiguous."""
+        namesakes = self._find_old(code)
+        if namesakes is None:
+            return self._successor_by_name(code)
+        assert self.old is not None
+        olds = namesakes.codes
+        candidates = self.new.functions.get(namesakes.name, [])
+        if code.co_name == "<lambda>":  # it has no name, so its statement must be the same
+            form = self.old.statement_of(namesakes.meant)
+            olds = [each for each in olds if self.old.statement_of(each) == form]
+            candidates = [each for each in candidates if self.new.statement_of(each) == form]
+        if len(candidates) != len(olds):
+            return _nearest_unedited(code, candidates)
+        index = next(number for number, each in enumerate(olds) if each is namesakes.meant)
+        return candidates[index]
+
+    def _successor_by_name(self, code: types.CodeType) -> types.CodeType | None:
+        """Returns the successor of a function whose old source is not known. Raises Ambiguous."""
+        if hasattr(code, "co_qualname"):
             candidates = self.new.functions.get(qualified_name(code), [])
         else:
             candidates = self.new.named(code.co_name)
-        unedited = [new for new in candidates if not differs(code, new)]
-        if unedited:
-            return min(unedited, key=lambda new: abs(new.co_firstlineno - code.co_firstlineno))
-        if len(candidates) > 1 or candidates and place:
-            raise Ambiguous
-        return next(iter(candidates), None)
+        if len(candidates) == 1:
+            return candidates[0]
+        return _nearest_unedited(code, candidates)
 
     def edits_only_inner_functions(self, code: types.CodeType) -> bool:
-        """For an edited function. Its own code differs if it defines a function whose default was edited."""
-        with contextlib.suppress(Ambiguous):
+        """Returns whether all edits of a function are in inner functions that it merely returns.
+
+        The outer function's own code differs too if the default of an inner function was edited.
+        """
+        try:
             successor = self.successor(code)
-            old, new = self.old and self.old.node_of(code), successor and self.new.node_of(successor)
-            if old and new and edits.only_returns_inner_functions(new):
-                return edits.without_inner_functions(old) == edits.without_inner_functions(new)
-        return False
+        except Ambiguous:
+            return False
+        if self.old is None or successor is None:
+            return False
+        old = self.old.node_of(code)
+        new = self.new.node_of(successor)
+        if old is None or new is None:
+            return False
+        if not edits.only_returns_inner_functions(new):
+            return False
+        return edits.without_inner_functions(old) == edits.without_inner_functions(new)
 
     def edited_functions(self) -> Iterator[tuple[Name, types.CodeType]]:
-        """Of the old source. A lambda counts as part of the code around it."""
-        for name, alike in self.old.functions.items() if self.old else ():
-            for code in alike if name[-1] != "<lambda>" else ():
-                with contextlib.suppress(Ambiguous):
-                    new = self.successor(code)
-                    if new is None or not differs(code, new):
-                        continue
-                yield name, code
+        """Yields the name and old code of each edited function."""
+        if self.old is None:
+            return
+        for name, codes in self.old.functions.items():
+            if name[-1] == "<lambda>":
+                continue  # it counts as part of the code around it
+            for code in codes:
+                if self._is_edited(code):
+                    yield name, code
+
+    def _is_edited(self, code: types.CodeType) -> bool:
+        """Returns whether a function's successor differs or is ambiguous. A removed function is not edited."""
+        try:
+            new = self.successor(code)
+        except Ambiguous:
+            return True
+        return new is not None and differs(code, new)

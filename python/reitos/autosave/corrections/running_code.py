@@ -1,4 +1,10 @@
-"""Corrects the top-level frames of a position: the cell, the bodies of its magics, and a script under %run."""
+"""Corrects the top-level frames of a position: the cell, the bodies of its magics, and a script under %run.
+
+A cell that starts with `%%time` has two such frames, or *levels*: the cell, which waits in the call of the
+magic, and the magic's body. Each level has a *point*, at which it stopped, and a *shape*, which shows whether
+its old text still parses as it did when it was saved. This file parses the old and new text of each level, and
+units.py moves the point from one to the other.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +16,7 @@ import linecache
 import os
 import zlib
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from reitos.autosave.cell_code import shape_of
@@ -21,6 +28,15 @@ from reitos.state.frames import NotResumable, definitions
 from reitos.state.frames.syntax import Body, Point
 
 
+@dataclass
+class ParsedScript:
+    """The saved and the present version of a running script."""
+
+    old: Unit
+    new: Unit
+    saved: SavedScript  # with the present text and checksum
+
+
 def _read(script: SavedScript) -> bytes:
     try:
         with open(script["path"], "rb") as file:
@@ -30,22 +46,30 @@ def _read(script: SavedScript) -> bytes:
 
 
 def edited_scripts(top_levels: list[SavedTopLevel]) -> list[SavedScript]:
+    """Returns the running scripts whose files have changed. Raises NotResumable if one cannot be read."""
     scripts = [level["script"] for level in top_levels if "script" in level]
     return [script for script in scripts if zlib.crc32(_read(script)) != script["sum"]]
 
 
 def _magic_body(unit: Unit, point: Point) -> str:
+    """Returns the last argument of the magic's call at `point`: a cell magic's body, or else its line."""
     call = Body(unit.tree.body).paths[point[1]][-1]
     assert isinstance(call, ast.Call)
     return str(getattr(call.args[-1], "value", ""))
 
 
 def _magic_name(unit: Unit, point: Point) -> object:
-    return getattr(getattr(Body(unit.tree.body).paths[point[1]][-1], "args", [None])[0], "value", None)
+    """Returns the name of the magic that is called at `point`, such as "time"."""
+    call = Body(unit.tree.body).paths[point[1]][-1]
+    assert isinstance(call, ast.Call)
+    return getattr(call.args[0], "value", None)
 
 
 class RunningCode:
-    """transform(tree) applies the shell's own transformers of syntax trees."""
+    """Parses and corrects top-level code. After correct(), `is_in_loop` says whether a level is in a loop.
+
+    transform(tree) applies the shell's own transformers of syntax trees.
+    """
 
     def __init__(self, shell: Any, transform: Callable[[ast.Module], ast.Module], plan: Plan) -> None:
         self._shell, self._transform, self._plan = shell, transform, plan
@@ -53,7 +77,11 @@ class RunningCode:
         self.is_in_loop = False
 
     def parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
-        """is_about_to_run: its functions get the cell's file name, under which tracebacks find their source."""
+        """Parses and compiles a cell as the shell would. Raises NotResumable for invalid code.
+
+        With `is_about_to_run`, its functions get the cell's file name, under which tracebacks find their
+        source.
+        """
         shell = self._shell
         if self._is_script:
             return Unit.parse(source, shell.user_ns["__file__"], "")
@@ -68,39 +96,52 @@ class RunningCode:
         flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT | shell.compile.flags & __future__.annotations.compiler_flag
         return Unit.parse(text, file, "", flags, self._transform)
 
-    def _parse_script(self, script: SavedScript) -> tuple[Unit, Unit, SavedScript]:
-        path, data = script["path"], _read(script)
+    def _parse_script(self, script: SavedScript) -> ParsedScript:
+        """Parses both versions of a script. Raises NotResumable if it changed and its text was not saved."""
+        path = script["path"]
+        data = _read(script)
         if zlib.crc32(data) != script["sum"] and "text" not in script:
             raise NotResumable(f"{path} has changed since the savepoint")
         linecache.checkcache(path)
         where = f" of {os.path.basename(path)}"
         new = Unit.parse(data, path, where)
         text = importlib.util.decode_source(data)
-        return (Unit.parse(script.get("text", text), path, where), new,
-                {**script, "sum": zlib.crc32(data), "text": text})
+        old = Unit.parse(script.get("text", text), path, where)
+        return ParsedScript(old, new, {**script, "sum": zlib.crc32(data), "text": text})
 
     def correct(self, top_levels: list[SavedTopLevel], old_source: str, source: str) -> list[SavedTopLevel]:
+        """Returns the levels, from the outermost, with their points in the new code. Raises NotResumable.
+
+        `old_source` and `source` are the saved and the present text of the cell.
+        """
         corrected: list[SavedTopLevel] = []
         namespace, label, where = self._shell.user_ns, "the cell", ""
         for index, level in enumerate(top_levels):
             result: SavedTopLevel = {**level}
             if "script" in level:
-                old, new, result["script"] = self._parse_script(level["script"])
+                script = self._parse_script(level["script"])
+                old = script.old
+                new = script.new
+                result["script"] = script.saved
                 namespace = level["script"]["owner"].__globals__
                 label = os.path.basename(level["script"]["path"])
                 where = f" of {label}"
             else:
-                old, new = self.parse_cell(old_source), self.parse_cell(source, index == 0)
+                old = self.parse_cell(old_source)
+                new = self.parse_cell(source, is_about_to_run=index == 0)
             if shape_of(Body(old.tree.body)) != level["shape"]:
                 raise NotResumable("its code is no longer compiled in the same way")
-            is_magic = index + 1 < len(top_levels)
-            point, is_in_loop = Correction(old, new, namespace, where, self._plan).continue_at(
-                level["point"], label, is_magic, self.is_in_loop)
-            self.is_in_loop |= is_in_loop
-            result["point"], result["shape"] = point, shape_of(Body(new.tree.body))
+            is_magic = index + 1 < len(top_levels)  # every level but the last waits for a magic
+            correction = Correction(old, new, namespace, where, self._plan)
+            place = correction.continue_at(level["point"], label, is_magic, self.is_in_loop)
+            self.is_in_loop |= place.is_in_loop
+            point = place.point
+            result["point"] = point
+            result["shape"] = shape_of(Body(new.tree.body))
             corrected.append(result)
             if is_magic:
-                old_source, source = _magic_body(old, level["point"]), _magic_body(new, point)
+                old_source = _magic_body(old, level["point"])
+                source = _magic_body(new, point)
                 runs_other = "script" in top_levels[index + 1] and old_source != source
                 if _magic_name(old, level["point"]) != _magic_name(new, point) or runs_other:
                     raise NotResumable("the line of the magic in which it was saved has changed")

@@ -2,6 +2,10 @@
 
 A generator's code cannot be replaced, and native iterators such as enumerate() may hold it. If one of the
 savepoint's has been edited, the savepoint is therefore loaded a second time, to create it from the new code.
+
+For example, the user edits batches() while `for batch in batches():` is running. After the first load,
+find_edited() finds that generator, and translate() maps its *place* (its code, its text and the point at which
+it stopped) to the new code. The caller then raises LoadAgain with that map.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ from reitos.state.objects.generators import Place
 
 
 class LoadAgain(NotResumable):
-    """Repeat the load within generators.translating(places)."""
+    """Asks the caller to repeat the load within generators.translating(places)."""
 
     def __init__(self, places: dict[Place, Place]) -> None:
         super().__init__("a generator cannot take its correction")
@@ -28,6 +32,7 @@ class LoadAgain(NotResumable):
 
 
 def _signature(code: types.CodeType) -> str | None:
+    """Returns a dump of a function's parameters and defaults, or None if its text is not known."""
     try:
         return ast.dump(frame_reader.source_of(code)[0].node.args)
     except NotResumable:
@@ -35,28 +40,47 @@ def _signature(code: types.CodeType) -> str | None:
 
 
 def _is_edited(generator: Any, plan: Plan) -> bool:
+    """Returns whether the generator is suspended, and its function's body or signature was edited."""
     frame = generator.gi_frame
     if frame is None or generator.gi_running:
         return False
     entry = reentry.entry_of(frame.f_code)
-    code = entry.copy.definition.code if entry and entry.copy else frame.f_code
+    code = frame.f_code
+    if entry and entry.copy:  # a restored generator runs a copy of its code
+        code = entry.copy.definition.code
     revision = plan.revision_of(frame.f_globals, code)
     if revision is None or code.co_name.startswith("<"):
         return False
     candidates = revision.new.named(code.co_name)
     if all(differs(code, new) for new in candidates):
         return True
+    # A code object does not have its defaults, so only the text shows an edit to one.
     signatures = {_signature(each) for each in (frame.f_code, *candidates)}
     return len(candidates) == 1 and len(signatures - {None}) == 2
 
 
 def find_edited(objects: list[Any], plan: Plan, roots: list[object]) -> list[Any]:
+    """Returns the edited generators among `objects` that can be reached from `roots`."""
     edited = [value for value in objects if type(value) is types.GeneratorType and _is_edited(value, plan)]
-    return functions.reachable(roots, edited, set()) if edited else []
+    if not edited:
+        return []
+    return functions.reachable(roots, edited, set())
+
+
+def _needs_nothing_new(old: frame_reader.SavedFunction, new: frames.CorrectedFrame) -> bool:
+    """Returns whether the corrected frame can be created from the saved variables alone."""
+    if new.saved["cells"].keys() != old["cells"].keys():
+        return False
+    if new.preamble:  # statements would have to run first
+        return False
+    return new.saved["variables"].keys() <= old["variables"].keys()
 
 
 def translate(edited: list[Any], plan: Plan) -> dict[Place, Place]:
-    """Also reports the edits to `plan`."""
+    """Returns the new place for each generator's old one, and reports the edits to `plan`.
+
+    Raises NotResumable if a generator cannot continue in its new code.
+    """
     places = {}
     for generator in edited:
         try:
@@ -69,13 +93,13 @@ def translate(edited: list[Any], plan: Plan) -> dict[Place, Place]:
         if point != generators.START:
             new = frames.CorrectedFrame(old, code, [], plan, is_called_again=False)
             point = new.saved["point"]
-            is_unchanged = (new.saved["cells"].keys() == old["cells"].keys() and not new.preamble
-                            and new.saved["variables"].keys() <= old["variables"].keys())
+            is_unchanged = _needs_nothing_new(old, new)
         else:
             was = old["function"].__code__
             is_unchanged = (code.co_cellvars, code.co_freevars) == (was.co_cellvars, was.co_freevars)
         if not is_unchanged:
             raise NotResumable(f"the generator {code.co_name}() on line {code.co_firstlineno} is suspended, "
                                "and its correction needs variables that it lacks")
-        places[old["function"].__code__, old["text"], old["point"]] = code, frames.text_of(code), point
+        old_place = (old["function"].__code__, old["text"], old["point"])
+        places[old_place] = (code, frames.text_of(code), point)
     return places

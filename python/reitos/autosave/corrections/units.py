@@ -1,9 +1,15 @@
-"""Corrects top-level code: a cell, the body of a magic, a script or a module."""
+"""Corrects top-level code: a cell, the body of a magic, a script or a module.
+
+A Unit is one version of such code, and a Correction decides which statements of the new version must run. If
+only the body of `def step()` was edited, none does, because the existing function takes the new code in place
+(functions.py). If its decorator or signature was edited, the `def` runs again.
+
+Statements run through the Plan, which undoes their assignments until the whole correction is accepted.
+"""
 
 from __future__ import annotations
 
 import ast
-import contextlib
 import types
 import warnings
 from dataclasses import dataclass
@@ -27,6 +33,7 @@ class Unit:
 
     @classmethod
     def parse(cls, text: str | bytes, file: str, where: str, flags: int = 0, transform: Any = None) -> Unit:
+        """Parses and compiles text, or raises NotResumable. transform(tree) may replace the syntax tree."""
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore")
@@ -44,23 +51,52 @@ class Unit:
         return Source(self.code, self.tree)
 
 
+@dataclass
+class NewPlace:
+    """Where running code continues in its new version."""
+
+    point: Point
+    is_in_loop: bool
+
+
+def _is_derived_from(statement: ast.stmt, variables: set[str]) -> bool:
+    """Returns whether the statement is an assignment that mentions one of the variables."""
+    if not isinstance(statement, (ast.Assign, ast.AnnAssign, ast.AugAssign)):
+        return False
+    return not variables.isdisjoint(edits.names_in([statement]))
+
+
 class Correction:
-    """From `old` to `new`, whose globals are `namespace`. `where` completes "line 3"."""
+    """Drafts in `plan` the change from `old` to `new`, whose globals are `namespace`.
+
+    `where` completes "line 3" in messages, as " of train.py" does.
+    """
 
     def __init__(self, old: Unit, new: Unit, namespace: dict[str, Any], where: str, plan: Plan) -> None:
-        self._old, self._new, self._namespace, self._where, self._plan = old, new, namespace, where, plan
+        self._old = old
+        self._new = new
+        self._namespace = namespace
+        self._where = where
+        self._plan = plan
         self._revision = Revision(namespace, old.source, new.source)
         plan.revisions.append(self._revision)
 
     def _takes_code(self, function: types.FunctionType) -> bool:
+        """Returns whether the function can take its new code in place, which needs the same closure."""
         code = function.__code__
-        with contextlib.suppress(Ambiguous):
-            new = self._revision.covers(code) and self._revision.successor(code)
-            return bool(new) and getattr(new, "co_freevars", None) == code.co_freevars
-        return False
+        if not self._revision.covers(code):
+            return False
+        try:
+            new = self._revision.successor(code)
+        except Ambiguous:
+            return False
+        return new is not None and new.co_freevars == code.co_freevars
 
     def _must_run(self, old: ast.AST | None, new: edits.Definition) -> bool:
-        """Otherwise its functions take their new code in place, and its decorators do not run again."""
+        """Returns whether a `def` or `class` statement must run again. `old` is None if it is new.
+
+        Otherwise its functions take their new code in place, and its decorators do not run again.
+        """
         if old is None or edits.outline(old) != edits.outline(new):
             return True
         if ast.dump(old) == ast.dump(new):
@@ -71,6 +107,10 @@ class Correction:
         return not all(map(self._takes_code, redefinitions.functions_in(value, new.name, self._namespace)))
 
     def _run(self, statement: ast.stmt, old_statement: ast.AST | None, is_later: bool = False) -> None:
+        """Runs a statement. If it redefines a function or class, plans to update the existing object.
+
+        `is_later` says that the variables which the definition reads may have changed too.
+        """
         name = statement.name if isinstance(statement, edits.Definition) else ""
         old = self._namespace.get(name, ABSENT)
         self._plan.run(statement, self._namespace, self._new.code, self._where)
@@ -78,10 +118,14 @@ class Correction:
             adopter = Redefinitions(self._plan, self._namespace, is_later)
             adopter.adopt(name, old, self._namespace[name], old_statement, statement)
 
-    def continue_at(self, point: Point, label: str, repeats_call: bool,
-                    is_called_again: bool) -> tuple[Point, bool]:
-        """For code that is running. Returns its new point, and whether that is in a loop."""
-        old, new = Body(self._old.tree.body), Body(self._new.tree.body)
+    def continue_at(self, point: Point, label: str, repeats_call: bool, is_called_again: bool) -> NewPlace:
+        """Corrects running code that was saved at `point`, and returns where it continues.
+
+        `label` names the code in the notice. `repeats_call` says that the point is the call of a magic, whose
+        body is corrected separately. `is_called_again` says that the code around this code is in a loop.
+        """
+        old = Body(self._old.tree.body)
+        new = Body(self._new.tree.body)
         new_point = frames.relocate(old, point, new, self._where)
         edit = FrameEdit(old, point, new, new_point, self._where, repeats_call)
         selected = edit.select(self._plan, self._namespace.__contains__, is_called_again)
@@ -89,15 +133,20 @@ class Correction:
             self._plan.changed.append(label)
         if not repeats_call:
             edit.report_call(self._plan, 0)
-        earlier: dict[ast.stmt, ast.AST | None] = dict.fromkeys(selected)
-        earlier.update((node, was) for was, node in edit.definitions() if self._must_run(was, node))
-        for statement in sorted(earlier, key=lambda node: node.lineno):
-            self._run(statement, earlier[statement])
-        return new_point, edit.new.is_in_loop
+        to_run: dict[ast.stmt, ast.AST | None] = dict.fromkeys(selected)  # each with its old statement
+        for definition in edit.definitions():
+            if self._must_run(definition.old, definition.new):
+                to_run[definition.new] = definition.old
+        for statement in sorted(to_run, key=lambda node: node.lineno):
+            self._run(statement, to_run[statement])
+        return NewPlace(new_point, edit.new.is_in_loop)
 
     def reload(self) -> None:
-        """For a module. As a new import would, edited statements run, and so do assignments that read their
-        variables. Other variables keep their state."""
+        """Corrects code that has finished, such as a module.
+
+        As in a new import, edited statements run, and so do assignments that read their variables. Other
+        variables keep their state.
+        """
         known = set(map(edits.outline, self._old.tree.body))
         definitions = {node.name: node for node in self._old.tree.body if isinstance(node, edits.Definition)}
         assigned: set[str] = set()
@@ -107,8 +156,6 @@ class Correction:
                 if self._must_run(old, statement) or not assigned.isdisjoint(edits.names_evaluated(statement)):
                     self._run(statement, old, is_later=True)
                 continue
-            is_derived = isinstance(statement, (ast.Assign, ast.AnnAssign, ast.AugAssign)) and (
-                not assigned.isdisjoint(edits.names_in([statement])))
-            if is_derived or edits.outline(statement) not in known:
+            if _is_derived_from(statement, assigned) or edits.outline(statement) not in known:
                 self._run(statement, None)
                 assigned.update(edits.bindings(statement))
