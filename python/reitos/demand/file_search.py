@@ -1,5 +1,4 @@
-"""Finds what a notebook may have written: Python's audit events name some paths, but `torch.save()` and
-`!wget` raise none, so the paths in the notebook's code and variables count too.
+"""Searches the disks for what a notebook may have written, from the places that its FileActivity gives.
 
 changed_since() finds the rest on a job's or pod's own disks, breadth-first from each mount point and temporary
 folder. It passes through a few levels of folders that the user cannot write to, as above /scratch/local/USER.
@@ -23,11 +22,9 @@ from reitos.demand.mounts import is_below
 from reitos.state.common.disk_walk import UNREADABLE, DiskWalk
 from reitos.state.common.ignored_paths import RUNTIME_FILE, SERVICE_FOLDERS, SYSTEM, TEMPORARY, is_output
 
-TEXTS_MAX, PATH_MAX = 2000, 4096
-ENTRIES_MAX, READ_ONLY_DEPTH = 20_000, 3  # below one root; the search follows each cell
-FIELD = re.compile(r"\{[^{}'\"\n]*\}|%0?\d*[ds]")  # of a format string
-FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
-USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
+MATCHES_MAX = 2000  # of all patterns together
+ENTRIES_MAX = 20_000  # below one root; the search follows each cell
+READ_ONLY_DEPTH = 3
 
 
 def temporary_folders() -> set[str]:
@@ -38,27 +35,10 @@ def is_temporary(path: str) -> bool:
     return any(is_below(path, folder) for folder in temporary_folders())
 
 
-def patterns_in(source: str) -> list[str]:
-    """For glob(). A field of a format string becomes a wildcard."""
-    source = FIELD.sub("*", os.path.expandvars(source))
-    found = events.paths_in(source)
-    if USES_TEMPORARY_FOLDER.search(source):
-        found += [os.path.join(folder, name) for name in FILE_NAME.findall(source)
-                  for folder in {tempfile.gettempdir(), "/tmp"}]
-    # `/tmp/*` would match the files of other programs. Its folder is searched if it is the notebook's own.
-    return [pattern.partition("/*")[0] or os.sep for pattern in found[:TEXTS_MAX]]
-
-
-def paths_among(values: Iterable[object]) -> list[str]:
-    texts = (str(value) for value in values if type(value) in (str, pathlib.PosixPath))
-    paths = [text for text in texts if text[:1] == "/" and len(text) < PATH_MAX and text.isprintable()]
-    return paths[:TEXTS_MAX]
-
-
 def existing(paths: Iterable[str], patterns: Iterable[str], is_wanted: Callable[[str], bool]) -> set[str]:
-    """Resolved, and without the folders in which unrelated programs write."""
+    """Returns the resolved paths that exist, without the folders in which unrelated programs write."""
     matches = (match for pattern in filter(is_wanted, patterns) for match in glob.iglob(pattern))
-    named = {*filter(is_wanted, paths), *itertools.islice(matches, TEXTS_MAX)}
+    named = {*filter(is_wanted, paths), *itertools.islice(matches, MATCHES_MAX)}
     found = {events.resolved(path, follows) for path in filter(os.path.exists, named)
              for follows in (False, True)}
     found -= {*temporary_folders(), os.path.realpath(os.path.expanduser("~"))}
@@ -89,7 +69,7 @@ def walk(top: str, is_named: bool, is_wanted: Callable[[str], bool],
 
 
 def is_of_another_job(folder: str) -> bool:
-    """A daemon's data folder, or /scratch/job-12 beside this job's /scratch/job-13."""
+    """Returns whether it is a daemon's data folder, or like /scratch/job-12 beside our /scratch/job-13."""
     parent, name = os.path.split(folder)
     if job := os.environ.get("SLURM_JOB_ID"):
         own = re.sub(rf"(?<!\d)\d{{{len(job)}}}(?!\d)", job, name, count=1)

@@ -13,16 +13,15 @@ cell, at or below a path that the notebook refers to. Other changes travel too, 
 
 from __future__ import annotations
 
-import collections
 import contextlib
 import json
 import os
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
-from reitos.autosave.files import file_clock
+from reitos.autosave.files import file_clock, named_files
+from reitos.autosave.files.activity import FileActivity, Files, Periods
 from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
 from reitos.demand.file_transfer import FileTransfer
@@ -31,16 +30,13 @@ from reitos.state.common import messages
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import abridged
-from reitos.state.saving.effects import Watch, effects_of
+from reitos.state.saving.effects import Watch
 
-BYTES_MAX, FILES_MAX = 1 << 30, 10_000
+BYTES_MAX = 1 << 30
+FILES_MAX = 10_000
 TOO_LARGE = "over the limit of 1 GiB in 10,000 files"
 SERVER = "server"  # its node's name
 SCANNED_MAX = 50_000  # of one folder
-FILE_CLOCK_NS = 20_000_000  # the resolution of time stamps
-CELLS_MAX = 1000
-
-Files = dict[str, os.stat_result]
 
 
 def _describe(problems: dict[str, str]) -> str:
@@ -52,29 +48,37 @@ def _size(files: Files) -> int:
 
 
 class LocalFiles:
-    """For the main thread. `folder` and `settings` are the cluster's, and `data` is this node's folder."""
+    """Packs and unpacks the files of one kernel, on the main thread.
+
+    `folder` and `settings` are the cluster's, and `data` is this node's folder.
+    """
 
     def __init__(self, folder: str, settings: dict[str, Any], data: str, in_job: bool, shell: Any, watch: Watch,
                  notices: Notices) -> None:
-        self._data, self._in_job = os.path.realpath(data), in_job
-        self._shell, self._watch, self._notices = shell, watch, notices
+        self._data = os.path.realpath(data)
+        self._in_job = in_job
+        self._shell = shell
+        self._watch = watch
+        self._notices = notices
+        assert watch.files is not None
+        self._activity: FileActivity = watch.files.activity
         self._mounts = Mounts(folder, [settings.get("root", folder), os.getcwd()])
         self._owns_disk = settings.get("private_disks", False)  # as a pod does
         self._host = f"{os.uname().nodename}:{data}"
         self._folder = Path(folder, "files", os.environ["REITOS_KERNEL_ID"])
         self._transfer = FileTransfer(str(self._folder), self._host, not in_job)
-        self._since_ns = self._scanned_ns = time.time_ns() - FILE_CLOCK_NS
+        self._since_ns = file_clock.now()
+        self._scanned_ns = self._since_ns  # when the last search for unnamed files started
         self._places: set[str] = set()  # files and folders to search
         self._unnamed: set[str] = set()  # likewise, but possibly another program's
         self._patterns: dict[str, list[str]] = {}  # by the source of a cell
         self._reported = ""
         self._unread: set[str] = set()  # folders that are too large to search
         self._has_named_unread = False
-        self._cell_start_ns: int | None = None  # None between cells
-        self._cell_times: collections.deque[range] = collections.deque(maxlen=CELLS_MAX)  # in ns
+        self._cell_times = Periods()
 
     def unpack(self) -> None:
-        """Raises OSError or ValueError if the manifest is unusable."""
+        """Puts the packed files in place. Raises OSError or ValueError if the manifest is unusable."""
         transfer = self._transfer
         transfer.load()
         self._unpack(transfer)
@@ -99,7 +103,7 @@ class LocalFiles:
         return not failures
 
     def _unpack_for_stopped_kernels(self) -> None:
-        """A kernel that was stopped in a job has no next process."""
+        """Unpacks the files of kernels that were stopped in a job, and so have no next process."""
         others = [path.parent for path in self._folder.parent.glob("*/manifest.json")
                   if path.parent != self._folder and not path.parent.suffix]
         if not others or (response := request(self._data, "GET", "api/kernels")).status != 200:
@@ -113,17 +117,15 @@ class LocalFiles:
                 shutil.rmtree(claimed)
 
     def on_cell_start(self, info: object = None) -> None:
-        if self._cell_start_ns is None:  # cells can nest
-            self._cell_start_ns = file_clock.now()
+        if not self._cell_times.is_open:  # cells can nest
+            self._cell_times.open(file_clock.now())
 
     def on_cell_end(self, result: object = None) -> None:
-        if self._cell_start_ns is not None:
-            self._cell_times.appendleft(range(self._cell_start_ns, time.time_ns()))
-            self._cell_start_ns = None
+        self._cell_times.close()
         if self._in_job:
             self.pack_and_report()
         else:
-            self._add_named(file_search.existing(self._written(), (), self._is_wanted))
+            self._add_named(file_search.existing(self._activity.written_paths(), (), self._is_wanted))
 
     def pack_and_report(self) -> None:
         problem = self._pack()
@@ -136,7 +138,7 @@ class LocalFiles:
             self._notices.show(message("job-files-not-searched", folders=folders), True)
 
     def before_exit(self) -> list[str]:
-        """Between cells. Returns reasons to stay."""
+        """Packs the files between cells. Returns reasons to stay."""
         problem = self._pack()
         if not problem or not self._in_job:
             return []
@@ -146,30 +148,24 @@ class LocalFiles:
         is_safe = self._mounts.server_sees if self._in_job else self._mounts.is_shared
         return not is_safe(path) and not is_below(path, self._data)
 
-    def _written(self) -> list[str]:
-        return list(effects_of(dict(self._watch.notes)).get("files", ()))
-
     def _add_named(self, paths: set[str]) -> None:
         self._places |= paths
         self._transfer.named |= paths
 
     def _is_own(self, path: str) -> bool:
-        """Whether the last change at `path`, which may be its removal, counts as the kernel's."""
+        """Returns whether the last change at `path`, which may be its removal, counts as the kernel's."""
         upwards = [path, *map(str, Path(path).parents)]
         if not self._owns_disk and self._transfer.named.isdisjoint(upwards):
             return False
         changed_ns = os.lstat(next(filter(os.path.lexists, upwards))).st_ctime_ns
-        if self._cell_start_ns is not None and changed_ns >= self._cell_start_ns:
-            return True
-        return any(changed_ns in times for times in self._cell_times)
+        return self._cell_times.contain(changed_ns)
 
     def _find_places(self) -> list[str]:
-        namespace = dict(self._shell.user_ns)
+        """Updates the files and folders to search, and returns the outermost ones."""
         sources = [*self._shell.history_manager.input_hist_raw, getattr(self._watch.info, "raw_cell", "")]
         for source in set(sources) - self._patterns.keys():
-            self._patterns[source] = file_search.patterns_in(source)
-        values = (value for name, value in namespace.items() if not str(name).startswith("_"))
-        paths = [os.readlink("/proc/self/cwd"), *self._written(), *file_search.paths_among(values)]
+            self._patterns[source] = named_files.patterns_in(source)
+        paths = [os.readlink("/proc/self/cwd"), *self._activity.places(self._shell.user_ns)]
         self._places = set(filter(os.path.lexists, self._places))
         self._transfer.named &= {*self._places, *self._transfer.entries}
         self._add_named(file_search.existing(paths, set().union(*self._patterns.values()), self._is_wanted))
@@ -178,15 +174,18 @@ class LocalFiles:
         return file_search.outermost(self._places | self._unnamed)
 
     def _find_unnamed(self) -> set[str]:
-        """What has appeared since the last call, as after `!cd /tmp && wget URL`."""
+        """Returns what has appeared since the last call, as after `!cd /tmp && wget URL`."""
         home = os.path.realpath(os.path.expanduser("~"))
         roots = *file_search.temporary_folders(), *self._mounts.points(), home
-        known, now_ns = self._places | self._unnamed, time.time_ns()
+        known = self._places | self._unnamed
+        now_ns = file_clock.now()
         changed, unread = file_search.changed_since(self._scanned_ns, roots, known, self._is_wanted)
         self._unread |= unread
         found = file_search.existing(changed, (), self._is_wanted) - known
-        self._scanned_ns = now_ns - FILE_CLOCK_NS
-        return found and found - self._of_other_kernels()
+        self._scanned_ns = now_ns
+        if not found:
+            return set()
+        return found - self._of_other_kernels()
 
     def _of_other_kernels(self) -> set[str]:
         paths: set[str] = set()
@@ -200,17 +199,22 @@ class LocalFiles:
         return paths
 
     def _search(self, place: str) -> Files:
-        """On the server, an earlier kernel may have downloaded what this one found in place."""
-        takes_old = not self._in_job and file_search.is_temporary(place) or place in self._transfer.left
+        """Returns the files at or below `place` that should travel."""
+        takes_old = place in self._transfer.left
+        if not self._in_job and file_search.is_temporary(place):
+            takes_old = True  # an earlier kernel may have downloaded what this one found in place
         found, is_complete = file_search.walk(place, place in self._places, self._is_wanted, SCANNED_MAX)
         user = os.geteuid()
         if not is_complete and os.access(place, os.W_OK):
             self._unread.add(place)
-        return {path: status for path, status in found.items() if status.st_uid == user
-                and (takes_old or status.st_ctime_ns >= self._since_ns or path in self._transfer.entries)}
+        owned = {path: status for path, status in found.items() if status.st_uid == user}
+        if takes_old:
+            return owned
+        return {path: status for path, status in owned.items()
+                if status.st_ctime_ns >= self._since_ns or path in self._transfer.entries}
 
     def _pack(self) -> str:
-        """Returns a description of what stays."""
+        """Packs what fits, and returns a description of what stays."""
         try:
             chosen, left = self._choose({place: self._search(place) for place in self._find_places()})
             if not self._owns_disk:  # named once: the data of the user's other jobs must not keep this one
@@ -225,9 +229,13 @@ class LocalFiles:
 
     @staticmethod
     def _choose(places: dict[str, Files]) -> tuple[Files, list[str]]:
-        """The smallest first. Part of a data set would be worse than none."""
+        """Returns the files that fit the limit, and the places that do not.
+
+        The smallest places come first. Each is taken whole, because part of a data set is worse than none.
+        """
         chosen: Files = {}
-        left, total = [], 0
+        left = []
+        total = 0
         for place, files in sorted(places.items(), key=lambda item: _size(item[1])):
             if total + _size(files) > BYTES_MAX or len(chosen) + len(files) > FILES_MAX:
                 left.append(place)

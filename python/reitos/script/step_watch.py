@@ -1,14 +1,15 @@
 """Records, inside a step's run, the facts that step_files.py judges, and tells the job how the step has ended.
 
+A step gets the evidence of autosave/files/activity.py through a hook of its own, because it needs every input
+in the state in which it was opened, and needs the facts on disk before a crash.
+
 The audit hook runs in any thread and in forked workers, so each fact is one append. If recording fails, the
 record is deleted, and the step is not skipped. The program never sees the error.
 """
 
 from __future__ import annotations
 
-import ast
 import contextlib
-import glob
 import json
 import os
 import re
@@ -18,6 +19,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from reitos.autosave.files import named_files
 from reitos.patching import Patch
 from reitos.script import report, step_files
 from reitos.script.job import FILES, PLACEMENT, Attempt, forget
@@ -46,41 +48,41 @@ from reitos.script.step_files import (
     WORD,
     WRITTEN,
 )
-from reitos.state.common import ignored_paths, native_writes
+from reitos.state.common import audit_events, ignored_paths, native_writes
+from reitos.state.common.audit_events import Use
 
-WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 LONG_S = 5  # a shorter step without a savepoint is a helper
 # Libraries start these to describe the machine or the checkout.
 PROBES = re.compile(r"git|uname|file|ldconfig|lscpu|nproc|hostname|which|nvidia-smi|nvcc|rocm-smi|fc-list"
                     r"|lsb_release|gcc|g\+\+|cc|c\+\+|ld|objdump|wandb-core|date|echo|sleep|true")
-CHANGES = {"os.remove": 1, "os.rmdir": 1, "os.mkdir": 1, "os.truncate": 1, "os.rename": 2, "os.link": 2,
-           "os.symlink": 2}  # the number of arguments that are paths
-EVENTS = {"open", "os.listdir", "os.scandir", "sqlite3.connect", "subprocess.Popen", "os.system",
-          "os.posix_spawn", "os.exec", "builtins.input", "exec", *CHANGES}
+EVENTS = {*audit_events.EVENTS, "builtins.input", "exec"}
+FACT_OF_USE = {
+    Use.READ: READ,
+    Use.WRITE: WRITTEN,
+    Use.APPEND: APPENDED,
+    Use.LIST: LISTED,
+    Use.CONNECT: MENTIONED,  # an input, unless it turns out to have changed
+}
+IMPORT_SEARCHERS = "importlib", "pkg_resources", "pkgutil"  # they list the folders of sys.path
 
 AUDIT = Patch("sys.addaudithook",
               "Records the files that a step of a command uses, to tell if it can be skipped.")
 
 
-def _strings(source: str) -> Iterator[str]:
-    """The start of an f-string comes as a pattern."""
-    for node in ast.walk(ast.parse(source)):
-        if isinstance(node, ast.Constant) and isinstance(node.value, str):
-            yield node.value
-        if isinstance(node, ast.JoinedStr):
-            parts = [str(part.value) if isinstance(part, ast.Constant) else "*" for part in node.values]
-            if parts and parts[0] != "*":
-                yield "".join(parts)
-
-
 class StepWatch:
-    """Create it before the savepoint is loaded, which changes files."""
+    """Records one process of a step. Create it before the savepoint is loaded, which changes files."""
 
     def __init__(self, step: Step, script: Script, run: Run) -> None:
-        self._step, self._script, self._run, self._attempt = step, script, run, Attempt(step.attempt)
-        self._started, self._started_ns, self._folder = time.monotonic(), time.time_ns(), os.getcwd()
-        self._seen: set[tuple[str, str]] = set()
-        self._states, self._thread = step_files.States(), threading.local()
+        self._step = step
+        self._script = script
+        self._run = run
+        self._attempt = Attempt(step.attempt)
+        self._started = time.monotonic()
+        self._started_ns = time.time_ns()
+        self._folder = os.getcwd()
+        self._seen: set[tuple[str, str]] = set()  # the kind and subject of each recorded fact
+        self._states = step_files.States()
+        self._thread = threading.local()
         self._is_recording = not step.is_alone
         self._data = self._attempt.settings["data"] + os.sep
         run.set_attempt_start(step_files.find_death_ns(step.path) or self._attempt.started_ns)
@@ -90,7 +92,7 @@ class StepWatch:
             self._rewritten = next((rewrite.name for rewrite in rewrites), "")
 
     def start(self) -> None:
-        """Call it just before the script's code runs."""
+        """Starts recording. Call it just before the script's code runs."""
         self._run.ended.subscribe(self._on_end)
         self._run.is_setup = self._is_setup
         if self._run.has_continued and self._step.number == 0:
@@ -114,6 +116,7 @@ class StepWatch:
 
     @contextlib.contextmanager
     def _recording(self) -> Iterator[None]:
+        """Hides our own use of files from the hook, and turns any error into an obstacle to skipping."""
         self._thread.is_busy = True
         try:
             yield
@@ -131,7 +134,7 @@ class StepWatch:
                 os.unlink(self._step.path + FILES)
 
     def _append(self, kind: str, subject: str, state: object) -> None:
-        """Keeps no descriptor open, which the program could close or count."""
+        """Writes one fact. Keeps no descriptor open, which the program could close or count."""
         fd = os.open(self._step.path + FILES, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         try:
             os.write(fd, json.dumps([kind, subject, state]).encode() + b"\n")
@@ -139,6 +142,7 @@ class StepWatch:
             os.close(fd)
 
     def _note(self, kind: str, subject: str, state: object = None) -> None:
+        """Records a fact once, with the present state of its subject if its kind has one."""
         if (kind, subject) in self._seen:
             return
         self._seen.add((kind, subject))
@@ -203,7 +207,7 @@ class StepWatch:
             self._note_event(event, arguments, module)
 
     def _on_code(self, path: str) -> None:
-        """A sweep may rewrite a module, which an import need not open."""
+        """Records a module of the user's as it runs. A sweep may rewrite it, and an import need not open it."""
         if path.endswith(".py") and not path.startswith(NOT_OWN_CODE) and "-packages/" not in path:
             with self._recording():
                 self._note_path(CODE, path)
@@ -214,32 +218,32 @@ class StepWatch:
                 self._note_path(WRITTEN, path)
 
     def _note_event(self, event: str, arguments: tuple[Any, ...], module: str) -> None:
-        if event == "open" and arguments[2] & os.O_APPEND:
-            self._note_path(APPENDED, arguments[0])
-        elif event == "open":
-            self._note_path(WRITTEN if arguments[2] & WRITING else READ, arguments[0])
-        elif event in CHANGES:
-            for path in arguments[:CHANGES[event]]:
-                self._note_path(WRITTEN, path)
-        elif event in ("os.listdir", "os.scandir"):
-            if not module.startswith(("importlib", "pkg_resources", "pkgutil")):  # they search sys.path
-                self._note_path(LISTED, "." if arguments[0] is None else arguments[0])
-        elif event == "sqlite3.connect":
-            self._note_path(MENTIONED, arguments[0])  # it may be written too
-        elif event == "builtins.input":
+        """Records an audit event that code in `module` has raised."""
+        if event == "builtins.input":
             self._note(OBSTACLE, "it reads its standard input")
-        else:
-            words = os.fsdecode(arguments[0]).split() or [""]
-            program = os.path.basename(words[0])
-            if not PROBES.fullmatch(program) or event == "os.system" and len(words) > 1:
-                self._note(OBSTACLE, f"it starts {program}, whose files are not known")
+            return
+        for use, path in audit_events.uses_of(event, arguments):
+            if use is Use.LIST and module.startswith(IMPORT_SEARCHERS):
+                continue
+            if use is Use.START:
+                self._note_program(os.fsdecode(path), uses_shell=event == "os.system")
+            else:
+                self._note_path(FACT_OF_USE[use], path)
+
+    def _note_program(self, command: str, uses_shell: bool) -> None:
+        """Records that the step cannot be skipped, unless the program is known to be harmless."""
+        words = command.split() or [""]
+        program = os.path.basename(words[0])
+        may_do_more = uses_shell and len(words) > 1  # as in `echo done > log`
+        if may_do_more or not PROBES.fullmatch(program):
+            self._note(OBSTACLE, f"it starts {program}, whose files are not known")
 
     def _note_source(self, source: str) -> None:
-        for text in set(_strings(source)):
+        for text in set(named_files.strings_in(source)):
             self._note_word(text)
 
     def _note_word(self, text: str) -> None:
-        """It may name an environment variable or a path."""
+        """Records the environment variable or the path that a text may name."""
         if VARIABLE_NAME.fullmatch(text) and not PLACEMENT.fullmatch(text):
             self._note(VARIABLE, text, step_files.hash_variable(text))
             self._note_mention(os.environ.get(text, ""))
@@ -247,17 +251,17 @@ class StepWatch:
             self._note_mention(text)
 
     def _note_mention(self, text: str) -> None:
-        """Native code may read the file, or anything in the folder."""
-        if not 0 < len(text) < 1024 or "\0" in text or "\n" in text:
+        """Records the file that a text names, or all files in that folder, as inputs of native code."""
+        mention = named_files.Mention.of(text, self._folder)
+        if mention is None:
             return
-        path = os.path.normpath(os.path.join(self._folder, os.path.expanduser(text)))
-        is_pattern = "*" in text and bool(text.partition("*")[0].strip("./"))
-        if is_pattern and self._is_data_folder(os.path.dirname(path)):
-            self._note(HOLDS, os.path.dirname(path))
-        for found in glob.glob(path) if is_pattern else [path]:
+        parent = os.path.dirname(mention.path)
+        if mention.is_pattern and self._is_data_folder(parent):
+            self._note(HOLDS, parent)
+        for found in mention.expand():
             if os.path.isfile(found):
                 self._note_path(MENTIONED, found)
-                if not is_pattern:
+                if not mention.is_pattern:
                     self._note_path(NAMED, found)
             elif ignored_paths.is_cached_data(found):
                 self._note(CACHE, found)
@@ -276,7 +280,7 @@ class StepWatch:
         return ignored_paths.is_followed(path) and not self._folder.startswith(path + os.sep)
 
     def _note_code(self, path: str) -> None:
-        """At the end, because the code may have been corrected before the step continued."""
+        """Records a source file at the step's end, since it may have been corrected after a savepoint."""
         self._note(READ, os.path.abspath(path))
         if os.stat(path).st_mtime_ns > self._started_ns:
             self._note(OBSTACLE, f"{step_files.shown(path)} was edited while it ran")

@@ -64,8 +64,8 @@ def test_write_in_the_first_tick_of_a_cell_is_seen(nb):
 def is_missed(path):
     recorder = FileRecorder(get_ipython(), '/data')
     __import__('time').sleep(0.002)
-    recorder.begin(); os.mknod(path); recorder.end()
-    return os.path.abspath(path) not in recorder.record([path], [], []).get('written', [])
+    recorder.begin({}); os.mknod(path); recorder.end()
+    return os.path.abspath(path) not in recorder.record([path]).get('written', [])
 print(sum(is_missed(f'early{number}') for number in range(50)))""")
     assert missed == "0"
 
@@ -75,9 +75,9 @@ def test_files_of_the_cell_just_before_are_not_counted(nb):
     counted = nb.text("""from reitos.autosave.files.cell_record import FileRecorder
 recorder = FileRecorder(get_ipython(), '/data')
 def written_by_next(path):
-    recorder.begin(); native(path, 'w', b'row'); os.mkdir(path + '.d'); recorder.end()
-    recorder.begin(); native('/dev/null', 'w', b'row'); recorder.end()
-    return recorder.record([path], [os.path.abspath(path + '.d')], []).get('written', [])
+    recorder.begin({}); native(path, 'w', b'row'); os.mkdir(path + '.d'); recorder.end()
+    recorder.begin({('os.mkdir', path + '.d'): None}); native('/dev/null', 'w', b'row'); recorder.end()
+    return recorder.record([path]).get('written', [])
 print([path for number in range(20) for path in written_by_next(f'late{number}')])""")
     assert counted == "[]"
 

@@ -19,6 +19,9 @@ import urllib.parse
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from reitos.autosave.files import named_files
+from reitos.state.common import audit_events
+
 INSTALLED = re.compile(r"/(site|dist)-packages/")
 LIBRARY_CODE = re.compile(f"^{re.escape(os.path.dirname(os.__file__))}/|{INSTALLED.pattern}")
 EXITS = {"kill", "_exit", "abort", "raise_signal"}
@@ -28,8 +31,7 @@ LINES_TO_EXIT = 4
 WRITE, NAME, REMOVE, RENAME, CONNECT, PROGRAM, LIST = \
     "write", "name", "remove", "rename", "connect", "program", "list"
 ALL_BYTES = 1 << 62
-PROGRAM_EVENTS = {"subprocess.Popen": 1, "os.posix_spawn": 1, "os.system": 0, "os.fork": None,
-                  "os.forkpty": None}  # event -> index of the command
+PROGRAM_EVENTS = {event: audit_events.EVENTS[event].command_index for event in audit_events.STARTING}
 
 
 class Change(NamedTuple):
@@ -98,7 +100,7 @@ def _program_changes(command: Any) -> list[Change]:
     """One for the working directory, and one for each argument that may name a place outside it."""
     words = command if isinstance(command, (list, tuple)) else [command or ""]
     text = " ".join(os.fsdecode(word) for word in words[len(words) > 1:] if isinstance(word, (str, bytes)))
-    return [Change(PROGRAM, path) for path in (os.getcwd(), *paths_in(text))]
+    return [Change(PROGRAM, path) for path in (os.getcwd(), *named_files.paths_in(text))]
 
 
 def removed_by_program(event: str, args: tuple[Any, ...]) -> Iterator[str]:
@@ -129,12 +131,6 @@ def _files_below(path: str) -> Iterator[str]:
         return
     for folder, _, names in os.walk(path):
         yield from (os.path.join(folder, name) for name in names)
-
-
-def paths_in(text: str) -> list[str]:
-    """Absolute forms of the words that start like a path outside the working directory."""
-    words = re.findall(r"""(?:^|(?<=[\s'"=>]))(?:~|\.\.)?/[^\s'"{};|&<>\0]+""", text)
-    return [os.path.abspath(os.path.expanduser(word)) for word in words]
 
 
 def changes_of(event: str, args: tuple[Any, ...]) -> list[Change]:

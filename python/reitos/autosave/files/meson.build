@@ -1,5 +1,6 @@
 autosave_files = files(
   '__init__.py',
+  'activity.py',
   'aside.py',
   'cell_record.py',
   'databases.py',

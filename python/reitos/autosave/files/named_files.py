@@ -1,17 +1,29 @@
-"""Estimates which files a cell gave to native code, from the strings in its code and variables.
+"""Guesses which paths a program gave to native code or other programs, from its strings.
+
+`torch.save()` and `!wget` raise no audit event for their files, so the paths that code mentions stand in.
+
+| The caller has                   | Function             | Result                                      |
+| Any text, such as a command      | paths_in()           | Paths outside the working directory         |
+| A cell, which need not be Python | patterns_in()        | The same, with wildcards for format fields  |
+| Python source                    | strings_in()         | All its strings, for Mention.of()           |
+| A namespace                      | paths_in_variables() | The absolute paths that its variables hold  |
+| Code objects and values          | find()               | Existing files, also from parts of a path   |
 
 No code of the notebook runs, and the work is bounded. A path that a library derives by itself is missed.
 """
 
 from __future__ import annotations
 
+import ast
+import glob
 import itertools
 import os
 import pathlib
 import re
+import tempfile
 import types
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from reitos.state.common.reflection import class_name, is_a, python_class
 from reitos.state.objects.attributes import instance_dict
@@ -22,11 +34,82 @@ TEXTS_MAX = 100
 FOLDERS_MAX = 4
 LISTED_MAX = 1000  # entries of a folder
 LENGTH_MAX = 1000  # characters
+MENTION_LENGTH_MAX = 1023
+PATH_MAX = 4096
+GUESSES_MAX = 2000  # from one cell or namespace
+OUTSIDE_PATH = re.compile(r"""(?:^|(?<=[\s'"=>]))(?:~|\.\.)?/[^\s'"{};|&<>\0]+""")
+FIELD = re.compile(r"\{[^{}'\"\n]*\}|%0?\d*[ds]")  # of a format string
+FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
+USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
 FILE_ENDING = re.compile(r"[\w-]*(\.[A-Za-z]\w{0,11})+$")  # also of f"model_{n}.onnx" and "*.nc"
 EMBEDDED = re.compile(r"""['"]([^'"\n]+\.\w+)['"]|^\w+:(?:///)?(?!//)([^?\s]+)""")  # in SQL or a file's URL
 
 
+def paths_in(text: str) -> list[str]:
+    """Returns the absolute forms of the words that start like a path outside the working directory."""
+    return [os.path.abspath(os.path.expanduser(word)) for word in OUTSIDE_PATH.findall(text)]
+
+
+def patterns_in(source: str) -> list[str]:
+    """Returns patterns for glob() that match what a cell names outside the working directory."""
+    source = FIELD.sub("*", os.path.expandvars(source))
+    found = paths_in(source)
+    if USES_TEMPORARY_FOLDER.search(source):
+        for name in FILE_NAME.findall(source):
+            found += [os.path.join(folder, name) for folder in {tempfile.gettempdir(), "/tmp"}]
+    # `/tmp/*` would match the files of other programs. Its folder is searched if it is the notebook's own.
+    return [pattern.partition("/*")[0] or os.sep for pattern in found[:GUESSES_MAX]]
+
+
+def paths_in_variables(namespace: dict[str, Any]) -> list[str]:
+    """Returns the values of the public variables that are absolute paths."""
+    paths = []
+    for name, value in dict(namespace).items():  # another thread may assign a variable
+        if str(name).startswith("_") or type(value) not in (str, pathlib.PosixPath):
+            continue
+        text = str(value)
+        if text.startswith("/") and len(text) < PATH_MAX and text.isprintable():
+            paths.append(text)
+    return paths[:GUESSES_MAX]
+
+
+def strings_in(source: str) -> Iterator[str]:
+    """Yields the string constants of Python code, and a pattern for each f-string that starts with text."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str):
+            yield node.value
+        if isinstance(node, ast.JoinedStr):
+            parts = [str(part.value) if isinstance(part, ast.Constant) else "*" for part in node.values]
+            if parts and parts[0] != "*":
+                yield "".join(parts)
+
+
+class Mention(NamedTuple):
+    """A whole string, taken as a path or a pattern."""
+
+    path: str
+    is_pattern: bool
+
+    @classmethod
+    def of(cls, text: str, folder: str) -> Mention | None:
+        """Returns what the text names from within `folder`, or None if the text cannot be a path."""
+        if not 0 < len(text) <= MENTION_LENGTH_MAX:
+            return None
+        if "\0" in text or "\n" in text:
+            return None
+        path = os.path.normpath(os.path.join(folder, os.path.expanduser(text)))
+        start, wildcard, _ = text.partition("*")
+        return cls(path, is_pattern=bool(wildcard and start.strip("./")))  # "./*" would match everything
+
+    def expand(self) -> list[str]:
+        """Returns the matches of a pattern, or else the path, whether or not it exists."""
+        if self.is_pattern:
+            return glob.glob(self.path)
+        return [self.path]
+
+
 def _children(v: Any) -> Iterable[object]:
+    """Returns the parts of a value that may hold a path of the user's."""
     if type(v) is types.CodeType:
         return v.co_consts
     if type(v) is types.FunctionType:
@@ -45,6 +128,7 @@ def _children(v: Any) -> Iterable[object]:
 
 
 def _texts(roots: Iterable[object]) -> Iterator[str]:
+    """Yields the strings that the roots reach, nearest first, and the paths that those strings refer to."""
     queue = list(roots)
     for v in itertools.islice(queue, VISITS_MAX):
         if type(v) is pathlib.PosixPath:

@@ -1,5 +1,6 @@
 state_files = files(
   '__init__.py',
+  'audit_events.py',
   'catalogue.py',
   'context_variables.py',
   'continue_options.py',
