@@ -15,19 +15,21 @@ import os
 import re
 import stat
 import sys
-import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from reitos.autosave.files.activity import Files, Periods
 from reitos.carry.path_rules import PathRules, is_mapped_data
 from reitos.demand import file_search
-from reitos.demand.local_files import CELLS_MAX, FILES_MAX, SCANNED_MAX, Files
+from reitos.demand.local_files import FILES_MAX, SCANNED_MAX
 from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS
 
 PLACE_ENTRIES_MAX = 2 * FILES_MAX  # that are searched below one place
 PLACES_MAX = 2000
 SMALL_BYTES = 16 << 20
-MANY_ENTRIES, DATA_ENTRY_BYTES = 50, 4 << 20  # a folder of more and smaller entries is a data set
+# A folder of more and smaller entries than these is a data set.
+MANY_ENTRIES = 50
+DATA_ENTRY_BYTES = 4 << 20
 NOT_SEARCHED = "too many files to search"
 FOLDER_MARKS = *OUR_FOLDER_MARKS, "conda-meta"
 SHARED_MAPPING = re.compile(rb"^(\w+)-(\w+) rw.s [^/\n]*(/.*)", re.MULTILINE)
@@ -43,7 +45,7 @@ def _mapped_data() -> set[str]:
 
 
 def _flush_mappings(paths: set[str]) -> None:
-    """Only the first write to a mapped page since it was flushed changes the file's times."""
+    """Flushes the mappings of these files, since only the first write after a flush changes a file's times."""
     with open("/proc/self/maps", "rb") as maps:
         mappings = SHARED_MAPPING.findall(maps.read())
     for start, end, path in mappings:
@@ -53,29 +55,18 @@ def _flush_mappings(paths: set[str]) -> None:
 
 
 class Search:
-    """`known`: the paths that count, whether or not they fit."""
+    """Finds the run's files. `known` has the paths that count, whether or not they fit."""
 
     def __init__(self, rules: PathRules) -> None:
         self._rules = rules
         self.known: set[str] = set()
         self.unread: set[str] = set()  # places that are too large to search
         self._places: dict[str, None] = {}  # the most recent last
-        self._cell_times: collections.deque[range] = collections.deque(maxlen=CELLS_MAX)  # in ns
-        self._cell_start_ns: int | None = None
-        self._is_due = False
-
-    def on_cell_start(self, time_ns: int) -> None:
-        self._cell_start_ns = time_ns
-
-    def on_cell_end(self, may_have_written: bool) -> None:
-        if self._cell_start_ns is not None and may_have_written:
-            self._cell_times.appendleft(range(self._cell_start_ns, time.time_ns()))
-            self._is_due = True
-        self._cell_start_ns = None
+        self.cell_times = Periods()  # of the running cell, and those that may have written since the last run()
 
     @property
     def is_due(self) -> bool:
-        return self._is_due or self._cell_start_ns is not None
+        return self.cell_times.is_open or self.cell_times.has_closed()
 
     def add_places(self, paths: Iterable[str], patterns: Iterable[str] = ()) -> None:
         for path in file_search.existing(paths, patterns, lambda path: not self._rules.is_shared(path)):
@@ -86,9 +77,7 @@ class Search:
     def _is_from_cell(self, status: os.stat_result) -> bool:
         if status.st_uid != os.geteuid():
             return False
-        if self._cell_start_ns is not None and status.st_ctime_ns >= self._cell_start_ns:
-            return True
-        return any(status.st_ctime_ns in times for times in self._cell_times)
+        return self.cell_times.contain(status.st_ctime_ns)
 
     def _may_enter(self, folder: str) -> bool:
         if not self._rules.is_carried(folder):
@@ -103,8 +92,11 @@ class Search:
         return self._rules.may_travel(path) or self._rules.is_credential(path)  # the second is named
 
     def run(self, folders: set[str], writing: set[str]) -> None:
-        """`folders`: the working directories, which are not themselves the run's. `writing`: open files."""
-        self._is_due, self.unread = False, set()
+        """Adds to `known` what the cells have changed, and the open files in `writing`.
+
+        `folders` are the working directories, which are searched but are not themselves the run's.
+        """
+        self.unread = set()
         searched: set[str] = set()
         entries_left = SCANNED_MAX
         for place in *sorted(folders), *sorted(self._places.keys() - folders):
@@ -120,10 +112,10 @@ class Search:
             self.known.update(path for path in found.keys() - self.known - folders
                               if self._is_wanted(path, found[path]))
         self.known.update(path for path in _mapped_data() | writing if self._rules.is_carried(path))
-        self._cell_times.clear()
+        self.cell_times.forget_closed()
 
     def survey(self) -> Files:
-        """The known paths as they are now."""
+        """Returns the status of each known path, and forgets those that are gone."""
         files: Files = {}
         if self.known:
             _flush_mappings(self.known)
@@ -147,13 +139,14 @@ class _Group:
         self.size = sum(status.st_size for status in self.files.values() if stat.S_ISREG(status.st_mode))
 
     def rank(self) -> tuple[bool, int, str]:
-        """Small ones first, and then the newest, such as the last checkpoint."""
+        """Returns a sort key: small groups first, and then the newest, such as the last checkpoint."""
         if self.size < SMALL_BYTES:
             return False, self.size, self.path
         return True, -max(status.st_mtime_ns for status in self.files.values()), self.path
 
     def split(self) -> list[_Group]:
-        prefix, parts = os.path.join(self.path, ""), collections.defaultdict[str, Files](dict)
+        prefix = os.path.join(self.path, "")
+        parts = collections.defaultdict[str, Files](dict)
         for path, status in self.files.items():
             if path != self.path:
                 parts[prefix + path.removeprefix(prefix).partition(os.sep)[0]][path] = status
@@ -168,7 +161,8 @@ class Choice:
 
     def __init__(self, files: Files, first: set[str], folders: set[str], bytes_max: int) -> None:
         self.chosen: Files = {}
-        self._bytes_free, self._folders = bytes_max, folders
+        self._bytes_free = bytes_max
+        self._folders = folders
         for group in sorted((_Group(path, {path: files[path]}) for path in first & files.keys()),
                             key=_Group.rank):
             self._take(group)
@@ -183,13 +177,15 @@ class Choice:
         return True
 
     def _place(self, group: _Group) -> Iterator[str]:
+        """Takes as much of the group as fits, and yields the paths of the rest."""
         if self._take(group):
             return
         parts = group.split()
         if parts and group.path in group.files:  # the run expects its output folder
             self._take(_Group(group.path, {group.path: group.files[group.path]}))
         is_data_set = len(parts) > MANY_ENTRIES and group.size < len(parts) * DATA_ENTRY_BYTES
-        if not parts or is_data_set and group.path not in self._folders:  # a part would be worse than none
+        is_indivisible = is_data_set and group.path not in self._folders  # a part would be worse than none
+        if not parts or is_indivisible:
             yield group.path
             return
         for part in parts:
