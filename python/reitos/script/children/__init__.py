@@ -1,1 +1,1 @@
-"""Ranks that a script or a cell starts itself; see docs/internals/children.md."""
+"""Ranks that a script or a cell starts itself, and the runs of all children; see docs/internals/children.md."""
