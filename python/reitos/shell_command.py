@@ -34,7 +34,8 @@ from reitos.autosave.call_stack import NOT_AT_BOUNDARY
 from reitos.autosave.running_cell import RunningCell
 from reitos.ipython_api import UsageError
 from reitos.patching import Patch
-from reitos.script import cell_runs, command_line, in_cell, job
+from reitos.script import command_line, in_cell, job
+from reitos.script.children import runs
 from reitos.script.command_line import Plan
 from reitos.script.job import Attempt
 from reitos.state.common.messages import message
@@ -105,10 +106,10 @@ def run(cell: RunningCell, timer: Any, call: types.FrameType, line: str, plainly
     return Command(cell, timer, call, Repeat(plan.title, line, "", ""), False).run(plainly)
 
 
-def sweep(cell: RunningCell, needed: cell_runs.Keys) -> None:
+def sweep(cell: RunningCell, needed: runs.Keys) -> None:
     """After a cell. Releases the runs of commands to which no savepoint leads any more."""
     try:
-        cell_runs.sweep(cell.files.data, cell.files.lineage, needed)
+        runs.sweep(cell.files.data, cell.files.lineage, needed)
     except (OSError, subprocess.SubprocessError, Refusal, Closed):
         cell.notices.log_error("cannot release the savepoints of a cell's commands")
 
@@ -158,18 +159,18 @@ class Command:
         """Returns the line to run."""
         cell, repeat = self._cell, self._repeat
         if self._is_continued and cell.files.is_mirrored:
-            cell_runs.recreate_folder(cell, repeat.folder, repeat.token)
-        is_ours = self._is_continued and cell_runs.token_of(repeat.folder) == repeat.token
+            runs.recreate_folder(cell, repeat.folder, repeat.token)
+        is_ours = self._is_continued and runs.token_of(repeat.folder) == repeat.token
         if not is_ours:
-            repeat.folder = cell_runs.new_folder(cell)
-            repeat.token = cell_runs.token_of(repeat.folder)
-        stack.enter_context(cell_runs.in_use(repeat.folder))
+            repeat.folder = runs.new_folder(cell)
+            repeat.token = runs.token_of(repeat.folder)
+        stack.enter_context(runs.in_use(repeat.folder))
         line, plan = repeat.line, self._plan
         ended_ns, repeat.ended_ns = repeat.ended_ns, 0
         if self._is_continued:
-            if cell_runs.end_leftovers(repeat.folder):
+            if runs.end_leftovers(repeat.folder):
                 ended_ns = 0
-            if cell_runs.run_files(repeat.folder):
+            if runs.run_files(repeat.folder):
                 line = plan.continuation
                 if plan.logs:
                     cell.notices.show(message("command-output-repeated", files=", ".join(plan.logs)), True)
@@ -181,7 +182,7 @@ class Command:
         settings = {"logs": "\n".join(plan.logs), "ended_ns": str(ended_ns)}
         if hooked != line:  # the hook then removes its entry, as from any value that it has extended
             settings["pythonpath"] = HOOK
-        self._attempt = cell_runs.begin_attempt(repeat.folder, cell.files.data, **settings)
+        self._attempt = runs.begin_attempt(repeat.folder, cell.files.data, **settings)
         self._attempt.is_first("unsupported")  # an old Python prints nothing
         python_path = ":".join(filter(None, [HOOK, os.environ.get("PYTHONPATH")]))
         _starting[threading.get_ident()] = {"PYTHONPATH": python_path, job.VARIABLE: self._attempt.path,
@@ -248,9 +249,9 @@ class Command:
             names = {member.name for member in running}
             outermost = [member for member in running if member.launcher not in names]
             with self._cell.awaiting_children():
-                cell_runs.signal_and_wait(outermost, signal.SIGTERM, STOP_S)
+                runs.signal_and_wait(outermost, signal.SIGTERM, STOP_S)
             has_saved = self._has_savepoint or in_cell.read_savepoint(attempt)
-            if has_saved and cell_runs.run_files(attempt.folder):
+            if has_saved and runs.run_files(attempt.folder):
                 self._save(self._repeat)
 
         if attempt := self._attempt:
@@ -264,14 +265,14 @@ class Command:
         has_saved = self._has_savepoint or bool(in_cell.read_savepoint(attempt))
         # os._exit(0) leaves a run file too.
         has_succeeded = code == 0 and self._plan.has_own_code and not self._has_stopped_early
-        if has_saved and cell_runs.run_files(folder) and not has_succeeded:
+        if has_saved and runs.run_files(folder) and not has_succeeded:
             self._save(replace(self._repeat, ended_ns=time.time_ns()))
             if self._has_savepoint:
                 cell.on_unfinished_child()
                 return
         elif has_saved:
             self._save(replace(self._repeat, ended_ns=time.time_ns(), exit_code=code))
-        if cell_runs.run_files(folder):
-            cell_runs.release(folder, cell.files.data)
+        if runs.run_files(folder):
+            runs.release(folder, cell.files.data)
         else:
             shutil.rmtree(folder)

@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.state.common import mark
+from reitos.state.common import audit_events, mark
 from reitos.state.common.ignored_paths import is_output
 from reitos.state.common.restored import abridged
 from reitos.state.daemon.channel import Closed
@@ -98,7 +98,7 @@ class ConfigurationFiles:
             self._examined.update([(event, opened), (effects.READ, path)])  # the checksum reads it too
             if not _is_configuration(path):
                 continue
-            if event in effects.FILES:
+            if event in audit_events.CHANGING:
                 self._checksums[path] = None
             elif event == effects.READ and not self._is_written(path):
                 if (checksum := _checksum(path)) is not None:

@@ -16,7 +16,7 @@ from typing import Any
 from reitos.autosave.going_back import Ask
 from reitos.carry.origin import Origin
 from reitos.carry.service import Carrier
-from reitos.script import cell_runs, job, report, run_file
+from reitos.script import job, report, run_file
 from reitos.script.children import runs
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
@@ -31,7 +31,7 @@ def masked(arguments: list[str]) -> list[str]:
 
 def _owner(file: RunFile) -> str:
     """Of a program that a cell started. A cell that runs again has a new one, and starts over."""
-    return cell_runs.token_of(os.path.dirname(file.path)) if ".resume.d/" in file.path else ""
+    return runs.token_of(os.path.dirname(file.path)) if ".resume.d/" in file.path else ""
 
 
 def describe(file: RunFile, carrier: Carrier) -> dict[str, str]:

@@ -707,7 +707,7 @@ class WrittenFiles:
         values = [str(value) for name, value in list(self._namespace.items())
                   if type(value) in (str, pathlib.PosixPath) and not name.startswith("_")]
         texts = [self._source, *(value for value in values if len(value) < PATH_MAX)]
-        return [path for text in texts for path in events.paths_in(text)][:RECENT_MAX]
+        return [path for text in texts for path in named_files.paths_in(text)][:RECENT_MAX]
 
     def _paths_in_settings(self) -> list[str]:
         """Returns the files and folders that objects such as `args` or `config` name."""

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos.carry.manifest import FOLDER, Manifest
-from reitos.carry.service import NOT_FETCHED, read_manifest
+from reitos.carry.variables import NOT_FETCHED, read_manifest
 from reitos.script import Refused
 from reitos.script.results.inputs import LOG, Inputs, InputWatch
 from reitos.script.results.label import Label, find_latest

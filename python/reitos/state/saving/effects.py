@@ -11,13 +11,13 @@ import builtins
 import contextlib
 import functools
 import os
-import re
 import tempfile
 import types
 
 from reitos import _state
 from reitos.analysis.names import HISTORY_NAME, codes, may_read_namespace, own_accesses
 from reitos.analysis.source import compiled
+from reitos.state.common import audit_events
 from reitos.state.common.names import KERNEL_NAMES
 from reitos.state.common.reflection import DICT, MAIN_MODULES, MRO, class_name, find, is_a
 from reitos.state.process import setting_changes
@@ -26,9 +26,7 @@ SOURCE_MAX = 100_000  # characters of a cell whose names are looked for
 LIST_MAX = 1000
 TEXT_MAX = 500
 ANYTHING = "*"        # in `reads`: the cell may have looked at any name
-FILES = {"open", "os.mkdir", "os.remove", "os.rename", "os.rmdir", "os.truncate", "sqlite3.connect"}
-READ = "read"         # a note on a file that was opened for reading
-NO_FILE = re.compile(r"/dev/|/proc/|/sys/|:memory:|$")
+READ = audit_events.READ_NOTE
 
 
 class Walk:
@@ -139,16 +137,12 @@ def address(value):
 def effects_of(notes, data=""):
     """{files, programs, network} of what the audit hook has noted; only those that there are. Paths that start
     with `data` are left out: savepoints write their undo logs there while the cell runs."""
-    found = {"files": {}, "programs": {}, "network": {}}
+    found = {"files": dict.fromkeys(audit_events.changed_paths(notes, data)), "programs": {}, "network": {}}
     for event, what in notes:
-        if event == READ:
+        if event == READ or event in audit_events.CHANGING:
             continue
         try:
-            if event in FILES:
-                is_ours = data and text(what).startswith(data)
-                if not is_ours and not NO_FILE.match(text(what)):
-                    found["files"][os.path.abspath(text(what))] = None
-            elif event == "socket.connect":
+            if event == "socket.connect":
                 found["network"][address(what)] = None
             elif what is None:
                 found["programs"]["a copy of this process"] = None
@@ -178,7 +172,7 @@ class Watch:
         self.info, self.notes = info, {}
         self.active, self.settings = True, setting_changes.capture()
         if self.files:
-            self.files.begin()
+            self.files.begin(self.notes)
         _state.effects(self.notes)
 
     def restored(self, name, value):
@@ -204,13 +198,12 @@ class Watch:
         source = self.transformed(self.info.raw_cell)
         return compiled(source) if len(source) <= SOURCE_MAX else None
 
-    def file_fields(self, code, names, written):
+    def file_fields(self, code, names):
         """The field `files`. Without it, as after an error, the cell counts as having written anything."""
         if self.files and not self.active:
             with contextlib.suppress(Exception):
-                read = [os.path.abspath(text(what)) for event, what in self.notes if event == READ]
                 values = map(self.shell.user_ns.get, listed(names))
-                return {"files": self.files.record([code, *values], written, read)}
+                return {"files": self.files.record([code, *values])}
         return {}
 
     def fields(self, ambient=None):
@@ -224,6 +217,6 @@ class Watch:
             optional = {"effects": done, "settings": setting_changes.changes_since(self.settings, ambient),
                         "cell_id": text(str(getattr(self.info, "cell_id", None) or ""))}
             optional = {name: value for name, value in optional.items() if value}
-            optional.update(self.file_fields(code, reads | writes, done.get("files", [])))
+            optional.update(self.file_fields(code, reads | writes))
             return {"reads": listed(reads), "writes": listed(writes), **optional}
         return {}
