@@ -70,10 +70,6 @@ from reitos.tables import table
 
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
 
-# A cell of nothing else changes nothing that a version would hold.
-ONLY = re.compile(
-    r"\s*%reitos[ \t]+(?!exclude|include|on\b|open|keep|forget|restore|recompute\b.*--yes)[^\n]*\s*")
-
 MAGIC = Patch("IPython's line magics", "Adds %reitos.")
 
 
@@ -192,7 +188,7 @@ class Commands:
         unfinished = k.status_file.unfinished.describe()
         for line in [unfinished] if unfinished else k.autosave.savepoints.status():
             print(f"  {line}")
-        for why in () if k.is_guest else k.idle.reasons():
+        for why in () if k.host.is_guest else k.idle.reasons():
             print(f"  The kernel cannot sleep: {why}")
         restored = k.recovery.restored
         if restored is not None:
@@ -577,7 +573,7 @@ def held():
 
 
 def register(shell, keeper, why="", data="", commands=None):
-    """Makes %reitos known to a shell. `keeper`: reitos.kernel.kernel.Keeper, or None and the reason.
+    """Makes %reitos known to a shell. `keeper`: reitos.kernel.kernel.KernelKeeper, or None and the reason.
     `data`: the data folder. `commands`: of a subclass of Commands."""
     commands = commands or Commands(keeper, why, data)
 

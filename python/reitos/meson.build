@@ -9,7 +9,6 @@ package_files += files('adapters.py', 'import_hooks.py', 'random_generators.py',
 package_files += files('resource_reports.py', 'tables.py', 'ipython_api.py')
 package_files += files('__main__.py', 'daemon_client.py', 'jupyter_server.py', 'loader.py', 'programs.py')
 package_files += files('loading.py', 'other_patches.py', 'patching.py')
-package_files += files('shell_command.py')
 foreach f : package_files
   fs.copyfile(f)
 endforeach

@@ -7,12 +7,12 @@ import dis
 import sys
 import types
 from collections.abc import Callable
-from typing import Any
 
 from reitos.autosave import NotResumable, call_stack
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode
 from reitos.autosave.watcher import Offsets, Watcher
+from reitos.state.common.host import Host
 from reitos.state.frames.code_map import loop_spans
 from reitos.state.frames.syntax import Point
 
@@ -36,11 +36,11 @@ class Boundaries:
     top-level statement.
     """
 
-    def __init__(self, code: CellCode, shell: Any, on_boundary: Callable[[list[Level]], None],
+    def __init__(self, code: CellCode, host: Host, on_boundary: Callable[[list[Level]], None],
                  guarded: Callable[[Callable[[], object]], None],
                  on_statement: Callable[[], None] = lambda: None) -> None:
         self._on_statement = on_statement
-        self._code, self._shell, self._on_boundary, self._guarded = code, shell, on_boundary, guarded
+        self._code, self._host, self._on_boundary, self._guarded = code, host, on_boundary, guarded
         self._watcher = Watcher(self._on_frame, lambda frame: guarded(lambda: self._on_offset(frame)))
         self._avoided: set[Site] = set()
         self._called: set[types.CodeType] = set()  # since watch()
@@ -65,7 +65,7 @@ class Boundaries:
         callers: list[Level] = []
         ready_at = 0.0
         try:
-            for level in call_stack.descend(innermost, self._code, self._shell):
+            for level in call_stack.descend(innermost, self._code, self._host):
                 known = self._watcher.get(level.frame)
                 if known is not None:
                     ready_at = known.ready_at
@@ -92,7 +92,7 @@ class Boundaries:
 
     def _on_offset(self, frame: types.FrameType) -> None:
         try:
-            levels = list(call_stack.descend(frame, self._code, self._shell))
+            levels = list(call_stack.descend(frame, self._code, self._host))
         except NotResumable:  # a caller has changed since the frame was added
             self.skip(frame)
             return

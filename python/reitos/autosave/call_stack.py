@@ -17,6 +17,7 @@ from typing import Any
 from reitos.autosave import NotResumable, lightning_display
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.state.common import generated_code
+from reitos.state.common.host import Host
 from reitos.state.frames import comprehensions, frame_reader
 from reitos.state.frames.code_map import CodeMap, loop_spans
 from reitos.state.frames.definitions import Definition
@@ -138,7 +139,7 @@ def frames_of_cell(innermost: types.FrameType | None, code: CellCode) -> list[ty
     return []
 
 
-def descend(innermost: types.FrameType, code: CellCode, shell: Any) -> Iterator[Level]:
+def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[Level]:
     """Yields the levels from the cell inwards. Raises NotResumable at the first that cannot be re-entered."""
     frame_reader.require_supported_interpreter()
     caller: Level | None = None
@@ -151,7 +152,7 @@ def descend(innermost: types.FrameType, code: CellCode, shell: Any) -> Iterator[
             continue
         is_calling = caller is not None and caller.call() is not None
         if caller is None or (
-                is_calling and not caller.definition and is_transparent_magic(caller.path[-1], shell)):
+                is_calling and not caller.definition and is_transparent_magic(caller.path[-1], host)):
             if code.body_of(frame.f_code) is None:
                 continue  # the magic's own code
             caller = Level(frame, code.map_of(frame.f_code), None)
@@ -164,10 +165,10 @@ def descend(innermost: types.FrameType, code: CellCode, shell: Any) -> Iterator[
         yield caller
 
 
-def levels_above(call: types.FrameType, code: CellCode, shell: Any) -> list[Level]:
+def levels_above(call: types.FrameType, code: CellCode, host: Host) -> list[Level]:
     """Those that lead to a call which is to be replaced as a whole. Raises NotResumable."""
     assert call.f_back is not None
-    levels = list(descend(call.f_back, code, shell))
+    levels = list(descend(call.f_back, code, host))
     if not levels or call.f_back not in (levels[-1].frame, levels[-1].comprehension):
         raise NotResumable("its command was started by a magic or a coroutine; give it a `!` line of its own")
     if levels[-1].call() is None or not levels[-1].stack().calls_directly(call):

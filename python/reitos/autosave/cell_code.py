@@ -7,11 +7,9 @@ import re
 import types
 import weakref
 import zlib
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
-from reitos.patching import Patch
+from reitos.state.common.host import Host
 from reitos.state.frames import definitions
 from reitos.state.frames.code_map import CodeMap
 from reitos.state.frames.syntax import Body
@@ -19,21 +17,8 @@ from reitos.state.frames.syntax import Body
 TRANSPARENT_MAGICS = "time", "capture"  # they run their body once, in the notebook's namespace
 RUNS_SCRIPT = re.compile(r"""\s*(-[ineG]+\s+)*([^-\s"']\S*\.py|"[^"]*\.py"|'[^']*\.py')(\s|$)""")  # %run, once
 
-COMPILER = Patch("The class of shell.compile", "Maps a cell's compiled code to its statements.")
 
-
-def observe_compiler(compiler: Any, on_compiled: Callable[[ast.AST, types.CodeType], types.CodeType]) -> None:
-    """IPython runs the code that on_compiled() returns."""
-    base = type(compiler)
-
-    def compile_tree(this: object, tree: ast.AST, *args: object, **options: object) -> types.CodeType:
-        return on_compiled(tree, base.__call__(this, tree, *args, **options))
-
-    COMPILER.replace(compiler, "__class__", type(base.__name__, (base,), {}))
-    COMPILER.replace(type(compiler), "__call__", compile_tree)
-
-
-def is_transparent_magic(call: ast.AST, shell: Any) -> bool:
+def is_transparent_magic(call: ast.AST, host: Host) -> bool:
     if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Attribute) or not call.args:
         return False
     name = getattr(call.args[0], "value", None)
@@ -42,8 +27,7 @@ def is_transparent_magic(call: ast.AST, shell: Any) -> bool:
     runs_script = name == "run" and RUNS_SCRIPT.match(str(getattr(call.args[-1], "value", "")))
     if name not in TRANSPARENT_MAGICS and not runs_script:
         return False
-    magic = shell.find_magic(name, call.func.attr.split("_")[1])
-    return str(getattr(magic, "__module__", "")).startswith("IPython.")
+    return host.is_builtin_magic(str(name), call.func.attr.split("_")[1])
 
 
 def shape_of(body: Body) -> int:

@@ -36,7 +36,7 @@ LOCALS_WIDTH = 200  # characters that list the variables of one function
 def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
                       opens: bool = False) -> tuple[Any, list[str]]:
     """Returns the saved description of the running cell, if any, and what the user should know."""
-    namespace = checkout.shell.user_ns
+    namespace = checkout.host.namespace
     checkout.changes.load_all()
     present, continues = dict(namespace), not autosave.obstacle and not opens
     with continue_options.preserved():
@@ -76,7 +76,7 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple
         running, notes = restore_variables(checkout, autosave, head)
         inexact = autosave.inexact
         if not inexact and "frames" in running and not autosave.where.startswith(BEFORE_LINE):
-            inexact = Needs(running["frames"], checkout.shell.user_ns, found, []).find_inexact()
+            inexact = Needs(running["frames"], checkout.host.namespace, found, []).find_inexact()
     if inexact and not autosave.accepts_inexact:
         raise NotResumable(f"{inexact}. {ACCEPT}")
     if inexact:
@@ -108,11 +108,11 @@ def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -
         has_locals = bool((running or {}).get("frames", {}).get("functions"))
         del running  # its tensors must not take the GPU memory of the notebook's
         later.merge(None)
-    checkout.shell.user_ns.update(later.redefined)
+    checkout.host.namespace.update(later.redefined)
     if later.has_steps:
         checkout.changes.forget()
         checkout.saver.savepoint(0)
-    return later.notes + notes + placement.after_checkout(checkout.shell), has_locals
+    return later.notes + notes + placement.after_checkout(checkout.host), has_locals
 
 
 def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> list[str]:
@@ -121,7 +121,7 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
     with _merging(checkout, later):
         running, notes = _restore_stopped(checkout, autosave, later.head)
         later.merge((running or {}).get("frames"))
-    checkout.shell.user_ns.update(later.redefined)
+    checkout.host.namespace.update(later.redefined)
     lines: list[str] = [message("savepoint-opened", count=autosave.count, savepoint=autosave.describe())]
     if autosave.obstacle and not autosave.inexact:
         lines = [message("savepoint-opened-to-read", count=autosave.count, savepoint=autosave.describe(),
@@ -134,13 +134,13 @@ def open_savepoint(checkout: Checkout, autosave: Autosave, command: Command) -> 
                                             for local, value in vars(holder).items()})
     if autosave.is_earlier:
         lines += GoingBack(checkout.saver.ask, autosave.version).on_opened(key_of(autosave.name))
-    return lines + later.notes + notes + placement.after_checkout(checkout.shell)
+    return lines + later.notes + notes + placement.after_checkout(checkout.host)
 
 
 @contextlib.contextmanager
 def _undone_on_failure(checkout: Checkout) -> Iterator[Callable[[], None]]:
     """Yields a function that frees the saved variables. A failure then loads them from their version."""
-    namespace = checkout.shell.user_ns
+    namespace = checkout.host.namespace
     checkout.changes.load_all()
     version, present = checkout.settled(), dict(namespace)
     names, unsaved = set(present), checkout.changes.unsaved_names()
@@ -198,13 +198,13 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             raise NotResumable(f"its position ({running['where']}) is not that of its variables")
         has_waited = "frames" in running and waits_for_command(running["frames"])
         notes += file_guard.require_outputs(cell, running.get("written"), has_waited)
-        downtime = Downtime(checkout.shell, cell.source, autosave.count, running.get("clocks"))
+        downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])
         later.merge(running.get("frames"))
         if displaced.waiting():
             free_saved()
-            if placement.after_checkout(checkout.shell):
+            if placement.after_checkout(checkout.host):
                 raise NotResumable("its tensors do not fit on the GPU; free some GPU memory and try again")
         if "frames" in running:
             cell.resumption = corrections.resume(running["frames"], later.redefined)

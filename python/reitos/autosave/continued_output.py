@@ -9,8 +9,8 @@ from typing import Any
 from reitos.autosave import displays, progress
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.transcript import Transcript, display_id_of
-from reitos.patching import Patch
 from reitos.state.common import losses
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notice, Notices
 
@@ -18,21 +18,18 @@ AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
 VISIBLE_LINES = 8  # an edit or a change that has no effect must not be folded away
 
-DISPLAYS = Patch("The display publisher's hooks",
-                 "In a continued cell, an update creates a display that the cell lacks.")
-
 
 class ContinuedOutput:
     """For one run, on the main thread. A script has no transcript."""
 
-    def __init__(self, publisher: Any, notices: Notices, transcript: Transcript | None,
+    def __init__(self, host: Host, notices: Notices, transcript: Transcript | None,
                  metadata: dict[str, Any]) -> None:
-        self._publisher, self._notices = publisher, notices
+        self._notices = notices
         self._transcript, self._metadata = transcript, metadata
         self._updates = displays.FirstUpdates()
         self._report: dict[str, Any] | None = None  # of an automatic continuation
         self._clears = 0  # when that was shown
-        DISPLAYS.install(publisher.register_hook, self._updates)
+        self._stop_filtering = host.filter_displays(self._updates)
 
     def _is_in_place(self, autosave: Autosave) -> bool:
         """A command in another cell leaves the earlier output where it is, and so does a move to a job."""
@@ -77,7 +74,7 @@ class ContinuedOutput:
         self._transcript.publish("display_data", self._report)
 
     def end(self) -> None:
-        self._publisher.unregister_hook(self._updates)
+        self._stop_filtering()
         with displays.guarded(self._notices):
             for bar in displays.take_final_bars():
                 if self._transcript:

@@ -15,6 +15,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.obstacles import Inexact
 from reitos.autosave.transcript import Transcript
 from reitos.state.common import native_files
+from reitos.state.common.host import Host
 from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.objects import open_files, temporary_folders
@@ -227,9 +228,9 @@ class AutosaveRecord(Savepoint):
 
     autosave = True
 
-    def __init__(self, execution: Execution, shell: Any, where: str,
+    def __init__(self, execution: Execution, host: Host, where: str,
                  find_obstacle: Callable[[], str | None]) -> None:
-        super().__init__(execution.source, execution.began, execution.count, shell)
+        super().__init__(execution.source, execution.began, execution.count, host)
         self._execution, self._where, self._find_obstacle = execution, where, find_obstacle
         self.resumable = False
         self._progress = execution.describe_progress()

@@ -47,7 +47,7 @@ def require_outputs(cell: RunningCell, written: dict[str, Any] | None, has_waite
     if continue_options.KEEP_FILES in options:
         return []
     # The shim records when a kernel has died. For a script, only its last heartbeat is known.
-    knows_end = not hasattr(cell.shell, "is_script")
+    knows_end = not cell.host.is_script
     has_started_ranks = files.ranks is not None and gather is evidence.alone
     trusts_times = knows_end or has_waited or has_started_ranks
     assert open_files.reopening is not None

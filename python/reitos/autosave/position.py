@@ -93,10 +93,16 @@ def _stacks(position: Position) -> list[list[Any]]:
     return [top["stack"] for top in position["top_levels"]] + [call["stack"] for call in position["functions"]]
 
 
+class RepeatedCommand:
+    """The base of the object that stands for a `!command` on a saved stack."""
+
+    ended_ns: int  # 0 while the command runs
+
+
 def waits_for_command(position: Position) -> bool:
     """Whether it was saved while a `!command` ran. No other code has run since, or it would be saved again."""
     stack = _stacks(position)[-1]
-    return any(type(value).__module__ == "reitos.shell_command" and not value.ended_ns for value in stack)
+    return any(issubclass(type(value), RepeatedCommand) and not value.ended_ns for value in stack)
 
 
 def _require_not_excluded(level: Level) -> None:

@@ -1,9 +1,8 @@
-"""Connects autosave to a kernel: follows its cells, keeps time, and handles `%reitos continue`."""
+"""Connects autosave to a host: follows its cells, keeps time, and handles `%reitos continue`."""
 
 from __future__ import annotations
 
 import ast
-import asyncio
 import contextlib
 import dataclasses
 import functools
@@ -16,7 +15,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from reitos import resource_requests
-from reitos.autosave import NotResumable, batch, before_pause, cell_code, command, continuation, file_guard
+from reitos.autosave import NotResumable, batch, before_pause, command, continuation, file_guard
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
@@ -32,10 +31,10 @@ from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints, describe_failure
 from reitos.autosave.transcript import Transcript
 from reitos.ipython_api import UsageError
-from reitos.patching import Patch
 from reitos.state.common import continue_options
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible
+from reitos.state.common.host import CellInfo, CompilationHooks, Host, RunCommand
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -60,11 +59,7 @@ MAY_START_PYTHON = re.compile(r"python|\.py\b|torchrun|accelerate")
 
 _active: RunningCell | None = None
 installed: Autosaver | None = None  # in a kernel
-
-TREES = Patch("shell.transform_ast", "Keeps a cell's syntax tree, and replaces it when the cell continues.")
-COMMANDS = Patch("ipykernel.zmqshell.system", "Lets the Python programs of a `!command` take savepoints.")
-RENAMED_CODE = Patch("shell._update_code_co_name",
-                     "Follows a cell's code to the renamed copy that IPython 7.34 runs, to find its loops.")
+child_programs: ChildPrograms | None = None  # set by the host
 
 
 def note_renamed_code(copy: types.CodeType, code: types.CodeType) -> None:
@@ -103,25 +98,35 @@ class Observer(Protocol):
     def on_cell_end(self) -> None: ...
 
 
-class Autosaver:
-    """Runs on the main thread, except for its timer, which uses ipykernel's output thread."""
+class ChildPrograms(Protocol):
+    """Gives savepoints to the programs that a cell starts."""
 
-    def __init__(self, app: Any, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
+    def run_command(self, cell: RunningCell, call: types.FrameType, line: str, plainly: RunCommand) -> int:
+        """Runs a `!command`, and returns its exit code. `call` is the frame of the shell's system()."""
+
+    def sweep(self, cell: RunningCell, savepoints: Savepoints) -> None:
+        """Releases the runs of programs to which no savepoint leads any more."""
+
+
+class Autosaver:
+    """Runs on the main thread, except for the callbacks of the host's timer."""
+
+    def __init__(self, host: Host, link: Link, queue: SaveQueue,
                  changes: Changes, cells: CellTracker, notices: Notices, saver: Saver, recovery: Recovery,
                  checkout: Checkout, notebook: NotebookCells) -> None:
-        self._app, self._shell, self._loop = app, shell, loop
+        self._host = host
+        self._loop = host.loop
         self._link, self._queue, self._changes = link, queue, changes
         self._cells, self._notices, self._saver = cells, notices, saver
         self._recovery, self._checkout, self._notebook = recovery, checkout, notebook
-        self._publisher = shell.display_pub
         self._constants = Constants()
         self._requested_interval = os.environ.pop("REITOS_STATE_AUTOSAVE", "")
         self.interval = 0.0  # seconds; 0: no autosaves
-        files = WrittenFiles(link.path, app.iopub_thread, notices, shell.user_ns)
-        self._file_recorder = cells.watch.files = FileRecorder(shell, files.data)
+        files = WrittenFiles(link.path, host.timer, notices, host.namespace)
+        self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
         cells.watch.data = os.path.join(files.data, "")
         self.savepoints = Savepoints(link, cells, saver, files)
-        self.info: Any = None  # IPython's, of the running cell
+        self.info: CellInfo | None = None  # of the running cell
         self._armed: Autosave | None = None  # the next cell continues from it
         self._command = Command()  # the request for that
         self._is_in_other_cell = False  # that request's cell has only the command
@@ -132,9 +137,11 @@ class Autosaver:
         self.observer: Observer | None = None
         self._polls_for_pause = False
         self.run_plainly: Callable[[str], int] = os.system  # IPython's own, after install()
-        if hasattr(shell, "safe_execfile"):  # before a restore binds it into the runner of %matplotlib
-            RunMagic(shell, lambda: _active is not None and runs_on(self._loop), self._next_script,
-                     self._transform, self._on_compiled)
+
+    def follow_run_magic(self) -> None:
+        """Lets scripts under %run take savepoints. Call it before a restore binds %matplotlib's runner."""
+        RunMagic(self._host.ipython, lambda: _active is not None and runs_on(self._loop), self._next_script,
+                 self._transform, self._on_compiled)
 
     @property
     def running(self) -> RunningCell | None:
@@ -151,40 +158,22 @@ class Autosaver:
         except ValueError:
             self._notices.log("ignoring REITOS_STATE_AUTOSAVE, which is not a number")
 
-    def install(self) -> None:
+    def install(self, transcript: Transcript | None = None) -> None:
+        """Starts to follow the host's cells. With a transcript, savepoints include the cell's output."""
         global installed
-        shell = self._shell
-        cell_code.observe_compiler(shell.compile, self._on_compiled)
-        self._compiler, self._transform_ast = shell.compile, shell.transform_ast
-        TREES.replace(shell, "transform_ast", lambda tree: self._transform(self._transform_ast(tree)))
-        if hasattr(shell, "_update_code_co_name"):
-            RENAMED_CODE.observe(shell, "_update_code_co_name", after=note_renamed_code)
-        if hasattr(shell, "safe_execfile"):
-            self._transcript = Transcript(self._app)
-        if self._transcript and hasattr(zmqshell := sys.modules.get("ipykernel.zmqshell"), "system"):
-            installed, self.run_plainly = self, vars(zmqshell)["system"]
-            COMMANDS.replace(zmqshell, "system", self._run_command)
-
-    @property
-    def timer(self) -> Any:
-        return self._app.iopub_thread
+        self._transcript = transcript
+        self._host.observe_compilation(CompilationHooks(self._transform, self._on_compiled, note_renamed_code))
+        if run_plainly := self._host.intercept_commands(self._run_command):
+            self.run_plainly = run_plainly
+            installed = self
 
     def _run_command(self, line: str) -> int:
         """A kernel that moves between GPU jobs would leave the command's runs behind."""
         is_wanted = _active and runs_on(self._loop) and not self.observer and not self._saver.off
-        if not is_wanted or not MAY_START_PYTHON.search(line):
+        if child_programs is None or not is_wanted or not MAY_START_PYTHON.search(line):
             return self.run_plainly(line)
-        from reitos import shell_command
         assert _active is not None
-        return shell_command.run(_active, self.timer, sys._getframe(1), line, self.run_plainly)
-
-    def _sweep_children(self, cell: RunningCell) -> None:
-        if os.path.isdir(os.path.join(cell.files.data, "children", cell.files.lineage)):
-            from reitos import shell_command
-            shell_command.sweep(cell, self.savepoints.unfinished_keys)
-        if os.path.isdir(os.path.join(cell.files.data, "ranks.resume.d", cell.files.lineage)):
-            from reitos.state.pytorch import launcher_calls
-            launcher_calls.part("parent").sweep(self.savepoints.unfinished_keys)
+        return child_programs.run_command(_active, sys._getframe(1), line, self.run_plainly)
 
     @staticmethod
     def _next_script() -> SavedScript | None:
@@ -192,11 +181,11 @@ class Autosaver:
         return resumption.next_script() if isinstance(resumption, Resumption) else None
 
     def _request_part(self, part: str) -> dict[str, Any]:
-        return self._transcript and self._app.kernel.get_parent("shell").get(part) or {}
+        return self._host.request().get(part) or {}
 
     # ---- cells ----
 
-    def on_cell_start(self, info: Any) -> None:
+    def on_cell_start(self, info: CellInfo) -> None:
         global _active
         if self.info is not None or not runs_on(self._loop):
             return  # a cell that another one runs, or a subshell's
@@ -205,7 +194,7 @@ class Autosaver:
         if armed and self._starts_plainly(armed):
             armed = None
         self._file_recorder.is_continued = armed is not None
-        can_observe = info.shell_futures and self._shell.compile is self._compiler
+        can_observe = self._host.can_observe(info)
         is_wanted = self.observer or self.interval and not self._saver.off
         if not armed and not (is_wanted and info.store_history and can_observe):
             return
@@ -214,7 +203,7 @@ class Autosaver:
             info.cell_id = armed.cell_id  # so that later savepoints lead to the cell's next correction
         continued = armed and dataclasses.replace(armed, source=info.raw_cell)
         execution = self.savepoints.begin(continued, self._transcript, getattr(info, "cell_id", None))
-        _active = RunningCell(self._shell, self._queue, self._changes, self._cells, self._notices, self._saver,
+        _active = RunningCell(self._host, self._queue, self._changes, self._cells, self._notices, self._saver,
                               self.interval or math.inf, execution)
         if self._transcript:
             self._transcript.begin(str(self._request_part("header").get("msg_id", "")))
@@ -227,7 +216,7 @@ class Autosaver:
             self._add_step_hook()
         if self.interval and not self._timer_is_set:
             self._timer_is_set = True
-            self._app.iopub_thread.schedule(self._set_timer)
+            self._host.timer.schedule(self._set_timer)
 
     def _transform(self, tree: Any) -> Any:
         if _active is None or not runs_on(self._loop):
@@ -259,9 +248,14 @@ class Autosaver:
         raise UsageError(self.failure)
 
     def on_cell_end(self, result: Any) -> None:
-        global _active
+        """Ends the running cell, unless IPython's `result` is that of a cell that it has run."""
         if result is not None and self.info is not None and result.info is not self.info:
             return
+        self.end_cell(succeeded=bool(result and result.success))
+
+    def end_cell(self, succeeded: bool) -> None:
+        """Stops taking savepoints of the running cell."""
+        global _active
         if not runs_on(self._loop):
             return
         cell, _active, self.info = _active, None, None
@@ -277,9 +271,9 @@ class Autosaver:
                 self.observer.on_cell_end()
             self._constants.clear()
             (_step_hooks() or {}).pop(STEP_HOOK, None)
-            self.savepoints.end(succeeded=bool(result and result.success))
-            if cell.has_children or self.savepoints.has_released:
-                self._sweep_children(cell)
+            self.savepoints.end(succeeded=succeeded)
+            if child_programs and (cell.has_children or self.savepoints.has_released):
+                child_programs.sweep(cell, self.savepoints)
 
     def request_final_save(self, exit_process: Callable[[], None]) -> RunningCell | None:
         """From any thread. Returns the running cell if it may reach a savepoint."""
@@ -294,8 +288,7 @@ class Autosaver:
     # ---- the timer ----
 
     def _set_timer(self) -> None:
-        self._app.iopub_thread.io_loop.call_later(max(self.interval, 0.02) / POLLS_PER_INTERVAL,
-                                                         self._on_timer)
+        self._host.timer.call_later(max(self.interval, 0.02) / POLLS_PER_INTERVAL, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer_is_set = False  # first, so that a cell that starts now sets its own timer or is seen here
@@ -322,7 +315,7 @@ class Autosaver:
             cell.poll()
         self._polls_for_pause = cell.pause_delay.is_requested
         if self._polls_for_pause:
-            self._app.iopub_thread.io_loop.call_later(before_pause.POLL_S, self._poll_for_pause, cell)
+            self._host.timer.call_later(before_pause.POLL_S, self._poll_for_pause, cell)
 
     @staticmethod
     def _add_step_hook() -> None:
@@ -354,7 +347,7 @@ class Autosaver:
         return True
 
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
-        if BATCH in metadata or self._transcript is None:
+        if BATCH in metadata or self._host.is_script:
             return Policy.NOT_RUN
         if request.as_saved or AUTOMATIC in metadata or SUSPENDED in metadata:
             return Policy.NONE
@@ -432,11 +425,11 @@ class Autosaver:
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
         self.failure = "interrupted while loading the savepoint"  # unless it gets to the end
         self._recovery.withdraw_notice()
-        self._output = ContinuedOutput(self._publisher, self._notices, self._transcript,
+        self._output = ContinuedOutput(self._host, self._notices, self._transcript,
                                        self._request_part("metadata"))
         policy = self._policy(self._command, self._request_part("metadata"))
-        corrections = Corrections(self._shell, self._transform_ast, self._constants, policy, autosave.count,
-                                  autosave.source, cell.source)
+        corrections = Corrections(self._host, self._host.transform_tree, self._constants, policy,
+                                  autosave.count, autosave.source, cell.source)
         corrections.earlier_cells = self._command.earlier_cells
         load = functools.partial(continuation.load, self._checkout, self._output, self._constants, autosave,
                                  cell, self._command, corrections)
@@ -448,14 +441,14 @@ class Autosaver:
                     work = load()
             if work and SUSPENDED not in self._request_part("metadata"):  # a move to a GPU job spares nothing
                 from reitos.autosave import spared_work
-                spared_work.record(cell, work, is_script=self._transcript is None)
+                spared_work.record(cell, work, is_script=self._host.is_script)
             self.failure = None
         except file_guard.FilesDiffer as error:
             self.failure = f"cannot continue the cell because {error}"
             if BATCH in self._request_part("metadata"):
                 self.failure += ". To start over, leave out --resume"
                 self.failure = batch.in_words_of_commands(self.failure)
-            elif self._transcript:  # a script names its run file instead
+            elif not self._host.is_script:  # a script names its run file instead
                 self.failure += ". To start over, run the cell again"
         except NotResumable as error:
             hint = autosave.previous_hint()

@@ -27,6 +27,7 @@ from reitos.demand.side_effects import SideEffects
 from reitos.demand.suspension import CannotMove, Suspension
 from reitos.patching import Patch
 from reitos.state.common import messages
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.frames.syntax import walk_scope
@@ -75,9 +76,9 @@ def _may_call_library(node: ast.AST) -> bool:
 class OnServer:
     """An autosave.service.Observer."""
 
-    def __init__(self, shell: Any, suspension: Suspension, gpu: RemoteGpu, output: RepeatedOutput,
+    def __init__(self, host: Host, suspension: Suspension, gpu: RemoteGpu, output: RepeatedOutput,
                  changes: Changes, cells: CellTracker, notices: Notices) -> None:
-        self._shell, self._suspension, self._gpu, self._output = shell, suspension, gpu, output
+        self._host, self._suspension, self._gpu, self._output = host, suspension, gpu, output
         self._changes, self._notices = changes, notices
         self._effects, self._pid = SideEffects(cells.watch), os.getpid()
         self._gpu_cells: set[str] = set()  # sources that needed the GPU when it was too late to move
@@ -89,7 +90,7 @@ class OnServer:
         self._head: int | None = None
         self._started = self._restart_time = self._saving_time = 0.0
         gpu.on_use = self._on_use
-        self._watch_input(shell.kernel)
+        self._watch_input(host.ipython.kernel)
 
     def _watch_input(self, kernel: Any) -> None:
         ask = kernel._input_request
@@ -124,8 +125,8 @@ class OnServer:
             return True
         if "torch" not in sys.modules:
             return False
-        code = compiled(self._shell.transform_cell(TIMING_MAGICS.sub("", source)))
-        return code is not None and Signs(code, self._shell.user_ns).predict_gpu()
+        code = compiled(self._host.to_python(TIMING_MAGICS.sub("", source)))
+        return code is not None and Signs(code, self._host.namespace).predict_gpu()
 
     def _check_move(self, savepoint: Autosave | None, is_current: bool) -> None:
         self._suspension.require_nothing_lost()
@@ -165,8 +166,8 @@ class OnServer:
         if statement is None or self._obstacle:
             return
         call: Any = getattr(statement, "value", statement)
-        if is_transparent_magic(call, self._shell):
-            code = compiled(self._shell.transform_cell(str(getattr(call.args[-1], "value", "")))) or code
+        if is_transparent_magic(call, self._host):
+            code = compiled(self._host.to_python(str(getattr(call.args[-1], "value", "")))) or code
         signs = Signs(code, cell.namespace)
         if cell.source in self._gpu_cells or signs.predict_gpu():
             self._move_before(cell, statement)
@@ -179,7 +180,7 @@ class OnServer:
         if "torch" not in sys.modules:
             return
         may_load_more = self._changes.late is not None or bool(cell.execution.last_name)
-        if may_load_more or displaced.exist() and placement.may_use(self._shell, self._changes, cell.source):
+        if may_load_more or displaced.exist() and placement.may_use(self._host, self._changes, cell.source):
             if self._gpu.applies():
                 from reitos.demand.displaced_use import DisplacedUse
                 self._mode = DisplacedUse(self._on_use, _is_internal)

@@ -16,6 +16,7 @@ from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import Suspension
 from reitos.patching import Patch
 from reitos.state.common import messages
+from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
 from reitos.state.idling.idle import Idle
 from reitos.state.saving.cell_tracker import CellTracker
@@ -46,8 +47,9 @@ class Demand:
         if not in_job and not settings["explicit_requests"]:
             self._gpu = RemoteGpu(self._profile, notices)
 
-    def start(self, shell: Any, autosave: Autosaver, idle: Idle, changes: Changes, cells: CellTracker) -> None:
+    def start(self, host: Host, autosave: Autosaver, idle: Idle, changes: Changes, cells: CellTracker) -> None:
         """Once the kernel's state is restored."""
+        shell = host.ipython
         suspension = Suspension(shell.kernel, idle, cells, autosave.savepoints.files, self._local_files)
         FILES.install(shell.events.register, "pre_run_cell", self._local_files.on_cell_start)
         FILES.install(shell.events.register, "post_run_cell", self._local_files.on_cell_end)
@@ -57,5 +59,5 @@ class Demand:
             autosave.observer = InJob(shell.kernel, suspension, self._profile,
                                       self._output, self._notices, self._max_jobs)
         elif self._gpu is not None:
-            autosave.observer = OnServer(shell, suspension, self._gpu, self._output, changes, cells,
+            autosave.observer = OnServer(host, suspension, self._gpu, self._output, changes, cells,
                                          self._notices)

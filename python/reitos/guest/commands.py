@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from reitos.guest.offer import Offer
 from reitos.ipython_api import UsageError
+from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.magics import Commands
 from reitos.state.common.messages import message
 
@@ -28,16 +29,16 @@ class GuestCommands(Commands):
     do_keep = _needs_server("%reitos keep")
     do_restart = _needs_server("%reitos restart")
 
-    def __init__(self, keeper: Any, offer: Offer, describe: Callable[[], str], data: str) -> None:
+    def __init__(self, keeper: GuestKeeper, offer: Offer, describe: Callable[[], str], data: str) -> None:
         super().__init__(keeper, "", data)
         self._offer, self._describe = offer, describe
 
     def do_status(self) -> None:
         print(self._describe())
-        if self.keeper.link.refused:
+        if self.keeper.refusal:
             return
         super().do_status()
-        if not self.keeper.link.welcomed:
+        if not self.keeper.is_connected:
             print("  If the store process was killed, run `%reload_ext reitos`.")
         if self._offer.is_open:
             print(self._offer.describe())

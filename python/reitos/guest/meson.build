@@ -1,5 +1,5 @@
 guest_files = files('__init__.py', 'commands.py', 'earlier_secrets.py', 'extension.py', 'identity.py',
-  'offer.py', 'protection.py', 'store.py')
+  'host.py', 'offer.py', 'protection.py', 'store.py')
 foreach f : guest_files
   fs.copyfile(f)
 endforeach

@@ -21,6 +21,7 @@ from reitos.autosave.merge.history import sources_up_to
 from reitos.autosave.savepoints import Autosave, find_all
 from reitos.ipython_api import UsageError
 from reitos.kernel.first_request import ACTS_ON_STATE, FirstRequest
+from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
@@ -62,9 +63,8 @@ def _is_imported(value: object) -> bool:
 class Offer(FirstRequest):
     """Replaces the rules by which a REITOS kernel resumes unasked. For the kernel's loop."""
 
-    def __init__(self, keeper: Any) -> None:
-        super().__init__(keeper.shell, keeper.cells, keeper.notices, keeper.recovery, keeper.notebook,
-                         keeper.autosave.savepoints, keeper.status_file)
+    def __init__(self, keeper: GuestKeeper) -> None:
+        super().__init__(*keeper.first_request_arguments())
         self._keeper = keeper
         self._saved: list[Saved] = []  # latest first; empty once the user has answered
         self._tags: dict[str, int] = {}
@@ -72,8 +72,7 @@ class Offer(FirstRequest):
         self._made_at = 0.0
         self.has_earlier_variables = False  # from cells before the one that loaded the extension
         self._savepoints.name_default = self._name_default_savepoint
-        keeper.scheduler.is_exempt = self._is_worthless
-        keeper.saver.savepoint_requested.subscribe(self._move_on)
+        keeper.set_resume_policy(self, self._is_worthless, self._move_on)
 
     @property
     def is_open(self) -> bool:
@@ -179,7 +178,7 @@ class Offer(FirstRequest):
 
     def on_request(self, request: dict[str, Any]) -> None:
         code = (request.get("content") or {}).get("code")
-        if not self.is_open or self._has_moved_on or not isinstance(code, str) or self._keeper.link.refused:
+        if not self.is_open or self._has_moved_on or not isinstance(code, str) or self._keeper.refusal:
             return
         if is_hidden(request) and not ACTS_ON_STATE.match(code):
             return
@@ -195,7 +194,7 @@ class Offer(FirstRequest):
                 self._notices.tell(message("resume-failed"), True)
 
     def before_cell_is_saved(self, result: Any) -> None:
-        if result is None or not self.is_open or self._keeper.link.refused or self._cells.began is None:
+        if result is None or not self.is_open or self._keeper.refusal or self._cells.began is None:
             return
         has_loaded = self._made_at >= self._cells.began[1]
         if has_loaded and time.monotonic() - self._made_at > WORK_S and not is_setup(result.info.raw_cell):
@@ -204,8 +203,7 @@ class Offer(FirstRequest):
     def _is_worthless(self, source: str) -> bool:
         """Whether a version would hold no work. It would still become the latest, hiding any in a mirror that
         the user has yet to set."""
-        queue = self._keeper.queue
-        if queue.version or queue.seq > queue.checked_out or self.has_earlier_variables:
+        if self._keeper.has_version or self.has_earlier_variables:
             return False
         if self.is_open and not self._has_moved_on:
             return True
@@ -235,7 +233,7 @@ class Offer(FirstRequest):
         self._status_file.record_restore(starts_clean=True)
 
     def _stop_saving(self, error: Exception) -> None:
-        self._keeper.saver.state.switch(on=False)
+        self._keeper.stop_saving()
         self._notices.tell(message("extension-cannot-keep", why=error), True)
         self._start_empty()
 
@@ -280,10 +278,10 @@ class Offer(FirstRequest):
             self._resume(request, self._shell.execution_count)
 
     def after_cell_has_started(self, info: Any) -> None:
-        autosave = self._keeper.autosave
-        if autosave.running is None or autosave.failure:
+        cell = self._keeper.running_cell
+        if cell is None or self._keeper.continue_error:
             return
-        if autosave.running.execution.continued_from in [saved.version for saved in self._saved]:
+        if cell.execution.continued_from in [saved.version for saved in self._saved]:
             self._close()
 
     def _resume(self, request: dict[str, Any], count: int) -> None:
@@ -334,12 +332,10 @@ class Offer(FirstRequest):
         has_work = self._has_moved_on
         self._move_on()
         keeper = self._keeper
-        if not has_work or keeper.saver.off:
+        if not has_work or keeper.is_off:
             return None
-        if not keeper.changes.whole:
-            return int(keeper.checkout.settled() or 0) or None
         try:
-            return int(keeper.saver.savepoint(DURABLE_S))
+            return keeper.secure_variables(DURABLE_S)
         except RuntimeError as error:
             raise UsageError(f"the current variables would be lost, because {error}") from None
 

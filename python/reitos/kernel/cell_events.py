@@ -11,14 +11,16 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-from reitos import gate, magics
+from reitos import gate
 from reitos.autosave.savepoints import Savepoints
 from reitos.autosave.service import Autosaver
 from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.status_file import StatusFile
+from reitos.state.common.command_cells import ONLY_COMMAND
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible
+from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import Cell, Savepoint
@@ -35,9 +37,9 @@ from reitos.state.saving.saver import Saver
 class SaveScheduler:
     """Decides what follows code that has run: a save of its own, or the background check."""
 
-    def __init__(self, shell: Any, loop: asyncio.AbstractEventLoop, changes: Changes, cells: CellTracker,
+    def __init__(self, host: Host, loop: asyncio.AbstractEventLoop, changes: Changes, cells: CellTracker,
                  saver: Saver, background: BackgroundCheck, recovery: Recovery, savepoints: Savepoints) -> None:
-        self._shell, self._loop, self._changes, self._cells = shell, loop, changes, cells
+        self._host, self._loop, self._changes, self._cells = host, loop, changes, cells
         self._saver, self._background = saver, background
         self._recovery, self._savepoints = recovery, savepoints
         self.is_exempt: Callable[[str], bool] = lambda source: False  # the cell needs no version
@@ -49,17 +51,17 @@ class SaveScheduler:
         if self._recovery.deferred:
             return
         if saver.last is None and not self._cells.has_undurable_cells():  # a lost cell would count as saved
-            saver.state.adopt(Savepoint(self._shell.user_ns["_ih"][-1], None, self._cells.count - 1,
-                                        self._shell))
+            saver.state.adopt(Savepoint(self._host.namespace["_ih"][-1], None, self._cells.count - 1,
+                                        self._host))
         self._changes.foreign.clear()
         self._background.restart()
 
     def _is_probe(self, source: str) -> bool:
         """Whether the request that has ended was a tool's own. Some clients send the user's work as hidden
         requests, so one that assigns a variable is a cell. The background check finds other changes."""
-        if not is_hidden(self._shell.kernel.get_parent("shell")) or source.lstrip().startswith("%reitos"):
+        if not is_hidden(self._host.request()) or source.lstrip().startswith("%reitos"):
             return False
-        namespace = self._shell.user_ns
+        namespace = self._host.namespace
         assigned = namespace.keys() & self._cells.watch.fields().get("writes", ())
         return all(name.startswith("_") or type(namespace[name]) is types.ModuleType for name in assigned)
 
@@ -70,13 +72,13 @@ class SaveScheduler:
         source = result.info.raw_cell if result else self._cells.source
         if on_loop:
             self._cells.busy = False
-        if not magics.ONLY.fullmatch(source):
+        if not ONLY_COMMAND.fullmatch(source):
             saver.state.note_code(source)
             if self._recovery.deferred or self._is_probe(source) or self.is_exempt(source):
                 if not self._changes.whole:  # there is a version to compare with
                     self._loop.call_soon_threadsafe(self.ran_outside_cells)
             elif source.strip() and not self._saver.off and not self._recovery.would_hide_state(result):
-                cell = Cell(source, self._cells.began, result, self._shell)
+                cell = Cell(source, self._cells.began, result, self._host)
                 self._savepoints.retire_with(cell)
                 saver.state.schedule(cell)
                 if self._cells.began is not None:
@@ -127,7 +129,7 @@ class CellStart:
         self._final_save, self._outcome = final_save, outcome
 
     def on_pre_run_cell(self, info: Any) -> None:
-        only_reads = bool(magics.ONLY.fullmatch(info.raw_cell))
+        only_reads = bool(ONLY_COMMAND.fullmatch(info.raw_cell))
         self._cells.source, self._cells.began = info.raw_cell, (time.time(), time.monotonic())
         folder_walks.unchanged_since = time.time()
         self._cells.silent = False

@@ -9,11 +9,11 @@ import signal
 import threading
 import time
 from collections.abc import Callable
-from typing import Any
 
 from reitos import _state, gate
 from reitos.autosave.service import Autosaver
 from reitos.state.common.event import Event
+from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
 from reitos.state.daemon import sender
 from reitos.state.saving.cell_tracker import CellTracker
@@ -45,25 +45,19 @@ async def _wait_until(condition: Callable[[], object], deadline: float) -> None:
         await asyncio.sleep(POLL_S)
 
 
-def _die_of_sigterm() -> None:
-    """The first SIGTERM has restored the default action."""
-    os.kill(os.getpid(), signal.SIGTERM)
-
-
 class FinalSave:
-    """Its coroutines run on ipykernel's other threads, because the main thread may be in a cell."""
+    """Its coroutines run on the host's other threads, because the main thread may be in a cell."""
 
-    def __init__(self, app: Any, loop: asyncio.AbstractEventLoop, cells: CellTracker, notices: Notices,
+    def __init__(self, host: Host, cells: CellTracker, notices: Notices,
                  saver: Saver, autosave: Autosaver, changes: Changes) -> None:
-        self._app, self._loop, self._cells, self._changes = app, loop, cells, changes
+        self._host, self._loop, self._cells, self._changes = host, host.loop, cells, changes
         self._notices, self._saver, self._autosave = notices, saver, autosave
         self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._timeout = _read_seconds("REITOS_STOP_TIMEOUT", MAX_S)
         self._job_end = _read_seconds("SLURM_JOB_END_TIME")
         self._sigterm_deadline: float | None = None
         self.finished: Event[[]] = Event()  # between cells, on the kernel's loop
-        self.exit_process: Callable[[], None] = _die_of_sigterm  # after SIGTERM, from either thread
-        self.ignores_repeats = False  # of SIGTERM; see termination.h
+        self.ignores_repeats = host.is_script  # of SIGTERM; see termination.h
 
     def _seconds_after_sigterm(self) -> float:
         if self._sigterm_deadline is not None:
@@ -74,8 +68,8 @@ class FinalSave:
         return (self._timeout or DEFAULT_S) * KERNELS_SHARE
 
     def install(self) -> None:
-        thread = self._app.iopub_thread
-        thread.schedule(lambda: thread.io_loop.add_handler(self._event, self._on_sigterm, thread.io_loop.READ))
+        timer = self._host.timer
+        timer.schedule(lambda: timer.add_reader(self._event, self._on_sigterm))
         self.catch_sigterm()
 
     def catch_sigterm(self) -> None:
@@ -90,22 +84,21 @@ class FinalSave:
         """Acts as if another process had sent SIGTERM."""
         os.eventfd_write(self._event, 1)
 
-    def _on_sigterm(self, fd: int, events: int) -> None:
-        loop = self._app.iopub_thread.io_loop
-        loop.remove_handler(fd)
-        loop.add_callback(self._terminate)
+    def _on_sigterm(self) -> None:
+        self._host.timer.remove_reader(self._event)
+        self._host.timer.call_soon(self._terminate)
 
     async def _terminate(self) -> None:
         deadline = self._sigterm_deadline = time.monotonic() + self._seconds_after_sigterm()
         self.catch_sigterm()
         try:
             await self._await_suspension(deadline - ITERATION_S)
-            await self._take_savepoint(deadline, self.exit_process)
+            await self._take_savepoint(deadline, self._host.exit_process)
             if not self._cells.busy:
                 await self._save_finished_cells(deadline)
             await sender.finished(deadline)
         finally:
-            self.exit_process()
+            self._host.exit_process()
 
     async def _await_suspension(self, deadline: float) -> None:
         """Slurm signals all processes of a preempted job. A suspended cell continues in another one."""

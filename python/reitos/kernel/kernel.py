@@ -4,48 +4,33 @@ replaces one that crashed begins with what was saved last.
 `keeper` is the kernel's Keeper once attach() has been called. Nothing in here may disturb a cell: an
 error is written to the kernel's log, and the version counts as not saved.
 
-The Keeper creates the parts that do the work, and passes each one the earlier parts that it needs. No part
-refers to the Keeper; it notifies later parts through events (common/event.py).
-
 Threads: all of it runs on the kernel's loop, or in a cell of the main thread; a hook that a cell of a
 subshell calls only leaves a note for the loop.
 """
 
 import contextlib
 import os
-import sys
 import time
 
 from reitos import gate, gate_interrupt, hidden_gpus, magics, private_pools
-from reitos.autosave.service import Autosaver
+from reitos.autosave.transcript import Transcript
 from reitos.kernel import kernel_hooks as hooks
 from reitos.kernel import pause_request
 from reitos.kernel.cell_events import CellEnd, CellStart, RequestEvents, SaveScheduler
 from reitos.kernel.cell_outcome import CellOutcome
-from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
+from reitos.kernel.keeper import Keeper
+from reitos.kernel.kernel_host import KernelHost
 from reitos.kernel.status_file import StatusFile
 from reitos.patching import Patch
-from reitos.state.common.event_loop import runs_on
-from reitos.state.common.mark import Mark
 from reitos.state.common.messages import message
-from reitos.state.common.notices import Notices
-from reitos.state.common.restored import missing_of
-from reitos.state.daemon import codes
-from reitos.state.daemon.channel import Closed, close_all, read_json
-from reitos.state.daemon.link import WELCOME_S, Link
-from reitos.state.daemon.save_queue import SaveQueue
+from reitos.state.daemon.channel import Closed
+from reitos.state.daemon.link import WELCOME_S
 from reitos.state.idling import idle, reclaim, restart
 from reitos.state.idling.activity import Activity
 from reitos.state.idling.restore_check import RestoreCheck
 from reitos.state.process import ambient, environment, secret_values
-from reitos.state.restoring.checkout import Checkout
-from reitos.state.restoring.notebook_cells import NotebookCells
-from reitos.state.restoring.recovery import RESTORE_S, Recovery
-from reitos.state.saving.background_check import BackgroundCheck
-from reitos.state.saving.cell_tracker import CellTracker
-from reitos.state.saving.changes import Changes
-from reitos.state.saving.saver import Saver
+from reitos.state.restoring.recovery import RESTORE_S
 
 keeper = None
 
@@ -53,71 +38,22 @@ HIDDEN_GPUS = Patch("IPython's post_run_cell",
                     "With shared GPUs, explains an error that a request for too few GPUs has caused.")
 
 
-class Keeper:
-    """Saves the state of one kernel, and restores it."""
+class KernelKeeper(Keeper):
+    """A Keeper that follows IPython's cells and ipykernel's requests."""
 
-    def __init__(self, app, loop, path, restore, log):
-        self.app, self.shell = app, app.shell
-        self.loop = loop
-        self.kernel = os.environ.get("REITOS_KERNEL_ID", "")
-        self.is_guest = False  # another program has started the kernel, so it has no shim (reitos.guest)
-        self.process = os.urandom(16).hex()
-        self.lineage = None
-        self.notices = Notices(app.kernel, log)
-        self.link = Link(path, self.loop, self.hello, self.hear, self.notices.log)
-        self.changes = Changes(self.shell.user_ns, os.environ.pop("REITOS_STATE_PAGES", "") != "off")
-        self.mark = Mark(os.environ.pop("REITOS_BEGAN", ""), restore)
-        self.queue = SaveQueue(self.link, self.notices)
-        self.cells = CellTracker(self.shell, self.mark)
-        self.saver = Saver(self.app, self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
-                           self.mark, self.notices)
-        self.background = BackgroundCheck(self.loop, self.link, self.queue, self.changes, self.cells,
-                                          self.notices, self.saver)
-        self.recovery = Recovery(self.shell, self.loop, self.link, self.queue, self.changes, self.cells,
-                                 self.mark, self.notices, self.saver, restore)
-        self.checkout = Checkout(self.shell, self.link, self.queue, self.changes, self.cells, self.saver,
-                                 self.background, self.recovery)
-        self.notebook = NotebookCells(self.link)
-        self.autosave = Autosaver(self.app, self.shell, self.loop, self.link, self.queue, self.changes,
-                                  self.cells, self.notices, self.saver, self.recovery, self.checkout,
-                                  self.notebook)
+    def __init__(self, host, path, restore, log):
+        super().__init__(host, path, restore, log)
+        self.app, self.shell = host.app, host.ipython
+        self.autosave.follow_run_magic()
         self.status_file = StatusFile(self.shell, self.link, self.queue, self.changes, self.mark, self.notices,
                                       self.saver, self.recovery, self.autosave, self.process)
-        self.final_save = FinalSave(self.app, self.loop, self.cells, self.notices, self.saver, self.autosave,
-                                    self.changes)
         self.outcome = CellOutcome(self.app, self.loop, self.link, self.notices, self.saver, self.autosave,
                                    self.status_file)
-        self.scheduler = SaveScheduler(self.shell, self.loop, self.changes, self.cells, self.saver,
+        self.scheduler = SaveScheduler(host, self.loop, self.changes, self.cells, self.saver,
                                        self.background, self.recovery, self.autosave.savepoints)
         self.first_request = FirstRequest(self.shell, self.cells, self.notices, self.recovery, self.notebook,
                                           self.autosave.savepoints, self.status_file)
         self.idle = None
-        self.carrier = None  # with a mirror
-        self.may_carry = True  # false if its files travel with GPU jobs
-
-    @property
-    def version(self):
-        """The last one that is durable."""
-        return self.queue.version
-
-    def on_loop(self):
-        return runs_on(self.loop)
-
-    # ---- what a user may ask ----
-
-    def status(self):
-        if self.on_loop():
-            self.link.take_in()
-        queue = self.queue
-        return {"lineage": self.lineage, "version": self.version, "connected": self.link.welcomed,
-                "under_way": [(s.cell.count, s.bytes) for s in queue.waiting.values() if not s.cell.coalesced],
-                "durable_cell": queue.durable_cell,
-                "unsaved": list(queue.failures), "complaint": queue.complaint, "off": self.saver.off,
-                "covered": self.saver.covered, "alone": queue.alone, "missing": missing_of(self.changes.report)}
-
-    def ask(self, what, **arguments):
-        """See Link.ask()."""
-        return self.saver.ask(what, **arguments)
 
     # ---- start ----
 
@@ -156,7 +92,7 @@ class Keeper:
                                       self.background, activity)
         hooks.add_request(kernel, "control", idle.REQUEST, sleep.on_request)
         hooks.add_request(kernel, "control", reclaim.REQUEST, reclaimer.on_request)
-        if not self.is_guest:
+        if not self.host.is_guest:
             restart.follow_do_shutdown(shell, loop, cells, gaps)
         return [("pre_execute", reclaimer.cancel), ("pre_execute", check.on_pre_execute),
                 ("post_execute", self.idle.on_post_execute)]
@@ -192,75 +128,14 @@ class Keeper:
         hooks.follow_comms(kernel, cells, self.scheduler)
         hooks.flush_before_shutdown(kernel, loop, cells, self.saver, self.final_save)
         hooks.load_before_reading(kernel, loop, self.changes, self.recovery)
-        self.autosave.install()
+        self.autosave.install(Transcript(self.app))
         self.final_save.install()
         hooks.detach_children(self.link, self.queue, self.changes)
-        if not self.is_guest:
+        if not self.host.is_guest:
             hooks.advertise_feature(kernel, self.link)
 
-    # ---- the daemon ----
-
-    def hello(self):
-        version = ".".join(map(str, sys.version_info[:3]))
-        return {"op": "hello", "kernel": self.kernel, "process": self.process, "pid": os.getpid(),
-                **self.recovery.state.request(),
-                "head": self.version or 0, "python": version,
-                "abi": sys.implementation.cache_tag, "format": 1, "fallback": True, "guest": self.is_guest}
-
-    def _follow_disks(self, welcome):
-        files = self.autosave.savepoints.files
-        setting = os.environ.get("REITOS_MIRROR_FILES")
-        is_wanted = setting == "on" or not welcome.get("home_mirror")  # nobody has asked for that one
-        if welcome.get("mirror") and is_wanted and self.may_carry and self.carrier is None:
-            from reitos.carry.service import Carrier
-            self.carrier = Carrier(self.shell, self.queue, self.cells, self.notices, self.recovery, files,
-                                   sends_files=setting != "off")
-            self.saver.capture_files = self.carrier.capture
-        if welcome.get("container_layer") and self.may_carry:
-            from reitos.state.daemon import container_layer
-            container_layer.warn_once(self.notices, files.data)
-
     def hear(self, message, files):
-        op, seq = message.get("op"), message.get("seq")
-        if op == "welcome":
-            self.lineage = message.get("lineage")
-            self.saver.on_welcome(message)
-            self.autosave.on_welcome(message)
-            self.autosave.savepoints.files.lineage = self.lineage or "unnamed"
-            self._follow_disks(message)
-            self.recovery.on_welcome(message, files)
-            self.queue.on_welcome(message)
-            self.saver.health.on_welcome(message)
-        elif op == "probed":
-            self.saver.health.on_probed(message.get("reason"))
-        elif op == "refused":
-            self.queue.on_refused()
-        elif op == "saved" and seq in self.queue.waiting:
-            self.recovery.on_saved()
-            self.queue.on_saved(message)
-        elif op == "referenced" and files:
-            self.saver.model_files.on_referenced(read_json(files.pop()))
-        elif op == "flush":
-            self.saver.on_flush_request()
-        elif op == "failed" and seq in self.queue.waiting:
-            self.queue.drop(seq, message.get("reason", ""), codes.of_message(message, "reason"))
-        elif op == "mirror":
-            self.recovery.mirror.on_problem(message.get("problem"))
-        elif op == "mirror_overdue":
-            self.saver.health.mirror_lag.on_overdue(message)
-        elif op == "mirror_caught_up":
-            self.saver.health.mirror_lag.on_caught_up()
-        elif op == "space":
-            self.saver.oversized.on_space(message["free"])
-        elif op == "notice":
-            self.saver.oversized.on_notice(message["text"], codes.of_message(message, "text"))
-        elif op == "mismatch":
-            self.recovery.on_mismatch(message)
-        elif op == "checked":
-            self.recovery.on_checked(message)
-        elif op == "rewritten":  # a name was erased from the versions
-            self.changes.forget()
-        close_all(files)
+        super().hear(message, files)
         self.status_file.publish()
 
 
@@ -282,7 +157,7 @@ def attach(app, path, restore, log_fd):
     """Called once, before an initialised kernel serves. Returns why its state cannot be saved, or None."""
     global keeper
     from tornado.ioloop import IOLoop
-    made = Keeper(app, IOLoop.current().asyncio_loop, path, restore, log_fd)
+    made = KernelKeeper(KernelHost(app, IOLoop.current().asyncio_loop), path, restore, log_fd)
     demand = prepare_demand(made)
     made.may_carry = demand is None
     secret_values.begin()
@@ -302,6 +177,6 @@ def attach(app, path, restore, log_fd):
     gate_interrupt.install(app.shell)
     keeper = None if made.link.refused else made
     if demand and keeper:
-        demand.start(app.shell, keeper.autosave, keeper.idle, keeper.changes, keeper.cells)
+        demand.start(keeper.host, keeper.autosave, keeper.idle, keeper.changes, keeper.cells)
     magics.register(app.shell, keeper, made.link.refused or "", os.path.dirname(os.path.dirname(path)))
     return made.link.refused

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from reitos import script
 from reitos.autosave import savepoints
+from reitos.kernel.keeper import Keeper
 from reitos.script import mirror_wait, report, stale_savepoint
 from reitos.script.run_file import RunFile
 from reitos.state.common.messages import message
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 STORE_EXIT_S = 150  # the mirror gets two minutes
 
 
-def savepoint_names(keeper: Any) -> list[str]:
+def savepoint_names(keeper: Keeper) -> list[str]:
     """Returns those of all runs with this run file. Raises Refusal or Closed."""
     try:
         return list(savepoints.current_names(keeper.ask))
@@ -40,15 +40,15 @@ def savepoint_names(keeper: Any) -> list[str]:
         raise
 
 
-def has_durable_savepoint(keeper: Any) -> bool:
-    execution, queue = keeper.autosave.savepoints.running, keeper.queue
-    return bool(execution and execution.last_name and not queue.waiting and not queue.complaint)
+def has_durable_savepoint(keeper: Keeper) -> bool:
+    execution = keeper.execution
+    return bool(execution and execution.last_name and not keeper.is_storing and not keeper.store_error)
 
 
 class Ending:
     """For the main thread, except where noted. `control` is the socket of the store's process."""
 
-    def __init__(self, keeper: Any, file: RunFile, control: int) -> None:
+    def __init__(self, keeper: Keeper, file: RunFile, control: int) -> None:
         self._keeper = keeper
         self._file = file
         self.control = socket.socket(fileno=control)
@@ -61,17 +61,17 @@ class Ending:
         """Releases them, and those of abandoned runs, with a last version that has no variables."""
         keeper = self._keeper
         try:
-            keeper.link.take_in()  # the run that served the store may have ended since the last save
-            keeper.link.arrive(time.monotonic() + HANDOVER_S)
-            keeper.queue.flush(HANDOVER_S)
+            keeper.poll()  # the run that served the store may have ended since the last save
+            keeper.connect()
+            keeper.flush(HANDOVER_S)
             if label:
                 self._send_result(source, label)
                 return
-            record = Cell(source, keeper.cells.began, None, keeper.shell)
+            record = Cell(source, keeper.cell_began, None, keeper.host)
             record.error = None
             record.autosave_names = dict.fromkeys(savepoint_names(keeper), False)
-            keeper.saver.save_nothing(record)
-            keeper.queue.flush(HANDOVER_S)
+            keeper.save_record(record)
+            keeper.flush(HANDOVER_S)
         except (Refusal, Closed) as error:
             report(f"The savepoints of the finished run were not deleted: {error}.")
             if label:
@@ -88,14 +88,14 @@ class Ending:
     def secure_savepoint(self, ranks: RankProcess | None, is_quiet: bool) -> None:
         """Waits for the last savepoint, and says where the command continues unless `is_quiet`."""
         keeper = self._keeper
-        execution = keeper.autosave.savepoints.running
+        execution = keeper.execution
         if execution is None or not execution.last_name:
             return
         self._overdue_notice = message("stop-while-storing")
-        keeper.queue.flush(HANDOVER_S)
+        keeper.flush(HANDOVER_S)
         self._overdue_notice = ""
         if not has_durable_savepoint(keeper):
-            report(f"The last savepoint was not stored: {keeper.queue.complaint or mirror_wait.TIMED_OUT}.")
+            report(f"The last savepoint was not stored: {keeper.store_error or mirror_wait.TIMED_OUT}.")
             return
         if ranks:
             ranks.await_mirror()
@@ -112,7 +112,7 @@ class Ending:
 
     def _await_mirror(self) -> str:
         """Returns why the mirror lacks the last savepoint, or "". A cell's kernel watches the mirror itself."""
-        if not self._keeper.recovery.mirror.is_used or self.spans_hosts or script.notices_file:
+        if not self._keeper.is_mirrored or self.spans_hosts or script.notices_file:
             return ""
         self._overdue_notice = message("savepoint-copying")
 

@@ -1,4 +1,4 @@
-"""What the parts that save state need of IPython and ipykernel, for a process that has neither.
+"""The Host of a script. state/common/host.py describes its methods.
 
 The main thread runs the script and no event loop, so the store's answers are read at each savepoint. One
 other thread keeps time.
@@ -11,20 +11,20 @@ import ast
 import asyncio
 import inspect
 import signal
-import types
 from collections.abc import Callable
-from typing import Any
+from types import CodeType
+from typing import Any, cast
 
-from reitos.script import report as report  # noqa: PLC0414
+from reitos.state.common.event_loop import MainThread
+from reitos.state.common.host import CellInfo, CompilationHooks, Host, Request, RunCommand
+from reitos.state.common.notices import Notice
 
 
 class TimerThread:
-    """In place of ipykernel's output thread and its Tornado loop. The threading module does not list it."""
-
-    READ = 1
+    """A Timer with a thread of its own, which the threading module does not list."""
 
     def __init__(self) -> None:
-        self.io_loop, self._loop = self, asyncio.SelectorEventLoop()
+        self._loop = asyncio.SelectorEventLoop()
         self._tasks: list[asyncio.Task[None]] = []
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are the script's
         try:
@@ -32,70 +32,92 @@ class TimerThread:
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def add_callback(self, function: Callable[..., Any], *args: object) -> None:
-        """From any thread; the other methods are for this one."""
+    def call_soon(self, function: Callable[..., object], *args: object) -> None:
         def call() -> None:
             if inspect.iscoroutine(result := function(*args)):
                 self._tasks.append(self._loop.create_task(result))
 
         self._loop.call_soon_threadsafe(call)
 
-    schedule = add_callback
+    def schedule(self, function: Callable[[], object]) -> None:
+        self.call_soon(function)
 
     def call_later(self, seconds: float, function: Callable[..., object], *args: object) -> None:
         self._loop.call_later(seconds, function, *args)
 
-    def add_handler(self, fd: int, handler: Callable[[int, int], None], events: int) -> None:
-        self._loop.add_reader(fd, handler, fd, events)
+    def add_reader(self, fd: int, on_readable: Callable[[], object]) -> None:
+        self._loop.add_reader(fd, on_readable)
 
-    def remove_handler(self, fd: int) -> None:
+    def remove_reader(self, fd: int) -> None:
         self._loop.remove_reader(fd)
 
 
-class Compiler:
-    def __call__(self, tree: ast.Module, path: str, flags: int) -> types.CodeType:
-        return compile(tree, path, "exec", flags, dont_inherit=True)
+class ScriptHost(Host):
+    """show() gets each notice."""
 
-
-class NoDisplays:
-    def register_hook(self, hook: object) -> None:
-        """A script publishes none."""
-
-    unregister_hook = register_hook
-
-
-class Shell:
     is_script = True
 
-    def __init__(self, namespace: dict[str, Any]) -> None:
-        self.user_ns = namespace
-        self.user_ns_hidden: dict[str, Any] = {}
+    def __init__(self, namespace: dict[str, Any], show: Callable[[Notice], None],
+                 exit_process: Callable[[], None]) -> None:
+        super().__init__(cast(asyncio.AbstractEventLoop, MainThread()), TimerThread(), exit_process)
         self.execution_count = 1
-        self.compile, self.display_pub = Compiler(), NoDisplays()
+        self._namespace = namespace
+        self._show = show
+        self._hooks: CompilationHooks | None = None
 
-    def transform_ast(self, tree: ast.Module) -> ast.Module:
-        return tree
+    @property
+    def namespace(self) -> dict[str, Any]:
+        return self._namespace
 
-    def transform_cell(self, source: str) -> str:
+    # ---- compilation ----
+
+    def parse(self, text: str, path: str) -> ast.Module:
+        """Returns the tree of the script, or of its remainder if it continues."""
+        assert self._hooks is not None
+        return self._hooks.on_tree(ast.parse(text, path))
+
+    def compile(self, tree: ast.Module, path: str, flags: int) -> CodeType:
+        """Returns the code to run for a tree from parse()."""
+        assert self._hooks is not None
+        return self._hooks.on_code(tree, compile(tree, path, "exec", flags, dont_inherit=True))
+
+    def to_python(self, source: str) -> str:
         return source
 
-    def find_magic(self, name: str, kind: str = "line") -> None:
-        """A script has none."""
+    def transform_tree(self, tree: ast.Module) -> ast.Module:
+        return tree
 
+    def compiler_flags(self) -> int:
+        return 0
 
-class Kernel:
-    """Receives the notices."""
+    def register_source(self, python: str, source: str) -> str:
+        return str(self._namespace["__file__"])
 
-    iopub_socket = None
+    def is_builtin_magic(self, name: str, kind: str) -> bool:
+        return False
 
-    def __init__(self, show: Callable[[str], None]) -> None:
-        self._show = show
+    def observe_compilation(self, hooks: CompilationHooks) -> None:
+        self._hooks = hooks
 
-    def send_response(self, socket: None, kind: str, content: dict[str, Any]) -> None:
-        self._show(content["data"]["text/plain"])
+    def can_observe(self, info: CellInfo) -> bool:
+        return True
 
+    def intercept_commands(self, run: RunCommand) -> RunCommand | None:
+        return None
 
-class Application:
-    def __init__(self, namespace: dict[str, Any], show: Callable[[str], None]) -> None:
-        self.shell, self.kernel = Shell(namespace), Kernel(show)
-        self.iopub_thread = TimerThread()
+    # ---- output and notices ----
+
+    def request(self) -> Request:
+        return {}
+
+    def await_output(self, seconds: float) -> None:
+        """Returns at once, because a script writes its output itself."""
+
+    def filter_displays(self, hook: Callable[..., object]) -> Callable[[], None]:
+        return lambda: None  # a script publishes no displays
+
+    def show(self, notice: Notice) -> None:
+        self._show(notice)
+
+    def show_in(self, request: Request, notice: Notice, metadata: dict[str, Any] | None = None) -> None:
+        self._show(notice)

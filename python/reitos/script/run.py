@@ -8,7 +8,6 @@ that cannot be taken is reported, and never disturbs the script.
 
 from __future__ import annotations
 
-import ast
 import atexit
 import contextlib
 import io
@@ -17,22 +16,21 @@ import re
 import signal
 import sys
 import threading
-import time
 import traceback
 import types
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable, call_stack, savepoints
-from reitos.autosave.command import Command
 from reitos.autosave.execution import key_of
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
+from reitos.kernel.keeper import Keeper
 from reitos.patching import Patch
-from reitos.script import Refused, source, stale_savepoint
+from reitos.script import Refused, child_programs, report, source, stale_savepoint
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
-from reitos.script.host import Application, report
+from reitos.script.host import ScriptHost
 from reitos.script.job import Rank
 from reitos.script.ranks import launch
 from reitos.script.run_file import PYTHON, RunFile
@@ -40,12 +38,10 @@ from reitos.script.signals import HandledSignals
 from reitos.script.step import Step
 from reitos.state.common import mark, names
 from reitos.state.common.event import Event
-from reitos.state.common.event_loop import MainThread
 from reitos.state.common.messages import message
-from reitos.state.common.notices import DETAILS_HINT
+from reitos.state.common.notices import DETAILS_HINT, Notice
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
-from reitos.state.daemon.save_queue import HANDOVER_S
 from reitos.state.process import ambient, environment, modules, secret_values
 
 if TYPE_CHECKING:
@@ -71,6 +67,11 @@ def in_words_of_scripts(text: str) -> str:
     for pattern, replacement in REWORDED.items():
         text = re.sub(pattern, replacement, text)
     return text
+
+
+def show_notice(notice: Notice) -> None:
+    """Prints a notice of the engine, without its details."""
+    report(in_words_of_scripts(notice.text))
 
 
 def is_reading_input(text: str) -> bool:
@@ -102,8 +103,8 @@ class Run:
         self._result: ScriptResult | None = None
         self._is_step = False
         self._script, self._file = script, file
-        self._app = Application(script.become_main(), lambda text: report(in_words_of_scripts(text)))
-        self._signals = HandledSignals(self._app.iopub_thread)
+        self._host = ScriptHost(script.become_main(), show_notice, self._die_of_sigterm)
+        self._signals = HandledSignals(self._host.timer)
         self._has_succeeded = self._has_own_ranks = False
         self._first_interrupt_handler = signal.getsignal(signal.SIGINT)
         self._savepoints = 0  # that this process has taken
@@ -111,14 +112,13 @@ class Run:
         self._has_reported_interval = False
         os.environ.setdefault("REITOS_STATE_AUTOSAVE", interval)
         log = os.open(f"{data}/run/scripts.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-        keeper = kernel.Keeper(self._app, MainThread(), f"{data}/run/state.sock", False, log)
+        keeper = Keeper(self._host, f"{data}/run/state.sock", False, log)
         self._keeper = vars(kernel)["keeper"] = keeper  # for reitos.savepoint()
         self._ending = Ending(keeper, file, control)
-        keeper.kernel, keeper.saver.streaming.spill_folder = kernel_id, f"{data}/run"
-        keeper.autosave.savepoints.files.ignored = {os.path.realpath(path) for path in (
+        keeper.identify(kernel_id, data)
+        keeper.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
-        keeper.final_save.exit_process = self._die_of_sigterm
-        keeper.final_save.ignores_repeats = True
+        child_programs.install()
         names.script_sources[:], mark.script_folder = ("", script.text), os.getcwd()
         PROCESS.install(atexit.register, self._at_exit)  # it runs after the script's handlers
         PROCESS.install(os.register_at_fork, after_in_child=self._detach_child)
@@ -137,7 +137,7 @@ class Run:
     def _sends_files(self) -> bool:
         """Returns whether the run's files go to a mirror."""
         with contextlib.suppress(Closed):  # the next question to the store reports it
-            self._keeper.link.arrive(time.monotonic() + HANDOVER_S)
+            self._keeper.connect()
         return bool(self._keeper.carrier and self._keeper.carrier.sends_files)
 
     def return_result(self, step: Step | None) -> bool:
@@ -162,7 +162,7 @@ class Run:
 
     def _find_savepoint(self) -> Autosave | None:
         keeper, file = self._keeper, self._file
-        keeper.link.arrive(time.monotonic() + HANDOVER_S)
+        keeper.connect()
         if keeper.carrier and file.earlier is None:
             from reitos.script import other_machine
             other_machine.adopt(keeper.ask, file, self._script, keeper.carrier,
@@ -180,7 +180,7 @@ class Run:
             found = next(iter(savepoints.find_all(keeper.ask, keys - {file.key})), None)
         if found and not found.obstacle:
             file.require_same(self._script)
-            if stale_savepoint.starts_plainly(found, keeper.autosave.savepoints.files):
+            if stale_savepoint.starts_plainly(found, keeper.files):
                 return None
             return found
         if host := file.earlier["saved_on"]:
@@ -209,21 +209,21 @@ class Run:
         finally:
             if found is None:
                 same_script.abandon()
-                self._ranks = self._keeper.autosave.savepoints.files.ranks = None
+                self._ranks = self._keeper.files.ranks = None
                 self._has_own_ranks = False
         return found
 
     def _become_rank(self, job: launch.Job) -> RankProcess:
         from reitos.script.ranks.rank import RankProcess
         program = self.rank.step if self.rank else self._file.path
-        self._ranks = RankProcess(job, program, self._keeper, self._app.iopub_thread)
+        self._ranks = RankProcess(job, program, self._keeper)
         self.ended.subscribe(self._ranks.on_ended)
         self._ending.spans_hosts = job.spans_hosts
         return self._ranks
 
     def join(self, job: launch.Job) -> None:
         """The running script has started other ranks, and is rank 0 from here on."""
-        cell = self._keeper.autosave.running
+        cell = self._keeper.running_cell
         assert cell is not None and self._ranks is None
         ranks, self._has_own_ranks = self._become_rank(job), True
         ranks.start_late(self._file)
@@ -242,7 +242,8 @@ class Run:
 
     def prepare(self) -> types.CodeType:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
-        keeper, script, shell = self._keeper, self._script, self._app.shell
+        keeper = self._keeper
+        script = self._script
         if started := launch.find():
             self._become_rank(started)
         if started and started.start_over:
@@ -253,47 +254,39 @@ class Run:
             found = self._find_savepoint()
         except (Refusal, Closed) as error:
             raise Refused(f"cannot read the run's savepoints: {error}. {self._file.start_over}") from error
-        keeper.saver.health.start()
-        keeper.saver.health.await_probe()
-        if found:
-            keeper.autosave.arm(found, Command(source=script.text))
-        else:
+        keeper.check_store()
+        if not found:
             self._file.begin(script)
-        info = types.SimpleNamespace(raw_cell=script.text, shell_futures=True, store_history=True)
-        cells = keeper.cells
-        cells.source, cells.began, cells.busy = script.text, (time.time(), time.monotonic()), True
-        keeper.autosave.install()
-        keeper.autosave.on_cell_start(info)
-        tree = shell.transform_ast(ast.parse(script.text, script.path))
-        if failure := keeper.autosave.failure:
+        keeper.begin_script(script.text, found)
+        tree = self._host.parse(script.text, script.path)
+        if failure := keeper.continue_error:
             raise Refused(self._describe_failure(failure))
-        if cell := keeper.autosave.running:
+        if cell := keeper.running_cell:
             cell.execution.key = self._file.key
-            if keeper.carrier:
+            if carrier := keeper.carrier:
                 from reitos.script import other_machine
-                cell.execution.describe_run = lambda: other_machine.describe(self._file, keeper.carrier)
+                cell.execution.describe_run = lambda: other_machine.describe(self._file, carrier)
             if self._ranks:
                 self._ranks.attach(cell)
             cell.capturing.subscribe(self._before_savepoint)
             cell.saved.subscribe(self._on_savepoint)
-            keeper.saver.status_changed.subscribe(self._warn_of_obstacle)
-            self._app.iopub_thread.schedule(self._check_progress, None)
+            keeper.on_status_change(self._warn_of_obstacle)
+            self._host.timer.call_soon(self._check_progress, None)
         if found:
             self._file.note_savepoint()
             self.has_continued = True
         if self._has_own_ranks:
             from reitos.script.children import same_script
             same_script.observe_again(self._file.key)
-        cells.start_watching(info)
-        keeper.final_save.install()
-        return shell.compile(tree, script.path, script.flags)
+        keeper.watch_script()
+        return self._host.compile(tree, script.path, script.flags)
 
     # ---- running ----
 
     def execute(self, code: types.CodeType) -> None:
         try:
             self._script.import_package()
-            exec(code, self._app.shell.user_ns)  # noqa: S102
+            exec(code, self._host.namespace)  # noqa: S102
             self._has_succeeded = True
         except SystemExit as error:
             self._has_succeeded = error.code in (None, 0)
@@ -306,7 +299,7 @@ class Run:
             self._script.hide_our_frames()
             raise
         finally:
-            if cell := self._keeper.autosave.running:
+            if cell := self._keeper.running_cell:
                 cell.close()
             if self._ranks:
                 self._ranks.leave()
@@ -334,14 +327,13 @@ class Run:
         """On the timer's thread."""
         if self._savepoints == savepoints_before:
             self._warn_of_obstacle(is_overdue=True)
-        if interval := self._keeper.autosave.interval:
-            self._app.iopub_thread.call_later(OVERDUE_INTERVALS * interval, self._check_progress,
-                                              self._savepoints)
+        if interval := self._keeper.interval:
+            self._host.timer.call_later(OVERDUE_INTERVALS * interval, self._check_progress, self._savepoints)
 
     def _on_savepoint(self) -> None:
         self._savepoints += 1
         self._signals.on_savepoint()
-        cell = self._keeper.autosave.running
+        cell = self._keeper.running_cell
         if cell and cell.long_interval.text and not self._has_reported_interval:
             self._has_reported_interval = True
             report(cell.long_interval.text)
@@ -349,13 +341,13 @@ class Run:
 
     def _warn_of_obstacle(self, is_overdue: bool = False) -> None:
         """From any thread."""
-        execution = self._keeper.autosave.savepoints.running
+        execution = self._keeper.execution
         obstacle = execution and execution.obstacle
         if is_overdue and (frame := sys._current_frames().get(threading.main_thread().ident or 0)):
             obstacle = call_stack.find_wait_for_children(frame) or obstacle
         if not obstacle or obstacle == call_stack.FOR_SAVING_RANKS:
             return
-        cell = self._keeper.autosave.running
+        cell = self._keeper.running_cell
         if cell and cell.schedule.requested and not cell.ranks:  # children/parent.py gives the notice
             return
         if not (is_overdue or LASTING.search(obstacle)):
@@ -366,17 +358,15 @@ class Run:
 
     def _detach_child(self) -> None:
         self._ending.control.close()
-        if self._keeper.link.channel is not None:
-            self._keeper.link.channel.close()
-        self._keeper.queue.close_files()
+        self._keeper.detach_child()
 
     # ---- ending ----
 
     def _at_exit(self) -> None:
         keeper = self._keeper
-        if not keeper.link.mine():
+        if keeper.is_forked:
             return
-        execution = keeper.autosave.savepoints.running
+        execution = keeper.execution
         has_savepoint = bool(execution and execution.last_name)
         is_finished = self._has_succeeded and not (has_savepoint and self._signals.may_have_stopped_early())
         has_succeeded = is_finished
@@ -386,17 +376,17 @@ class Run:
             is_finished = False
             if execution is None and not self._file.earlier:  # it was refused
                 self._file.remove()
-            elif not has_succeeded and not keeper.autosave.failure:
+            elif not has_succeeded and not keeper.continue_error:
                 self._ending.secure_savepoint(self._ranks, self.waits_for_ranks)
         elif is_finished or not has_savepoint and (execution or not self._file.earlier):
             self._file.remove()
-        elif not keeper.autosave.failure:
+        elif not keeper.continue_error:
             self._ending.secure_savepoint(self._ranks, self.waits_for_ranks)
         with self._ending.finishing:
             self._ending.is_finished = is_finished
             label = self._finish_result() if has_succeeded else None
-            keeper.autosave.on_cell_end(types.SimpleNamespace(info=keeper.autosave.info, success=is_finished))
-            has_versions = keeper.link.welcomed and (keeper.queue.seq or self._file.earlier)
+            keeper.end_script(is_finished)
+            has_versions = keeper.is_connected and (keeper.has_sent or self._file.earlier)
             if is_finished and (label or has_versions):
                 self._ending.release_savepoints(self._script.text, label)
         if is_finished:
@@ -444,11 +434,11 @@ class Run:
 
     def set_attempt_start(self, time_ns: int) -> None:
         """Before prepare(). What earlier steps have written since is not the work of the killed process."""
-        self._keeper.autosave.savepoints.files.crashed_by_ns = time_ns - 1
+        self._keeper.files.crashed_by_ns = time_ns - 1
 
     def ignore_files(self, paths: Iterable[str]) -> None:
         """Before prepare(). Other programs write them, and the script does not read them."""
-        self._keeper.autosave.savepoints.files.ignored.update(map(os.path.realpath, paths))
+        self._keeper.files.ignored.update(map(os.path.realpath, paths))
 
     def has_saved(self) -> bool:
         return self.has_continued or self._savepoints > 0
@@ -459,7 +449,6 @@ class Run:
     def discard(self, step: Step) -> None:
         """In place of prepare() and execute(): finishes the run of a rank whose launcher has succeeded."""
         atexit.unregister(self._at_exit)
-        self._keeper.cells.began = time.time(), time.monotonic()
         label = None
         if step.seals and self._sends_files():
             from reitos.script.results import of_script

@@ -8,7 +8,7 @@ import os
 import signal
 
 from reitos.patching import Patch
-from reitos.script.host import TimerThread
+from reitos.state.common.host import Timer
 
 WARNINGS = {signal.SIGUSR1, signal.SIGUSR2}  # of a job's end, as with `sbatch --signal`; or of anything else
 
@@ -19,11 +19,11 @@ WAKEUP = Patch("signal.set_wakeup_fd, os.register_at_fork",
 class HandledSignals:
     """Python writes their numbers to its wake-up descriptor, unless the script sets another."""
 
-    def __init__(self, thread: TimerThread) -> None:
+    def __init__(self, timer: Timer) -> None:
         self._seen: set[int] = set()
         self._reader, self._writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         WAKEUP.install(signal.set_wakeup_fd, self._writer, warn_on_full_buffer=False)
-        thread.schedule(thread.add_handler, self._reader, lambda fd, events: self._read(), thread.READ)
+        timer.call_soon(timer.add_reader, self._reader, self._read)
         WAKEUP.install(os.register_at_fork, after_in_child=self._detach_child)
 
     def _detach_child(self) -> None:

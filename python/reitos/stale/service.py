@@ -14,7 +14,6 @@ from datetime import datetime
 from pathlib import PurePath
 from typing import Any
 
-from reitos import magics
 from reitos.autosave import command
 from reitos.resource_requests import without_request
 from reitos.stale.analysis import analyze
@@ -22,6 +21,7 @@ from reitos.stale.continued import join_continued
 from reitos.stale.model import Cell, Execution, Namespace
 from reitos.stale.settings import LIBRARY_STATE
 from reitos.stale.syntax import CellSyntax, parse_cell
+from reitos.state.common.command_cells import ONLY_COMMAND
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient
@@ -47,7 +47,7 @@ class StaleCells:
         self.parse = functools.lru_cache(PARSED_CELLS_MAX)(self.parse_source)
 
     def parse_source(self, source: str) -> CellSyntax:
-        if magics.ONLY.fullmatch(source):
+        if ONLY_COMMAND.fullmatch(source):
             return CellSyntax("")
         if (continuing := command.parse(source)) and continuing.source:  # the history has only the code below
             source = continuing.source

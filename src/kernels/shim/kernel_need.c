@@ -236,7 +236,7 @@ void kernel_need_inherit(struct kernel *k, const char *text)
     k->need->spec_read = 1;
 }
 
-/* `%reitos log` and the like, which no version is made for (ONLY in reitos/magics.py). */
+/* `%reitos log` and the like, which no version is made for (see command_cells.py). */
 int kernel_only_asks(const char *code)
 {
     code += strspn(code, " \t\n");

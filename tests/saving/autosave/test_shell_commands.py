@@ -274,3 +274,9 @@ def test_program_that_skips_its_exit_handlers_has_finished(nb):
     request, _ = nb.hold("!python train.py a hold")
     (nb.folder / ".cache/go").touch()
     assert not nb.shown(nb.collect(request)) and not nb.job_folders()
+
+
+def test_command_is_found_under_the_name_that_releases_have_stored(nb):
+    nb.run("from reitos.state.objects.load import Context")
+    found = nb.run("print(Context({}).find('reitos.shell_command', 'Repeat').__name__)")
+    assert found.text.strip() == "Repeat"

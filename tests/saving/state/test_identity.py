@@ -71,7 +71,7 @@ from reitos.state.saving.changes import Changes
 from reitos.state.saving.effects import Watch
 from reitos.state.saving.held import Held
 Record, ns, fd = types.SimpleNamespace, {"other": []}, memory_file("image")
-changes, held, watch = Changes(ns), Held(), Watch(Record(user_ns=ns))
+changes, held, watch = Changes(ns), Held(), Watch(Record(namespace=ns))
 missing = dict.fromkeys(["x", "other"], ("missing", ""))
 def remember():
     changes.save(dict(ns), {}, fd)

@@ -60,7 +60,7 @@ from reitos.state.saving.image_writer import collect
 
 def count_lines(variables):
     namespace = {f"{prefix}{i}": [i] for i in range(variables) for prefix in "v_"}
-    changes, watch = Changes(namespace), Watch(types.SimpleNamespace(user_ns=namespace))
+    changes, watch = Changes(namespace), Watch(types.SimpleNamespace(namespace=namespace))
     for source in "x = 1", "x = 2", "x = 3":
         lines, code = [], compile(source, "cell", "exec")
         sys.settrace(trace := lambda *event: lines.append(None) or trace)

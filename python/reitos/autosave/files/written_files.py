@@ -56,6 +56,7 @@ from reitos.autosave.files.undo_log import SPARE_MARK, UndoLog
 from reitos.autosave.files.undo_space import UndoSpace
 from reitos.autosave.files.without_log import Written
 from reitos.state.common import continue_options, native_writes
+from reitos.state.common.host import Timer
 from reitos.state.common.ignored_paths import is_followed
 from reitos.state.common.notices import Notices
 from reitos.state.common.timeline import Point
@@ -87,11 +88,11 @@ class WrittenFiles:
     """One per kernel. Audit events come from any thread, the heartbeat runs on ipykernel's output thread, and
     all else on the main thread."""
 
-    def __init__(self, state_socket: str, output_thread: Any, notices: Notices,
+    def __init__(self, state_socket: str, timer: Timer, notices: Notices,
                  namespace: dict[str, Any]) -> None:
         self.data = os.path.realpath(os.path.dirname(os.path.dirname(state_socket)))
         self._root = os.path.join(self.data, "undo")
-        self._thread, self._log_error, self._namespace = output_thread, notices.log_error, namespace
+        self._timer, self._log_error, self._namespace = timer, notices.log_error, namespace
         self.lineage, self._has_one_lineage = "", False
         self.ranks: Ranks | None = None
         self.ignored: set[str] = set()  # resolved paths that native code writes, and the cell never reads
@@ -502,12 +503,11 @@ class WrittenFiles:
                 return
             if self._logs or (self._is_watching and self._space.others_bytes):
                 self._heartbeat_is_set = True
-                loop = self._thread.io_loop
-                loop.add_callback(loop.call_later, HEARTBEAT_S, self._on_heartbeat)
+                self._timer.call_soon(self._timer.call_later, HEARTBEAT_S, self._on_heartbeat)
 
     def _on_heartbeat(self) -> None:
         if not self._lock.acquire(blocking=False):  # this thread also sends the kernel's output
-            self._thread.io_loop.call_later(HEARTBEAT_S, self._on_heartbeat)
+            self._timer.call_later(HEARTBEAT_S, self._on_heartbeat)
             return
         try:
             with self._exclusive():

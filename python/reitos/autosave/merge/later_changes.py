@@ -47,7 +47,7 @@ class LaterChanges:
 
     def __init__(self, checkout: Checkout, request: markers.Marker, is_snapshot: bool = False) -> None:
         """A snapshot gets no marker, because no cell continues from it."""
-        self._checkout, self._shell = checkout, checkout.shell
+        self._checkout, self._host = checkout, checkout.host
         self._savepoint = checkout.saver.ask("show", version=request.savepoint)[0]
         self._request, self._verb = request, None if is_snapshot else request.verb
         self._before_marker: int | None = None
@@ -95,7 +95,7 @@ class LaterChanges:
             changes, variables = checkout.changes, checkout.saver.variables()
             sharing = {name for name in changes.names if changes.names[name].imports or changes.users.get(name)}
             unsaved = changes.unsaved_names()
-            self._present = Present(version, variables, set(self._shell.user_ns), unsaved, sharing | unsaved)
+            self._present = Present(version, variables, set(self._host.namespace), unsaved, sharing | unsaved)
 
     def _save_present(self, last: int) -> int | None:
         checkout = self._checkout
@@ -103,7 +103,7 @@ class LaterChanges:
         if saver.off or not checkout.link.welcomed:
             return None
         source = self._request.source() if self._verb else cells.source
-        record, seq = Savepoint(source, cells.began, cells.count, self._shell), queue.seq
+        record, seq = Savepoint(source, cells.began, cells.count, self._host), queue.seq
         try:
             with cells.unfinished(), shielded(in_cell=True):
                 checkout.background.compare(cell=record)
@@ -138,12 +138,12 @@ class LaterChanges:
 
     def _merge(self, present: Present, position: Position | None) -> None:
         checkout, saved = self._checkout, self._checkout.saver.variables()
-        code = LoopCode(self._savepoint["cell"]["source"], position, self._shell)
+        code = LoopCode(self._savepoint["cell"]["source"], position, self._host)
         code.note_created(self._history.unsaved_before)
         self.frames = FrameLocals(position["functions"] if position else [], saved)
-        stored = Stored(checkout.saver.ask, self._shell.user_ns)
+        stored = Stored(checkout.saver.ask, self._host.namespace)
         try:
-            variables = VariableMerge(self._shell, stored, self._history, self._savepoint["version"], code,
+            variables = VariableMerge(self._host, stored, self._history, self._savepoint["version"], code,
                                       present, saved)
             for step in self._history.steps:
                 self._apply(step, variables, stored, code)
@@ -154,15 +154,15 @@ class LaterChanges:
         unknown = self.frames.write_back()
         if self._verb != markers.OPEN:
             for name in self.frames.holders:
-                self._shell.user_ns.pop(name, None)
+                self._host.namespace.pop(name, None)
         self._report_pruned_opening(outcome)
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
         self.notes = self._describe(outcome) + outcome.notes + self._process.notes
         if unknown:
             self.notes.append(f"No such local variable, so it has no effect: {abridged(unknown)}.")
         if position:
-            inputs = self._shell.user_ns.get("_ih", [])[:self._savepoint["execution_count"]]
-            self.notes += no_effect.Search(self._shell, code, position, self.frames, inputs, outcome).notes()
+            inputs = self._host.namespace.get("_ih", [])[:self._savepoint["execution_count"]]
+            self.notes += no_effect.Search(self._host, code, position, self.frames, inputs, outcome).notes()
 
     def _report_pruned_opening(self, outcome: Outcome) -> None:
         """Without its marker, nothing tells which savepoint was opened, or what was changed in its frames."""
@@ -176,7 +176,7 @@ class LaterChanges:
 
     def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
         if isinstance(step, Opening):
-            self._shell.user_ns.update(self.frames.expose())
+            self._host.namespace.update(self.frames.expose())
             variables.follow(dict(self.frames.holders), set())
             return
         incomparable = set()
@@ -205,14 +205,14 @@ class LaterChanges:
         """
         if any(cell.get("effects", {}).get("files") for cell in step.executed()):
             return False
-        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._shell)]
+        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._host)]
         return any(isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load)
                    or isinstance(node, ast.Attribute) and SETTER.match(node.attr)
                    for statement in statements for node in ast.walk(statement))
 
     def _rerun(self, step: Cells, outcome: Outcome, code: LoopCode) -> None:
         """The cells see the corrected functions, and cannot move the running loops."""
-        namespace = self._shell.user_ns
+        namespace = self._host.namespace
         before = dict(namespace)
         namespace.update(outcome.redefined)
         for version in step.executed():
@@ -220,7 +220,7 @@ class LaterChanges:
             if version["status"] != "ok" and not step.must_rerun:
                 continue
             try:
-                source = self._shell.transform_cell(version["cell"]["source"])
+                source = self._host.to_python(version["cell"]["source"])
                 exec(compile(source, f"<cell [{count}]>", "exec", dont_inherit=True), namespace)
             except Exception as error:
                 raise NotResumable(f"cell [{count}] failed on the savepoint ({text_of(error)})") from None
@@ -241,7 +241,7 @@ class LaterChanges:
         lines = [*self.notes]
         kept = [f"del {path}" if new is ABSENT and _label(path) == path else _label(path)
                 for path, _, new in outcome.kept]
-        added = [name for name in outcome.added if not inspect.ismodule(self._shell.user_ns.get(name))]
+        added = [name for name in outcome.added if not inspect.ismodule(self._host.namespace.get(name))]
         if names := list(dict.fromkeys([*kept, *self._process.kept, *added])):
             self.applied += names
             lines.append(message("later-changes-kept", names=abridged(names)))

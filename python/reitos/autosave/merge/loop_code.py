@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from reitos.analysis.names import GLOBAL_STORES, codes, instructions
+from reitos.state.common.host import Host
 from reitos.state.common.reflection import DICT, is_a
 from reitos.state.frames import definitions
 from reitos.state.frames.syntax import SCOPES, Body, Point, walk_scope
@@ -41,10 +42,10 @@ class Scope:
         return [node for node in self.path if isinstance(node, LOOPS)]
 
 
-def parse(source: str, shell: Any) -> list[ast.stmt]:
+def parse(source: str, host: Host) -> list[ast.stmt]:
     """Returns no statements for text that is not Python."""
     try:
-        return ast.parse(shell.transform_cell(source)).body
+        return ast.parse(host.to_python(source)).body
     except (SyntaxError, ValueError):
         return []
 
@@ -85,9 +86,9 @@ def _path_at(body: Body, point: Point) -> tuple[ast.AST, ...]:
     return body.paths[point[1]] if point[1] < len(body.paths) else (body.root,)
 
 
-def _top_levels(source: str, position: Position, shell: Any) -> Iterator[Scope]:
+def _top_levels(source: str, position: Position, host: Host) -> Iterator[Scope]:
     for saved in position["top_levels"]:
-        path = _path_at(Body(parse(source, shell)), saved["point"])
+        path = _path_at(Body(parse(source, host)), saved["point"])
         yield Scope(path)
         call: Any = getattr(path[-1], "value", path[-1])
         if not isinstance(call, ast.Call) or not call.args or getattr(call.args[0], "value", None) == "run":
@@ -98,20 +99,20 @@ def _top_levels(source: str, position: Position, shell: Any) -> Iterator[Scope]:
 class LoopCode:
     """Without a position, as in a snapshot, the cell may stand in any of its loops."""
 
-    def __init__(self, source: str, position: Position | None, shell: Any) -> None:
+    def __init__(self, source: str, position: Position | None, host: Host) -> None:
         self.scopes: list[Scope] = []
         self.needs = set(position["needs"]) if position else set()  # the rest of the cell may read these
         if position:
-            self.scopes += _top_levels(source, position, shell)
+            self.scopes += _top_levels(source, position, host)
             done = [node for scope in self.scopes for node in scope.finished()]
             running = [loop for scope in self.scopes for loop in scope.loops()]
         else:
-            done, running = [*parse(source, shell)], []
+            done, running = [*parse(source, host)], []
         loops = [node for root in done for node in walk_scope(root) if isinstance(node, LOOPS)] + running
         self.targets = _stored_by(loop.target for loop in running if isinstance(loop, ast.For))
         self.always_assigned = _stored_by(statement for loop in running for statement in loop.body
                                           if isinstance(statement, (ast.Assign, ast.AugAssign, ast.AnnAssign)))
-        self.assigned = _stored_by(loops) | self._assigned_by_functions(shell.user_ns, position)
+        self.assigned = _stored_by(loops) | self._assigned_by_functions(host.namespace, position)
         self.created = _stored_by(done) - self.assigned  # once, before the loop
         self.operated_on = self._find_operands(running)
         self._literals = {node.targets[0].id: node.value for node in done

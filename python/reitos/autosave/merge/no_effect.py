@@ -14,6 +14,7 @@ from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.loop_code import LoopCode, Position, Scope, parse
 from reitos.autosave.merge.objects import Change
 from reitos.autosave.merge.variables import Outcome, variable_in
+from reitos.state.common.host import Host
 from reitos.state.common.reflection import ABSENT, is_a, lookup
 from reitos.state.frames.syntax import walk_scope
 from reitos.state.objects import reach
@@ -99,9 +100,9 @@ def _place_in(path: str, holder: Any, old: object) -> str | None:
 class Search:
     """Create it once the changes are applied."""
 
-    def __init__(self, shell: Any, code: LoopCode, position: Position, frames: FrameLocals,
+    def __init__(self, host: Host, code: LoopCode, position: Position, frames: FrameLocals,
                  earlier_cells: list[str], outcome: Outcome) -> None:
-        self._shell, self._code, self._frames = shell, code, frames
+        self._host, self._code, self._frames = host, code, frames
         self._functions, self._earlier_cells = position["functions"], earlier_cells
         self._changed = [*(change.path for change in outcome.kept), *outcome.redefined]
         self._kept = outcome.kept
@@ -109,7 +110,7 @@ class Search:
 
     @functools.cached_property
     def _earlier_statements(self) -> list[ast.stmt]:
-        return [node for source in self._earlier_cells[-CELLS_MAX:] for node in parse(source, self._shell)]
+        return [node for source in self._earlier_cells[-CELLS_MAX:] for node in parse(source, self._host)]
 
     def notes(self) -> list[str]:
         changes = {change.path: change for change in map(self._as_replacement, self._kept)
@@ -120,7 +121,7 @@ class Search:
     def _as_replacement(self, change: Change) -> Change:
         """What was taken from a pandas table, such as its rows, does not see a change in place."""
         name = variable_in(change.path)
-        table = self._shell.user_ns.get(name)
+        table = self._host.namespace.get(name)
         if change.path != name and values.has_base(table, PANDAS_TABLE):
             return Change(name, EARLIER_TABLE, table)
         return change
@@ -128,7 +129,7 @@ class Search:
     def _variables_of(self, scope: Scope | None) -> dict[str, tuple[str, object]]:
         """By name, the expression for a variable in an opened savepoint, and its value."""
         if scope is None or scope.function is None:
-            namespace = self._shell.user_ns  # an argument of the running call is no longer among the needs
+            namespace = self._host.namespace  # an argument of the running call is no longer among the needs
             used = sorted((self._code.needs | self._code.operated_on) & namespace.keys())
             return {name: (name, namespace[name]) for name in used}
         holder = self._frames.names[scope.function]
@@ -149,7 +150,7 @@ class Search:
             if key := LAST_KEY.search(path):  # the settings have another name here
                 return any(text.endswith(key[0]) for text in read)
             function = self._functions[scope.function]["function"]
-            if function.__globals__ is not self._shell.user_ns or path in function.__code__.co_varnames:
+            if function.__globals__ is not self._host.namespace or path in function.__code__.co_varnames:
                 return False
         unpacked = {ast.unparse(part.value) for part in walk_scope(node)
                     if isinstance(part, ast.keyword) and part.arg is None}
@@ -157,10 +158,10 @@ class Search:
             return True
         if path in self._code.needs:  # a function may read it each time that it is called
             return False
-        called = Walk(self._shell.user_ns)
-        for name in read & self._shell.user_ns.keys():
-            if values.is_code(self._shell.user_ns[name]):
-                called.value(self._shell.user_ns[name])
+        called = Walk(self._host.namespace)
+        for name in read & self._host.namespace.keys():
+            if values.is_code(self._host.namespace[name]):
+                called.value(self._host.namespace[name])
         return path in called.names
 
     def _holders(self, change: Change) -> Iterator[tuple[str, object]]:
@@ -193,7 +194,7 @@ class Search:
         variables = self._all_variables()
         optimizers = dict(found for path, value in variables.items()
                           for found in _find_optimizers(path, value, OPTIMIZER_DEPTH))
-        optimizer = optimizers.get(optimizer_path, self._shell.user_ns.get(optimizer_path, ABSENT))
+        optimizer = optimizers.get(optimizer_path, self._host.namespace.get(optimizer_path, ABSENT))
         schedulers = [path for path, value in variables.items() if _sets_rates_from_base(value, optimizer)]
         if not schedulers or any(map(self._is_updated, schedulers)):
             return None
@@ -203,7 +204,7 @@ class Search:
     def _explain(self, change: Change) -> str | None:
         if match := GROUP_RATE.fullmatch(change.path):
             return self._find_scheduler(change, match[1])
-        changed = self._shell.user_ns.get(variable_in(change.path), ABSENT)
+        changed = self._host.namespace.get(variable_in(change.path), ABSENT)
         holders = dict(self._holders(change))
         if not self._is_assigned_in_loop(change):
             for path, value in holders.items():
@@ -211,7 +212,7 @@ class Search:
                     continue  # its `initial_lr` still has the old value
                 if value is not changed and (place := _place_in(path, value, change.old)):
                     return self._advice(change, f"passed to {path}", place)
-        variables = self._shell.user_ns | self._frames.holders
+        variables = self._host.namespace | self._frames.holders
         if self._trainer and (keys := self._trainer.changed_keys(change, variables)) is not None:
             note = self._trainer.explain(keys)
             if note or change.old is not self._trainer.settings:  # else it has not received the new object
@@ -259,7 +260,7 @@ class Search:
         """As `loader` in `train(loader)`, once train_locals.loader has been replaced."""
         if value is not change.old or variable_in(change.path) not in self._frames.names:
             return False
-        return path in self._shell.user_ns and path not in self._code.needs
+        return path in self._host.namespace and path not in self._code.needs
 
     def _find_running_loop(self, change: Change) -> str | None:
         for scope in self._code.scopes:
@@ -271,7 +272,7 @@ class Search:
             return None
         variables = {path: value for path, value in self._all_variables().items()
                      if not self._was_only_passed(path, value, change)}
-        found = reach.find(variables, {id(change.old), id(self._shell.user_ns)}, lambda _: False)
+        found = reach.find(variables, {id(change.old), id(self._host.namespace)}, lambda _: False)
         if names := [path for path in found if id(change.old) in found[path]]:
             return (f"The new {change.path} has no effect on what holds the old one: "
                     f"change {', '.join(sorted(names)[:HOLDERS_MAX])}.")

@@ -14,6 +14,7 @@ from reitos.autosave.merge.objects import Change, ObjectMerge
 from reitos.autosave.merge.process import keeping_attributes, note_reset
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
+from reitos.state.common.host import Host
 from reitos.state.common.names import is_result
 from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
@@ -75,15 +76,15 @@ def _is_data(value: object) -> bool:
 class VariableMerge:
     """Create it once the savepoint is loaded. Changes the namespace and the savepoint's objects."""
 
-    def __init__(self, shell: Any, stored: Stored, history: History, savepoint: int, code: LoopCode,
+    def __init__(self, host: Host, stored: Stored, history: History, savepoint: int, code: LoopCode,
                  present: Present, saved: dict[str, Any]) -> None:
-        self._shell, self._stored, self._history = shell, stored, history
+        self._host, self._stored, self._history = host, stored, history
         self._savepoint, self._code, self._present = savepoint, code, present
         self._saved = saved  # as loaded, and never rebound: copies of earlier versions refer to these
         self._values = dict(saved)
         self._assigned: set[str] = set()  # by the step that is being applied
         self._scratch: set[str] = set()  # the variables of the running loops, and of the loops in a step
-        self.references, self.outcome = References(shell.user_ns), Outcome()
+        self.references, self.outcome = References(host.namespace), Outcome()
         self._comparison = self.references.comparison
         assigned = {name for step in history.steps if isinstance(step, Cells) for name in step.assigned()}
         self.follow({name: value for name, value in saved.items() if name not in code.assigned}, assigned)
@@ -111,20 +112,20 @@ class VariableMerge:
         if value is ABSENT:
             del self._values[name]
             if modules.is_variable(name):
-                self._shell.user_ns.pop(name, None)
+                self._host.namespace.pop(name, None)
             else:
-                left = modules.collect(self._shell.user_ns, self._shell).keys() - {name}
-                self.outcome.notes += modules.reset(left, (), self._shell.user_ns, self._shell)
+                left = modules.collect(self._host.namespace, self._host.ipython).keys() - {name}
+                self.outcome.notes += modules.reset(left, (), self._host.namespace, self._host.ipython)
             return
         self._values[name] = value
         if modules.is_variable(name):
-            self._shell.user_ns[name] = value
+            self._host.namespace[name] = value
         elif library_state.is_entry(name):
             with keeping_attributes(value, self.outcome.notes):
-                self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
+                self.outcome.notes += modules.place_all([name], {name: value}, self._host.ipython)
         else:
-            self.outcome.notes += modules.place_all([name], {name: value}, self._shell)
-        if is_result(name) and isinstance(results := self._shell.user_ns.get("_oh"), dict):
+            self.outcome.notes += modules.place_all([name], {name: value}, self._host.ipython)
+        if is_result(name) and isinstance(results := self._host.namespace.get("_oh"), dict):
             results[int(name[1:])] = value
 
     def _value_at(self, version: int, name: str) -> object:
@@ -175,7 +176,7 @@ class VariableMerge:
         for name in sorted(incomparable):
             self.outcome.conflicts.setdefault(name, []).extend(step.counts_for(name))
         merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
-        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._shell)]
+        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._host)]
         self._assigned = assigned
         self._scratch = self._code.targets | find_scratch(statements) & self._code.needs
         added = [name for name in names if name not in self._values]
@@ -212,7 +213,7 @@ class VariableMerge:
         """The other variables that reach its value."""
         value = self._values[name]
         others = {other: each for other, each in self._values.items() if other != name and counted(other)}
-        found = reach.find(others, {id(value), id(self._shell.user_ns)}, lambda _: False)
+        found = reach.find(others, {id(value), id(self._host.namespace)}, lambda _: False)
         return sorted(other for other in found if id(value) in found[other])
 
     def _report_holders(self, name: str) -> None:
@@ -298,7 +299,7 @@ class VariableMerge:
             return False
         if row["bytes"] > COMPARED_BYTES_MAX and not _is_data(self._values[name]):
             wanted = {id(self._saved[other]) for other in replaced}
-            found = reach.find({name: self._values[name]}, {*wanted, id(self._shell.user_ns)}, lambda _: False)
+            found = reach.find({name: self._values[name]}, {*wanted, id(self._host.namespace)}, lambda _: False)
             is_holder = not wanted.isdisjoint(found.get(name, ()))
             if is_holder:
                 merge.conflicts.append(name)

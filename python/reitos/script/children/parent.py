@@ -51,7 +51,7 @@ _calling: Launch | None = None
 
 
 def _runs() -> Runs:
-    files = waits.keeper().autosave.savepoints.files
+    files = waits.keeper().files
     return runs.of_script or runs.of_notebook(files.data, files.lineage)
 
 
@@ -59,7 +59,7 @@ def can_have_ranks() -> bool:
     cell = service._active
     if cell is None or cell.ranks or threading.current_thread() is not threading.main_thread():
         return False
-    return bool(waits.keeper().link.mine() and waits.keeper().autosave.interval)
+    return not waits.keeper().is_forked and waits.keeper().interval > 0
 
 
 def tell_unsaved(obstacle: str) -> None:
@@ -114,7 +114,7 @@ def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Launch | I
     else:
         obstacle = sharing.find_shared_memory()
     if not obstacle and method == "fork":
-        obstacle = sharing.find_shared_position(waits.keeper().autosave.savepoints.files.data)
+        obstacle = sharing.find_shared_position(waits.keeper().files.data)
     if obstacle:
         tell_unsaved(obstacle)
         return None
@@ -126,21 +126,21 @@ class Termination:
 
     def __init__(self, pids: Callable[[], list[int]]) -> None:
         self._pids, self._keeper, self._is_open = pids, waits.keeper(), True
-        self._exit = self._keeper.final_save.exit_process
-        self._keeper.app.iopub_thread.schedule(self._tick)
+        self._exit = self._keeper.host.exit_process
+        self._keeper.host.timer.schedule(self._tick)
 
     def delay_exit(self) -> None:
         """Not for a parent that is a rank too: the others do not end before it has reported its savepoint."""
-        self._keeper.final_save.exit_process = self._exit_after_ranks
+        self._keeper.host.exit_process = self._exit_after_ranks
 
     def is_stopping(self) -> bool:
-        return bool(self._keeper.autosave.savepoints.files.stopping)
+        return bool(self._keeper.files.stopping)
 
     def _tick(self) -> None:
         if self._is_open and self.is_stopping():
             self._signal()
         elif self._is_open:
-            self._keeper.app.iopub_thread.io_loop.call_later(TICK_S, self._tick)
+            self._keeper.host.timer.call_later(TICK_S, self._tick)
 
     def _signal(self) -> None:
         for pid in self._pids():
@@ -159,7 +159,7 @@ class Termination:
         self._exit()
 
     def close(self) -> None:
-        self._is_open, self._keeper.final_save.exit_process = False, self._exit
+        self._is_open, self._keeper.host.exit_process = False, self._exit
 
 
 def is_running(pid: int) -> bool:
@@ -176,7 +176,7 @@ class LeftToRanks:
     kept_log = ""
 
     def __init__(self) -> None:
-        self._files, self._cell = waits.keeper().autosave.savepoints.files, service._active
+        self._files, self._cell = waits.keeper().files, service._active
         self._may_have_run_on = self._files.may_have_run_on
         self._files.ranks = self
 
@@ -272,8 +272,8 @@ class Launch:
                 raise
             tell_unsaved(f"their folder cannot be written ({error})")
             return plain(fn, args, nprocs, join=join, start_method=start_method, **others)
-        place = Place(own, self.name, job, keeper.autosave.interval, script.notices_file,
-                      set(keeper.autosave.savepoints.files.ignored))
+        place = Place(own, self.name, job, keeper.interval, script.notices_file,
+                      set(keeper.files.ignored))
         self._is_repeated = True  # a launcher may restart its ranks
         if fn is getattr(sys.modules.get(ELASTIC), "_wrap", None):
             child = Child(place, args[0], args[1][0], takes_rank=False)
@@ -300,7 +300,7 @@ class Launch:
         keeper = waits.keeper()
         try:
             others = set(map(key_of, savepoints.current_names(keeper.ask))) - {key_of(self.name)}
-            with keeper.autosave.savepoints.files.unobserved():
+            with keeper.files.unobserved():
                 _runs().release(lambda name: key_of(name) not in others and name != kept)
         except (OSError, Refusal, Closed) as error:
             keeper.notices.show(f"The savepoints of finished ranks were not deleted: {error}.", loud=True)

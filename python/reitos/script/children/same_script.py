@@ -62,7 +62,7 @@ def _start(key: str, job: Job, command: dict[str, Any], variables: dict[str, str
     added[ranks_launch.VARIABLE] = json.dumps(asdict(replace(job, rank=rank)))
     if not job.is_repeated:
         added[FALLBACK] = command["words"][0]
-    added["REITOS_STATE_AUTOSAVE"] = str(waits.keeper().autosave.interval)
+    added["REITOS_STATE_AUTOSAVE"] = str(waits.keeper().interval)
     _processes.append(subprocess.Popen(words, env={**variables, **added}, cwd=command["folder"]))
     runs.note_ranks(job, [process.pid for process in _processes])
     return RankPopen(rank - 1)
@@ -81,7 +81,7 @@ def launch(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
         return
     key, commands = cell.execution.key, []
     try:
-        with waits.keeper().autosave.savepoints.files.unobserved():
+        with waits.keeper().files.unobserved():
             own.release(lambda name: name == _name(key))  # of an attempt whose ranks took no savepoint
             job = own.new_job(_name(key), launcher.num_processes, is_repeated=False)
     except OSError as error:

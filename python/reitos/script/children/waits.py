@@ -7,13 +7,16 @@ from typing import Any
 
 from reitos.autosave import service
 from reitos.kernel import kernel
+from reitos.kernel.keeper import Keeper
 
 ITERATIONS = 3  # the first boundary saves
 STORE_S = 600
 ROUND_S, POLL_S = 15, 0.005
 
 
-def keeper() -> Any:
+def keeper() -> Keeper:
+    """Returns the Keeper of this process, which must have one."""
+    assert kernel.keeper is not None
     return kernel.keeper
 
 
@@ -38,10 +41,10 @@ class OwnSavepoint:
         return (OwnSavepoint, (self.place,)) if self._iterations == 0 else (Taken, ())
 
     def is_pending(self) -> bool:
-        cell, queue = service._active, keeper().queue
+        cell = service._active
         assert cell is not None
         if self._iterations == 0:
-            queue.flush(STORE_S)
+            keeper().flush(STORE_S)
             self._last_name, self._was_requested = cell.execution.last_name, cell.schedule.requested
             cell.schedule.requested = True
         self._iterations += 1
@@ -50,9 +53,9 @@ class OwnSavepoint:
             cell.watch(library_ready_at=0)
             return True
         cell.schedule.requested = self._was_requested
-        self.is_saved = is_taken and queue.flush(STORE_S) and not queue.complaint
+        self.is_saved = is_taken and keeper().flush(STORE_S) and not keeper().store_error
         if is_taken:
-            self.obstacle = f"its savepoint was not stored ({queue.complaint or 'the time ran out'})"
+            self.obstacle = f"its savepoint was not stored ({keeper().store_error or 'the time ran out'})"
         else:
             self.obstacle = cell.last_obstacle
         return False

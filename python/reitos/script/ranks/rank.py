@@ -26,8 +26,8 @@ from reitos.autosave.files.undo_log import UndoLog
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.schedule import RESUMABLE_SHARE
+from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, report, stale_savepoint
-from reitos.script.host import TimerThread
 from reitos.script.ranks import agreement, hosts, launch, local_meeting, outcomes
 from reitos.script.ranks.agreement import COPYING, IDLE, MEETING, SAVING, Advice, Board, Holding, Start
 from reitos.script.ranks.launch import Job
@@ -81,8 +81,8 @@ def describe_absence(late: list[int], size: int) -> str:
 class RankProcess:
     """Implements running_cell.Ranks. For the main thread, except where noted."""
 
-    def __init__(self, job: Job, program: str, keeper: Any, thread: TimerThread) -> None:
-        self._job, self._keeper, self._thread, self._pid = job, keeper, thread, os.getpid()
+    def __init__(self, job: Job, program: str, keeper: Keeper) -> None:
+        self._job, self._keeper, self._timer, self._pid = job, keeper, keeper.host.timer, os.getpid()
         self._obstacle = job.obstacle  # once set, this rank takes part in no more rounds
         self._has_left = False
         self._pids: list[int] = []  # of the ranks on this host
@@ -114,13 +114,12 @@ class RankProcess:
                 self._obstacle = f"the launcher's store does not answer ({error})"
         script.is_news = self._is_news
         if self._meeting:
-            self._undo = keeper.autosave.savepoints.files.ranks = SharedUndo(self._meeting, job.rank,
-                                                                             self._on_loaded)
-            keeper.autosave.savepoints.gather = self._undo.gather
+            self._undo = SharedUndo(self._meeting, job.rank, self._on_loaded)
+            keeper.share_undo(self._undo)
             UndoLog.notes_times = True
             distributed.follow(job.restarts, self._stop_saving)
         if job.folder:
-            local_meeting.follow_rendezvous(job, keeper.autosave.savepoints.files.ignore, self._stop_saving)
+            local_meeting.follow_rendezvous(job, keeper.files.ignore, self._stop_saving)
 
     # ---- notices ----
 
@@ -140,7 +139,7 @@ class RankProcess:
         if self._obstacle or os.getpid() != self._pid:
             return
         self._obstacle = obstacle
-        if execution := self._keeper.autosave.savepoints.running:
+        if execution := self._keeper.execution:
             execution.unsaved.has_stopped_saving = True
         report(f"This job is not saved from here on, because {obstacle}.")
         self._is_news(NO_SAVEPOINT)  # that would add nothing
@@ -188,7 +187,7 @@ class RankProcess:
                           bool(file.earlier), has_saved, any(each.label["follows"] for each in stock.values()))
         if self._job.spans_hosts or os.path.isdir(hosts.undo_folder(self._program)):
             logs = f"{hosts.undo_folder(self._program)}/{self._job.rank}"
-            self._keeper.autosave.savepoints.files.keep_logs_in(logs)
+            self._keeper.files.keep_logs_in(logs)
         holdings = self._exchange_holdings(holding, file)
         if holdings is None and (stock or holding.has_saved):
             raise Refused(f"the job cannot continue at its savepoint, because {self._obstacle}. Start it as "
@@ -210,7 +209,7 @@ class RankProcess:
         chosen = stock[start.generation]
         found = Autosave.read(self._keeper.ask, chosen.version)
         try:
-            if stale_savepoint.starts_plainly(found, self._keeper.autosave.savepoints.files, self._undo.gather):
+            if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
                 return None
         except NotResumable as error:
             raise Refused(f"the job cannot continue, because {error}. {file.start_over}") from error
@@ -241,7 +240,7 @@ class RankProcess:
         post = {"holding": asdict(holding), "attempt": self._token, "pid": self._pid, "file": file.path}
         if self._mirrored:
             outcomes.note_start(self._program, self._token)
-            data = self._keeper.autosave.savepoints.files.data
+            data = self._keeper.files.data
             post["place"] = asdict(hosts.find_place(data, self._mirrored.find_name(), self._program))
         posts = self._meeting.exchange("start", post, START_S)
         if None in posts:
@@ -276,13 +275,13 @@ class RankProcess:
         cell.schedule.is_round_open = lambda: self._is_open
         lightning_signals.claim_sigterm = self._claim_sigterm
         if not self._obstacle:
-            self._thread.schedule(self._tick)
+            self._timer.schedule(self._tick)
 
     def _claim_sigterm(self) -> bool:
         """Returns whether SIGTERM can take a savepoint. The program must have no handler."""
-        if self._obstacle or self._has_left or os.getpid() != self._pid or not self._keeper.autosave.interval:
+        if self._obstacle or self._has_left or os.getpid() != self._pid or not self._keeper.interval:
             return False
-        self._keeper.final_save.catch_sigterm()  # an earlier Trainer may have removed it
+        self._keeper.catch_sigterm()  # an earlier Trainer may have removed it
         return True
 
     # ---- rounds: the timer's thread ----
@@ -318,7 +317,7 @@ class RankProcess:
             self._lose_store(error)
         except RuntimeError as error:  # a back end without the count
             self._stop_saving(f"its collectives cannot be counted ({text_of(error)})")
-        self._thread.call_later(ROUND_TICK_S if self._is_open else IDLE_TICK_S, self._tick)
+        self._timer.call_later(ROUND_TICK_S if self._is_open else IDLE_TICK_S, self._tick)
 
     def _follow(self, board: Board) -> None:
         now, interval = time.monotonic(), self._cell.schedule.interval
@@ -371,10 +370,9 @@ class RankProcess:
         return True
 
     def _find_reason_to_pass(self, number: int) -> str:
-        queue = self._keeper.queue
-        if queue.waiting and self._cell.schedule.urgent:
-            queue.wait_until_durable(queue.seq, PATIENCE_S)
-        if queue.waiting:
+        if self._keeper.is_storing and self._cell.schedule.urgent:
+            self._keeper.await_last_save(PATIENCE_S)
+        if self._keeper.is_storing:
             return "its last savepoint was still being stored"
         is_urgent, patience = self._cell.schedule.urgent, 0.0
         try:
@@ -452,7 +450,7 @@ class RankProcess:
         """SIGTERM may reach another host, or a child, later. A rank that ran on would block in a collective."""
         if self._cell.schedule.urgent:
             return
-        self._keeper.final_save.request()
+        self._keeper.request_stop()
         deadline = time.monotonic() + PATIENCE_S
         while not self._cell.schedule.urgent and time.monotonic() < deadline:
             time.sleep(WAIT_POLL_S)

@@ -13,10 +13,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from reitos.carry.manifest import FOLDER, Manifest
 from reitos.carry.variables import NOT_FETCHED, read_manifest
+from reitos.kernel.keeper import Keeper
 from reitos.script import Refused
 from reitos.script.results.inputs import LOG, Inputs, InputWatch
 from reitos.script.results.label import Label, find_latest
@@ -29,7 +29,7 @@ from reitos.state.daemon.link import Refusal
 
 @dataclass
 class Lookup:
-    keeper: Any
+    keeper: Keeper
     watch: InputWatch
     command: str  # see identify_command()
     title: str
@@ -55,16 +55,16 @@ class Lookup:
             raise Refused(message("result-unreadable", why=error)) from error
 
     def _mark(self, label: Label) -> str:
-        return f"result {self.keeper.carrier.origin.folder_id} {label.origin.token}"
+        return f"result {self.keeper.require_carrier().origin.folder_id} {label.origin.token}"
 
     def _is_new_here(self, label: Label) -> bool:
-        marks = self.keeper.carrier.marks
+        marks = self.keeper.require_carrier().marks
         if self.unfinished_run not in ("", label.run):
             return False
         return not marks.is_local(label.origin) and not marks.time_of(self._mark(label))
 
     def _take(self, label: Label, image: Sequence[int]) -> Manifest | None:
-        carrier, manifest = self.keeper.carrier, read_manifest(image)
+        carrier, manifest = self.keeper.require_carrier(), read_manifest(image)
         if manifest is None:  # `reitos forget` has erased it
             return None
         lacking, differing = carrier.compare_with_disk(manifest)

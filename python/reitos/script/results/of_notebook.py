@@ -11,6 +11,7 @@ import os
 from typing import Any
 
 from reitos.kernel import kernel
+from reitos.kernel.keeper import Keeper
 from reitos.script import Refused
 from reitos.script.results import sending
 from reitos.script.results.label import Label, identify_command
@@ -51,7 +52,7 @@ def _read_cells(path: str) -> list[tuple[str, list[str]]]:
 def begin(output: str, allows_errors: bool, is_lost: bool) -> None:
     """Starts to follow the inputs. With `is_lost`, the runner has just made `output`, so a result may exist."""
     global _command
-    keeper: Any = kernel.keeper
+    keeper: Keeper | None = kernel.keeper
     if keeper is None or keeper.carrier is None or not keeper.carrier.sends_files:
         return
     cells = _read_cells(output)
@@ -75,12 +76,12 @@ def begin(output: str, allows_errors: bool, is_lost: bool) -> None:
 
 def finish(output: str) -> None:
     """Sends the result, and waits for the mirror. The runner has written all of `output`."""
-    keeper: Any = kernel.keeper
-    if not _command or keeper.saver.off or keeper.saver.last is None:
+    keeper: Keeper | None = kernel.keeper
+    if keeper is None or not _command or keeper.is_off or keeper.last_saved_cell is None:
         return
-    keeper.carrier.finish({output}, sending.flush_open_files())
-    cell = AfterLastCell(keeper.saver.last, set())
-    cell.label = Label.of_this_run(_command, "", keeper.carrier.origin)
-    keeper.saver.state.note_code(None)
-    keeper.saver.save(cell)
+    carrier = keeper.require_carrier()
+    carrier.finish({output}, sending.flush_open_files())
+    cell = AfterLastCell(keeper.last_saved_cell, set())
+    cell.label = Label.of_this_run(_command, "", carrier.origin)
+    keeper.save_all(cell)
     sending.await_arrival(keeper, _say)

@@ -17,6 +17,7 @@ from typing import Any
 
 from reitos.carry.manifest import FOLDER
 from reitos.carry.origin import birth_ns
+from reitos.kernel.keeper import Keeper
 from reitos.script import Refused, job, other_machine, report, step_files
 from reitos.script.children import runs
 from reitos.script.job import Attempt
@@ -29,7 +30,6 @@ from reitos.script.source import Script
 from reitos.script.step import Step
 from reitos.state.common.messages import message
 from reitos.state.common.record import Cell
-from reitos.state.daemon.channel import memory_file
 
 START_S, DOWNLOAD_S = 120, 3600  # for rank 0 to start, and to get the files
 POLL_S = 0.02
@@ -67,7 +67,7 @@ def _await_decision(path: str) -> bool:
 class ScriptResult:
     """Create it before the savepoint is loaded. For the main thread."""
 
-    def __init__(self, keeper: Any, script: Script, file: RunFile, step: Step | None) -> None:
+    def __init__(self, keeper: Keeper, script: Script, file: RunFile, step: Step | None) -> None:
         self._keeper = keeper
         self._script = script
         self._file = file
@@ -75,7 +75,7 @@ class ScriptResult:
         self._has_all_ranks = step is None or str(step.size) in ("1", os.environ.get("LOCAL_WORLD_SIZE"))
         self._command = identify_command(script.digest(), other_machine.masked(script.arguments),
                                          step.size if step else 1, sys.flags.optimize)
-        ignored = {*keeper.autosave.savepoints.files.ignored, os.path.normpath(script.path)}
+        ignored = {*keeper.files.ignored, os.path.normpath(script.path)}
         self._watch = sending.follow_inputs(keeper, script.text, script.arguments, ignored)
 
     def return_files(self) -> bool:
@@ -126,7 +126,7 @@ class ScriptResult:
         if not self._file.earlier or runs.of_script is None or not os.path.isdir(runs.of_script.folder):
             return
         if started_ns := birth_ns(self._file.path):
-            self._keeper.carrier.include_changes_since(started_ns)
+            self._keeper.require_carrier().include_changes_since(started_ns)
 
     def report_unsent(self, why: str) -> None:
         """Says that the finished run leaves no result, if it has files that end with this machine."""
@@ -135,7 +135,7 @@ class ScriptResult:
 
     def finish(self) -> Label | None:
         """Lists the files of the finished run. Returns their label, or None if there are none."""
-        carrier = self._keeper.carrier
+        carrier = self._keeper.require_carrier()
         carrier.finish(withheld=sending.flush_open_files())
         if not carrier.manifest.items and not carrier.manifest.left:
             return None
@@ -147,7 +147,7 @@ class ScriptResult:
         if not self._has_all_ranks:
             self.report_unsent("its ranks were not all started by one launcher")
             return
-        carrier = self._keeper.carrier
+        carrier = self._keeper.require_carrier()
         self.finish()
         job.write_json(_in_attempt(self._step, f"result{self._step.number}"), {
             "command": self._command, "size": self._step.size, "inputs": carrier.manifest.inputs,
@@ -155,7 +155,7 @@ class ScriptResult:
             "withheld": carrier.manifest.left | carrier.find_secrets()})
 
 
-def gather_ranks(keeper: Any, step: Step, file: RunFile) -> Label | None:
+def gather_ranks(keeper: Keeper, step: Step, file: RunFile) -> Label | None:
     """Does what ScriptResult.finish() does, for all ranks. Returns None unless each has left its part."""
     first = job.read_json(_in_attempt(step, "result0"))
     if first is None or not file.earlier:
@@ -170,20 +170,16 @@ def gather_ranks(keeper: Any, step: Step, file: RunFile) -> Label | None:
         inputs.add_files(Inputs.decode(part["inputs"]))
         paths.update(part["paths"], part["withheld"])
         withheld |= part["withheld"]
-    keeper.carrier.describe_inputs = inputs.encode
-    keeper.carrier.finish(paths, withheld)
-    return Label.of_this_run(first["command"], file.key, keeper.carrier.origin)
+    keeper.require_carrier().describe_inputs = inputs.encode
+    keeper.require_carrier().finish(paths, withheld)
+    return Label.of_this_run(first["command"], file.key, keeper.require_carrier().origin)
 
 
-def send(keeper: Any, label: Label, source: str, savepoints: list[str]) -> None:
+def send(keeper: Keeper, label: Label, source: str, savepoints: list[str]) -> None:
     """Saves the result, which releases the named savepoints, and waits until the mirror has it."""
-    cell = LastCell(source, keeper.cells.began, None, keeper.shell)
+    cell = LastCell(source, keeper.cell_began, None, keeper.host)
     cell.label = label
     cell.error = None
     cell.autosave_names = dict.fromkeys(savepoints, False)
-    keeper.saver.streaming.is_final = True
-    image = memory_file("state")
-    keeper.changes.forget()
-    keeper.changes.save(dict(keeper.carrier.capture()), {}, image, None, None, None)
-    keeper.saver.send(cell, image, True, None, time.monotonic())
+    keeper.save_files(cell)
     sending.await_arrival(keeper, report)

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from reitos import patching
 from reitos.state.common import losses
 from reitos.state.common.event import Event
+from reitos.state.common.host import Host
 
 VISIBLE_LINES = 2
 DETAILS_HINT = " Details: `%reitos details`"
@@ -76,8 +77,9 @@ class Notice(NamedTuple):
 class Notices:
     """`last` is the latest notice that had details."""
 
-    def __init__(self, kernel: Any, log_fd: int) -> None:
-        self._kernel, self._log_fd = kernel, log_fd
+    def __init__(self, host: Host, log_fd: int) -> None:
+        self._host = host
+        self._log_fd = log_fd
         self.pending: list[Notice] = []
         self.rounds = 0  # how often pending notices have been shown
         self.round_due: Event[[]] = Event()  # they can still be updated
@@ -111,12 +113,11 @@ class Notices:
         """For a request that this process will not run."""
         pending, self.pending = self.pending, []
         for notice in pending:
-            self._kernel.session.send(self._kernel.iopub_socket, "display_data", notice.content(), request)
+            self._host.show_in(request, notice)
 
     def warn_in(self, request: dict[str, Any], text: str) -> None:
         """Adds a warning to the output of a request, which may have finished. From any thread."""
-        content = Notice(text, loud=True).content()
-        self._kernel.session.send(self._kernel.iopub_socket, "display_data", content, request)
+        self._host.show_in(request, Notice(text, loud=True))
 
     def show(self, text: str, loud: bool, details: str = "", visible_lines: int = VISIBLE_LINES) -> None:
         """Shows a notice in the current cell."""
@@ -124,7 +125,7 @@ class Notices:
         if details:
             self.last = notice
         try:
-            self._kernel.send_response(self._kernel.iopub_socket, "display_data", notice.content())
+            self._host.show(notice)
         except Exception:
             self.log_error("a notice is not shown")
 

@@ -37,13 +37,13 @@ class Cell:
     timeline_name = ""  # of an autosave: reitos.state.common.timeline
     is_script = False  # a script keeps no timeline once it has released its savepoints
 
-    def __init__(self, source, began, result, shell):
+    def __init__(self, source, began, result, host):
         ended = time.time(), time.monotonic()
         self.started, begin = began or ended
         self.seconds = ended[1] - begin
         self.source = source
-        self.is_script = hasattr(shell, "is_script")
-        self.count = result and result.execution_count or shell.execution_count - 1
+        self.is_script = host.is_script
+        self.count = result and result.execution_count or host.execution_count - 1
         self.error = None
         if result is None:
             self.error = "CancelledError"
@@ -64,8 +64,8 @@ class Savepoint(Cell):
 
     done = False
 
-    def __init__(self, source, began, count, shell):
-        super().__init__(source, began, None, shell)
+    def __init__(self, source, began, count, host):
+        super().__init__(source, began, None, host)
         self.count, self.error = count, None
 
     def record(self, notes):

@@ -25,6 +25,8 @@ MOVED = {
     ("reitos.state.parts", "set_id"): "reitos.state.adapters.tensorflow",
     ("reitos.state.lossy_reducers", "with_calendar"): "reitos.state.adapters.pandas",
 }
+# stored module -> its name now
+MOVED_MODULES = {"reitos.shell_command": "reitos.script.shell_command"}
 _ORIGINS = {(current, name): stored for (stored, name), current in MOVED.items()}
 
 
@@ -43,7 +45,7 @@ def to_current(module: str) -> str:
     """Returns the name to import for a stored name, or for the full name that a module had before it moved."""
     if module.startswith(PREFIX):
         return _current_names().get(to_stored(module), module)
-    return module
+    return MOVED_MODULES.get(module, module)
 
 
 @functools.cache

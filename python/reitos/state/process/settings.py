@@ -299,9 +299,9 @@ def unkept_in(tree: ast.Module, namespace: Namespace, calls: dict[str, object], 
             yield from (chain for chain, of in packages.items() if of == maker)
 
 
-def about_to_run(source, shell):
+def about_to_run(source, host):
     if start.first is None:
-        start.first = 1 if hasattr(shell, "is_script") else len(cell_sources(shell.user_ns))
+        start.first = 1 if host.is_script else len(cell_sources(host.namespace))
 
 
 def examine(namespace, saved, repeated):

@@ -6,7 +6,6 @@ Savepoints store the text of these functions, so the names that they use must ke
 from __future__ import annotations
 
 import functools
-import importlib
 from collections.abc import Callable
 from typing import Any
 
@@ -14,11 +13,13 @@ from reitos.patching import Patch
 
 _patches: dict[str, Patch] = {}
 plain_launchers: dict[str, Callable[..., Any]] = {}  # by qualified name
+find_part: Callable[[str], Any] | None = None  # set by the host; without one, launchers run as in plain Python
 
 
 def part(name: str) -> Any:
-    """Returns a module of script/children, which lies above this layer. Only a launcher's call needs one."""
-    return importlib.import_module(f"reitos.script.children.{name}")
+    """Returns the host's code for one role in a launch: "parent", "child" or "same_script"."""
+    assert find_part is not None
+    return find_part(name)
 
 
 def take_savepoint(wait: Any) -> None:
@@ -28,6 +29,8 @@ def take_savepoint(wait: Any) -> None:
 
 def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Any:
     """Returns a parent.Launch, or None if the launcher is to run as in plain Python."""
+    if find_part is None:
+        return None
     with _patches[name].recording():
         return part("parent").begin(name, args, named)
     return None

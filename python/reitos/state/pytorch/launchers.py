@@ -40,6 +40,9 @@ def follow_lightning(adapter: Adapter, patch: Patch, package: str) -> None:
 
         @functools.wraps(plain)
         def call_children_scripts(launcher: Any) -> None:
+            if launcher_calls.find_part is None:
+                plain(launcher)
+                return
             launcher_calls.part("same_script").launch(launcher, plain, module)
 
         patch.replace(module._SubprocessScriptLauncher, "_call_children_scripts", call_children_scripts)

@@ -16,8 +16,8 @@ DURABLE_S = 30  # for what has changed since the last version
 
 
 class Checkout:
-    def __init__(self, shell, link, queue, changes, cells, saver, background, recovery):
-        self.shell, self.link, self.queue = shell, link, queue
+    def __init__(self, host, link, queue, changes, cells, saver, background, recovery):
+        self.host, self.link, self.queue = host, link, queue
         self.changes, self.cells, self.saver = changes, cells, saver
         self.background, self.recovery = background, recovery
 
@@ -32,7 +32,7 @@ class Checkout:
                 self.recovery.before_load.emit(image)
             stay = {n: names[n] for n in answer["same"] if n in names}
             with contextlib.nullcontext() if "changes" in options else generators.trial_load():
-                report = image_loader.load(image[0], self.shell.user_ns, shell, packs=image[1:], stay=stay,
+                report = image_loader.load(image[0], self.host.namespace, shell, packs=image[1:], stay=stay,
                                            **options)
             if lineage or "other_lineage" in answer:  # what is not loaded stays in that history
                 self.recovery.unloaded.adopt(0, Report())
@@ -63,7 +63,7 @@ class Checkout:
     def run(self, version, lineage=None, resumes=False):
         """As replace(), and then gives the new variables the GPU memory of the old."""
         missing, gone, notes = self.replace(version, lineage=lineage, resumes=resumes)
-        return missing, gone, notes + placement.after_checkout(self.shell)
+        return missing, gone, notes + placement.after_checkout(self.host)
 
     def replace(self, version, head=None, lineage=None, continues=False, resumes=False):
         """The count of cells and In[] go on. Returns (names that are missing, names that are gone, sentences).
@@ -71,7 +71,7 @@ class Checkout:
         `lineage`: another history that has `version`. The state is then saved in the kernel's own.
         `continues`: `version` is a savepoint, and the caller resumes its cell.
         `resumes`: it is the notebook's last state. In both cases, files from another machine come with it."""
-        notes, made, ns = [], {}, self.shell.user_ns
+        notes, made, ns = [], {}, self.host.namespace
         self.changes.load_all()
         here, names = self.settled(), self.saver.variables() | self.saver.capture_files()
         if lineage:

@@ -11,6 +11,7 @@ from typing import Any
 from reitos.analysis.mentions import mentions
 from reitos.analysis.source import compiled
 from reitos.state.common.held_interrupts import shielded
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.pytorch import displaced
@@ -46,46 +47,45 @@ def describe_unused_gpu(namespace: dict[str, Any]) -> list[str]:
             "it again, and move your model."]
 
 
-def may_use(shell: Any, changes: Changes, source: str, only_waiting: bool = False) -> bool:
+def may_use(host: Host, changes: Changes, source: str, only_waiting: bool = False) -> bool:
     """Whether a cell may use a GPU tensor that is on the host."""
     if all(line.startswith("%reitos") for line in source.strip().splitlines()):
         return False
-    code = compiled(shell.transform_cell(source))
+    code = compiled(host.to_python(source))
     if code is None:
         return False
-    names, variables = mentions([code]), collect(shell.user_ns, shell)
+    names, variables = mentions([code]), collect(host.namespace, host.ipython)
     if names is not None:
         names = changes.closed(reached(names, variables), variables)
     if names is None:
         return True
-    return displaced.holds_displaced(map(variables.get, names), shell.user_ns, only_waiting) is not False
+    return displaced.holds_displaced(map(variables.get, names), host.namespace, only_waiting) is not False
 
 
-def before_cell(shell: Any, changes: Changes, notices: Notices, source: str) -> None:
+def before_cell(host: Host, changes: Changes, notices: Notices, source: str) -> None:
     """Tries to move the waiting tensors if the cell may use one. Other cells never wait for the GPU."""
-    if not displaced.waiting() or not may_use(shell, changes, source, only_waiting=True):
+    if not displaced.waiting() or not may_use(host, changes, source, only_waiting=True):
         return
     with shielded(in_cell=True):
-        displaced.move_home(shell.user_ns)
+        displaced.move_home(host.namespace)
     if left := describe_waiting():
         notices.tell(left[0], loud=True)
     else:
         notices.tell(message("tensors-on-gpu"))
 
 
-def after_checkout(shell: Any) -> list[str]:
+def after_checkout(host: Host) -> list[str]:
     """Gives the waiting tensors the memory of the replaced variables. Returns describe_waiting()."""
     with displaced.retrying_denied():
         if displaced.waiting():
-            _drop_replaced_values(shell)
-            displaced.move_home(shell.user_ns)
+            if host.ipython is not None:
+                _drop_replaced_values(host.ipython)
+            displaced.move_home(host.namespace)
     return describe_waiting()
 
 
 def _drop_replaced_values(shell: Any) -> None:
     """IPython keeps the results of cells, and the frames of the last error."""
-    if hasattr(shell, "is_script"):
-        return
     namespace, hidden = shell.user_ns, shell.user_ns_hidden
     for name in list(filter(OUTPUT.fullmatch, hidden)):
         hidden[name] = namespace.get(name)

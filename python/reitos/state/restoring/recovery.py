@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import datetime
 import os
@@ -17,6 +16,7 @@ from reitos.state.common import losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
+from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
 from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
@@ -85,10 +85,10 @@ def _saved_at(run: dict[str, Any]) -> float:
 class Recovery:
     """Acts on the decisions of `state`. `restored` is the report; None if nothing was restored."""
 
-    def __init__(self, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
+    def __init__(self, host: Host, link: Link, queue: SaveQueue,
                  changes: Changes, cells: CellTracker, mark: Mark, notices: Notices, saver: Saver,
                  replaces_process: bool) -> None:
-        self._shell, self._loop, self._link = shell, loop, link
+        self._host, self._loop, self._link = host, host.loop, link
         self._queue, self._changes, self._cells = queue, changes, cells
         self._mark, self._notices, self._saver = mark, notices, saver
         resume = os.environ.pop("REITOS_STATE_RESUME", None)
@@ -110,7 +110,7 @@ class Recovery:
         self._mismatch: str | None = None  # the last report that the store and its index do not match
         self._lazy_objects_min = int(os.environ.pop("REITOS_STATE_LATE", OBJECTS_MIN))
         self.mirror = MirrorStatus(notices)
-        self.unloaded = Unloaded(shell, link, queue, changes, notices, saver, self.mirror)
+        self.unloaded = Unloaded(host, link, queue, changes, notices, saver, self.mirror)
         saver.capture_extras = self.capture
         self.imports = ImportWatch()
         self.before_load: Event[[list[int]]] = Event()  # an image that the kernel resumes or continues from
@@ -147,7 +147,7 @@ class Recovery:
     def _offer_other_path(self) -> None:
         if self._notices.rounds or not self.mirror.is_used or self._queue.version or self.state.last_run:
             return
-        if self._link.welcomed and not hasattr(self._shell, "is_script"):  # see script/other_machine.py
+        if self._link.welcomed and not self._host.is_script:  # see script/other_machine.py
             with contextlib.suppress(Refusal, Closed):
                 if offer := other_histories.offer_other_path(self._link.ask):
                     self._notices.tell(offer, True)
@@ -244,7 +244,7 @@ class Recovery:
             gate.set_save_pending(False)
 
     def _restore(self, savepoints: SavepointFinder) -> None:
-        shell = self._shell
+        host = self._host
         crashed_ns = None
         with contextlib.suppress(FileNotFoundError):  # the shim renames the mark when it replaces a process
             crashed_ns = os.stat(self._mark.path + ".old").st_ctime_ns
@@ -260,8 +260,8 @@ class Recovery:
         restored = self.restored = self._load()
         self._mark.set_request("-")
         # Only a savepoint holds the source of a cell that the saved execution count does not include.
-        if len(shell.user_ns.get("_ih", ())) > shell.execution_count:
-            restored.savepoint_cell = shell.execution_count
+        if len(host.namespace.get("_ih", ())) > host.execution_count:
+            restored.savepoint_cell = host.execution_count
         if self.state.resuming:
             self._find_unfinished_cell(restored, savepoints)
         restored.lost = self._cells.adopt_lost_cells()
@@ -296,7 +296,7 @@ class Recovery:
         if restored.left:  # a variable that is not loaded yet may belong to the plan
             return
         try:
-            self.advisor = recompute_risks.Advisor(lost, partial, self._link.ask, self._shell)
+            self.advisor = recompute_risks.Advisor(lost, partial, self._link.ask, self._host.ipython)
         except Exception:
             self._notices.log_error("cannot tell whether the missing variables can be recomputed")
 
@@ -327,7 +327,7 @@ class Recovery:
 
     def _find_unfinished_cell(self, restored: Any, savepoints: SavepointFinder) -> None:
         """Notes the cell that the last kernel was running, as a process that crashed would have."""
-        run, saved = self.last_run, self._shell.execution_count
+        run, saved = self.last_run, self._host.execution_count
         interrupted = run.get("cell") or 0
         last = interrupted or run.get("last_cell") or 0
         self._mark.before = None
@@ -356,7 +356,7 @@ class Recovery:
         has_saved = self._queue.version or self._queue.seq > self._queue.checked_out
         if has_saved or not (result and isinstance(result.error_in_exec, NameError)):
             return False
-        variables = user_names(self._shell.user_ns, self._shell)
+        variables = user_names(self._host.namespace, self._host.ipython)
         variables.pop(EDITOR_VARIABLE, None)
         return all(isinstance(value, types.ModuleType) for value in variables.values())
 
@@ -409,15 +409,15 @@ class Recovery:
             if late:
                 report = late.report
             else:
-                report = image_loader.load(image[0], self._shell.user_ns, self._shell, notes, packs=image[1:],
-                                           changes=self._changes)
+                report = image_loader.load(image[0], self._host.namespace, self._host.ipython, notes,
+                                           packs=image[1:], changes=self._changes)
             if self.state.resuming:
-                notes += starting_values.follow_notebook(report.ambient, self._shell)
-            notes += placement.describe_waiting() + placement.describe_unused_gpu(self._shell.user_ns)
+                notes += starting_values.follow_notebook(report.ambient, self._host.ipython)
+            notes += placement.describe_waiting() + placement.describe_unused_gpu(self._host.namespace)
             restored = Restored(version, report, notes)
             restored.native = native_types.held_by(report)
             restored.statements = creating_statement.for_connections(restored.missing(),
-                                                                     self._shell.user_ns.get("_ih", ()))
+                                                                     self._host.namespace.get("_ih", ()))
             restored.mapped = len(image) > 1
             if late:
                 restored.left, late.made = late.left, self._on_loaded
@@ -445,11 +445,11 @@ class Recovery:
 
     def _load_lazily(self, image: list[int], notes: list[str]) -> Any:
         """Returns a Late that has started, or None if the state is small."""
-        held = _state.late(image[0], self._shell.user_ns, tuple(image[1:]), self._changes.buffers,
+        held = _state.late(image[0], self._host.namespace, tuple(image[1:]), self._changes.buffers,
                            self._lazy_objects_min)
         if held is None:
             return None
-        late = Late(held, self._shell, self._changes)
+        late = Late(held, self._host.ipython, self._changes)
         try:
             late.begin(notes)
         except BaseException:
@@ -478,7 +478,7 @@ class Recovery:
             self._cells.watch.restored(name, value)
         elif shown(name):
             why = why.removeprefix(f"{name}: ")
-            self.unloaded.add(self.restored.version, name, why, self.restored.report, self._shell.user_ns)
+            self.unloaded.add(self.restored.version, name, why, self.restored.report, self._host.namespace)
             text = message("variable-missing", name=name, why=why)
             notes.append(losses.note(text, losses.LOST, [name]))
             self._queue.notes.append(f"missing since the process was restored: {name}")
@@ -500,11 +500,11 @@ class Recovery:
         if loaded and self.advisor:  # while the report still says why they were missing
             self._plan_advice(self.restored, loaded)
             self._finish_advice()
-        for name in filter(self._shell.user_ns.__contains__, loaded):
-            self._cells.watch.restored(name, self._shell.user_ns[name])
+        for name in filter(self._host.namespace.__contains__, loaded):
+            self._cells.watch.restored(name, self._host.namespace[name])
             if self.restored is not None:
                 self.restored.report[name] = "exact", None
-        placement.before_cell(self._shell, self._changes, self._notices, code)
+        placement.before_cell(self._host, self._changes, self._notices, code)
 
     def on_recomputed(self, names: list[str], cells: list[int], verdicts: dict[str, str]) -> None:
         for name in names:

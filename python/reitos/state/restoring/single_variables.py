@@ -36,7 +36,7 @@ def _take_from_other(image: list[int], names: Sequence[str], notes: list[str]) -
 def _take_from_own(checkout: Checkout, image: list[int], version: int, head: int | None, names: Sequence[str],
                    separated: set[str], notes: list[str]) -> dict[str, Any]:
     """Adds the variables whose objects had to be copied to `separated`."""
-    ask, namespace = checkout.saver.ask, checkout.shell.user_ns
+    ask, namespace = checkout.saver.ask, checkout.host.namespace
     differing: set[str] = set()
     live: dict[str, Any] = {}  # a restored variable may refer to these, instead of getting copies
     if head:
@@ -63,7 +63,7 @@ def _take_from_own(checkout: Checkout, image: list[int], version: int, head: int
 
 def restore_variables(checkout: Checkout, version: str, names: Sequence[str]) -> list[str]:
     """Assigns all of `names` or none. The running cell's save records that."""
-    ask, namespace = checkout.saver.ask, checkout.shell.user_ns
+    ask, namespace = checkout.saver.ask, checkout.host.namespace
     checkout.changes.load_all()
     separated: set[str] = set()
     notes: list[str] = []

@@ -69,11 +69,11 @@ def undo_cell(checkout: Checkout) -> list[str]:
     cell, before = _find_last_cell(ask, head)
     changed = list(filter(counted, _differing(ask, before, head)))
     missing, _, notes = checkout.run(before)
-    reverted, lasting = lasting_effects.describe(cell, changed, checkout.shell.user_ns)
+    reverted, lasting = lasting_effects.describe(cell, changed, checkout.host.namespace)
     lines: list[str] = [message("undone", count=cell["execution_count"], source=excerpt(cell["cell"]["source"]),
                                 names=abridged(reverted) or "none", version=head)]
     lines += lasting
-    if excluded := sorted(ambient.excluded.intersection(checkout.shell.user_ns)):
+    if excluded := sorted(ambient.excluded.intersection(checkout.host.namespace)):
         lines.append(f"Excluded from saving, and so not reverted: {abridged(excluded)}.")
     lines += [f"{name or 'The state of the process'} is missing: {why}" for name, why in missing.items()]
     return lines + notes

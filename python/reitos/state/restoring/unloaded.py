@@ -19,6 +19,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.state.common import losses
+from reitos.state.common.host import Host
 from reitos.state.common.messages import coded
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import SECRET_MISSING, abridged, missing_of, shown
@@ -63,12 +64,12 @@ class Source:
 class Unloaded:
     """Runs on the kernel's loop, or before it starts."""
 
-    def __init__(self, shell: Any, link: Link, queue: SaveQueue, changes: Changes, notices: Notices,
+    def __init__(self, host: Host, link: Link, queue: SaveQueue, changes: Changes, notices: Notices,
                  saver: Saver, mirror: MirrorStatus) -> None:
         self._mirror = mirror
-        self._shell, self._link, self._queue = shell, link, queue
+        self._host, self._link, self._queue = host, link, queue
         self._changes, self._notices, self._saver = changes, notices, saver
-        self._namespace = shell.user_ns
+        self._namespace = host.namespace
         self._sources: dict[int | str, Source] = {}
         self._ids: dict[int, int | str] = {}  # by version number
         self._finished: dict[int | str, int] = {}  # version -> the last save that still refers to it
@@ -242,7 +243,7 @@ class Unloaded:
         decoded = list(values)
         notes = reloaded.keep_new_values(ambient, values)
         # A module variable stays unloaded if it cannot be assigned. One that was removed above is done.
-        loaded = [name for name in decoded if not modules.place_all([name], values, self._shell)]
+        loaded = [name for name in decoded if not modules.place_all([name], values, self._host.ipython)]
         namespace.update(values)
         if device_memory.DESTROYED in map(source.reasons.get, loaded):
             notes.append("These values are from before the CUDA error. Other variables may be newer.")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos.state.common.errors import capture_setting
+from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
 from reitos.state.common.record import Savepoint
 from reitos.state.process import native_settings, patches, settings, shell_state
@@ -18,9 +19,9 @@ NO_CELLS = 0, -1, ""
 class CellTracker:
     """Updated from IPython's events by reitos.kernel.cell_events."""
 
-    def __init__(self, shell: Any, mark: Mark) -> None:
-        self._shell, self._mark = shell, mark
-        self.watch = Watch(shell)
+    def __init__(self, host: Host, mark: Mark) -> None:
+        self._host, self._mark = host, mark
+        self.watch = Watch(host)
         self.source = ""  # of the running or last cell
         self._code = ""  # the same as Python
         self.began: tuple[float, float] | None = None  # its time.time() and time.monotonic()
@@ -32,12 +33,12 @@ class CellTracker:
     def adopt_lost_cells(self) -> tuple[int, int, str] | None:
         """Returns (first, last, source of the last) of the cells that were running or not durable when the
         previous process ended. Their execution counts stay used."""
-        mark, shell = self._mark, self._shell
+        mark, host = self._mark, self._host
         if mark.before is None:
             return None
-        saved, (count, first, last, source) = shell.execution_count, mark.before
-        shell.execution_count = self.count = max(saved, count + 1)
-        shell_state.number_inputs(shell, last, source)
+        saved, (count, first, last, source) = host.execution_count, mark.before
+        host.execution_count = self.count = max(saved, count + 1)
+        shell_state.number_inputs(host.ipython, last, source)
         if last >= saved:
             self._undurable = min([n for n in first if n >= saved], default=saved), last, source
         mark.set_cell(self.count - 1, *self._undurable)  # this process may end before it has reported them
@@ -53,17 +54,17 @@ class CellTracker:
         self._undurable = NO_CELLS
 
     def savepoint_record(self) -> Any:
-        return Savepoint(self.source, self.began, self.count, self._shell)
+        return Savepoint(self.source, self.began, self.count, self._host)
 
     @contextlib.contextmanager
     def unfinished(self, count: int | None = None) -> Iterator[None]:
         """A state that is captured in this context does not count the running cell as done."""
-        after = self._shell.execution_count
-        self._shell.execution_count = self.count if count is None else count
+        after = self._host.execution_count
+        self._host.execution_count = self.count if count is None else count
         try:
             yield
         finally:
-            self._shell.execution_count = after
+            self._host.execution_count = after
 
     def has_undurable_cells(self) -> bool:
         first, last, _ = self._undurable
@@ -79,7 +80,7 @@ class CellTracker:
     def start_watching(self, info: Any) -> None:
         self._code = getattr(info, "transformed_cell", None) or info.raw_cell
         self.watch_libraries()
-        native_settings.begin_cell(self._code, self._shell.user_ns, self.count)
+        native_settings.begin_cell(self._code, self._host.namespace, self.count)
         self.watch.begin(info)
 
     def stop_watching(self, result: Any) -> None:
@@ -89,5 +90,5 @@ class CellTracker:
     def watch_libraries(self) -> None:
         """Notes what the running cell may patch. Repeat it after a savepoint, which consumes the notes."""
         with contextlib.suppress(Exception):
-            patches.about_to_run(self._code, self._shell.user_ns)
-            settings.about_to_run(self._code, self._shell)
+            patches.about_to_run(self._code, self._host.namespace)
+            settings.about_to_run(self._code, self._host)

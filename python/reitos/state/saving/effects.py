@@ -156,8 +156,8 @@ def effects_of(notes, data=""):
 class Watch:
     """Of the cells of one shell."""
 
-    def __init__(self, shell):
-        self.shell, self.info, self.before, self.notes, self.active = shell, None, {}, {}, False
+    def __init__(self, host):
+        self.host, self.info, self.before, self.notes, self.active = host, None, {}, {}, False
         self.files = None  # the kernel's FileRecorder (reitos.autosave.files.cell_record)
         self.data = ""  # the data folder with a final slash, once it is known
         tempfile.gettempdir()  # writes a file when it is asked first: ipykernel would do it in a cell
@@ -165,7 +165,7 @@ class Watch:
     def begin(self, info):
         if self.active and not info.store_history:
             return  # a cell that another one runs
-        changed, gone = _state.rebound(self.shell.user_ns, self.before)
+        changed, gone = _state.rebound(self.host.namespace, self.before)
         self.before.update(zip(changed, map(_state.Identity, changed.values())))
         for name in gone:
             self.before.pop(name, None)
@@ -191,7 +191,7 @@ class Watch:
         """The source of a cell as Python; of the last one IPython knows it."""
         known = getattr(self.info, "transformed_cell", None)
         if known is None or self.info.raw_cell != source:
-            return self.shell.transform_cell(source)
+            return self.host.to_python(source)
         return known
 
     def code(self):
@@ -202,14 +202,14 @@ class Watch:
         """The field `files`. Without it, as after an error, the cell counts as having written anything."""
         if self.files and not self.active:
             with contextlib.suppress(Exception):
-                values = map(self.shell.user_ns.get, listed(names))
+                values = map(self.host.namespace.get, listed(names))
                 return {"files": self.files.record([code, *values])}
         return {}
 
     def fields(self, ambient=None):
         """An error here costs the fields, and not the version. `ambient`: a capture that is at hand."""
         with contextlib.suppress(Exception):
-            ns, before, code = self.shell.user_ns, self.before, self.code()
+            ns, before, code = self.host.namespace, self.before, self.code()
             reads, bound = names_of(code, ns) if code else ({ANYTHING}, ())
             changed, gone = _state.rebound(ns, before)
             writes = {*changed, *gone, *bound}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextvars
 import functools
 import os
@@ -19,6 +18,7 @@ from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on, wakeup_fd
 from reitos.state.common.held_interrupts import shielded
+from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -58,10 +58,10 @@ class GpuFailed(StreamError):
 class Saver:
     """Runs on the kernel's loop, or in a cell of the main thread."""
 
-    def __init__(self, app: Any, shell: Any, loop: asyncio.AbstractEventLoop, link: Link, queue: SaveQueue,
+    def __init__(self, host: Host, link: Link, queue: SaveQueue,
                  changes: Changes, cells: CellTracker, mark: Mark, notices: Notices) -> None:
-        self._app, self._shell, self._loop = app, shell, loop
-        self._ipython = None if hasattr(shell, "is_script") else shell
+        self._host = host
+        self._loop = loop = host.loop
         self._link, self._queue, self._changes = link, queue, changes
         self._cells, self._mark, self._notices = cells, mark, notices
         self.state = SaveState(self._on_deferred)
@@ -70,9 +70,9 @@ class Saver:
         self.streaming = self._changes.streaming = Streaming(link, queue, os.path.dirname(mark.path))
         self.model_files = ModelFiles(loop, changes, notices)
         self.streaming.make_offer = self.model_files.make_offer
-        self.unsaved = UnsavedNotice(shell, changes, notices)
+        self.unsaved = UnsavedNotice(host, changes, notices)
         self.oversized = Oversized(queue, changes, self.streaming, notices, self.model_files.referenced)
-        self.health = Health(link, queue, cells, notices, self.oversized.explain, self._ipython is None)
+        self.health = Health(link, queue, cells, notices, self.oversized.explain, host.is_script)
         self._may_coalesce = os.environ.pop("REITOS_STATE_COALESCE", "") != "off"
         self.stranded = StrandedWork(loop, queue, cells)
         self._needs_gpu = False  # the last capture was abandoned for lack of the GPU
@@ -154,7 +154,7 @@ class Saver:
         device_memory.reset_limits()
         if self.due is not None:
             self.save_due(self._coalesce if can_share_save else None)
-        request = self._app.kernel.get_parent("shell")
+        request = self._host.request()
         self.unsaved.on_request(request)
         self.health.on_request(request)
         self.stranded.before_cell(all_captured=not self.deferred)
@@ -218,25 +218,8 @@ class Saver:
             self.streaming.stop_fd = -1
 
     def _let_reply_go(self) -> None:
-        """ipykernel's threads send the reply and the output, and would wait for the GIL while we encode.
-
-        In ipykernel 7 the reply passes through their loop three times.
-        """
-        app, sent = self._app, threading.Event()
-        app.iopub_thread.schedule(sent.set)
-        thread = getattr(app, "shell_channel_thread", None)
-        if thread is not None:
-            passed = threading.Event()
-
-            def pass_through(times: int) -> None:
-                if times:
-                    thread.io_loop.add_callback(pass_through, times - 1)
-                else:
-                    passed.set()
-
-            pass_through(4)
-            passed.wait(REPLY_S)
-        sent.wait(REPLY_S)
+        """Waits for the threads that send the reply and the output, which need the GIL that encoding holds."""
+        self._host.await_output(REPLY_S)
 
     def _code_since_last_save(self) -> types.CodeType | None:
         """What may have changed the state, as one code object; None if that is unknown.
@@ -249,12 +232,12 @@ class Saver:
         try:
             source = "\n".join(map(self._cells.watch.transformed, self.ran))
             looks = MAY_LOOK.search(source) and False not in self._changes.foreign.values()
-            return compiled(source, Looks(self._shell.user_ns)) if looks else compiled(source)
+            return compiled(source, Looks(self._host.namespace)) if looks else compiled(source)
         except (SyntaxError, ValueError, TypeError, RecursionError):  # of an input transformer, too
             return None
 
     def variables(self) -> dict[str, Any]:
-        found, late = collect(self._shell.user_ns, self._ipython), self._changes.late
+        found, late = collect(self._host.namespace, self._host.ipython), self._changes.late
         return found if late is None else late.among(found)
 
     def captured(self) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -262,7 +245,7 @@ class Saver:
         flush_libraries(self.unsaved.show)
         variables = self.oversized.substitute(self.variables())
         variables.update(self.capture_files())
-        return variables, {**self.capture_extras(), **ambient.capture(self._ipython)}
+        return variables, {**self.capture_extras(), **ambient.capture(self._host.ipython)}
 
     def save(self, cell: Any, max_bytes: int | None = None, budget: TimeBudget | None = None) -> bool:
         """Returns False, having done nothing, if `max_bytes` or more have changed or it was abandoned."""
@@ -317,7 +300,7 @@ class Saver:
         if self.stranded.detect_failure(after_capture=True):  # CUDA reports errors asynchronously
             raise GpuFailed("a CUDA error interrupted the save")
         seal(image)
-        self.held.saw(self._changes.missing, self._shell.user_ns, cell)
+        self.held.saw(self._changes.missing, self._host.namespace, cell)
         if not cell.autosave:
             self.stranded.on_captured(self._changes.missing)
             self.version_captured.emit()

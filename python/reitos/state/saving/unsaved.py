@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from reitos.state.common.host import Host
 from reitos.state.common.messages import coded, message
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import abridged, internal_cause, missing_of, shortened, shortened_path
@@ -40,8 +41,8 @@ def describe(missing: dict[str, str]) -> str:
 class UnsavedNotice:
     """A variable is reported again only if it was saved or deleted in between."""
 
-    def __init__(self, shell: Any, changes: Changes, notices: Notices) -> None:
-        self._shell, self._changes, self._notices = shell, changes, notices
+    def __init__(self, host: Host, changes: Changes, notices: Notices) -> None:
+        self._host, self._changes, self._notices = host, changes, notices
         self._request: dict[str, Any] | None = None  # of the last cell whose output the user can see
         self._reported: set[str] = set()
 
@@ -55,9 +56,9 @@ class UnsavedNotice:
         if self._request is not None and (warning := secret_values.take_warning()):
             self.show(warning)
         missing = {name: why for name, why in missing_of(self._changes.missing).items()
-                   if name in self._shell.user_ns and DESTROYED not in why}
+                   if name in self._host.namespace and DESTROYED not in why}
         missing.update((shortened_path(path), why) for name, parts in self._changes.lost.items()
-                       for path, why in parts.items() if type(why) is Vital and name in self._shell.user_ns)
+                       for path, why in parts.items() if type(why) is Vital and name in self._host.namespace)
         self._reported &= missing.keys()
         new = [name for name, why in missing.items()
                if name not in self._reported and not why.endswith((POSTPONED, *watchdog.REASONS))]
@@ -77,6 +78,5 @@ class UnsavedNotice:
         if self._request is None:
             self._notices.tell(text, loud=True)
             return
-        kernel, content = self._shell.kernel, Notice(text, loud=True).content()
         metadata = {} if "cellId" in (self._request.get("metadata") or {}) else {"reitos_stray": True}
-        kernel.session.send(kernel.iopub_socket, "display_data", content, self._request, metadata=metadata)
+        self._host.show_in(self._request, Notice(text, loud=True), metadata)

@@ -26,11 +26,11 @@ import time
 import types
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any
 
 from reitos import _state
 from reitos.autosave import service
 from reitos.autosave.call_stack import NOT_AT_BOUNDARY
+from reitos.autosave.position import RepeatedCommand
 from reitos.autosave.running_cell import RunningCell
 from reitos.ipython_api import UsageError
 from reitos.patching import Patch
@@ -62,7 +62,7 @@ FORK.install(os.register_at_fork, after_in_child=_set_environment,
 
 
 @dataclass
-class Repeat:
+class Repeat(RepeatedCommand):
     """Stored in savepoints. The continued cell calls it in place of `get_ipython().system()`."""
 
     title: str
@@ -77,10 +77,10 @@ class Repeat:
         assert autosaver is not None and autosaver.running is not None
         cell, code = autosaver.running, self.exit_code
         if code is None:
-            command = Command(cell, autosaver.timer, sys._getframe(), replace(self), True)
+            command = Command(cell, sys._getframe(), replace(self), True)
             code = command.run(autosaver.run_plainly)
-        cell.shell.user_ns["_exit_code"] = code
-        if getattr(cell.shell, "system_raise_on_error", False) and code != 0:
+        cell.host.namespace["_exit_code"] = code
+        if getattr(cell.host.ipython, "system_raise_on_error", False) and code != 0:
             raise subprocess.CalledProcessError(code, self.line)
 
 
@@ -93,7 +93,7 @@ def _find_private(call: types.FrameType, line: str) -> str:
     return f"{min(names)} is excluded from saving" if names else ""
 
 
-def run(cell: RunningCell, timer: Any, call: types.FrameType, line: str, plainly: Callable[[str], int]) -> int:
+def run(cell: RunningCell, call: types.FrameType, line: str, plainly: Callable[[str], int]) -> int:
     """`call`: the frame of the shell's system(). Returns the exit code."""
     plan = command_line.plan(line)
     if plan is None:
@@ -103,7 +103,7 @@ def run(cell: RunningCell, timer: Any, call: types.FrameType, line: str, plainly
     if obstacle := plan.obstacle or _find_private(call, line):
         with cell.waiting(obstacle):
             return plainly(line)
-    return Command(cell, timer, call, Repeat(plan.title, line, "", ""), False).run(plainly)
+    return Command(cell, call, Repeat(plan.title, line, "", ""), False).run(plainly)
 
 
 def sweep(cell: RunningCell, needed: runs.Keys) -> None:
@@ -115,11 +115,11 @@ def sweep(cell: RunningCell, needed: runs.Keys) -> None:
 
 
 class Command:
-    """One attempt. `timer`: ipykernel's output thread."""
+    """One attempt to run a command."""
 
-    def __init__(self, cell: RunningCell, timer: Any, call: types.FrameType, repeat: Repeat,
+    def __init__(self, cell: RunningCell, call: types.FrameType, repeat: Repeat,
                  is_continued: bool) -> None:
-        self._cell, self._timer, self._call, self._repeat = cell, timer, call, repeat
+        self._cell, self._timer, self._call, self._repeat = cell, cell.host.timer, call, repeat
         self._is_continued = self._has_savepoint = is_continued
         self._attempt: Attempt | None = None  # while the command runs
         self._is_polled = self._is_busy = False
@@ -206,7 +206,7 @@ class Command:
     def _on_timer(self) -> None:
         if self._attempt is None:
             return
-        self._timer.io_loop.call_later(POLL_S, self._on_timer)
+        self._timer.call_later(POLL_S, self._on_timer)
         if not self._is_polled:
             self._is_polled = True
             if not _state.call_in_main_thread(self._on_poll):
