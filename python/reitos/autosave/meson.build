@@ -18,6 +18,7 @@ autosave_files = files(
   'lightning_display.py',
   'long_interval.py',
   'needs.py',
+  'obstacle_log.py',
   'obstacles.py',
   'pause.py',
   'pending_graphs.py',

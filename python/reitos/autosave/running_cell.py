@@ -1,4 +1,25 @@
-"""One execution of a cell: takes its savepoints when they are due."""
+"""One execution of a cell, which takes its savepoints when they are due.
+
+A *boundary* is the moment between two iterations of a loop, and a *site* identifies one in the code. `levels`
+are the user's frames there, outermost first. A *resumable* savepoint holds the variables and the position in
+the code. A *snapshot* holds only variables. An *obstacle* is the reason why a savepoint is not resumable.
+
+The normal path:
+
+1. The host's timer calls poll(). If the Schedule says that a savepoint is due, poll() asks the main thread to
+   run _on_poll() between two bytecodes.
+2. _on_poll() calls watch(), which traces the running loops until one of them reaches a boundary.
+3. _on_boundary() captures the position, and _save() saves it with the variables. Tracing then stops.
+
+A cell that waits for a `!command` uses save_in_call() instead, and one that moves to a GPU job save_before().
+
+When something fails:
+
+- If the position cannot be captured, the obstacle is recorded, and the cell takes a snapshot if one is due. The
+  site is not tried again before the next snapshot is due.
+- If obstacles leave a notebook's cell without a savepoint for too long, it shows one notice.
+- An error in our own code is logged and becomes an obstacle. It never fails the cell.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +32,7 @@ import threading
 import time
 import types
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from reitos import _state
 from reitos.autosave import (
@@ -25,7 +46,7 @@ from reitos.autosave import (
     run_magic,
 )
 from reitos.autosave.before_pause import PauseDelay
-from reitos.autosave.boundaries import Boundaries, Site, site_of
+from reitos.autosave.boundaries import Boundaries, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.clocks import moments
@@ -34,12 +55,14 @@ from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.interrupts import Interrupts
 from reitos.autosave.long_interval import LongInterval, find_costliest
 from reitos.autosave.needs import Needs
+from reitos.autosave.obstacle_log import ObstacleLog
 from reitos.autosave.pause import Pause
 from reitos.autosave.pending_graphs import PendingGraphs
 from reitos.autosave.position import Position
 from reitos.autosave.schedule import Schedule
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -59,6 +82,7 @@ from reitos.state.saving.saver import Saver
 
 VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects with the others
 BEFORE_LINE = "before line"  # where a savepoint between two statements is
+PENDING_GRAPH = "an autograd graph was waiting for backward()"
 LIBRARY_PATIENCE_S = 0.25  # see Boundaries.watch()
 EARLY_PATIENCE_S = 0.1  # the same, while another cell waits for the GPU
 OVERDUE_INTERVALS = 2  # without a savepoint to continue from, after which a notice gives the obstacle
@@ -67,125 +91,182 @@ SEARCH_SHARE = 0.0005  # of the interval: the time that each poll may spend on b
 
 
 class Resumes(Protocol):
-    def is_finished(self) -> bool: ...
-    def remainder_of(self, body: Body) -> list[ast.stmt]: ...
+    """Rewrites a cell so that it continues from a savepoint."""
+
+    def is_finished(self) -> bool:
+        """Returns whether the cell's body, and those of the magics that it was in, have been rewritten."""
+
+    def remainder_of(self, body: Body) -> list[ast.stmt]:
+        """Returns the statements that run in place of `body`."""
 
 
 class Ranks(Protocol):
     """The processes that must save together with this one; see reitos.script.ranks."""
 
     def meet(self) -> bool:
-        """At a boundary: returns whether all save now. If so, part() must follow."""
+        """Returns whether all ranks save at this boundary. If they do, part() must follow."""
 
-    def find_obstacle(self) -> str | None: ...
-    def part(self, is_resumable: bool) -> None: ...
+    def find_obstacle(self) -> str | None:
+        """Returns why the ranks cannot continue from the savepoint that they are taking, or None."""
 
-
-class LoopObstacle(NamedTuple):
-    statement: types.CodeType  # of the cell
-    depth: int  # the number of loops around the boundary
-    text: str
+    def part(self, is_resumable: bool) -> None:
+        """Reports the outcome of this rank's save to the others."""
 
 
 class RunningCell:
-    """Used by the main thread, except where noted."""
+    """Takes the savepoints of one execution. Methods are for the main thread, except where noted."""
 
-    def __init__(self, shell: Any, queue: SaveQueue, changes: Changes, cells: CellTracker, notices: Notices,
+    def __init__(self, host: Host, queue: SaveQueue, changes: Changes, cells: CellTracker, notices: Notices,
                  saver: Saver, interval: float, execution: Execution) -> None:
+        from reitos.autosave.rewrites import Rewrites
+        self.host = host
+        self.notices = notices
+        self._queue = queue
+        self._changes = changes
+        self._cells = cells
+        self._saver = saver
+
+        # What runs.
         self.execution = execution
-        self._queue, self._changes, self._cells = queue, changes, cells
-        self._notices, self._saver = notices, saver
+        self.files = execution.files
+        self.source = cells.source
+        self.count = cells.count
+        self.namespace = host.namespace
+        self.code = CellCode()
+        self.configuration = ConfigurationFiles(cells.watch)
+        self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
+        self.resumption: Resumes | None = None  # set while a continuing cell has code left to rewrite
+        self.applied_changes: list[str] = []  # what the user has changed since the savepoint that was loaded
+
+        # When to save.
         self.schedule = Schedule(interval)
         self.long_interval = LongInterval(self.schedule)
-        from reitos.autosave.rewrites import Rewrites
         self._rewrites = Rewrites(self.schedule, saver.streaming, changes, notices.log)
         self.pause_delay = PauseDelay(self.schedule)
         self.pause = Pause(self.schedule, queue, notices, execution.files.on_paused)
-        self.interrupts = Interrupts()  # those since its last resumable savepoint
-        self.source, self.count = cells.source, cells.count
-        self.shell = shell
-        self.namespace: dict[str, Any] = shell.user_ns
-        self.code = CellCode()
-        self.configuration = ConfigurationFiles(cells.watch)
-        self.resumption: Resumes | None = None
-        self.applied_changes: list[str] = []  # the user's, to the savepoint that it continues from
-        self.saving = False
-        self.ranks: Ranks | None = None
-        self.notices, self.files = notices, execution.files
-        self.has_children = False  # with runs of their own, see reitos.shell_command
-        self.has_unfinished_child = False  # its last savepoint is in a command that has ended early
-        self._child_obstacle: str | None = None  # see waiting()
-        self._stop_children: Callable[[], None] | None = None
-        self.capturing: Event[[]] = Event()  # it is at a boundary; a subscriber may raise NotResumable
-        self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
-        self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
-        self._boundaries = Boundaries(self.code, shell, self._on_boundary, self._guarded,
+        self.interrupts = Interrupts()  # those since the last resumable savepoint
+
+        # Where to save.
+        self._boundaries = Boundaries(self.code, host, self._on_boundary, self._guarded,
                                       self.pause.raise_if_stopped)
         self._graphs = PendingGraphs()
-        self._search_time = 0.0  # since the last poll
-        self._is_busy = self._is_polled = self._is_closed = self._has_final_attempt = False
-        self._exit: Callable[[], None] | None = None  # ends the process after the final save
-        self._obstacles: dict[Site, str] = {}
-        self._last_obstacle = call_stack.NO_LOOP
-        # Of the outermost loop that has had one since the last resumable savepoint.
-        self._loop_obstacle: LoopObstacle | None = None
+        self._search_time = 0.0  # seconds spent on boundaries with pending graphs since the last poll
+        self._obstacles = ObstacleLog()
         self._warns_at = time.monotonic() + max(OVERDUE_INTERVALS * interval, OVERDUE_MIN_S)
-        if hasattr(shell, "is_script"):  # it reports its obstacles itself
+        if host.is_script:  # a script reports its obstacles itself
             self._warns_at = math.inf
+
+        # Other processes.
+        self.ranks: Ranks | None = None
+        self.has_children = False  # the cell has started programs that have savepoints of their own
+        self.has_unfinished_child = False  # the last savepoint is in a command that has ended early
+        self._child_obstacle: str | None = None  # None outside a command, and "" in one that has a savepoint
+        self._stop_children: Callable[[], None] | None = None  # takes the command's final savepoint
+
+        # Progress.
+        self.capturing: Event[[]] = Event()  # the cell is at a boundary; a subscriber may raise NotResumable
+        self.saved: Event[[]] = Event()  # a resumable savepoint was captured, and the cell has not gone on yet
+        self.saving = False  # a stop of the process waits while this is true
+        self._is_busy = False  # _guarded() is running
+        self._is_polled = False  # a call of _on_poll() is waiting for the main thread
+        self._is_closed = False
+        self._has_final_attempt = False  # the search for the final savepoint has started
+        self._exit: Callable[[], None] | None = None  # ends the process after the final save
+
         if execution.continued_from and isinstance(getattr(sys, "last_value", None), MemoryError):
             placement.drop_locals_of_last_error()  # otherwise they stay for %debug, in case of a refusal
 
+    # ---- starting and ending ----
+
     def transform(self, tree: ast.Module) -> None:
-        """Called before the cell, or the body of one of its magics, is compiled."""
+        """Records the statements that are about to be compiled. A continuing cell gets their remainder instead.
+
+        It is called for the cell, and then for the body of each magic such as %%time. Raises NotResumable.
+        """
         body = Body(tree.body)
+        self._record_sources_in_magics(tree)
+        if self.resumption is not None:
+            self._replace_with_remainder(tree, body, self.resumption)
+            return
+        if self.code.root is None:
+            self.unstarted = list(tree.body)
+        self.code.add_body(body, tree.body)
+
+    def _record_sources_in_magics(self, tree: ast.Module) -> None:
+        """Keeps the source of functions that are defined inside magics, where it is only a string argument."""
         for statement in tree.body:
             call: Any = getattr(statement, "value", statement)
-            if is_transparent_magic(call, self.shell):
-                text = str(getattr(call.args[-1], "value", ""))
-                if "def " in text or "lambda" in text:
-                    definitions.add_source(self.shell.transform_cell(text))
-        is_root = self.code.root is None
-        if self.resumption is None:
-            if is_root:
-                self.unstarted = list(tree.body)
+            if not is_transparent_magic(call, self.host):
+                continue
+            text = str(getattr(call.args[-1], "value", ""))
+            if "def " in text or "lambda" in text:
+                definitions.add_source(self.host.to_python(text))
+
+    def _replace_with_remainder(self, tree: ast.Module, body: Body, resumption: Resumes) -> None:
+        """Replaces the statements of `tree` with those that were left to run at the savepoint."""
+        definitions.add_source(self.host.to_python(self.source))  # its file name was another process's
+        tree.body = resumption.remainder_of(body)
+        if isinstance(resumption, position.Resumption):
+            if self.code.root is None:
+                self.unstarted = tree.body[1:]  # the first statement is entered in its middle
             self.code.add_body(body, tree.body)
-            return
-        definitions.add_source(self.shell.transform_cell(self.source))  # its file name was another process's
-        tree.body = self.resumption.remainder_of(body)
-        if isinstance(self.resumption, position.Resumption):
-            if is_root:
-                self.unstarted = tree.body[1:]
-            self.code.add_body(body, tree.body)
-            if self.resumption.is_finished():
-                with displays.guarded(self._notices):
-                    lightning_display.restart(self.resumption.local_values())
-                with displays.guarded(self._notices):
-                    displays.show_bars()
-                with displays.guarded(self._notices):
-                    needs = Needs(self.resumption.position, self.namespace, Findings(), [])
-                    displays.start_live_displays(needs.reaches)
-        else:
-            self.code.add_body(body, [statement for statement in tree.body if statement in body.root.body])
-        if self.resumption.is_finished():
+            if resumption.is_finished():
+                self._restart_displays(resumption)
+        else:  # the savepoint has an older format; see autosave/legacy
+            unchanged = [statement for statement in tree.body if statement in body.root.body]
+            self.code.add_body(body, unchanged)
+        if resumption.is_finished():
             self.resumption = None
 
+    def _restart_displays(self, resumption: position.Resumption) -> None:
+        """Shows the restored progress bars and live displays. A failure of one kind leaves the others."""
+        with displays.guarded(self.notices):
+            lightning_display.restart(resumption.local_values())
+        with displays.guarded(self.notices):
+            displays.show_bars()
+        with displays.guarded(self.notices):
+            needs = Needs(resumption.position, self.namespace, Findings(), [])
+            displays.start_live_displays(needs.reaches)
+
+    def watch_interrupts(self) -> None:
+        """Starts to notice interrupts that the cell catches. Call it once the cell has a savepoint."""
+        try:
+            self.interrupts.start()
+        except OSError as error:
+            self.notices.log(f"cell [{self.count}] counts as finished if it catches an interrupt: {error}")
+
     def close(self) -> None:
-        self._is_closed, self.resumption = True, None
+        """Stops taking savepoints."""
+        self._is_closed = True
+        self.resumption = None
         self.pause_delay.withdraw()
         self._rewrites.close()
         self._boundaries.stop()
         self.interrupts.stop()
         self.pause.close()
 
-    def watch_interrupts(self) -> None:
-        """Call it once the cell has a savepoint to return to."""
-        try:
-            self.interrupts.start()
-        except OSError as error:
-            self._notices.log(f"cell [{self.count}] counts as finished if it catches an interrupt: {error}")
+    def request_final_save(self, exit_process: Callable[[], None]) -> None:
+        """Makes the cell take the best save that it can, and then call exit_process(). For any thread."""
+        self._exit = exit_process
+        self.schedule.urgent = True
+        if stop := self._stop_children:
+            _state.call_in_main_thread(stop)
+        self.poll()
+
+    def exit_if_stopping(self) -> None:
+        """Ends the process without another savepoint, if a final save has been requested."""
+        if self._exit is not None:
+            self._exit()
+
+    # ---- obstacles ----
+
+    @property
+    def last_obstacle(self) -> str:
+        """Why the last attempt gave no resumable savepoint."""
+        return self.execution.obstacle or self._obstacles.reported
 
     def _guarded(self, action: Callable[[], object]) -> None:
-        """A failure of autosave must not fail the cell."""
+        """Runs action(), and turns its errors into obstacles. Does nothing if nested, or after close()."""
         if self._is_busy or self._is_closed:
             return
         self._is_busy = True
@@ -195,59 +276,83 @@ class RunningCell:
             self._decline(str(error))
         except Exception as error:
             self._boundaries.stop()
-            self._notices.log_error(f"autosave failed in cell [{self.count}]")
+            self.notices.log_error(f"autosave failed in cell [{self.count}]")
             self._decline(f"its position could not be read ({text_of(error)})")
         finally:
             self._is_busy = False
 
     def _decline(self, obstacle: str) -> None:
-        self._last_obstacle = obstacle
+        """Records why an attempt gave no resumable savepoint."""
+        self._obstacles.reported = obstacle
         self.execution.decline(obstacle)
 
-    def _note_obstacle(self, obstacle: str, levels: list[Level]) -> None:
-        """That of an inner loop, such as one over layers, must not hide that of the training loop."""
-        depth = sum(isinstance(node, (ast.For, ast.While)) for level in levels for node in level.path)
-        found, known = LoopObstacle(levels[0].frame.f_code, depth, obstacle), self._loop_obstacle
-        if known is None or known.statement is not found.statement or found.depth <= known.depth:
-            known = self._loop_obstacle = found
-        self._last_obstacle = known.text
-
     def _decline_at(self, obstacle: str, levels: list[Level]) -> None:
-        self._note_obstacle(obstacle, levels)
-        self._decline(self._last_obstacle)
+        """Records a failed attempt at a boundary. The obstacle of an outer loop takes precedence."""
+        self._obstacles.note_in_loop(obstacle, levels)
+        self.execution.decline(self._obstacles.reported)
 
     def _lasting_obstacle(self) -> str | None:
-        """From any thread. None if the cell has a savepoint, or is merely busy outside any loop."""
+        """Returns the obstacle that deserves a notice, or None. For any thread."""
         if self.execution.where:
-            return None
-        if known := self._loop_obstacle:
-            return known.text
+            return None  # the cell has a savepoint
+        if outermost := self._obstacles.outermost:
+            return outermost.text
         obstacle = self.execution.obstacle
-        return None if obstacle is None or call_stack.NOT_AT_BOUNDARY in obstacle else obstacle
+        if obstacle is not None and call_stack.NOT_AT_BOUNDARY in obstacle:
+            return None  # the cell is merely busy outside any loop
+        return obstacle
+
+    def _warn_if_overdue(self) -> None:
+        """Asks the main thread, once, to explain why the cell still has no savepoint. For any thread."""
+        if self._is_busy or time.monotonic() < self._warns_at:
+            return
+        if not self._lasting_obstacle():
+            return
+        if _state.call_in_main_thread(self._warn_of_obstacle):
+            self._warns_at = math.inf
 
     def _warn_of_obstacle(self) -> None:
         why = self._lasting_obstacle()
-        if why is not None and not self._is_closed:
-            code = "savepoints-inexact" if isinstance(why, obstacles.Inexact) else "savepoints-lacking"
-            self._notices.show(message(code, why=why), loud=True)
+        if why is None or self._is_closed:
+            return
+        code = "savepoints-inexact" if isinstance(why, obstacles.Inexact) else "savepoints-lacking"
+        self.notices.show(message(code, why=why), loud=True)
 
-    # ---- finding a point to save at ----
+    # ---- step 1: the timer ----
 
     def poll(self) -> bool:
-        """From any thread: makes the cell stop at a loop if a save is due. Returns whether one is."""
-        is_overdue = time.monotonic() >= self._warns_at and not self._is_busy and self._lasting_obstacle()
-        if is_overdue and _state.call_in_main_thread(self._warn_of_obstacle):
-            self._warns_at = math.inf
-        due = self.schedule.resumable_is_due()
-        if due and not self._is_polled:
-            self._is_polled = True
-            patience = EARLY_PATIENCE_S if self.schedule.early else LIBRARY_PATIENCE_S
-            ready_at = time.monotonic() + min(patience, self.schedule.interval / 10)
-            if not _state.call_in_main_thread(functools.partial(self._on_poll, ready_at)):
-                self._is_polled = False
-        return due
+        """Returns whether a savepoint is due, and if so starts the search for a boundary. For any thread."""
+        self._warn_if_overdue()
+        if not self.schedule.resumable_is_due():
+            return False
+        if self._is_polled:
+            return True
+        self._is_polled = True
+        patience = EARLY_PATIENCE_S if self.schedule.early else LIBRARY_PATIENCE_S
+        library_ready_at = time.monotonic() + min(patience, self.schedule.interval / 10)
+        if not _state.call_in_main_thread(functools.partial(self._on_poll, library_ready_at)):
+            self._is_polled = False  # the next poll tries again
+        return True
+
+    def prepare_savepoint(self) -> None:
+        """Lets Rewrites prepare for the next savepoint while the cell runs. For the timer's thread."""
+        if not self._is_busy and not self._saver.off:
+            self._rewrites.poll(self.is_in_loop)
+
+    def review_pause_delay(self) -> None:
+        """Decides whether the cell wants a savepoint before it loses its GPU. For the timer's thread."""
+        if not self._is_busy:
+            self.pause_delay.review(self.pause_delay.is_worthwhile() and self.is_in_loop())
+
+    def is_in_loop(self) -> bool:
+        """Returns whether the main thread is inside a loop of the cell. For any thread."""
+        frame = sys._current_frames()[threading.main_thread().ident or 0]
+        return call_stack.is_in_loop(frame, self.code)
+
+    # ---- step 2: finding a boundary ----
 
     def _on_poll(self, library_ready_at: float) -> None:
+        """Starts tracing if a savepoint is still due, and stops again if no loop can offer one."""
         self._is_polled = False
         if self._is_busy or self.code.root is None or self.pause.error is not None:
             return
@@ -255,89 +360,67 @@ class RunningCell:
             return
         self.watch(library_ready_at)
         if self._boundaries.is_futile() and not self.schedule.urgent:
-            self._boundaries.stop()  # tracing slows Python code down
-            if self._child_obstacle != "":
-                self.execution.decline(self._last_obstacle)
-            self._refuse_pause(self._last_obstacle)
+            self._abandon_search()
         self.pause.explain_delay(self.execution.obstacle)
 
-    def _refuse_pause(self, obstacle: str) -> None:
+    def _abandon_search(self) -> None:
+        """Stops tracing, which slows Python code down, and refuses any request to pause."""
+        self._boundaries.stop()
+        has_savepoint_in_command = self._child_obstacle == ""
+        if not has_savepoint_in_command:
+            self.execution.decline(self._obstacles.reported)
         if self.pause.is_pending:
-            self.pause.refuse(obstacle)
+            self.pause.refuse(self._obstacles.reported)
             self._saver.status_changed.emit()
 
     def watch(self, library_ready_at: float) -> None:
-        def start() -> None:
-            if self.schedule.urgent and not self._has_final_attempt:  # an inexact savepoint beats none
-                self._has_final_attempt = True
-                self._obstacles = {site: why for site, why in self._obstacles.items()
-                                   if not isinstance(why, obstacles.Inexact)}
-            avoided = set(self._obstacles)
-            if self.schedule.snapshot_is_due(True):
-                avoided.clear()
-            obstacle = self._boundaries.watch(library_ready_at, avoided)
-            if obstacle and not self._obstacles and self._loop_obstacle is None:
-                self._last_obstacle = self._child_obstacle or obstacle
-
+        """Traces the running loops. Those of libraries count once time.monotonic() is `library_ready_at`."""
         self._search_time = 0.0
-        self._guarded(start)
+        self._guarded(functools.partial(self._start_tracing, library_ready_at))
 
-    def request_final_save(self, exit_process: Callable[[], None]) -> None:
-        """From any thread. exit_process() is called after the best save that the cell can take."""
-        self._exit, self.schedule.urgent = exit_process, True
-        if stop := self._stop_children:
-            _state.call_in_main_thread(stop)
-        self.poll()
+    def _start_tracing(self, library_ready_at: float) -> None:
+        if self.schedule.urgent and not self._has_final_attempt:
+            self._has_final_attempt = True
+            self._obstacles.forget_inexact()  # an inexact savepoint is better than none
+        avoided = set(self._obstacles.by_site)
+        if self._may_retry_sites():
+            avoided.clear()
+        obstacle = self._boundaries.watch(library_ready_at, avoided)
+        if obstacle and self._obstacles.is_empty():
+            self._obstacles.reported = self._child_obstacle or obstacle
 
-    def exit_if_stopping(self) -> None:
-        """For a cell whose last savepoint is its final one."""
-        if self._exit is not None:
-            self._exit()
+    def _may_retry_sites(self) -> bool:
+        """Returns whether to try failed sites again, which costs nothing extra once a snapshot is due."""
+        return self.schedule.snapshot_is_due(True)
 
-    @property
-    def last_obstacle(self) -> str:
-        return self.execution.obstacle or self._last_obstacle
-
-    def prepare_savepoint(self) -> None:
-        """From the timer's thread."""
-        if not self._is_busy and not self._saver.off:
-            self._rewrites.poll(self.is_in_loop)
-
-    def review_pause_delay(self) -> None:
-        """From the timer's thread."""
-        if not self._is_busy:
-            self.pause_delay.review(self.pause_delay.is_worthwhile() and self.is_in_loop())
-
-    def is_in_loop(self) -> bool:
-        """From any thread."""
-        return call_stack.is_in_loop(sys._current_frames()[threading.main_thread().ident or 0], self.code)
-
-    def after_optimizer_step(self) -> None:
-        if self.schedule.snapshot_is_due(False) and threading.current_thread() is threading.main_thread():
-            self._guarded(lambda: self._save_snapshot("after an optimizer step"))
+    # ---- step 3: at a boundary ----
 
     def _on_boundary(self, levels: list[Level]) -> None:
+        """Saves, unless an interrupt or a missed pause has removed the reason to. Runs inside _guarded()."""
         self.pause.raise_if_stopped()
-        if is_interrupted := self.interrupts.check():
+        is_interrupted = self.interrupts.check()
+        if is_interrupted:
             self.schedule.postpone()
         with self.pause_delay.boundary():
-            if (is_interrupted or self.pause_delay.was_missed()) and not self.schedule.resumable_is_due():
+            has_schedule_changed = is_interrupted or self.pause_delay.was_missed()
+            if has_schedule_changed and not self.schedule.resumable_is_due():
                 self._boundaries.stop()
             else:
                 self._save_at_boundary(levels)
 
     def _save_at_boundary(self, levels: list[Level]) -> None:
+        """Captures the position and saves it. If it cannot be captured, takes a snapshot instead."""
         if not self._can_save(waiting_max=1):  # after a snapshot, the next iteration may be an epoch away
             self._boundaries.stop()
             return
-        site, frame = site_of(levels), levels[-1].frame
+        site = site_of(levels)
+        frame = levels[-1].frame
         where = f"in the loop on line {frame.f_lineno}"
         try:
             where = (call_stack.describe_launch(levels) or progress.describe_place(levels)
                      or call_stack.describe(levels))
-            # An obstacle may have passed, and trying again costs no more than the snapshot.
-            if site in self._obstacles and not self.schedule.snapshot_is_due(True):
-                self._decline_at(self._obstacles[site], levels)
+            if site in self._obstacles.by_site and not self._may_retry_sites():
+                self._decline_at(self._obstacles.by_site[site], levels)
                 self._boundaries.skip(frame)
                 return
             if self._awaits_backward(levels):
@@ -346,57 +429,88 @@ class RunningCell:
             self.execution.counters = progress.describe_counters(levels)
             frames = position.capture(levels, self.namespace)
         except NotResumable as error:
-            self._obstacles[site] = str(error)
+            self._obstacles.by_site[site] = str(error)
             self._decline_at(str(error), levels)
             self._save_snapshot(where)
-        else:
-            if self.ranks and not self.ranks.meet():
-                if not self.schedule.resumable_is_due():
-                    self._boundaries.stop()
-                return
-            is_resumable = self._save(frames, where, lambda found: self._find_obstacle(frames, levels, found))
-            self.pause.after_save(where, is_resumable)
-            self._saver.status_changed.emit()  # also with the cost of the save
-            if self.pause.error is not None:
-                if self._boundaries.prepare_to_raise(levels):
-                    raise self.pause.error
-                return
-            if site in self._obstacles and len(levels) > 1:  # the obstacle may end with this call
-                self.schedule.allow_retry()
-        self.execution.counters = None
-        self._boundaries.skip(frame)
-        if not self.schedule.resumable_is_due():
-            self._boundaries.stop()
+            self._leave_boundary(frame)
+            return
+        self._save_position(frames, levels, where)
 
     def _awaits_backward(self, levels: list[Level]) -> bool:
+        """Returns whether an autograd graph rules this boundary out. Skips the loop once checks get costly."""
         started = time.monotonic()
         if not self._graphs.exist(levels):
             return False
-        self._decline_at("an autograd graph was waiting for backward()", levels)
+        self._decline_at(PENDING_GRAPH, levels)
         self._search_time += time.monotonic() - started
         if self._search_time > SEARCH_SHARE * self.schedule.interval and not self.schedule.urgent:
             self._boundaries.skip(levels[-1].frame)
         return True
 
+    def _save_position(self, frames: Position, levels: list[Level], where: str) -> None:
+        """Saves at a boundary if all ranks are ready, and then stops the cell if the user has paused it."""
+        if self.ranks and not self.ranks.meet():
+            self._stop_tracing_unless_due()
+            return
+        is_resumable = self._save(frames, where, functools.partial(self._find_obstacle, frames, levels))
+        self.pause.after_save(where, is_resumable)
+        self._saver.status_changed.emit()  # the status includes the cost of the save
+        if self.pause.error is not None:
+            if self._boundaries.prepare_to_raise(levels):
+                raise self.pause.error
+            return
+        is_in_call = len(levels) > 1
+        if is_in_call and site_of(levels) in self._obstacles.by_site:
+            self.schedule.allow_retry()  # the obstacle may end with this call
+        self._leave_boundary(levels[-1].frame)
+
+    def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
+        """Returns why the cell cannot continue from what was saved at a boundary, and records that."""
+        obstacle = Needs(frames, self.namespace, found, levels).find_obstacle(self._missing())
+        if obstacle is not None:
+            self._obstacles.by_site[site_of(levels)] = obstacle
+            self._obstacles.note_in_loop(obstacle, levels)
+            return obstacle
+        if self.ranks and (temporary := self.ranks.find_obstacle()):
+            return temporary  # it is not held against the site
+        self._obstacles.note_success(site_of(levels))
+        return None
+
+    def _leave_boundary(self, frame: types.FrameType) -> None:
+        """Ends the attempt in this frame. Other loops stay traced if a savepoint is still due."""
+        self.execution.counters = None
+        self._boundaries.skip(frame)
+        self._stop_tracing_unless_due()
+
+    def _stop_tracing_unless_due(self) -> None:
+        if not self.schedule.resumable_is_due():
+            self._boundaries.stop()
+
     # ---- waiting for a command ----
 
     @property
     def waits_for_runs(self) -> bool:
+        """Whether the cell is in a command whose programs can take savepoints."""
         return self._stop_children is not None
 
     @contextlib.contextmanager
     def waiting(self, obstacle: str, stop: Callable[[], None] | None = None) -> Iterator[None]:
-        """obstacle: why it has no savepoint in the command, if so. stop() takes the final one."""
-        self._child_obstacle, self._stop_children = obstacle, stop
+        """Marks the cell as waiting for a command.
+
+        `obstacle` is why it has no savepoint in the command, or "" if it has one. stop() takes the final one.
+        """
+        self._child_obstacle = obstacle
+        self._stop_children = stop
         try:
             with self.execution.work.stopped():
                 yield
         finally:
-            self._child_obstacle = self._stop_children = None
+            self._child_obstacle = None
+            self._stop_children = None
 
     @contextlib.contextmanager
     def awaiting_children(self) -> Iterator[None]:
-        """A stop of the kernel waits for their savepoints as for its own."""
+        """Makes a stop of the kernel wait for the children's savepoints, as it does for the cell's own."""
         self.saving = True
         try:
             yield
@@ -404,15 +518,16 @@ class RunningCell:
             self.saving = False
 
     def on_unfinished_child(self) -> None:
+        """Records that a command has ended early, and postpones the savepoint that would move past it."""
         self.has_unfinished_child = True
         self.schedule.postpone()
 
     def save_in_call(self, call: types.FrameType, callee: object, where: str) -> bool:
-        """Returns whether the cell can continue by calling callee() in place of `call`."""
+        """Takes a savepoint that continues by calling callee() in place of `call`. Returns whether it did."""
         def save() -> None:
-            levels = call_stack.levels_above(call, self.code, self.shell)
+            levels = call_stack.levels_above(call, self.code, self.host)
             if self._graphs.exist(levels):
-                raise NotResumable("an autograd graph was waiting for backward()")
+                raise NotResumable(PENDING_GRAPH)
             frames = position.capture(levels, self.namespace, callee)
 
             def find_obstacle(found: Findings) -> str | None:
@@ -420,22 +535,23 @@ class RunningCell:
 
             self._save(frames, where, find_obstacle)
 
-        execution, name = self.execution, self.execution.last_name
+        previous_savepoint = self.execution.last_name
         if not self._can_save(waiting_max=math.inf):
             return False
         self._guarded(save)
         self._saver.status_changed.emit()
-        is_saved = execution.last_name != name
+        is_saved = self.execution.last_name != previous_savepoint
         if self._child_obstacle is not None:
-            self._child_obstacle = "" if is_saved else execution.obstacle
+            self._child_obstacle = "" if is_saved else self.execution.obstacle
         return is_saved
 
-    # ---- saving ----
+    # ---- other moments to save at ----
 
     def save_before(self, statement: ast.stmt, compares_all: bool = False) -> bool:
-        """Returns whether the cell can continue at `statement`, the next one of `unstarted`.
+        """Takes a savepoint before `statement`, the next one of `unstarted`. Returns whether it is resumable.
 
-        The savepoint is provisional: a cell that ends in this process does not offer it.
+        The savepoint is provisional: a cell that ends in this process does not offer it. With `compares_all`,
+        every variable is checked for changes, and not only those that the code mentions.
         """
         def save() -> None:
             assert self.code.root is not None
@@ -451,32 +567,50 @@ class RunningCell:
 
             self._save(frames, f"{BEFORE_LINE} {statement.lineno}", find_obstacle)
 
-        execution = self.execution
-        name, has_saved = execution.last_name, execution.has_saved
+        previous_savepoint = self.execution.last_name
+        had_saved = self.execution.has_saved
         if self._saver.can_autosave(math.inf):
             self._guarded(save)
-            execution.has_saved, execution.has_provisional = has_saved, True
-        return execution.last_name != name
+            self.execution.has_saved = had_saved
+            self.execution.has_provisional = True
+        return self.execution.last_name != previous_savepoint
+
+    def after_optimizer_step(self) -> None:
+        """Takes a snapshot if one is due, for training that reaches no boundary. Ignores other threads."""
+        if self.schedule.snapshot_is_due(False) and threading.current_thread() is threading.main_thread():
+            self._guarded(lambda: self._save_snapshot("after an optimizer step"))
 
     def _save_snapshot(self, where: str) -> None:
-        if self.execution.inexact or self.ranks:  # that savepoint is worth more; ranks only save together
-            return
+        """Saves the variables without a position, if a snapshot is due."""
+        if self.execution.inexact:
+            return  # an inexact savepoint is worth more
+        if self.ranks:
+            return  # ranks only save together
         if self.schedule.snapshot_is_due(self.is_in_loop()) and self._can_save(waiting_max=0):
-            self._save(None, where, lambda _: self._last_obstacle)
+            self._save(None, where, lambda _: self._obstacles.reported)
+
+    # ---- saving ----
 
     def _can_save(self, waiting_max: float) -> bool:
+        """Returns whether a save may start. `waiting_max` limits the earlier saves that are not durable yet."""
         if self.saving or self.pause.error is not None:
             return False
-        must_save = self.schedule.urgent or self.schedule.pausing
-        if sender.is_busy() and self.schedule.can_wait():  # otherwise the pause would include the disk's time
-            return False
-        return self._saver.can_autosave(math.inf if must_save else waiting_max)
+        if self.schedule.urgent or self.schedule.pausing:
+            waiting_max = math.inf
+        if sender.is_busy() and self.schedule.can_wait():
+            return False  # the cell would stall until the disk has taken the previous save
+        return self._saver.can_autosave(waiting_max)
 
     def _save(self, frames: Position | None, where: str,
               find_obstacle: Callable[[Findings], str | None]) -> bool:
-        """Returns whether the cell can continue from the savepoint."""
-        started, was_writing = time.monotonic(), bool(self._queue.waiting)
-        record = AutosaveRecord(self.execution, self.shell, where, lambda: find_obstacle(found))
+        """Saves the variables, and `frames` unless this is a snapshot. Returns whether the save is resumable.
+
+        `where` describes the place to the user. find_obstacle() runs once the variables are encoded, and gets
+        what the encoder has found in them.
+        """
+        started = time.monotonic()
+        was_writing = bool(self._queue.waiting)
+        record = AutosaveRecord(self.execution, self.host, where, lambda: find_obstacle(found))  # bound below
         self.saving = True
         if self._exit is not None:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # the cell has closed or replaced it
@@ -484,43 +618,69 @@ class RunningCell:
         with self._cells.unfinished(self.count), shielded(in_cell=True), self.execution.saving():
             try:
                 if frames is not None:
-                    self.namespace[VARIABLE] = {"frames": frames, "where": where, "clocks": moments.now(),
-                                                "includes": list(self._saver.coalescer.cells),
-                                                "configuration": self.configuration.capture(),
-                                                "transcript": self.execution.capture_output(),
-                                                "work": self.execution.work.capture(),
-                                                "written": self.execution.capture_files()}
-                self._saver.state.note_code(self.source)
-                if self.schedule.requested or self.schedule.pausing:
-                    self._saver.state.note_code(None)  # no later comparison finds what the code does not show
+                    self.namespace[VARIABLE] = self._capture_progress(frames, where)
+                self._choose_variables_to_compare()
                 loop_goes_on = not self.schedule.pausing and not where.startswith(BEFORE_LINE)
                 with libraries_held(), run_magic.as_outside_scripts(), findings.collecting() as found:
                     self._rewrites.save(functools.partial(self._saver.save, record), loop_goes_on)
             except BaseException as error:  # a reducer of the notebook may raise anything
-                obstacle = f"its state could not be saved ({text_of(error)})"
-                if obstacle != self.execution.obstacle:  # the next iteration may try again
-                    self._notices.log_error(f"cannot autosave cell [{self.count}]")
-                self._decline(obstacle)
-                self._queue.record_failure(record, text_of(error))
+                self._report_failed_save(record, error)
             finally:
-                self.namespace.pop(VARIABLE, None)
-                if self.ranks:
-                    self.ranks.part(record.resumable)
-                if self._exit is not None and (record.resumable or not self.is_in_loop()):
-                    self._exit()
-                self.saving = False
-            self._cells.watch_libraries()
-            self.schedule.record_save(started, record.resumable)
-            self._saver.state.note_savepoint_cost(self.schedule.expected_cost)
-            self.pause_delay.on_save(record.resumable)
-            if record.resumable:
-                self.interrupts.has_arrived = self.has_unfinished_child = False  # the cell has moved on
+                self._end_save(record.resumable)
+            self._plan_next_save(started, record.resumable)
         if frames is not None and record.resumable:
             self._review_interval(frames, was_writing)
             self.saved.emit()
         return record.resumable
 
+    def _capture_progress(self, frames: Position, where: str) -> dict[str, Any]:
+        """Returns what continuation.py needs besides the variables. The keys are part of the stored format."""
+        return {
+            "frames": frames,
+            "where": where,
+            "clocks": moments.now(),
+            "includes": list(self._saver.coalescer.cells),
+            "configuration": self.configuration.capture(),
+            "transcript": self.execution.capture_output(),
+            "work": self.execution.work.capture(),
+            "written": self.execution.capture_files(),
+        }
+
+    def _choose_variables_to_compare(self) -> None:
+        """Makes the save check what the cell's code can reach, or everything if the cell is about to stop."""
+        self._saver.state.note_code(self.source)
+        if self.schedule.requested or self.schedule.pausing:
+            self._saver.state.note_code(None)  # no later comparison finds what the code does not show
+
+    def _report_failed_save(self, record: AutosaveRecord, error: BaseException) -> None:
+        """Turns the error that is being handled into an obstacle. A repeated error is logged only once."""
+        obstacle = f"its state could not be saved ({text_of(error)})"
+        if obstacle != self.execution.obstacle:
+            self.notices.log_error(f"cannot autosave cell [{self.count}]")
+        self._decline(obstacle)
+        self._queue.record_failure(record, text_of(error))
+
+    def _end_save(self, is_resumable: bool) -> None:
+        """Cleans up after any save. A stopping process exits here, unless a later iteration may do better."""
+        self.namespace.pop(VARIABLE, None)
+        if self.ranks:
+            self.ranks.part(is_resumable)
+        if self._exit is not None and (is_resumable or not self.is_in_loop()):
+            self._exit()
+        self.saving = False
+
+    def _plan_next_save(self, started: float, is_resumable: bool) -> None:
+        """Gives the schedule the cost of the save that has just ended, and starts the next interval."""
+        self._cells.watch_libraries()
+        self.schedule.record_save(started, is_resumable)
+        self._saver.state.note_savepoint_cost(self.schedule.expected_cost)
+        self.pause_delay.on_save(is_resumable)
+        if is_resumable:  # the cell has moved past any interrupt or failed command
+            self.interrupts.has_arrived = False
+            self.has_unfinished_child = False
+
     def _review_interval(self, frames: Position, was_writing: bool) -> None:
+        """Updates the explanation of why savepoints are further apart than the user has asked."""
         def find_variable() -> str | None:
             changes = self._changes
             return find_costliest(changes.costs.by_variable(), changes.sizes, frames, self.namespace)
@@ -529,18 +689,6 @@ class RunningCell:
         self.long_interval.on_savepoint(was_writing, find_variable)
         if self.long_interval.text != before:
             self._saver.status_changed.emit()
-
-    def _find_obstacle(self, frames: Position, levels: list[Level], found: Findings) -> str | None:
-        obstacle = Needs(frames, self.namespace, found, levels).find_obstacle(self._missing())
-        if self.ranks and obstacle is None and (passing := self.ranks.find_obstacle()):
-            return passing
-        if obstacle is None:
-            self._obstacles.pop(site_of(levels), None)
-            self._loop_obstacle = None
-        else:
-            self._obstacles[site_of(levels)] = obstacle
-            self._note_obstacle(obstacle, levels)
-        return obstacle
 
     def _missing(self) -> dict[str, str]:
         """Returns why each variable that the last save lacks is not saved."""
