@@ -24,6 +24,7 @@ from reitos.carry.sender import TURNED_OFF, Sender
 from reitos.carry.variables import read_manifest
 from reitos.state.common import mark
 from reitos.state.common.event import Event
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
@@ -41,13 +42,13 @@ class Carrier:
     Create it before a restore, and use it on the main thread. Without `sends_files`, it only receives files.
     """
 
-    def __init__(self, shell: Any, queue: SaveQueue, cells: CellTracker, notices: Notices, recovery: Recovery,
+    def __init__(self, host: Host, queue: SaveQueue, cells: CellTracker, notices: Notices, recovery: Recovery,
                  files: WrittenFiles, sends_files: bool) -> None:
         self.sends_files = sends_files
         self.repeats = Repeats()
         self.describe_inputs: Callable[[], dict[str, Any]] = dict  # for Manifest.inputs
         self.inputs_loaded: Event[[dict[str, Any]]] = Event()  # those of a version that the run continues from
-        self._shell = shell
+        self._host = host
         self._cells = cells
         self._notices = notices
         self._recovery = recovery
@@ -59,7 +60,7 @@ class Carrier:
         start = os.path.realpath(moved_folder.start_folder() or mark.script_folder or os.curdir)
         self._inventory = Inventory(start, files)
         self._sender = Sender(self._inventory, notices)
-        self._receiver = Receiver(self._inventory, files, self.repeats, is_script=hasattr(shell, "is_script"))
+        self._receiver = Receiver(self._inventory, files, self.repeats, is_script=host.is_script)
 
         files.is_mirrored = True
         recovery.before_load.subscribe(self._on_load)
@@ -110,7 +111,7 @@ class Carrier:
     def _add_places(self) -> None:
         """Extends the search to the paths that the running or last cell has written or mentioned."""
         self.rules.read_environment()
-        paths = [*self._activity.places(self._shell.user_ns), *self._files.recent_paths()]
+        paths = [*self._activity.places(self._host.namespace), *self._files.recent_paths()]
         self._inventory.search.add_places(paths, named_files.patterns_in(self._cells.source))
 
     # ---- saving ----

@@ -25,6 +25,7 @@ from reitos.autosave.clocks.holders import Search
 from reitos.autosave.clocks.moments import Moment
 from reitos.autosave.clocks.readings import TIMESTAMP, Reading, Readings
 from reitos.autosave.clocks.sources import RUNNING, Position, Sources
+from reitos.state.common.host import Host
 from reitos.state.common.messages import message
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import abridged
@@ -68,16 +69,20 @@ class Downtime:
     savepoint. It is None for an older savepoint, whose readings all stay.
     """
 
-    def __init__(self, shell: Any, source: str, count: int, saved: Moment | None) -> None:
-        self._shell, self._source, self._count, self._saved = shell, source, count, saved
+    def __init__(self, host: Host, source: str, count: int, saved: Moment | None) -> None:
+        self._host = host
+        self._source = source
+        self._count = count
+        self._saved = saved
         self._saved_values: set[Any] | None = None
         self._failure = ""
         self.has_moved = False
 
     def _search(self, position: Position, is_edited: bool) -> Search:
         """Collects the values that the cell can reach. An edited cell may reach any name in its text."""
-        search, words = Search(self._shell.user_ns), set(WORD.findall(self._source))
-        search.add_globals(self._shell.user_ns, [*position["needs"], *(words if is_edited else ())])
+        search = Search(self._host.namespace)
+        words = set(WORD.findall(self._source))
+        search.add_globals(self._host.namespace, [*position["needs"], *(words if is_edited else ())])
         search.add_attributes(words)
         for top in position["top_levels"]:
             search.add_stack(top["stack"])
@@ -106,7 +111,7 @@ class Downtime:
             return [message("clocks-not-checked", why=self._failure)]
         try:
             search = self._search(position, is_edited)
-            sources = Sources(self._shell, self._source, self._count, position, search)
+            sources = Sources(self._host, self._source, self._count, position, search)
             flow = sources.analyze()
             if flow is None:
                 return []

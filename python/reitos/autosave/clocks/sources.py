@@ -23,6 +23,7 @@ from reitos.autosave.clocks.links import Links
 from reitos.autosave.clocks.scanner import Scanner
 from reitos.autosave.clocks.scopes import Namespace, Scope, assigned_in
 from reitos.state.common import names
+from reitos.state.common.host import Host
 from reitos.state.common.reflection import MRO, class_name, is_a, own_modules
 from reitos.state.frames.liveness import live_variables
 
@@ -96,9 +97,9 @@ def _text_of(namespace: Namespace) -> str:
 class Sources:
     """The code that a continued cell may run. `source` and `count` are its text and execution count."""
 
-    def __init__(self, shell: Any, source: str, count: int, position: Position, search: Search) -> None:
-        self._notebook: Namespace = shell.user_ns
-        self._transform: Transform = getattr(shell, "transform_cell", str)
+    def __init__(self, host: Host, source: str, count: int, position: Position, search: Search) -> None:
+        self._notebook: Namespace = host.namespace
+        self._transform: Transform = host.to_python
         self._position = position
         self._search = search
         self._source = self._transform(source)

@@ -46,8 +46,9 @@ from reitos.autosave.corrections.revision import differs
 from reitos.autosave.position import Position, Resumption
 from reitos.state.common import continue_options, generated_code, names
 from reitos.state.common.continue_options import CHANGED_CODE, CHANGED_MODULES
-from reitos.state.common.restored import abridged
+from reitos.state.common.host import Host
 from reitos.state.common.reflection import MAIN_MODULES
+from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable
 from reitos.state.frames.definitions import LAMBDA
 from reitos.state.frames.frame_reader import SavedFunction
@@ -94,12 +95,15 @@ class Corrections:
     """Corrects the code for one attempt to continue. Use it on the main thread.
 
     `count` and `saved_source` are those of the saved cell, and `source` is that of the cell that continues it.
-    transform(tree) applies the shell's own transformers of syntax trees.
+    transform(tree) applies the host's own transformers of syntax trees.
     """
 
-    def __init__(self, shell: Any, transform: Callable[[ast.Module], ast.Module], constants: Constants,
+    def __init__(self, host: Host, transform: Callable[[ast.Module], ast.Module], constants: Constants,
                  policy: Policy, count: int, saved_source: str, source: str) -> None:
-        self._shell, self._transform, self._constants, self._policy = shell, transform, constants, policy
+        self._host = host
+        self._transform = transform
+        self._constants = constants
+        self._policy = policy
         self._count = count
         self._saved_source = saved_source
         self._source = source
@@ -129,8 +133,8 @@ class Corrections:
         with self._plan.drafting():
             self._correct_modules(position)
             self._adopt(redefined)
-            parse = running_code.RunningCode(self._shell, self._transform, self._plan).parse_cell
-            earlier_cells.correct(self.earlier_cells, self._count, parse, self._shell.user_ns, self._plan)
+            parse = running_code.RunningCode(self._host, self._transform, self._plan).parse_cell
+            earlier_cells.correct(self.earlier_cells, self._count, parse, self._host.namespace, self._plan)
             is_in_loop = self._correct_top_levels(position, bool(self._plan.revisions))
             preambles = self._correct_frames(position, is_in_loop)
             if self._plan.revisions or self._plan.classes:
@@ -144,7 +148,7 @@ class Corrections:
 
     def _with_aliases(self, saved: SavedFunction) -> SavedFunction:
         """Returns the frame, with those local variables added that were saved as the names of globals."""
-        namespace = self._shell.user_ns
+        namespace = self._host.namespace
         aliases = saved.get("aliases", {})
         known = {name: namespace[alias] for name, alias in aliases.items() if alias in namespace}
         return {**saved, "variables": known | saved["variables"]}
@@ -163,13 +167,13 @@ class Corrections:
             return False
         if resource_requests.request_line(self._source) != resource_requests.request_line(self._saved_source):
             raise NotResumable("its resource request was edited")
-        code = running_code.RunningCode(self._shell, self._transform, self._plan)
+        code = running_code.RunningCode(self._host, self._transform, self._plan)
         position["top_levels"] = code.correct(position["top_levels"], self._saved_source, self._source)
         return code.is_in_loop
 
     def _adopt(self, redefined: dict[str, object]) -> None:
         """Plans to update the savepoint's functions and classes from those that later cells defined."""
-        namespace = self._shell.user_ns
+        namespace = self._host.namespace
         sources = names.cell_sources(namespace)
         earlier = sources[:self._count + 1]
         later = sources[self._count + 1:]
@@ -192,7 +196,7 @@ class Corrections:
         edited = modules.edited() if self._policy is Policy.ALL else {}
         for name in dict.fromkeys([*edited, *imported_anew]):
             own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
-                                self._shell.user_ns)
+                                self._host.namespace)
 
     def _correct_frames(self, position: Position, is_in_loop: bool) -> dict[int, tuple[int, ...]]:
         """Replaces the function frames of `position` with frames in the corrected code.

@@ -8,8 +8,6 @@ units.py moves the point from one to the other.
 
 from __future__ import annotations
 
-import __future__
-
 import ast
 import importlib.util
 import linecache
@@ -17,13 +15,13 @@ import os
 import zlib
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 from reitos.autosave.cell_code import shape_of
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.units import Correction, Unit
 from reitos.autosave.position import SavedTopLevel
 from reitos.autosave.run_magic import SavedScript
+from reitos.state.common.host import Host
 from reitos.state.frames import NotResumable, definitions
 from reitos.state.frames.syntax import Body, Point
 
@@ -68,32 +66,33 @@ def _magic_name(unit: Unit, point: Point) -> object:
 class RunningCode:
     """Parses and corrects top-level code. After correct(), `is_in_loop` says whether a level is in a loop.
 
-    transform(tree) applies the shell's own transformers of syntax trees.
+    transform(tree) applies the host's own transformers of syntax trees.
     """
 
-    def __init__(self, shell: Any, transform: Callable[[ast.Module], ast.Module], plan: Plan) -> None:
-        self._shell, self._transform, self._plan = shell, transform, plan
-        self._is_script = getattr(shell, "is_script", False)
+    def __init__(self, host: Host, transform: Callable[[ast.Module], ast.Module], plan: Plan) -> None:
+        self._host = host
+        self._transform = transform
+        self._plan = plan
         self.is_in_loop = False
 
     def parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
-        """Parses and compiles a cell as the shell would. Raises NotResumable for invalid code.
+        """Parses and compiles a cell as the host would. Raises NotResumable for invalid code.
 
         With `is_about_to_run`, its functions get the cell's file name, under which tracebacks find their
         source.
         """
-        shell = self._shell
-        if self._is_script:
-            return Unit.parse(source, shell.user_ns["__file__"], "")
+        host = self._host
+        if host.is_script:
+            return Unit.parse(source, host.namespace["__file__"], "")
         try:
-            text = shell.transform_cell(source)
+            text = host.to_python(source)
         except SyntaxError as error:
             raise NotResumable(f"line {error.lineno} has a syntax error: {error.msg}") from error
         definitions.add_source(text)
         file = "<cell>"
         if is_about_to_run:
-            file = shell.compile.cache(text, shell.execution_count, raw_code=source)
-        flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT | shell.compile.flags & __future__.annotations.compiler_flag
+            file = host.register_source(text, source)
+        flags = host.compiler_flags()
         return Unit.parse(text, file, "", flags, self._transform)
 
     def _parse_script(self, script: SavedScript) -> ParsedScript:
@@ -115,7 +114,9 @@ class RunningCode:
         `old_source` and `source` are the saved and the present text of the cell.
         """
         corrected: list[SavedTopLevel] = []
-        namespace, label, where = self._shell.user_ns, "the cell", ""
+        namespace = self._host.namespace
+        label = "the cell"
+        where = ""
         for index, level in enumerate(top_levels):
             result: SavedTopLevel = {**level}
             if "script" in level:
