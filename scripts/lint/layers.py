@@ -4,9 +4,14 @@
 A file may include headers from its own folder and from the folders that ALLOWED lists for it. An
 entry may list only earlier entries, so no cycle can cross a folder, and only entries of the groups
 that GROUPS lists for its own, so the core cannot depend on a tool. PYTHON_ALLOWED does the same for
-the packages of `reitos`. The files of a folder in NO_CALL_CYCLES may not call one another in a cycle."""
+the packages of `reitos`. The files of a folder in NO_CALL_CYCLES may not call one another in a cycle.
+
+A Python import counts also if it is inside a function, or is a call such as import_module("reitos.NAME"). The
+modules beside the packages have no allow-list, so the actual imports are checked for cycles too."""
 import ast
 import graphlib
+import importlib.util
+import itertools
 import re
 import subprocess
 import sys
@@ -155,9 +160,9 @@ PYTHON_ALLOWED = {
     "script": "modules state autosave carry kernel",
     "script/children": "modules state autosave kernel script",
     "script/hook": "modules script",
-    "script/ranks": "modules state autosave script",
+    "script/ranks": "modules state autosave kernel script",
     "script/results": "modules state autosave carry kernel script",
-    "guest": "modules launch state autosave kernel script/ranks",
+    "guest": "modules launch state autosave kernel script",
     "stale": "modules analysis state autosave autosave/merge",
     "tasks": "modules analysis audit",
     "repro": "modules audit",
@@ -171,6 +176,15 @@ PYTHON_ALLOWED = {
     "missed_output": "modules",
     "protection": "modules doctor",
 }
+# package -> packages that it may import only by a string, once it has made them loadable
+PYTHON_LOADS = {"launch": "modules kernel script"}
+# (registry, its plug-ins): the registry loads each by its library's name, which does not count towards a cycle
+PYTHON_PLUGINS = {("adapters", "state/adapters")}
+# Hosts use the interface of kernel/keeper.py, and none of the parts behind it.
+PYTHON_HOSTS = "script", "guest"
+KEEPER_PARTS = {"app", "autosave", "background", "cells", "changes", "checkout", "final_save", "first_request",
+                "idle", "link", "mark", "notebook", "outcome", "queue", "recovery", "saver", "scheduler",
+                "shell", "status_file"}
 # released name of a module that has moved -> the layer that it stands for
 PYTHON_ALIASES = {"state/kernel": "kernel", "state/resume": "kernel"}
 # library header -> files that may include it
@@ -286,7 +300,83 @@ def python_layer_of(parts):
     return "modules"
 
 
-def check_python(path):
+def name_in_import_call(call, constants):
+    """Returns the module that a call imports by a string, or "". Of a computed name, it returns the start."""
+    function = getattr(call.func, "attr", getattr(call.func, "id", ""))
+    if function not in ("import_module", "__import__"):
+        return ""
+    arguments = dict(zip(("name", "package"), call.args, strict=False))
+    arguments.update((keyword.arg, keyword.value) for keyword in call.keywords)
+    name = leading_text(arguments.get("name"), constants)
+    package = leading_text(arguments.get("package"), constants)
+    if name.startswith(".") and package:
+        name = importlib.util.resolve_name(name, package)
+    return name.rstrip(".")
+
+
+def leading_text(node, constants):
+    """Returns the start of a string expression, as far as it is known without running the code."""
+    if isinstance(node, ast.Constant) and isinstance(node.value, str):
+        return node.value
+    if isinstance(node, ast.Name):
+        return constants.get(node.id, "")
+    if isinstance(node, ast.JoinedStr) and node.values:
+        return leading_text(node.values[0], constants)
+    if isinstance(node, ast.FormattedValue):
+        return leading_text(node.value, constants)
+    if isinstance(node, ast.BinOp):
+        return leading_text(node.left, constants)
+    return ""
+
+
+def python_imports(tree, dotted):
+    """Yields (node, components of the name below `reitos`) for each import of a file."""
+    constants = {"__package__": ".".join(dotted[:-1])}
+    for node in tree.body:
+        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
+            constants[node.targets[0].id] = leading_text(node.value, constants)
+    for node in ast.walk(tree):
+        names = []
+        if isinstance(node, ast.Call):
+            names = [name_in_import_call(node, constants)]
+        elif isinstance(node, (ast.Import, ast.ImportFrom)):
+            prefix = [node.module] if getattr(node, "module", None) else []
+            if getattr(node, "level", 0):
+                prefix = [*dotted[:-node.level], *prefix]
+            names = [".".join([*prefix, alias.name]) for alias in node.names]
+        for name in names:
+            top, *parts = name.split(".")
+            if top == "reitos" and parts:
+                yield node, parts
+
+
+def cycle_unit(parts):
+    """Returns what no cycle may leave: a top-level module or package, or one package of `state`."""
+    if parts[0] == "state":
+        return python_layer_of(parts)
+    return parts[0].removesuffix(".py")
+
+
+def check_import_cycles(imports):
+    """`imports` maps each unit to {unit that it imports: the place of one such import}."""
+    try:
+        graphlib.TopologicalSorter(imports).prepare()
+    except graphlib.CycleError as error:
+        cycle = error.args[1][::-1]
+        places = [imports[unit][target] for unit, target in itertools.pairwise(cycle)]
+        yield f"imports form a cycle: {' -> '.join(cycle)} ({', '.join(places)})"
+
+
+def check_keeper_use(tree):
+    for node in ast.walk(tree):
+        if not isinstance(node, ast.Attribute) or node.attr not in KEEPER_PARTS:
+            continue
+        if ast.unparse(node.value).endswith(("keeper", "keeper()")):
+            yield node.lineno, f"a host may not use keeper.{node.attr}; see python/reitos/kernel/keeper.py"
+
+
+def check_python(path, imports):
+    """Yields the file's violations, and adds its imports to the graph `imports`."""
     dotted = path.parts[path.parts.index("python") + 1:] if "python" in path.parts else ()
     if dotted[:1] != ("reitos",):
         return
@@ -296,22 +386,22 @@ def check_python(path):
         return
     allowed = layer, *PYTHON_ALLOWED[layer].split()
     may_use_tools = path.parts[0] == "tools" or len(dotted) == 2 and dotted[1] in PYTHON_ENTRY_POINTS
-    for node in ast.walk(ast.parse(path.read_text())):
-        if not isinstance(node, (ast.Import, ast.ImportFrom)):
+    tree = ast.parse(path.read_text())
+    if dotted[1] in PYTHON_HOSTS:
+        yield from check_keeper_use(tree)
+    unit = cycle_unit(dotted[1:])
+    for node, parts in python_imports(tree, dotted):
+        is_plugin = isinstance(node, ast.Call) and (unit, cycle_unit(parts)) in PYTHON_PLUGINS
+        if cycle_unit(parts) != unit and not is_plugin:
+            imports.setdefault(unit, {}).setdefault(cycle_unit(parts), f"{path}:{node.lineno}")
+        target = python_layer_of(parts)
+        if isinstance(node, ast.Call) and target in PYTHON_LOADS.get(layer, "").split():
             continue
-        prefix = [node.module] if getattr(node, "module", None) else []
-        if getattr(node, "level", 0):
-            prefix = [*dotted[:-node.level], *prefix]
-        for alias in node.names:
-            top, *parts = ".".join([*prefix, alias.name]).split(".")
-            if top != "reitos" or not parts:
-                continue
-            target = python_layer_of(parts)
-            if is_python_tool(parts[0]) and not may_use_tools:
-                yield node.lineno, f"the core may not import reitos.{parts[0]}, which belongs to a tool"
-            elif layer != "modules" and target not in allowed and target.partition("/")[0] not in allowed:
-                name = target.replace("/", ".")
-                yield node.lineno, f"{layer} may not import reitos.{name}; see scripts/lint/layers.py"
+        if is_python_tool(parts[0]) and not may_use_tools:
+            yield node.lineno, f"the core may not import reitos.{parts[0]}, which belongs to a tool"
+        elif layer != "modules" and target not in allowed and target.partition("/")[0] not in allowed:
+            name = target.replace("/", ".")
+            yield node.lineno, f"{layer} may not import reitos.{name}; see scripts/lint/layers.py"
 
 
 def main():
@@ -320,10 +410,14 @@ def main():
     for message in (*check_table(ALLOWED), *check_table(PYTHON_ALLOWED), *check_groups(), *cycles):
         print(f"scripts/lint/layers.py: {message}")
         bad += 1
+    imports = {}
     for path in files():
-        for number, message in check_python(path) if path.suffix == ".py" else check(path):
+        for number, message in check_python(path, imports) if path.suffix == ".py" else check(path):
             print(f"{path}:{number}: {message}")
             bad += 1
+    for message in check_import_cycles(imports):
+        print(f"scripts/lint/layers.py: {message}")
+        bad += 1
     return 1 if bad else 0
 
 

@@ -177,6 +177,36 @@ def test_state_and_autosave_cannot_form_a_circle(tree):
     assert "autosave may not import reitos.kernel" in output
 
 
+@pytest.mark.parametrize("code", [
+    'importlib.import_module(f"reitos.script.{name}")',
+    '__import__("reitos.script." + name)',
+    'HOST = "reitos.script.run"; import_module(name=HOST)',
+    'import_module("..script", __package__)',
+])
+def test_engine_cannot_import_a_host_by_a_string(tree, code):
+    write(tree, "python/reitos/script/run.py", "")
+    write(tree, "python/reitos/state/x.py", code)
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and "x.py:1: state may not import reitos.script" in output
+
+
+def test_cycle_cannot_pass_through_a_top_level_module(tree):
+    write(tree, "python/reitos/autosave/x.py", "")
+    write(tree, "python/reitos/helper.py", "from reitos.autosave import x\n")
+    assert gate(tree, "layers.py") == (0, "")
+    write(tree, "python/reitos/autosave/x.py", "def f():\n    from reitos import helper\n")
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and "autosave -> helper" in output and "autosave/x.py:2" in output
+
+
+def test_host_cannot_reach_through_the_keeper(tree):
+    write(tree, "python/reitos/script/x.py", "self._keeper.flush(1)\n")
+    assert gate(tree, "layers.py") == (0, "")
+    write(tree, "python/reitos/script/x.py", "self._keeper.queue.flush(1)\n")
+    status, output = gate(tree, "layers.py")
+    assert status == 1 and "a host may not use keeper.queue" in output
+
+
 def test_broker_files_cannot_call_in_a_cycle(tree):
     write(tree, "src/scheduling/broker/a.c", "int upper(void) { return lower(); }\n")
     write(tree, "src/scheduling/broker/b.c", "int lower(void) { return ops->upper(); /* upper() */ }\n")
