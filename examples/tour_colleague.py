@@ -8,9 +8,9 @@ import threading
 import time
 from pathlib import Path
 
-from reitos.programs import find_program
-from reitos.resource_reports import query
 from reitos.kernel import kernel
+from reitos.programs import find_program
+from reitos.resources.resource_reports import query
 
 TIME_LIMIT_S = 120
 POLL_S = 0.5

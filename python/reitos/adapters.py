@@ -31,7 +31,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple, TypeVar
 
-from reitos import import_hooks, patching
+from reitos.patches import import_hooks, patching
 from reitos.state.common.errors import Unsaveable, capture_setting
 from reitos.state.common.reflection import MRO, class_name
 

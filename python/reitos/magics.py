@@ -55,10 +55,11 @@ import re
 import shlex
 import time
 
-from reitos import lent, resource_reports, resource_requests, stale
+from reitos import lent, stale
+from reitos.resources import resource_reports, resource_requests
 from reitos.autosave.schedule import describe_interval
 from reitos.ipython_api import UsageError
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.messages import message
 from reitos.state.common.restored import counted, describe_time, plural, shown
 from reitos.state.daemon.channel import Closed

@@ -1,14 +1,22 @@
 # A copy of the package beside the extension, so that both are found with PYTHONPATH=<build>/python,
 # and by reitos-shim: beside itself, and in lib/reitos when it is installed.
 fs = import('fs')
-package_files = files('__init__.py', 'extension.py', 'gate.py', 'gate_interrupt.py',
-  'hidden_gpus.py', 'magics.py', 'private_pools.py', 'zygote.py')
-package_files += files('broker_request.py', 'pool_cuda.py')
-package_files += files('cgroup.py', 'resource_requests.py')
-package_files += files('adapters.py', 'import_hooks.py', 'random_generators.py', 'reimport.py')
-package_files += files('resource_reports.py', 'tables.py', 'ipython_api.py')
-package_files += files('__main__.py', 'daemon_client.py', 'jupyter_server.py', 'loader.py', 'programs.py')
-package_files += files('loading.py', 'other_patches.py', 'patching.py')
+package_files = files(
+  '__init__.py',
+  '__main__.py',
+  'adapters.py',
+  'daemon_client.py',
+  'extension.py',
+  'ipython_api.py',
+  'jupyter_server.py',
+  'loader.py',
+  'loading.py',
+  'magics.py',
+  'programs.py',
+  'random_generators.py',
+  'tables.py',
+  'zygote.py',
+)
 foreach f : package_files
   fs.copyfile(f)
 endforeach
@@ -69,7 +77,9 @@ subdir('guest')
 subdir('kernel')
 subdir('launch')
 subdir('missed_output')
+subdir('patches')
 subdir('protection')
+subdir('resources')
 subdir('script')
 subdir('stale')
 subdir('state')

@@ -134,6 +134,8 @@ PYTHON_ALLOWED = {
     "audit": "",
     "launch": "",  # runs where the rest of the package cannot be loaded
     "modules": "",  # entry points and small helpers, which may import any package of the core
+    "patches": "modules",
+    "resources": "modules",
     "pool": "modules",
     "state/common": "modules analysis",
     "state/pytorch": "modules state/common",
@@ -176,6 +178,7 @@ PYTHON_ALLOWED = {
     "missed_output": "modules",
     "protection": "modules doctor",
 }
+PYTHON_BASE = "patches", "resources"  # whatever may import "modules" may import these too
 # package -> packages that it may import only by a string, once it has made them loadable
 PYTHON_LOADS = {"launch": "modules kernel script"}
 # (registry, its plug-ins): the registry loads each by its library's name, which does not count towards a cycle
@@ -385,6 +388,8 @@ def check_python(path, imports):
         yield 1, f"{path.parent} is not a known layer; add it to scripts/lint/layers.py"
         return
     allowed = layer, *PYTHON_ALLOWED[layer].split()
+    if "modules" in allowed:
+        allowed += PYTHON_BASE
     may_use_tools = path.parts[0] == "tools" or len(dotted) == 2 and dotted[1] in PYTHON_ENTRY_POINTS
     tree = ast.parse(path.read_text())
     if dotted[1] in PYTHON_HOSTS:

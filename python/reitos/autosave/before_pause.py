@@ -8,8 +8,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from reitos import gate
 from reitos.autosave.schedule import Schedule
+from reitos.resources import gate
 from reitos.state.common.timers import timers
 from reitos.state.pytorch import device_memory
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from reitos import resource_requests
 from reitos.autosave.merge.markers import AS_SAVED, RERUN
+from reitos.resources import resource_requests
 
 INEXACT = "--inexact"
 USAGE = (f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the number of a "

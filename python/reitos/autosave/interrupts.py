@@ -11,7 +11,7 @@ import contextlib
 import os
 import signal
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.daemon.channel import Descriptor
 
 PIPE_BYTES = 65536

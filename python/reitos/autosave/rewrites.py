@@ -19,8 +19,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from reitos import _state, gate
+from reitos import _state
 from reitos.autosave.schedule import Schedule
+from reitos.resources import gate
 from reitos.state.common import host_memory
 from reitos.state.daemon import sender
 from reitos.state.daemon.save_queue import SMALL_BYTES

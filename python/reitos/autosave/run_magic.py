@@ -21,7 +21,7 @@ from typing import Any, TypedDict
 
 from reitos.autosave import NotResumable
 from reitos.autosave.call_stack import Level
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.frames import definitions, frame_reader
 
 MAGICS_MODULE = "IPython.core.magics.execution"

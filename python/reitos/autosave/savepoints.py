@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from reitos import resource_requests
 from reitos.autosave.checks import evidence
 from reitos.autosave.command import INEXACT, is_command
 from reitos.autosave.execution import Execution, key_of, left_name, savepoint_names
@@ -17,6 +16,7 @@ from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.going_back import Ask, GoingBack
 from reitos.autosave.merge import markers
 from reitos.autosave.transcript import Transcript
+from reitos.resources import resource_requests
 from reitos.state.common import continue_options
 from reitos.state.common.timeline import Point
 from reitos.state.daemon.channel import Closed

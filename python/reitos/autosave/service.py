@@ -14,7 +14,6 @@ import types
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from reitos import resource_requests
 from reitos.autosave import NotResumable, batch, before_pause, command, continuation, file_guard
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
@@ -31,6 +30,7 @@ from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave, Savepoints, describe_failure
 from reitos.autosave.transcript import Transcript
 from reitos.ipython_api import UsageError
+from reitos.resources import resource_requests
 from reitos.state.common import continue_options
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible

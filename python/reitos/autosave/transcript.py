@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave import progress
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.process import secret_values
 
 Output = dict[str, Any]  # the content of a `stream` message, which has "text", or of `display_data`

@@ -9,7 +9,7 @@ import types
 from collections.abc import Callable, Iterable
 
 from reitos import _state
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 TRACING = Patch("The trace function, os.register_at_fork",
                 "While a savepoint is due, finds the end of an iteration.")

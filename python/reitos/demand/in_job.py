@@ -7,13 +7,13 @@ import sys
 import types
 from typing import Any
 
-from reitos import gate
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.demand.profile import Profile, properties_of
 from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import CannotMove, Suspension
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
+from reitos.resources import gate
 from reitos.state.common import messages
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices

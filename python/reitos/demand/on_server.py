@@ -25,7 +25,7 @@ from reitos.demand.remote_gpu import RemoteGpu
 from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.side_effects import SideEffects
 from reitos.demand.suspension import CannotMove, Suspension
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import messages
 from reitos.state.common.host import Host
 from reitos.state.common.messages import message

@@ -12,9 +12,10 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from reitos import gate, import_hooks
 from reitos.demand.profile import Profile
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
+from reitos.resources import gate
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from ipykernel.iostream import OutStream
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 RECORDED_MAX = 10_000
 

@@ -14,7 +14,7 @@ from reitos.demand.profile import Profile
 from reitos.demand.remote_gpu import RemoteGpu
 from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import Suspension
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import messages
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices

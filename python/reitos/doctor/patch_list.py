@@ -1,4 +1,4 @@
-"""Lists the declared patches (reitos.patching) by reading the sources, so that no library has to be installed.
+"""Lists the declared patches (reitos.patches) by reading the sources, so that no library has to be installed.
 
 `reitos doctor --patches` runs this module. The manual's generator loads it without the rest of the package.
 """

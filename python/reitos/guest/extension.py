@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from reitos import programs
 from reitos.ipython_api import UsageError
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 if TYPE_CHECKING:
     from reitos.guest.protection import Protection

@@ -22,7 +22,7 @@ from reitos.ipython_api import UsageError
 from reitos.kernel import kernel
 from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.launch.package import expose_shell
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import child_programs
 from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed

@@ -11,12 +11,12 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-from reitos import gate
 from reitos.autosave.savepoints import Savepoints
 from reitos.autosave.service import Autosaver
 from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.status_file import StatusFile
+from reitos.resources import gate
 from reitos.state.common.command_cells import ONLY_COMMAND
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible

@@ -15,14 +15,14 @@ import sys
 import traceback
 from typing import Any
 
-from reitos import resource_requests
 from reitos.autosave.continued_output import AUTOMATIC
 from reitos.autosave.execution import Execution
 from reitos.autosave.running_cell import BEFORE_LINE, RunningCell
 from reitos.autosave.savepoints import INEXACT, quote_command
 from reitos.autosave.service import Autosaver
 from reitos.kernel.status_file import StatusFile
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
+from reitos.resources import resource_requests
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of

@@ -20,9 +20,8 @@ import traceback
 from types import CodeType, FrameType
 from typing import Any
 
-from reitos import gate_interrupt
-from reitos.patching import Patch
-from reitos.state.common import held_interrupts
+from reitos.patches.patching import Patch
+from reitos.state.common import gate_interrupt, held_interrupts
 
 REPEAT_S = 1  # a second interrupt within this time is a double click
 RAISING_HANDLERS = _signal.default_int_handler, gate_interrupt.HANDLER

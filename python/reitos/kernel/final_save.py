@@ -10,8 +10,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from reitos import _state, gate
+from reitos import _state
 from reitos.autosave.service import Autosaver
+from reitos.resources import gate
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices

@@ -12,7 +12,10 @@ import contextlib
 import os
 import time
 
-from reitos import gate, gate_interrupt, hidden_gpus, magics, private_pools
+from reitos.resources import gate, private_pools
+from reitos.state.common import gate_interrupt
+from reitos.kernel import hidden_gpus
+from reitos import magics
 from reitos.autosave.transcript import Transcript
 from reitos.kernel import kernel_hooks as hooks
 from reitos.kernel import pause_request
@@ -22,7 +25,7 @@ from reitos.kernel.first_request import FirstRequest
 from reitos.kernel.keeper import Keeper
 from reitos.kernel.kernel_host import KernelHost
 from reitos.kernel.status_file import StatusFile
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import WELCOME_S

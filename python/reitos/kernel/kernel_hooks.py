@@ -17,7 +17,7 @@ from reitos.kernel.cell_events import CellEnd, SaveScheduler
 from reitos.kernel.event_guard import EventGuard
 from reitos.kernel.final_save import FinalSave
 from reitos.kernel.first_request import FirstRequest
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import held_interrupts
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.timers import timers

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from types import CodeType
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.host import CompilationHooks, Host, Request, RunCommand, die_of_sigterm
 from reitos.state.common.notices import Notice
 

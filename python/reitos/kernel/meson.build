@@ -5,6 +5,7 @@ kernel_files = files(
   'event_guard.py',
   'final_save.py',
   'first_request.py',
+  'hidden_gpus.py',
   'guest_keeper.py',
   'keeper.py',
   'kernel.py',

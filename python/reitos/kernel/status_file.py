@@ -12,12 +12,12 @@ import mmap
 import os
 from typing import Any
 
-from reitos import resource_requests
 from reitos.autosave.execution import Execution
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import describe_failure
 from reitos.autosave.service import Autosaver
 from reitos.kernel.unfinished import Unfinished
+from reitos.resources import resource_requests
 from reitos.state.common.mark import Mark
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import missing_of

@@ -15,7 +15,7 @@ from reitos.launch.package import FOLDER
 from reitos.launch.threads import NativeThreads, native_libraries, native_threads
 from reitos.launch.variables import differing, fixed_library_variables
 
-REIMPORT = os.path.join(FOLDER, "reimport.py")
+REIMPORT = os.path.join(FOLDER, "patches", "reimport.py")
 
 
 class Group:

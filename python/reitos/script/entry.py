@@ -17,7 +17,7 @@ import shlex
 import sys
 
 from reitos import programs
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import in_cell, invocation, job, job_end, report
 from reitos.script.invocation import Invocation
 from reitos.script.job import Attempt, Member

@@ -26,7 +26,7 @@ from reitos.autosave.execution import key_of
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import Refused, child_programs, report, source, stale_savepoint
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names

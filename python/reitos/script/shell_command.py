@@ -33,7 +33,7 @@ from reitos.autosave.call_stack import NOT_AT_BOUNDARY
 from reitos.autosave.position import RepeatedCommand
 from reitos.autosave.running_cell import RunningCell
 from reitos.ipython_api import UsageError
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import command_line, in_cell, job
 from reitos.script.children import runs
 from reitos.script.command_line import Plan

@@ -7,7 +7,7 @@ import contextlib
 import os
 import signal
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.host import Timer
 
 WARNINGS = {signal.SIGUSR1, signal.SIGUSR2}  # of a job's end, as with `sbatch --signal`; or of anything else

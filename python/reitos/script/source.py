@@ -17,7 +17,7 @@ import types
 import warnings
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 FUTURE_FLAGS = __future__.annotations.compiler_flag | __future__.barry_as_FLUFL.compiler_flag
 

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos.autosave.files import named_files
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import report, step_files
 from reitos.script.job import FILES, PLACEMENT, Attempt, forget
 from reitos.script.run import Run, is_reading_input

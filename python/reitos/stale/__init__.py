@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 REQUEST = "reitos_stale_request"
 

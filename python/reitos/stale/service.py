@@ -15,7 +15,7 @@ from pathlib import PurePath
 from typing import Any
 
 from reitos.autosave import command
-from reitos.resource_requests import without_request
+from reitos.resources.resource_requests import without_request
 from reitos.stale.analysis import analyze
 from reitos.stale.continued import join_continued
 from reitos.stale.model import Cell, Execution, Namespace

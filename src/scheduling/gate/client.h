@@ -40,7 +40,7 @@ bool client_devices(const char **setting, char leased[GATE_TEXT_MAX]);
 bool client_off_gpu(void); /* it is gated, and has no context or a checkpointed one */
 void client_report(const char *text);
 
-/* For the state code in kernels; python/reitos/gate.py describes them. */
+/* For the state code in kernels; python/reitos/resources/gate.py describes them. */
 GATE_EXPORT unsigned reitos_gate_epoch(void);
 GATE_EXPORT unsigned reitos_gate_device_count(void); /* 0 before cuInit */
 GATE_EXPORT int reitos_gate_released(void);

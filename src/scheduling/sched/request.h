@@ -3,7 +3,7 @@
  * A request is a `%%reitos`, `%reitos need` or `%reitos hold` line that precedes all code. Blank
  * lines, comments and cell magics that execute their body (%%time, %%bash) may come before it.
  * Later lines are not searched, because they may be inside a string; the kernel raises an error
- * if it executes one (python/reitos/resource_requests.py).
+ * if it executes one (python/reitos/resources/resource_requests.py).
  */
 #ifndef REITOS_SCHED_REQUEST_H
 #define REITOS_SCHED_REQUEST_H

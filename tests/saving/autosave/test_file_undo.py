@@ -144,7 +144,7 @@ def test_moved_and_deleted_files_keep_their_inodes(nb):
 
 
 NATIVE_WRITER = """import ctypes, sys
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import native_writes
 def save(path, text):
     libc = ctypes.CDLL(None)

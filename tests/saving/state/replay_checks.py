@@ -8,9 +8,8 @@ import weakref
 from pathlib import Path
 
 import numpy
-
 from reitos.adapters import Unsaveable
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.objects import call_journal
 from reitos.state.objects.load import Context
 

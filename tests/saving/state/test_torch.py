@@ -211,7 +211,7 @@ def test_current_device(run):
 
 def test_save_makes_no_cuda_call_while_the_gpu_is_released(run):
     assert run("""
-        from reitos import gate
+        from reitos.resources import gate
         gate.epoch = lambda: 1
         torch.cuda.set_device(1); torch.manual_seed(11)
         w = torch.ones(3).cuda().requires_grad_()

@@ -37,7 +37,8 @@ def test_a_kernel_frees_its_own_cache_before_it_evicts(lab, expandable):
 def test_no_allocation_to_a_private_pool_is_failed(lab):
     """The installed PyTorch is treated as an earlier one, which would not try again."""
     lab.notebook("cu.put(b'idle', 40)")
-    a = lab.notebook("from reitos import private_pools; private_pools.ALWAYS_RETRIES = (99, 0)", BLOCK)
+    a = lab.notebook("from reitos.resources import private_pools; private_pools.ALWAYS_RETRIES = (99, 0)",
+                     BLOCK)
     a.run("w = block(1)\nwith torch.cuda.use_mem_pool(torch.cuda.MemPool()): block(100)")
     assert a.text("print(torch.cuda.memory_stats()['num_alloc_retries'])") == "0"
 

@@ -35,7 +35,7 @@ def started(tmp_path_factory):
     shim = MockShim(tmp_path_factory.mktemp("gate"), python=ML_PYTHON,
                     env={"PYTORCH_NVML_BASED_CUDA_CHECK": "1"})
     try:
-        assert without_request(shim, "import torch, transformers; from reitos import gate\n"
+        assert without_request(shim, "import torch, transformers; from reitos.resources import gate\n"
                                      "gate.trim_on_request(print); transformers.set_seed(0)\n"
                                      "torch.cuda.is_available(), torch.cuda.device_count()") == "(True, 1)"
         shim.start("torch.cuda.init()")

@@ -373,7 +373,7 @@ def test_a_cell_reports_only_its_own_wait(lab):
 
 @pytest.mark.quick_with_broker
 def test_a_call_can_decline_to_wait_for_running_cells(lab):
-    b = lab.notebook("from reitos import gate")
+    b = lab.notebook("from reitos.resources import gate")
     attempt = "with gate.without_queueing(): print(cu.get(cu.put(b'mine', 60)))"
     for request, call in ("%%reitos gpu=1\n", "CtxRetain"), ("", "cuMemAlloc_v2"):
         finish = lab.occupy(lab.notebook(), request, mib=80)

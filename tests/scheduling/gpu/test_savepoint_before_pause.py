@@ -73,7 +73,7 @@ def test_the_pause_button_releases_the_gpu(gpu_lab):
 
 # The delay ends when the save reaches its first tensor.
 SLOW_SAVE = """import torch
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.pytorch import device_memory
 def outlast(check=device_memory.require_time):
     if gate.pause_is_pending():

@@ -317,7 +317,8 @@ def breaking(path):
 
 def run_broken(adapter):
     """Returns the result, and whether a patch of this adapter has noted a failure."""
-    from reitos import adapters, patching
+    from reitos import adapters
+    from reitos.patches import patching
 
     adapters.install()
     with contextlib.ExitStack() as stack:

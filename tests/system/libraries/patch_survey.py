@@ -71,7 +71,7 @@ def places(shell):
 
 
 def is_declared(value):
-    patching = sys.modules.get("reitos.patching")
+    patching = sys.modules.get("reitos.patches.patching")
     return patching is not None and any(patching.origin_of(value) in each.origins for each in patching.declared)
 
 

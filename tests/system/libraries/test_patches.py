@@ -1,4 +1,4 @@
-"""Every change to Python is declared (reitos.patching), and the user can see and disable those of adapters."""
+"""Every change to Python is declared (reitos.patches), and the user can see and disable those of adapters."""
 
 import json
 import re
@@ -37,7 +37,7 @@ def survey(kernel, imports):
 
 def undeclared(plain, ours):
     """The launcher runs before the registry exists, so its hooks are matched with their declared targets."""
-    listed = " ".join(each.target for each in DECLARATIONS() if each.file == "other_patches.py")
+    listed = " ".join(each.target for each in DECLARATIONS() if each.file == "patches/other_patches.py")
     found = {}
     for place, (source, is_declared) in ours.items():
         is_changed = source.startswith("reitos") or plain.get(place, [source])[0] != source
@@ -70,7 +70,7 @@ def test_hooks_that_python_does_not_reveal_go_through_the_registry():
 
 def test_the_list_from_the_sources_has_what_a_kernel_declares(server):
     with ReitosKernel(server, "listed") as kernel:
-        [printed] = run_all(kernel, ["import json, joblib, reitos.patching as p\n"
+        [printed] = run_all(kernel, ["import json, joblib, reitos.patches.patching as p\n"
                                      "print(json.dumps([[x.adapter or '', x.target] for x in p.declared]))"])
     in_kernel = set(map(tuple, json.loads(printed)))
     assert ("joblib", "joblib.Parallel.__call__") in in_kernel

@@ -14,7 +14,8 @@ from scenarios.wandb_runs import ENV as OFFLINE_WANDB
 
 STANDARD_LIBRARY = "sqlite3", "ssl"
 IMPORT_ALL = """import contextlib, importlib
-from reitos import adapters, patching
+from reitos import adapters
+from reitos.patches import patching
 needed, needs = [], adapters.Adapter.needs
 def record(adapter, module, *names):
     needed.append(module)

@@ -10,7 +10,7 @@ import type { StatusMonitor } from './monitor';
 import { Note } from './note';
 
 const MAX_SOURCE_CHARACTERS = 2000; // as in continue.ts
-/** As in python/reitos/resource_requests.py: the first line that is not blank or a comment. */
+/** As in resources/resource_requests.py: the first line that is not blank or a comment. */
 const REQUEST = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*((?:%%reitos|%reitos[ \t]+(?:need|hold))\b.*)/i;
 
 /** Earlier releases recorded only the start of the cell, and its duration. */

@@ -26,7 +26,6 @@ import types
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from reitos import resource_requests
 from reitos.autosave.constants import Constants
 from reitos.autosave.corrections import (
     arguments,
@@ -44,6 +43,7 @@ from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions, unify_classes
 from reitos.autosave.corrections.revision import differs
 from reitos.autosave.position import Position, Resumption
+from reitos.resources import resource_requests
 from reitos.state.common import continue_options, generated_code, names
 from reitos.state.common.continue_options import CHANGED_CODE, CHANGED_MODULES
 from reitos.state.common.host import Host

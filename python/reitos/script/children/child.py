@@ -31,7 +31,7 @@ from multiprocessing.reduction import ForkingPickler
 from typing import TYPE_CHECKING, Any
 
 from reitos import programs, script
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import Refused, report
 from reitos.script.children.runs import Runs
 from reitos.script.job import Rank

@@ -16,7 +16,7 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from reitos.autosave import service
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.script import Refused
 from reitos.script import job as records
 from reitos.script.children import parent, runs, waits

@@ -12,8 +12,8 @@ import urllib.parse
 from collections.abc import Callable
 from typing import Any
 
-from reitos import import_hooks
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.script.ranks.launch import Job
 
 LOCK_S, POLL_S = 20, 0.0005

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from reitos.adapters import Unsaveable
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects import findings, round_trip
 

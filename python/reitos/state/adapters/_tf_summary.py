@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.adapters import Unsaveable
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import native_writes
 from reitos.state.objects import open_files
 

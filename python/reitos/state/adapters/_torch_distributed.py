@@ -11,8 +11,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from reitos import import_hooks
 from reitos.adapters import Unsaveable
+from reitos.patches import import_hooks
 from reitos.state.adapters.torch import adapter
 from reitos.state.pytorch import process_groups, replicas, shards
 from reitos.state.pytorch.process_groups import C10D

@@ -13,7 +13,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common.errors import restore_notes
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects.built_in import BuiltIn

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from reitos.analysis.names import codes
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 COMPILATIONS = Patch("The audit events for compile(), exec() and assignments to __code__",
                      "Keeps the source of functions that exec() and eval() make.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from reitos import cgroup
+from reitos.resources import cgroup
 
 RESERVE = 0.1  # fraction of each limit that is left for other allocations
 # usage, and the reclaimable part of usage in memory.stat

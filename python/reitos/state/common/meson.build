@@ -13,6 +13,7 @@ state_files = files(
   'event_loop.py',
   'file_prefix.py',
   'former_value.py',
+  'gate_interrupt.py',
   'generated_code.py',
   'heap.py',
   'held_interrupts.py',

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.event import Event
 
 

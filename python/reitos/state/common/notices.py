@@ -13,7 +13,7 @@ import re
 import traceback
 from typing import Any, NamedTuple
 
-from reitos import patching
+from reitos.patches import patching
 from reitos.state.common import losses
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host

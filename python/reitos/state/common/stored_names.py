@@ -26,7 +26,22 @@ MOVED = {
     ("reitos.state.lossy_reducers", "with_calendar"): "reitos.state.adapters.pandas",
 }
 # stored module -> its name now
-MOVED_MODULES = {"reitos.shell_command": "reitos.script.shell_command"}
+MOVED_MODULES = {
+    "reitos.broker_request": "reitos.resources.broker_request",
+    "reitos.cgroup": "reitos.resources.cgroup",
+    "reitos.gate": "reitos.resources.gate",
+    "reitos.gate_interrupt": "reitos.state.common.gate_interrupt",
+    "reitos.hidden_gpus": "reitos.kernel.hidden_gpus",
+    "reitos.import_hooks": "reitos.patches.import_hooks",
+    "reitos.other_patches": "reitos.patches.other_patches",
+    "reitos.patching": "reitos.patches.patching",
+    "reitos.pool_cuda": "reitos.resources.pool_cuda",
+    "reitos.private_pools": "reitos.resources.private_pools",
+    "reitos.reimport": "reitos.patches.reimport",
+    "reitos.resource_reports": "reitos.resources.resource_reports",
+    "reitos.resource_requests": "reitos.resources.resource_requests",
+    "reitos.shell_command": "reitos.script.shell_command",
+}
 _ORIGINS = {(current, name): stored for (stored, name), current in MOVED.items()}
 
 

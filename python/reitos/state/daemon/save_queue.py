@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from reitos.cgroup import memory_limit
+from reitos.resources.cgroup import memory_limit
 from reitos.state.common.event import Event
 from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices

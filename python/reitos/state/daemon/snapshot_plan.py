@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import cuda_driver, host_memory
 from reitos.state.daemon import sender
 

@@ -19,8 +19,9 @@ import weakref
 from collections.abc import Callable
 from typing import NoReturn
 
-from reitos import _state, cgroup
-from reitos.patching import Patch
+from reitos import _state
+from reitos.patches.patching import Patch
+from reitos.resources import cgroup
 from reitos.state.common.errors import SaveTooLarge
 from reitos.state.daemon import codes, sender, snapshot_plan
 from reitos.state.daemon.channel import close_all, sealed_json

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.ipython_api import UsageError
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.messages import message
 from reitos.state.idling.idle import Idle, StateGaps

@@ -20,7 +20,7 @@ import zlib
 from collections.abc import Callable
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 CREATE_RULESET, ADD_RULE, RESTRICT_SELF = 444, 445, 446  # system calls, on all architectures
 RULE_PATH_BENEATH, QUERY_VERSION, PR_SET_NO_NEW_PRIVS = 1, 1, 38

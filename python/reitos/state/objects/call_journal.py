@@ -29,7 +29,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.adapters import Unsaveable
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.reflection import is_a
 from reitos.state.objects import call_arguments, native_properties, substitutes
 from reitos.state.objects.call_arguments import Reducer, checked, reducers

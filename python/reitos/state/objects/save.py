@@ -13,7 +13,8 @@ import sys
 import types
 import weakref
 
-from reitos import adapters, patching
+from reitos import adapters
+from reitos.patches import patching
 from reitos.state.common.errors import Unsaveable, readable
 from reitos.state.common.reflection import (
     DICT,

@@ -23,7 +23,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos import _state, adapters, import_hooks
+from reitos import _state, adapters
+from reitos.patches import import_hooks
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import (

@@ -9,7 +9,7 @@ import importlib
 import sys
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 REGISTER = "register_pytree_node", "register_pytree_with_keys", "register_dataclass"
 

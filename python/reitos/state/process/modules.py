@@ -34,7 +34,8 @@ import types
 import zlib
 from io import open  # the notebook may wrap the builtin one
 
-from reitos import _state, adapters, import_hooks
+from reitos import _state, adapters
+from reitos.patches import import_hooks
 from reitos.state.common import generated_code, losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module

@@ -17,7 +17,7 @@ import types
 from io import open as open_file  # the notebook may wrap the builtin one
 from typing import Any, NamedTuple
 
-from reitos import import_hooks
+from reitos.patches import import_hooks
 
 METADATA_FOLDER = re.compile(r"([^-]+)-([^-]+)(-.*)?\.(dist|egg)-info")
 LISTINGS = "RECORD", "top_level.txt"

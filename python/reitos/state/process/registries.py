@@ -11,7 +11,7 @@ import importlib
 import os
 import sys
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.reflection import MAIN_MODULES
 from reitos.state.process import baseline, jax_parts

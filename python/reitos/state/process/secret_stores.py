@@ -7,8 +7,8 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from reitos import import_hooks
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 
 COLAB = "google.colab.userdata"
 KAGGLE = "kaggle_secrets"

@@ -17,7 +17,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.messages import message
 from reitos.state.common.names import cell_sources

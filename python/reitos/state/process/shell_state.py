@@ -11,7 +11,7 @@ import sys
 from typing import Any
 
 from reitos import _state
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.process import cell_files, input_history, secret_values
 
 # What `from __future__ import ...` has set for all later cells.

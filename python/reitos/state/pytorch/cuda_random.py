@@ -13,7 +13,7 @@ import sys
 from dataclasses import dataclass
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.pytorch import device_barrier
 
 Call = tuple[Any, ...]  # the name of a function of torch.cuda, then its arguments

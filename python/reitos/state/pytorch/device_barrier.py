@@ -20,7 +20,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.common.plain_data import loaded
 

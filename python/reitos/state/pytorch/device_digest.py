@@ -15,7 +15,7 @@ from ctypes import byref, c_size_t, c_uint32, c_uint64, c_void_p, create_string_
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.common.cuda_driver import DriverError, call
 from reitos.state.common.event import Event

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from reitos import pool_cuda
+from reitos.resources import pool_cuda
 from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.pytorch import stream_pool
 

@@ -32,7 +32,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import host_memory
 from reitos.state.common.errors import SaveTooLarge, Unsaveable
 from reitos.state.pytorch import device_barrier

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from reitos import gate, pool_cuda
+from reitos.resources import gate, pool_cuda
 from reitos.state.pytorch import autograd, device_memory, wrapper_tensors
 
 if TYPE_CHECKING:

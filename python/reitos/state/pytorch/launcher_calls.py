@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 _patches: dict[str, Patch] = {}
 plain_launchers: dict[str, Callable[..., Any]] = {}  # by qualified name

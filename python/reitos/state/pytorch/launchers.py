@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from reitos.adapters import Adapter
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.pytorch import launcher_calls
 
 SPAWN = "torch.multiprocessing.spawn"

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.adapters import Adapter
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 claim_sigterm: Callable[[], bool] | None = None  # set by a rank; see RankProcess._claim_sigterm()
 

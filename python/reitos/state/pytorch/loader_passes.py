@@ -13,7 +13,7 @@ import zlib
 from collections.abc import Mapping
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.pytorch import worker_random
 
 MODULE = "torch.utils.data.dataloader"

@@ -21,9 +21,9 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
-from reitos import patching
-from reitos.state.common.reflection import MAIN_MODULES
 from reitos.adapters import Unsaveable
+from reitos.patches import patching
+from reitos.state.common.reflection import MAIN_MODULES
 
 CUSTOM_OPS = "torch._library.custom_ops"
 FAKE_IMPL = "torch._library.fake_impl"

@@ -16,7 +16,7 @@ import mmap
 import os
 from collections.abc import Iterator
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.pytorch.device_digest import fell_back
 

@@ -11,7 +11,7 @@ import sys
 import weakref
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.pytorch import device_memory

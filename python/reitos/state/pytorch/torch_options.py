@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common.errors import capture_setting
 from reitos.state.pytorch import stream_pool
 

@@ -17,7 +17,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from reitos.patching import Patch
+    from reitos.patches.patching import Patch
 
 MODULE = "torch.utils.data._utils.worker"
 DEFAULT_S, JOB_NOTICE_MAX_S, MAX_S = 30, 900, 86400  # as in kernel/final_save.py

@@ -17,7 +17,8 @@ import threading
 import time
 import types
 
-from reitos import _state, gate_interrupt
+from reitos import _state
+from reitos.state.common import gate_interrupt
 from reitos.analysis.mentions import mentions
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import is_kernels

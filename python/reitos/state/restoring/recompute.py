@@ -229,7 +229,7 @@ def plan(names, ask, partial=()):
 
 def runnable(cell):
     """Its source without a resource request, which the shim grants only to the running cell."""
-    from reitos.resource_requests import without_request  # needs IPython, which planning does not
+    from reitos.resources.resource_requests import without_request  # needs IPython, which planning does not
     return without_request(cell.source)
 
 

@@ -11,7 +11,8 @@ import types
 from collections.abc import Collection
 from typing import Any, Protocol
 
-from reitos import _state, gate
+from reitos import _state
+from reitos.resources import gate
 from reitos.state.common import losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.event import Event

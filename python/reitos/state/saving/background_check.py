@@ -11,7 +11,7 @@ import os
 import time
 from typing import Any
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common.event_loop import wakeup_fd
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.notices import Notices

@@ -11,9 +11,9 @@ import types
 from collections.abc import Callable, Collection
 from typing import Any
 
-from reitos import gate
 from reitos.analysis.mentions import MAY_LOOK, Looks
 from reitos.analysis.source import compiled
+from reitos.resources import gate
 from reitos.state.common.errors import SaveTooLarge
 from reitos.state.common.event import Event
 from reitos.state.common.event_loop import runs_on, wakeup_fd

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common.event import Event
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.pytorch import device_barrier, device_memory

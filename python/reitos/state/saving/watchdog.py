@@ -30,7 +30,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple, NoReturn, TypeVar
 
 from reitos import _state
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.common import held_interrupts, host_memory
 from reitos.state.common.event import Event
 from reitos.state.common.messages import message

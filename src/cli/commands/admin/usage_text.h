@@ -1,4 +1,4 @@
-/* `reitos usage` for people. python/reitos/resource_reports.py shows the same in a notebook. */
+/* `reitos usage` for people. resources/resource_reports.py shows the same in a notebook. */
 #ifndef REITOS_CLI_USAGE_TEXT_H
 #define REITOS_CLI_USAGE_TEXT_H
 

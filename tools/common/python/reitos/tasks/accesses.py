@@ -10,7 +10,6 @@ import threading
 from collections.abc import Iterable, Iterator
 from importlib.machinery import FileFinder
 
-from reitos import import_hooks
 from reitos.audit import events
 from reitos.audit.cache import Cache, digest
 from reitos.audit.environment import EnvironmentAudit
@@ -18,7 +17,8 @@ from reitos.audit.events import Event
 from reitos.audit.host import SESSION_VARIABLE, Host, scan_token, signature_of, stat_or_none
 from reitos.audit.import_searches import find_spec_narrowly, narrow_metadata_searches
 from reitos.audit.renames import add_unseen_renames
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.tasks.fingerprint import Uncacheable, is_user_module, library_folders
 
 KEY_KINDS = {events.READ: "file", events.STAT: "stat", events.LIST: "list", events.READLINK: "link"}

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 Printed = list[tuple[str, str]]  # the stream's name in sys, and the text
 

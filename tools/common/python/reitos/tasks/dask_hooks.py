@@ -20,8 +20,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from reitos import import_hooks
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.tasks import accesses
 from reitos.tasks.cache import TaskCache
 from reitos.tasks.executor_hooks import WithPackage, describe_setup

@@ -11,9 +11,9 @@ from multiprocessing.pool import Pool
 from pathlib import Path
 from typing import Any
 
-from reitos import import_hooks
 from reitos.audit import events
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.tasks import console
 from reitos.tasks.cache import TaskCache
 from reitos.tasks.fingerprint import Fingerprint, Uncacheable, is_user_module

@@ -12,7 +12,7 @@ import sys
 import threading
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.random_generators import GENERATORS, NUMPY, TORCH
 from reitos.tasks.fingerprint import Uncacheable
 

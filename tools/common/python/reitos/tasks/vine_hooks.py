@@ -15,9 +15,9 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from reitos import import_hooks
 from reitos.audit import events
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.programs import find_library
 from reitos.tasks.cache import TaskCache
 from reitos.tasks.executor_hooks import LOAD_PACKAGE

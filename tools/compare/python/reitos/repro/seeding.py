@@ -13,8 +13,8 @@ import random
 import sys
 from typing import Any
 
-from reitos import import_hooks
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.random_generators import GENERATORS, NUMPY, GlobalGenerator
 
 ENTROPY = Patch("numpy.random.bit_generator.randbits, os.register_at_fork",

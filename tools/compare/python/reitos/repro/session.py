@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from reitos import import_hooks
+from reitos.patches import import_hooks
 from reitos.repro import seeding
 from reitos.repro.data_order import DataOrder
 from reitos.repro.environment import Environment

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from reitos.broker_request import BrokerError, exchange, find_socket
+from reitos.resources.broker_request import BrokerError, exchange, find_socket
 
 REPLY_TIMEOUT_S = 3600  # a backstop; the broker has deadlines of its own
 

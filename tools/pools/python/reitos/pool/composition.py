@@ -6,9 +6,8 @@ import os
 import warnings
 from typing import Any
 
-from reitos import gate
-from reitos import pool_cuda
 from reitos.pool.broker_client import PoolError, call
+from reitos.resources import gate, pool_cuda
 
 
 class Composition:

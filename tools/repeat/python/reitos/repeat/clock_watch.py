@@ -23,7 +23,7 @@ from types import CodeType, FrameType
 from typing import Any
 
 from reitos.analysis.clock import DATE, EPOCH, EPOCH_FUNCTIONS, Readings
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 OPERATORS = "add sub mul truediv floordiv mod divmod pow and or xor lshift rshift".split()
 METHODS = (

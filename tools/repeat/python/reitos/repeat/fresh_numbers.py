@@ -13,8 +13,8 @@ import random
 import re
 from types import ModuleType
 
-from reitos import import_hooks
 from reitos.audit.cache import Json
+from reitos.patches import import_hooks
 from reitos.random_generators import NUMPY, PYTHON, TORCH
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import serialize

@@ -14,7 +14,7 @@ import traceback
 
 from reitos.analysis.names import is_top_level
 from reitos.audit.cache import Json
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.repeat.namespace_watch import get_globals
 from reitos.state.process.modules import LOGGER
 

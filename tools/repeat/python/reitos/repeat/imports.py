@@ -12,7 +12,6 @@ from importlib.machinery import FileFinder, SourceFileLoader
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from reitos import import_hooks
 from reitos.analysis.cell import DEFINITIONS
 from reitos.analysis.code import Facts, analyze_code
 from reitos.analysis.names import NAMESPACE_ATTRIBUTES
@@ -20,7 +19,8 @@ from reitos.analysis.source import parse
 from reitos.audit import events
 from reitos.audit.cache import digest
 from reitos.audit.import_searches import find_spec_narrowly, narrow_metadata_searches
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.state.common.reflection import own_modules
 from reitos.state.process import modules
 

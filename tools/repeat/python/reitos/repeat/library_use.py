@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from importlib.machinery import ModuleSpec
 from types import FrameType
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.repeat.namespace_watch import get_globals
 
 IMPORT_SYSTEM = {"importlib", "_frozen_importlib", "_frozen_importlib_external", "reitos"}

@@ -16,7 +16,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from reitos.analysis.names import TEXT_MAX, WORD, instructions
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 # These run cells and format tracebacks. What magics read is known from the cell's source.
 MACHINERY = re.compile(

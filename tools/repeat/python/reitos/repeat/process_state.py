@@ -14,11 +14,11 @@ import sys
 from dataclasses import dataclass, field
 from typing import Any
 
-from reitos import import_hooks
 from reitos.analysis.code import Facts
 from reitos.audit import events
 from reitos.audit.cache import Cache, Json, digest
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.random_generators import GENERATORS, NUMBA
 from reitos.repeat.images import RestoreError
 from reitos.repeat.planner import Planner

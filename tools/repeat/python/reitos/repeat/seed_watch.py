@@ -11,9 +11,9 @@ import weakref
 from collections.abc import Callable
 from types import ModuleType
 
-from reitos import import_hooks
 from reitos.analysis.names import is_top_level
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 from reitos.repro.seeding import SeededEntropy
 
 UNHELD_REFERENCES = 2  # to an item of a list: the list's, and the argument of getrefcount()

@@ -12,9 +12,9 @@ import re
 import sys
 from types import ModuleType
 
-from reitos import import_hooks
 from reitos.audit import events
 from reitos.audit.cache import Json
+from reitos.patches import import_hooks
 from reitos.random_generators import NUMPY, TORCH
 from reitos.repeat.planner import Planner
 from reitos.repeat.process_state import SEEDS, is_unseeded, serialize

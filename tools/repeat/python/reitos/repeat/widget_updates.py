@@ -11,7 +11,7 @@ import importlib
 import sys
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 from reitos.state.process import modules
 
 WIDGET_PACKAGES = {"ipywidgets", "tqdm", "comm"}

@@ -13,7 +13,7 @@ import weakref
 from pathlib import Path
 from typing import Protocol
 
-from reitos import cgroup
+from reitos.resources import cgroup
 
 DEFAULT_SHARE = 0.8
 

@@ -7,9 +7,9 @@ import os
 import subprocess
 import time
 
-from reitos import gate
 from reitos.contexts.errors import SetupError
 from reitos.programs import find_program
+from reitos.resources import gate
 
 POLL_S = 0.05
 RETRY_S = 1.0  # after a restore was denied

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, NoReturn
 
 from reitos.ipython_api import UsageError, get_ipython
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 # Matches the line that src/scheduling/sched/request.c accepts, for cells that come without metadata.
 _SPACE = r"[ \t\v\f\xa0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"

@@ -4,7 +4,7 @@ They are in C, or in code that runs before or without the package. No process im
 read from the sources (doctor/patch_list.py).
 """
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 # In C: python/reitos_state, and the libraries of the tools.
 Patch("tp_dealloc of the types of saved objects, including dict, list and object (C)",

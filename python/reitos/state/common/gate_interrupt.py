@@ -17,8 +17,8 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from reitos import gate
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
+from reitos.resources import gate
 from reitos.state.common.held_interrupts import Holder
 
 _RAISING = dis.opmap["RERAISE"], dis.opmap["RAISE_VARARGS"]

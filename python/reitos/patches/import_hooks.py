@@ -13,7 +13,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 ModuleCallback = Callable[[Any], object]
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from reitos import gate
+from reitos.resources import gate
 from reitos.state.common.messages import message
 
 if TYPE_CHECKING:

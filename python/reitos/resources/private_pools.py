@@ -10,8 +10,8 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from reitos import import_hooks
-from reitos.patching import Patch
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
 
 ALWAYS_RETRIES = (2, 16)  # the first version that is known to
 

@@ -15,8 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import reitos
-
-from reitos.patching import Patch
+from reitos.patches.patching import Patch
 
 VISIBLE = "CUDA_VISIBLE_DEVICES"
 LOCKING_STAGING = 2  # as GATE_LOCKING_STAGING

@@ -7,8 +7,8 @@ import json
 import time
 from pathlib import Path
 
-from reitos import gate
-from reitos.broker_request import BrokerError, exchange, find_socket
+from reitos.resources import gate
+from reitos.resources.broker_request import BrokerError, exchange, find_socket
 
 
 def has_started() -> bool:

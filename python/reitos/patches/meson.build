@@ -1,0 +1,11 @@
+patches_files = files(
+  '__init__.py',
+  'import_hooks.py',
+  'other_patches.py',
+  'patching.py',
+  'reimport.py',
+)
+foreach f : patches_files
+  fs.copyfile(f)
+endforeach
+install_data(patches_files, install_dir: package_dir / 'patches')

@@ -1,0 +1,14 @@
+resources_files = files(
+  '__init__.py',
+  'broker_request.py',
+  'cgroup.py',
+  'gate.py',
+  'pool_cuda.py',
+  'private_pools.py',
+  'resource_reports.py',
+  'resource_requests.py',
+)
+foreach f : resources_files
+  fs.copyfile(f)
+endforeach
+install_data(resources_files, install_dir: package_dir / 'resources')
