@@ -51,7 +51,7 @@ GROWING = "saving it took ever more memory"
 INTERRUPTED = "saving it was interrupted"
 REASONS = STALLED, GROWING, INTERRUPTED
 
-TICKS = Patch("The handler of the signal SIGRTMAX-3", "Gives up a save that does not end.")
+TICKS = Patch("The handler of the signal SIGRTMAX-3, during a save", "Gives up a save that does not end.")
 
 
 class _Stop(KeyboardInterrupt):
@@ -156,32 +156,32 @@ class Watchdog:
         except _Stop as stop:
             raise StreamError(stop.reason) from None
         finally:
-            self._is_watching = self._has_ticks = False
-            self._progress = self._stop = None
-            _state.end_watchdog()
+            self._is_watching = False
+            self._end()
 
     def _begin(self, may_tick: bool) -> None:
         self._is_watching = True
-        self._has_ticks = may_tick and self._take_signal()
+        if may_tick and _signal.getsignal(_state.WATCHDOG_SIGNAL) == _signal.SIG_DFL:
+            self._has_ticks = True
+            TICKS.install(_signal.signal, _state.WATCHDOG_SIGNAL, self._on_tick)
         tick_s = TICK_S if self._has_ticks else 0
         try:
             _state.begin_watchdog(self._abandon, self._interrupt_file, tick_s, timers.interrupted_save_s)
         except OSError as error:
             self._log(f"a save that does not end cannot be given up: {error}")
+            self._end()
             self._begin(may_tick=False)
         if held_interrupts.is_held():
             _state.interrupt_watchdog()
 
-    def _take_signal(self) -> bool:
-        """Installs the handler of ticks. Returns False if the program uses that signal itself."""
-        handler = _signal.getsignal(_state.WATCHDOG_SIGNAL)
-        if handler == self._on_tick:
-            return True
-        is_inherited = isinstance(getattr(handler, "__self__", None), Watchdog)  # through a fork
-        if handler not in (_signal.SIG_DFL, _signal.SIG_IGN) and not is_inherited:
-            return False
-        TICKS.install(_signal.signal, _state.WATCHDOG_SIGNAL, self._on_tick)
-        return True
+    def _end(self) -> None:
+        """Removes the handler too, because libraries such as Lightning copy all handlers into their objects."""
+        _state.end_watchdog()
+        if self._has_ticks:
+            _signal.signal(_state.WATCHDOG_SIGNAL, _signal.SIG_IGN)  # discards a tick that a mask has blocked
+            _signal.signal(_state.WATCHDOG_SIGNAL, _signal.SIG_DFL)
+        self._has_ticks = False
+        self._progress = self._stop = None
 
     # ---- variables that were given up ----
 
