@@ -48,5 +48,5 @@ def test_a_file_that_an_earlier_cell_has_read():
         cli("run", "a.ipynb", "--resume", rc=1)
         edit(cli)
         cli("run", "a.ipynb", "--resume")
-        [notice] = cli.read("a.out.ipynb")["cells"][1]["outputs"]
+        notice = cli.read("a.out.ipynb")["cells"][1]["outputs"][0]  # one about kept files may follow
         assert NOTICE in "".join(notice["data"]["text/plain"])
