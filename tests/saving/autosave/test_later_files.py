@@ -107,6 +107,49 @@ def test_results_stay_protected_after_a_further_crash(nb, killed_at):
     assert len(holding(nb.folder, "other")) == 2
 
 
+NEIGHBOURS = {  # a variable's value, and a further statement of the loop
+    "folder": ("'ROOT/data'", "pass"),
+    "file": ("Path('ROOT/train.csv')", "pass"),
+    "prefix": ("argparse.Namespace(out='ROOT/run-')", "pass"),
+    "missing_folder": ("'ROOT/missing/model.pt'", "pass"),
+    "template": ("'ROOT/{}.pt'", "pass"),
+    "written_file": ("None", "write('ROOT/last')"),
+    "childs_argument": ("None", "os.system('test -f ROOT/train.csv')"),
+}
+
+
+@pytest.mark.parametrize("name", quick_and_extended(NEIGHBOURS, ["folder", "file", "prefix"]))
+def test_going_back_ignores_a_project_beside_a_named_path(nb, elsewhere, name):
+    value, statement = (text.replace("ROOT", str(elsewhere)) for text in NEIGHBOURS[name])
+    (elsewhere / "data").mkdir()
+    (elsewhere / "other").mkdir()
+    (elsewhere / "train.csv").touch()
+    # The other job writes on the loop's cue. Its path is in no variable, cell or argument.
+    (nb.folder / "job.sh").write_text(f"echo alien > {elsewhere}/other/unrelated.pt")
+    nb.run(f"DATA = {value}")
+    nb.run(loop(f"write('log', mode='a'); {statement}", "os.system('sh job.sh')"))
+    nb.run(prepare_going_back(nb, loses_logs=False))
+    assert len((nb.folder / "log").read_text()) == 6 * len("first")
+    assert holding(elsewhere, "alien") == [elsewhere / "other/unrelated.pt"]
+
+
+def test_going_back_keeps_a_childs_result_below_a_prefix(nb, elsewhere):
+    nb.run(f"args = argparse.Namespace(out='{elsewhere}/run-')")
+    nb.run(loop(after="os.system(f'mkdir -p {args.out}1; echo {word} > {args.out}1/model')"))
+    nb.run(prepare_going_back(nb))
+    assert len(holding(elsewhere, "first")) == len(holding(elsewhere, "other")) == 1
+
+
+def test_going_back_skips_results_that_vanish_during_the_copying(nb):
+    nb.run(loop(after="os.system(f'mkdir -p c; echo {word} | tee a b c/model d')"))
+    nb.run("def delete_at_first_copy(event, args):\n"
+           "    if event == 'open' and str(args[0]).endswith('/a.after-savepoint'):\n"
+           "        os.system('rm -rf b c')\n"
+           "import sys; sys.addaudithook(delete_at_first_copy)")
+    nb.run(prepare_going_back(nb))
+    assert {path.name for path in holding(nb.folder, "first")} == {"a.after-savepoint", "d.after-savepoint"}
+
+
 def test_outermost_folder_can_be_removed_with_a_later_file_in_it(nb, elsewhere):
     nb.run_until_killed(loop("kill_if(i == 4)", f"shutil.rmtree('{elsewhere}')"))
     nb.run(f"write('{elsewhere}/notes')")

@@ -65,7 +65,7 @@ class FileRecorder:
 
     def _examine(self, roots: list[object]) -> dict[str, Any]:
         activity = self.activity
-        named, folders = named_files.find(roots)
+        named, places = named_files.find(roots)
         descriptors = activity.compare_descriptors()
         # A native handle that cannot be saved usually keeps its input open, however it found the path.
         possible_inputs = {*named, *activity.read_paths(), *descriptors.new_inputs}
@@ -78,7 +78,7 @@ class FileRecorder:
         written = {path for path in written if not path.startswith(self._data)}
         written = {path for path in written if not self._is_old_folder(path)}
         if self._has_other_writes(written):
-            found = unseen_changes.changed_between(activity.started_ns, activity.ended_ns, folders,
+            found = unseen_changes.changed_between(activity.started_ns, activity.ended_ns, places,
                                                    SEARCHED_MAX)
             written.update(filter(self._is_users, found))
 

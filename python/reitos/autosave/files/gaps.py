@@ -70,7 +70,10 @@ class Gaps:
             return False
         if self.was_modified_in_gap(node):
             return True
-        changed_ns = os.lstat(path).st_ctime_ns
+        try:
+            changed_ns = os.lstat(path).st_ctime_ns
+        except FileNotFoundError:  # another process has just deleted it
+            return False
         return any(gap.status_start_ns < changed_ns <= gap.end_ns for gap in self._gaps)
 
     def is_repeated(self, node: Node) -> bool:

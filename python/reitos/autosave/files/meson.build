@@ -16,6 +16,7 @@ autosave_files = files(
   'nodes.py',
   'other_writers.py',
   'plan.py',
+  'reach.py',
   'records.py',
   'reopening.py',
   'rewind.py',

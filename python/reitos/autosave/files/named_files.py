@@ -39,6 +39,7 @@ PATH_MAX = 4096
 GUESSES_MAX = 2000  # from one cell or namespace
 OUTSIDE_PATH = re.compile(r"""(?:^|(?<=[\s'"=>]))(?:~|\.\.)?/[^\s'"{};|&<>\0]+""")
 FIELD = re.compile(r"\{[^{}'\"\n]*\}|%0?\d*[ds]")  # of a format string
+NAME_FIELD = re.compile(r"(?<=[\w/-])\{[^{}/\n]*\}")  # within a path, where paths_in() would stop
 FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
 USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
 FILE_ENDING = re.compile(r"[\w-]*(\.[A-Za-z]\w{0,11})+$")  # also of f"model_{n}.onnx" and "*.nc"
@@ -151,16 +152,27 @@ def _files_in(folder: str, endings: tuple[str, ...]) -> list[str]:
         return []
 
 
+def _is_missing_from_folder(text: str) -> bool:
+    """Returns whether the text is the path of an existing folder, followed by a name that is not in it."""
+    parent = os.path.dirname(text)
+    if not parent.strip("/"):
+        return False
+    return os.path.isdir(parent) and not os.path.exists(text)
+
+
 def find(roots: Iterable[object]) -> tuple[set[str], list[str]]:
-    """Returns the absolute paths of the existing (files, folders) that these code objects and values name."""
+    """Returns the absolute paths that these code objects and values name, as (files, places).
+
+    The files exist. A place is an existing folder, or a missing name in one, which may be a prefix.
+    """
     texts = list(dict.fromkeys(_texts(roots)))
     texts.sort(key=lambda text: "." not in text and "/" not in text)
     del texts[TEXTS_MAX:]
     files = set(filter(os.path.isfile, texts))
     rest = [text for text in texts if text not in files and text.strip("./")]
-    named = [text for text in rest if os.path.isdir(text)][:FOLDERS_MAX]
-    parents = [parent for parent in dict.fromkeys(map(os.path.dirname, rest)) if parent.strip("/")]
-    folders = list(dict.fromkeys([*named, *filter(os.path.isdir, parents)]))[:FOLDERS_MAX]
+    named = [text for text in rest if os.path.isdir(text)]
+    prefixes = [text for text in rest if _is_missing_from_folder(text)]
+    folders = list(dict.fromkeys([*named, *map(os.path.dirname, prefixes)]))[:FOLDERS_MAX]
     endings = tuple(found[0] for text in rest if (found := FILE_ENDING.search(text[-64:])))
     for folder in folders:  # grows by the folders that it finds, as in root / "models" / "best.onnx"
         joined = [os.path.join(folder, text.lstrip("/")) for text in rest]
@@ -177,7 +189,7 @@ def find(roots: Iterable[object]) -> tuple[set[str], list[str]]:
                 named.append(path)
     if endings:
         files.update(_files_in(".", endings))
-    return set(map(os.path.abspath, files)), list(map(os.path.abspath, folders))
+    return set(map(os.path.abspath, files)), list(map(os.path.abspath, [*named, *prefixes]))
 
 
 def writable_maps(values: Iterable[object]) -> Iterator[str]:

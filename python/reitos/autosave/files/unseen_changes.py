@@ -7,62 +7,76 @@ that changed last; a change beyond its bounds is missed.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from collections.abc import Collection, Iterable, Iterator
 
 from reitos.autosave.files import databases
 from reitos.autosave.files.nodes import inode_of
+from reitos.autosave.files.reach import Reach, searchable
 from reitos.autosave.files.records import ARGUMENT, CONTENTS, IGNORED, UNSEEN_WRITER, Changes
 from reitos.state.common.disk_walk import DiskWalk
-from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS, is_followed, is_incidental, is_shared
+from reitos.state.common.ignored_paths import OUR_FOLDER_MARKS, is_incidental
 
 SCANNED_MAX, LISTED_MAX, PER_FOLDER_MAX = 50_000, 5000, 2000
 THOROUGH_MAX = 1_000_000  # entries, in all and per folder
 
-
-def _folder_of(path: str) -> str | None:
-    """The folder to search if the cell has named `path`."""
-    while not os.path.isdir(path):
-        path = os.path.dirname(path)
-    path = os.path.realpath(path)
-    return None if is_shared(path) or not is_followed(os.path.join(path, "")) else path
+Listings = Iterator[tuple[str, list[os.DirEntry[str]]]]
 
 
-def _walk(tops: Iterable[str | None], limit: int,
-          per_folder: int = PER_FOLDER_MAX) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
-    """Folders with up to `per_folder` entries each. Links to folders are followed, as the cell would."""
-    walk = DiskWalk(filter(None, tops), limit, per_folder, (OSError,))
+def _users_folders(walk: DiskWalk) -> Listings:
     for folder, entries in walk:
-        if folder != os.getcwd() and not OUR_FOLDER_MARKS.isdisjoint(entry.name for entry in entries):
-            continue
-        yield folder, entries
-        for entry in entries:
-            try:
-                if entry.is_dir() and not is_incidental(entry.path) and (real := _folder_of(entry.path)):
-                    walk.enter(real, -entry.stat().st_mtime_ns)
-            except OSError:  # just removed
+        if folder == os.getcwd() or OUR_FOLDER_MARKS.isdisjoint(entry.name for entry in entries):
+            yield folder, entries
+
+
+def _subfolders(entries: list[os.DirEntry[str]], reach: Reach) -> Iterator[tuple[str, int]]:
+    """Yields the real path and the modification time of each entry that is a folder to search."""
+    for entry in entries:
+        with contextlib.suppress(OSError):  # just removed
+            if not entry.is_dir() or is_incidental(entry.path) or reach.excludes(entry.path):
                 continue
+            if real := searchable(entry.path):
+                yield real, entry.stat().st_mtime_ns
+
+
+def _walk(reach: Reach, limit: int, per_folder: int = PER_FOLDER_MAX) -> Listings:
+    """Yields folders with up to `per_folder` entries each, including entries that `reach` excludes.
+
+    Links to folders are followed, as the cell would. The folders that it enters are added to `reach.trees`.
+    One of `reach.parents` comes a second time if it turns out to lie in a tree.
+    """
+    parents = DiskWalk(reach.parents.keys() - reach.trees, limit, per_folder, (OSError,))
+    for folder, entries in _users_folders(parents):
+        yield folder, entries
+        reach.trees.update([real for real, _ in _subfolders(entries, reach)])
+    walk = DiskWalk(list(reach.trees), limit, per_folder, (OSError,))
+    for folder, entries in _users_folders(walk):
+        yield folder, entries
+        for real, modified_ns in _subfolders(entries, reach):
+            reach.trees.add(real)
+            walk.enter(real, -modified_ns)
 
 
 def contents(path: str, known: Collection[str]) -> list[tuple[str, list[str]]]:
-    """The entries of the folders near `path`, except for known and very large folders."""
-    top = _folder_of(path)
-    if top in known:
+    """Returns the entries of the folders that `path` reaches, except for known and very large folders."""
+    if os.path.isfile(path) and os.path.dirname(path) in known:
         return []
-    return [(folder, [entry.name for entry in entries]) for folder, entries in _walk([top], LISTED_MAX)
+    return [(folder, [entry.name for entry in entries]) for folder, entries in _walk(Reach([path]), LISTED_MAX)
             if len(entries) < PER_FOLDER_MAX and folder not in known]
 
 
-def changed_between(start_ns: int, end_ns: int, folders: Iterable[str], limit: int) -> Iterator[str]:
-    """Yields the files that last changed in this period, below the working directory and `folders`."""
-    for _, entries in _walk({os.getcwd(), *map(_folder_of, folders)}, limit):
+def changed_between(start_ns: int, end_ns: int, paths: Iterable[str], limit: int) -> Iterator[str]:
+    """Yields the files that last changed in this period, below the working directory or in reach of `paths`."""
+    reach = Reach([os.getcwd(), *paths])
+    for _, entries in _walk(reach, limit):
         for entry in entries:
             try:
                 has_changed = entry.is_file() and start_ns <= entry.stat().st_ctime_ns <= end_ns
             except OSError:  # just removed
                 continue
-            if has_changed and not is_incidental(entry.path):
+            if has_changed and not is_incidental(entry.path) and not reach.excludes(entry.path):
                 yield entry.path
 
 
@@ -79,13 +93,25 @@ class Search:
     def run(self, is_thorough: bool = False) -> dict[str, str]:
         """Returns obstacles by path. is_thorough: every changed file matters, not just that there is one."""
         per_folder = THOROUGH_MAX if is_thorough else PER_FOLDER_MAX
-        found = [path for path in map(os.path.realpath, self._mentioned) if self._has_changed(path)]
-        tops = {os.getcwd(), *map(_folder_of, self._mentioned | self._changed_folders)}
-        for folder, entries in _walk(tops, max(SCANNED_MAX, per_folder), per_folder):
-            found += [entry.path for entry in entries if self._has_changed(entry.path)]
+        found = {path for path in map(os.path.realpath, self._mentioned) if self._has_changed(path)}
+        reach = self._reach()
+        changed = set(self._removed())
+        for folder, entries in _walk(reach, max(SCANNED_MAX, per_folder), per_folder):
+            changed.update(entry.path for entry in entries if self._has_changed(entry.path))
             if len(entries) == per_folder and folder not in self._changed_folders:
-                found += [folder] * self._changes.was_running(os.stat(folder).st_mtime_ns)
-        return dict.fromkeys(sorted({*found, *self._removed()}), UNSEEN_WRITER)
+                with contextlib.suppress(FileNotFoundError):  # just removed
+                    if self._changes.was_running(os.stat(folder).st_mtime_ns):
+                        found.add(folder)
+        found.update(path for path in changed if not reach.excludes(path))
+        return dict.fromkeys(sorted(found), UNSEEN_WRITER)
+
+    def _reach(self) -> Reach:
+        """Returns the reach of the mentioned paths and of those in the undo log."""
+        logged_folders = set(filter(os.path.isdir, self._changes.names))
+        reach = Reach({os.getcwd(), *self._mentioned, *logged_folders})
+        for folder in set(map(os.path.dirname, self._changes.names.keys() - logged_folders)):
+            reach.add_files_in(folder)
+        return reach
 
     def _is_explained(self, path: str) -> bool:
         database = self._changes.names.get(databases.main_file(path))

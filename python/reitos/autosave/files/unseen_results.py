@@ -1,15 +1,17 @@
 """Copies, before a run goes back, the later results that native code or child processes may overwrite.
 
 Such writes raise no audit event, so later_files.py cannot keep these files when the time comes. Either all of
-them are copied, or going back is refused and no copy remains.
+them are copied, or going back is refused and no copy remains. A file that another process deletes meanwhile
+needs no copy.
 """
 
 from __future__ import annotations
 
 import collections
+import contextlib
 import errno
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from reitos.autosave.files import aside
 from reitos.autosave.files.kept_copies import KeptCopies
@@ -36,13 +38,28 @@ def find(plan: Plan, changes: Changes, seen: Collection[str]) -> dict[str, Node]
     return {path: node for path, node in survey(paths).items() if node and node.kind == FILE and node.size}
 
 
+@contextlib.contextmanager
+def _unless_vanished(path: str) -> Iterator[None]:
+    """Ignores the block's failure if the file no longer exists."""
+    try:
+        yield
+    except OSError:
+        try:
+            os.lstat(path)
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        raise
+
+
 def _check_space(files: dict[str, Node]) -> None:
     needed: collections.Counter[int] = collections.Counter()  # by device
-    for path, node in files.items():
-        device = os.stat(os.path.dirname(path)).st_dev
-        needed[device] += node.size
-        if needed[device] > free_bytes(path) // FREE_SHARE:
-            raise OSError(errno.ENOSPC, "copies would take over half of the free disk space")
+    for path in files:
+        with _unless_vanished(path):
+            size = os.lstat(path).st_size
+            device = os.stat(os.path.dirname(path)).st_dev
+            needed[device] += size
+            if needed[device] > free_bytes(path) // FREE_SHARE:
+                raise OSError(errno.ENOSPC, "copies would take over half of the free disk space")
 
 
 def _copy(path: str, names: KeptCopies) -> str:
@@ -60,7 +77,8 @@ def copy_all(files: dict[str, Node], names: KeptCopies) -> list[str]:
     try:
         _check_space(files)
         for path in files:
-            copies.append(_copy(path, names))
+            with _unless_vanished(path):
+                copies.append(_copy(path, names))
     except OSError as error:
         for kept in copies:
             os.unlink(kept)

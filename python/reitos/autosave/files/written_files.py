@@ -695,6 +695,8 @@ class WrittenFiles:
             mentioned = self._mentioned_paths()
             if goes_back:
                 mentioned += self._paths_in_settings()
+            else:
+                mentioned += self._output_folders_in_settings(changes)
             unseen = unseen_changes.Search(changes, mentioned, self.data).run(is_thorough=goes_back)
             obstacles.update(unseen if has_log else dict.fromkeys(unseen, without_log.NO_LOG))
         obstacles = {path: why for path, why in obstacles.items()
@@ -707,13 +709,21 @@ class WrittenFiles:
         values = [str(value) for name, value in list(self._namespace.items())
                   if type(value) in (str, pathlib.PosixPath) and not name.startswith("_")]
         texts = [self._source, *(value for value in values if len(value) < PATH_MAX)]
+        texts = [named_files.NAME_FIELD.sub("*", text) for text in texts]
         return [path for text in texts for path in named_files.paths_in(text)][:RECENT_MAX]
 
+    def _output_folders_in_settings(self, changes: Changes) -> list[str]:
+        """Returns the folders that objects such as `args` name, and in which the cell has changed an entry."""
+        folders = set(map(os.path.dirname, changes.names))
+        if all(pathlib.Path(folder).is_relative_to(os.getcwd()) for folder in folders):
+            return []  # they are searched anyway
+        return [path for path in self._paths_in_settings() if os.path.realpath(path) in folders]
+
     def _paths_in_settings(self) -> list[str]:
-        """Returns the files and folders that objects such as `args` or `config` name."""
+        """Returns the files, folders and prefixes that objects such as `args` or `config` name."""
         paths: list[str] = []
         for name, value in list(self._namespace.items()):
             if not name.startswith("_") and name not in ("In", "Out"):
-                files, folders = named_files.find([value])
-                paths += [*files, *folders]
+                files, places = named_files.find([value])
+                paths += [*files, *places]
         return paths
