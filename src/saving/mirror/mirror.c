@@ -13,6 +13,7 @@
 #include "base/sys.h"
 #include "mirror/bucket.h"
 #include "mirror/folder_storage.h"
+#include "mirror/reached.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"
 #include "s3/client.h"
@@ -38,6 +39,7 @@ struct mirror {
     struct source source;
     struct sync sync; /* the thread's */
     enum role role;
+    bool is_recorded; /* in mirror/reached.h; the thread's */
     _Atomic bool reads_cancelled;
     _Atomic bool ends_with_container;
     _Atomic bool was_read;      /* by this process; for a writer, into meta.db */
@@ -152,12 +154,22 @@ static void check_container(struct mirror *m)
         m->ends_with_container = data_folder_ends_with_container(m->source.home);
 }
 
+/* After a failure, as on a full disk, the next round tries again. */
+static void record_reached(struct mirror *m)
+{
+    if (m->is_recorded || source_enter(&m->source, NULL) < 0)
+        return;
+    m->is_recorded = reached_add(m->source.data, m->source.home, NULL) == 0;
+    source_leave(&m->source);
+}
+
 static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
 {
     struct sync *y = &m->sync;
     int64_t start_us = sys.wall_us();
     struct err failure = {0};
     int rc = sync_refresh(y, m->role == ROLE_WRITER, &failure);
+    bool was_listed = rc == 0;
     if (rc == ERR_NOT_FOUND && m->role != ROLE_WRITER) /* nothing has been mirrored yet */
         rc = 0;
     m->unreachable = rc < 0 && rc != ERR_CONFLICT;
@@ -173,6 +185,8 @@ static int attempt_round(struct mirror *m, const struct round *r, struct err *e)
     if (pulled < 0 || rc < 0)
         return pulled < 0 ? pulled : err_set(e, rc, "%s", failure.msg);
     m->was_read = true;
+    if (was_listed)
+        record_reached(m);
     if (m->role == ROLE_PULLER)
         return 0;
     report_pulled(m);
@@ -453,6 +467,8 @@ static int open_store(const char *data, const char *mirror, const struct store_o
     int rc = store_open(path, o, &store, e);
     if (rc < 0)
         return rc;
+    if (!o->read_only && (*mirror || replica_exists(data)))
+        IGNORE_RESULT(reached_create(data, NULL)); /* a full disk is reported elsewhere */
     if (!o->read_only) /* on a full disk, commands merely need the option repeated */
         IGNORE_RESULT(data_folder_remember_mirror(data, mirror, NULL));
     if (*mirror)
@@ -486,7 +502,7 @@ int mirror_pull(const char *data, const char *mirror, struct err *e)
 int mirror_require_read(struct store *s, struct err *e)
 {
     struct mirror *m = remote_of(s);
-    if (!m || replica_exists(m->source.data))
+    if (!m || reached_includes(m->source.data, m->source.home))
         return 0;
     int rc = 0;
     pthread_mutex_lock(&m->lock);

@@ -27,7 +27,7 @@ int mirror_store_open(const char *data, const char *mirror, const struct store_o
  * holds the store does so anyway. Publishes nothing. */
 int mirror_pull(const char *data, const char *mirror, struct err *e) WARN_UNUSED;
 
-/* Fails with the reason if this data folder has never managed to read its mirror, a bucket or an
+/* Fails with the reason if this data folder has never managed to read this mirror, a bucket or an
  * unmounted drive, so that it is unknown whether earlier work exists. Waits for the first attempt.
  */
 int mirror_require_read(struct store *s, struct err *e) WARN_UNUSED;

@@ -8,6 +8,7 @@
 #include "base/alloc.h"
 #include "mirror/backlog.h"
 #include "mirror/legacy.h"
+#include "mirror/reached.h"
 #include "mirror/rollback.h"
 #include "mirror/sync.h"
 #include "mirror/thread.h"
@@ -48,7 +49,10 @@ static int create_folder(const struct source *s, struct err *e)
 {
     if (!s->storage->ops->prepare)
         return ERR_NOT_FOUND;
-    return s->storage->ops->prepare(s->storage, replica_exists(s->data), e);
+    int rc = s->storage->ops->prepare(s->storage, replica_exists(s->data), e);
+    if (rc == ERR_UNAVAILABLE && !reached_includes(s->data, s->home))
+        return ERR_CONFIG; /* a wrong location, and not an outage */
+    return rc;
 }
 
 static void note_damage(struct sync *y)

@@ -253,6 +253,16 @@ def test_script_resumes_with_a_fresh_data_folder_and_never_starts_over_blindly(h
     assert "step 0" not in resumed and resumed.endswith("total 6\n")
 
 
+def test_only_a_bucket_that_was_reached_may_be_absent(home, cli):
+    (cli.work / "train.py").write_text("raise SystemExit(7)")  # a failed run does not wait for its mirror
+    cli("run", "--resume", "train.py", rc=7)
+    wait_until(lambda: not cli.processes(), "the store to exit")
+    home.proxy.rule = lambda request: refusal(404, "NoSuchBucket")
+    cli("run", "--resume", "train.py", "--mirror", "s3://mistyped/runs", rc=3)
+    wait_until(lambda: not cli.processes(), "the store to exit")
+    assert "cannot update the mirror" in cli("run", "--resume", "train.py", rc=7).err
+
+
 @pytest.mark.extended
 def test_kernel_waits_for_a_download_that_outlasts_its_deadline(home):
     first = home.machine()

@@ -40,6 +40,24 @@ def test_script_needs_its_drive(machine, tmp_path):
     assert (drive / "runs/18:12/mirror").is_dir()
 
 
+@pytest.mark.parametrize("is_from_earlier_release", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_only_a_mirror_that_was_reached_may_be_absent(machine, tmp_path, is_from_earlier_release):
+    data = machine.home / "data"
+    used = tmp_path / "used"
+    machine.env["REITOS_DATA"] = str(data)
+    (machine.work / "train.py").write_text("raise SystemExit(7)")  # a failed run does not wait for its mirror
+    machine(*RUN, "--mirror", used, rc=7)
+    machine.await_exit()
+    if is_from_earlier_release:
+        (data / "mirror.reached").unlink()
+    for _ in range(2):
+        machine(*RUN, "--mirror", tmp_path / "drive/runs", rc=3)
+        machine.await_exit()
+    used.rename(tmp_path / "unmounted")
+    assert "cannot update the mirror" in machine(*RUN, "--mirror", f"{used}/", rc=7).err
+    assert not used.exists() and not (tmp_path / "drive").exists()
+
+
 def test_extension_needs_its_drive(tmp_path_factory, request):
     machine = Machine(tmp_path_factory.mktemp("m"))
     request.addfinalizer(machine.close)
