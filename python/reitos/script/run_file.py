@@ -56,11 +56,32 @@ class RunFile:
         if data and self.earlier is None:
             raise Refused(f"{name} exists and is not a run file; choose another with -o FILE")
         self._record = dict(self.earlier or {})
+        self._next_reserve = ""
 
     @property
     def key(self) -> str:
         """Of the run's savepoints; see reitos.autosave.execution."""
         return str(self._record["reitos_run"])
+
+    @property
+    def reserve(self) -> str:
+        """The key of the stale run that this one replaces, until this one has a savepoint. Otherwise ""."""
+        if self._record.get("saved_on"):
+            return ""
+        return str(self._record.get("reserve", ""))
+
+    def keep_in_reserve(self, key: str) -> None:
+        """Makes `key` the reserve of the run that begin() starts."""
+        self._next_reserve = key
+
+    def return_to_reserve(self) -> None:
+        """Makes the reserve the current run. The file changes only with note_savepoint()."""
+        assert self.reserve
+        self._record["reitos_run"] = self.reserve
+
+    def has_same_command(self, script: Script) -> bool:
+        """Returns whether the unfinished run had this script's arguments and working folder."""
+        return bool(self._record["arguments"] == script.arguments and self._record["folder"] == os.getcwd())
 
     @property
     def start_over(self) -> str:
@@ -82,6 +103,8 @@ class RunFile:
     def begin(self, script: Script) -> None:
         self._record = {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),
                         "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON}
+        if self._next_reserve:
+            self._record["reserve"] = self._next_reserve
         self._write()
 
     @property

@@ -34,6 +34,9 @@ class NewerWork:
     def describe_plain_start(self, saved_at: str) -> str:
         return message("savepoint-superseded", time=saved_at, files=self._list_files())
 
+    def describe_reversible_start(self, saved_at: str) -> str:
+        return message("savepoint-in-reserve", time=saved_at, files=self._list_files())
+
     def _list_files(self) -> str:
         return str(abridged([shown(path) for path in self.paths]))
 
