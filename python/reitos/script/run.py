@@ -160,6 +160,13 @@ class Run:
         self._ending.await_store()
         return True
 
+    def _read_savepoint(self, key: str) -> Autosave | None:
+        """Returns the best savepoint of the run with this key, if it has one."""
+        keys = set(map(key_of, savepoint_names(self._keeper)))
+        if key not in keys:
+            return None
+        return next(iter(savepoints.find_all(self._keeper.ask, keys - {key})), None)
+
     def _find_savepoint(self) -> Autosave | None:
         keeper, file = self._keeper, self._file
         keeper.connect()
@@ -175,14 +182,20 @@ class Run:
             return chosen
         if file.earlier is None:
             return None
-        keys, found = set(map(key_of, savepoint_names(self._keeper))), None
-        if file.key in keys:
-            found = next(iter(savepoints.find_all(keeper.ask, keys - {file.key})), None)
+        found = self._read_savepoint(file.key)
         if found and not found.obstacle:
             file.require_same(self._script)
+            if stale_savepoint.starts_with_reserve(found, keeper.files, file, self._script):
+                return None
             if stale_savepoint.starts_plainly(found, keeper.files):
                 return None
             return found
+        reserve = self._read_savepoint(file.reserve)
+        if reserve and not reserve.obstacle:
+            if stale_savepoint.returns_to_reserve(reserve, keeper.files, file, self._script):
+                return reserve
+            if stale_savepoint.starts_with_reserve(reserve, keeper.files, file, self._script):
+                return None
         if host := file.earlier["saved_on"]:
             raise Refused(f"the savepoint of the unfinished run, taken on {host}, is not in this data folder. "
                           "If the folder is damaged, run `reitos store repair`. "
@@ -367,7 +380,7 @@ class Run:
         if keeper.is_forked:
             return
         execution = keeper.execution
-        has_savepoint = bool(execution and execution.last_name)
+        has_savepoint = bool(execution and execution.last_name) or bool(self._file.reserve)
         is_finished = self._has_succeeded and not (has_savepoint and self._signals.may_have_stopped_early())
         has_succeeded = is_finished
         if is_finished and self._result:

@@ -132,6 +132,15 @@ class WrittenFiles:
     def _lineage_folder(self) -> str:
         return self._root if self._has_one_lineage else os.path.join(self._root, self.lineage)
 
+    def _cell_folder(self, source: str) -> str:
+        cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
+        return os.path.join(self._lineage_folder(), cell)
+
+    def would_extend_log(self, source: str, name: str) -> bool:
+        """Returns whether a new run of this code records its changes in the named undo log."""
+        folder = self.find_log(name)
+        return folder is not None and os.path.dirname(folder) == self._cell_folder(source)
+
     def find_log(self, name: str) -> str | None:
         """Returns the folder of a savepoint's undo log, if this host has it."""
         if not name:
@@ -209,8 +218,8 @@ class WrittenFiles:
 
     def begin(self, source: str, continued: str = "") -> None:
         """continued: the key of an execution that it continues or repeats, and whose code may differ."""
-        cell = hashlib.sha256(source.encode(errors="surrogatepass")).hexdigest()[:16]
-        self._source, self._folder = source, os.path.join(self._lineage_folder(), cell)
+        self._source = source
+        self._folder = self._cell_folder(source)
         if continued:
             for log in glob.glob(f"{glob.escape(os.path.dirname(self._folder))}/*/{glob.escape(continued)}-*"):
                 self._folder = os.path.dirname(log)
