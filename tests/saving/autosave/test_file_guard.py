@@ -41,6 +41,28 @@ def train():
 
 list(train())
 """
+ONLY_A_LOG = f"""{CUES}
+import autosave_cues, os, time
+
+def log(text):
+    with open("log.txt", "a") as file:
+        print(text, file=file)
+
+log("start")
+if "STOP" in os.environ:
+    os.kill(os.getpid(), int(os.environ["STOP"]))
+for step in range(3):
+    log(step)
+    save_if(step == 1)
+
+def train():
+    while not os.path.exists("cue-kill") and not autosave_cues.is_stale():
+        yield time.sleep(0.02)
+    log("end")
+    kill_if(True)
+
+list(train())
+"""
 INTERVAL = {"REITOS_STATE_AUTOSAVE": "0.5"}
 
 
@@ -108,6 +130,29 @@ def test_script_starts_plainly_instead_of_displacing_its_checkpoint(machine):
     machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
     done = machine(*RUN)
     assert done.out == "own checkpoint: True\nset aside: False\n" and "wrote checkpoint" in done.err
+
+
+def test_script_returns_to_its_stale_savepoint_after_plain_attempts(machine):
+    (machine.work / "train.py").write_text(ONLY_A_LOG)
+    log = machine.work / "log.txt"
+    machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
+    for stop in signal.SIGINT, signal.SIGKILL:
+        stopped = machine(*RUN, rc=-stop, env=machine.env | {"STOP": str(stop.value)})
+        assert "repeat the command with REITOS_CONTINUE=stale" in stopped.err
+    assert log.read_text().count("start") == 3
+    machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
+    assert log.read_text().split() == ["start", "0", "1", "2", "end"]
+
+
+@pytest.mark.extended
+def test_attempt_of_an_edited_script_gives_up_the_stale_savepoint(machine):
+    (machine.work / "train.py").write_text(ONLY_A_LOG)
+    machine(*RUN, rc=-signal.SIGKILL, env=machine.env | INTERVAL)
+    (machine.work / "train.py").write_text(f"{ONLY_A_LOG}print('edited')")
+    stopped = machine(*RUN, rc=-signal.SIGKILL, env=machine.env | {"STOP": str(signal.SIGKILL.value)})
+    assert "REITOS_CONTINUE=stale before the first restart" in stopped.err
+    machine(*RUN, env=machine.env | {"REITOS_CONTINUE": "stale"})
+    assert (machine.work / "log.txt").read_text().count("start") == 3
 
 
 @pytest.mark.extended
