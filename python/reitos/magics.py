@@ -56,11 +56,10 @@ import shlex
 import time
 
 from reitos import lent, stale
-from reitos.resources import resource_reports, resource_requests
 from reitos.autosave.schedule import describe_interval
 from reitos.ipython_api import UsageError
 from reitos.patches.patching import Patch
-from reitos.state.common.messages import message
+from reitos.resources import resource_reports, resource_requests
 from reitos.state.common.restored import counted, describe_time, plural, shown
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
@@ -68,6 +67,7 @@ from reitos.state.daemon.mirror_status import describe_progress
 from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import other_histories
 from reitos.tables import table
+from reitos.wording.messages import message, message_in
 
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
 
@@ -139,7 +139,7 @@ class Commands:
         except Closed as e:
             raise UsageError(f"cannot reach the REITOS server: {e}") from None
         except Refusal as e:
-            raise UsageError(str(e).replace("see: reitos", "see: %reitos")) from None
+            raise UsageError(message_in(e) or str(e).replace("see: reitos", "see: %reitos")) from None
 
     def ask(self, what, **arguments):
         return self.keeper.ask(what, **{k: v for k, v in arguments.items() if v is not None})[0]
@@ -396,7 +396,7 @@ class Commands:
         try:
             print(*continuation.open_savepoint(self.keeper.checkout, found, request), sep="\n")
         except NotResumable as error:
-            raise UsageError(f"cannot open the savepoint because {error}") from None
+            raise UsageError(message("savepoint-not-opened", why=error)) from None
         if found.inexact or not found.obstacle:
             self.keeper.status_file.unfinished.offer_opened(found)
 

@@ -70,6 +70,7 @@ custom_target('state_source.tar', input: inputs, output: 'state_source.tar',
     '-C', xxhash_dir, 'xxhash.h'],
   build_by_default: true, install: true, install_dir: package_dir)
 subdir('analysis')
+subdir('wording')
 subdir('autosave')
 subdir('carry')
 subdir('demand')

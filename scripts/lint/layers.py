@@ -132,6 +132,7 @@ STATE_BASE = "state/common state/pytorch state/process state/frames state/object
 PYTHON_ALLOWED = {
     "analysis": "",  # the planner of `reitos repeat` loads these two without a kernel
     "audit": "",
+    "wording": "",  # every package that may import the modules may import this one
     "launch": "",  # runs where the rest of the package cannot be loaded
     "modules": "",  # entry points and small helpers, which may import any package of the core
     "patches": "modules",
@@ -388,6 +389,8 @@ def check_python(path, imports):
         yield 1, f"{path.parent} is not a known layer; add it to scripts/lint/layers.py"
         return
     allowed = layer, *PYTHON_ALLOWED[layer].split()
+    if "modules" in allowed:
+        allowed += ("wording",)
     if "modules" in allowed:
         allowed += PYTHON_BASE
     may_use_tools = path.parts[0] == "tools" or len(dotted) == 2 and dotted[1] in PYTHON_ENTRY_POINTS

@@ -11,7 +11,7 @@ import string
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import tomllib
@@ -21,20 +21,31 @@ BANNER = "Generated from the folder messages by scripts/lint/messages.py --write
 SOURCES = {"kernel": "python/*.py", "shim": "src/*.[ch]", "extension": "web/*.ts*"}
 COMPUTED_PREFIX = "ended-"  # a stop cause completes these codes
 FIRST_SECTIONS = "Why a kernel stopped", "Unfinished cells", "Restoring and resuming", "Saving"
+NEED_CODES = "NotResumable", "Unprotected", "report"  # calls that must not be given a bare sentence
 JARGON = re.compile(r"\b(daemon|durable|unverified|shim|zygote|spare|journal|lineage|chunk)s?\b", re.I)
+HOSTS = "cell", "batch", "script", "cell_command"
+IN_CELL, IN_SHELL = r"first run `%env REITOS_CONTINUE=\1`", r"set REITOS_CONTINUE=\1"
+TERMS = {  # what each of HOSTS calls it
+    r"\$cell\b": ("cell", "cell", "script", "script"),
+    r"\$notebook\b": ("notebook", "notebook", "script", "script"),
+    r"\$choose\(([\w-]+)\)": (IN_CELL, IN_SHELL, IN_SHELL, IN_CELL),
+}
 INTRODUCTION = """# Messages
 
-Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code;
-programs find it in the output's `metadata.reitos.code`. The wording may change between releases, but a code
-keeps its meaning.
+Search this page for the words of a message, or for its code. Point at a notice in a cell to see its code.
+The wording may change between releases, but a code keeps its meaning.
+
+Programs find the code in the output's `metadata.reitos.code`, and the values that are in capitals here in
+`metadata.reitos.fields`. A value that is itself a message, as WHY often is, has its own `code`, `fields` and
+`text`. A notice that consists of several messages lists them in `metadata.reitos.parts`.
 
 These lines have no code of their own:
 
-- [Restored without NAME](saved-objects.md#parts-that-cannot-be-saved) and
-  [Not restored exactly](saved-objects.md#library-objects), after a restore
-- [Native types that are not known to be restored exactly](saved-objects.md#native-objects), in its details
-- [Files returned to the savepoint](../guides/long-cell-files.md) and
-  [Files NOT returned](continuing.md#changes-that-cannot-be-reversed), when a cell continues
+- The reason why a particular [object cannot be saved](saved-objects.md), or a particular
+  [file cannot be returned](continuing.md#changes-that-cannot-be-reversed)
+- [Native types that are not known to be restored exactly](saved-objects.md#native-objects), and the other
+  details of a restore
+- The lines of `%reitos status`, and errors of the operating system or the store that another message quotes
 - [The kernel cannot sleep](sleep.md#what-prevents-sleep), in `%reitos status`
 - [Stale](../guides/repeat.md#stale-cells-in-a-live-notebook), below a cell
 - [Received SIGTERM and Resuming inside cell](../guides/running-notebooks.md#resuming-a-run), from `reitos run`
@@ -42,13 +53,19 @@ These lines have no code of their own:
 """
 
 
+def fields_of(text: str) -> list[str]:
+    return list(dict.fromkeys(name for _, name, _, _ in string.Formatter().parse(text) if name))
+
+
 @dataclass
 class Entry:
     code: str
     title: str
     shown_by: list[str]
-    cause: str
     remedy: str
+    cause: str = ""
+    introduction: str = ""  # of its section, whose texts then state their own causes
+    hosts: dict[str, str] = field(default_factory=dict)  # texts that replace `text`
     text: str = ""
     example: str = ""
 
@@ -58,11 +75,21 @@ class Entry:
 
     @property
     def fields(self) -> list[str]:
-        return list(dict.fromkeys(name for _, name, _, _ in string.Formatter().parse(self.text) if name))
+        return fields_of(self.text)
 
-    def with_fields(self, pattern: str) -> str:
-        """`pattern` replaces each field; \\1 is its name."""
-        return re.sub(r"\{(\w+)[^}]*\}", pattern, self.text)
+    def text_for(self, host: str) -> str:
+        """Returns the text in the words of a host, with its fields still in braces."""
+        text = self.text
+        if host == "cell_command":
+            text = self.hosts.get("script", text)
+        text = self.hosts.get(host, text)
+        for term, words in TERMS.items():
+            text = re.sub(term, words[HOSTS.index(host)], text)
+        return text
+
+    def with_fields(self, pattern: str, host: str = "cell") -> str:
+        """Returns the text with `pattern` in place of each field; \\1 is the field's name."""
+        return re.sub(r"\{(\w+)[^}]*\}", pattern, self.text_for(host))
 
 
 def read_entries() -> Iterator[Entry]:
@@ -70,7 +97,8 @@ def read_entries() -> Iterator[Entry]:
         try:
             tables = tomllib.loads(path.read_text())
             title = tables.pop("title")
-            yield from (Entry(code, title, **table) for code, table in tables.items())
+            shared = {key: tables.pop(key) for key in ("shown_by", "introduction") if key in tables}
+            yield from (Entry(code, title, **(shared | table)) for code, table in tables.items())
         except (tomllib.TOMLDecodeError, KeyError, TypeError) as error:
             sys.exit(f"{path}: {error}; see {FOLDER}/README.md")
 
@@ -86,7 +114,15 @@ def select(entries: list[Entry], program: str) -> list[Entry]:
 
 def generate_python(entries: list[Entry]) -> Iterator[str]:
     yield f'"""{BANNER}"""\n# ruff: noqa: E501\n\nINTERNAL_VARIABLES = {internal_variables()}\n\nTEXTS = {{'
-    yield from (f'    "{e.code}": {json.dumps(e.text)},' for e in select(entries, "kernel") if e.text)
+    shown = [entry for entry in select(entries, "kernel") if entry.text]
+    yield from (f'    "{entry.code}": {json.dumps(entry.text_for("cell"))},' for entry in shown)
+    yield "}\n\nHOST_TEXTS: dict[str, dict[str, str]] = {"
+    for host in HOSTS:
+        yield f'    "{host}": {{'
+        for entry in shown:
+            if entry.text_for(host) != entry.text_for("cell"):
+                yield f'        "{entry.code}": {json.dumps(entry.text_for(host))},'
+        yield "    },"
     yield "}"
 
 
@@ -97,7 +133,8 @@ def generate_c(entries: list[Entry]) -> Iterator[str]:
     for entry in select(entries, "shim"):
         yield f'#define {entry.macro} "{entry.code}"'
         if entry.text:
-            text = re.sub(r"\{\w+:?([^}]*)\}", lambda m: "%" + (m[1] or "s"), entry.text.replace("%", "%%"))
+            text = entry.text_for("cell").replace("%", "%%")
+            text = re.sub(r"\{\w+:?([^}]*)\}", lambda m: "%" + (m[1] or "s"), text)
             yield f"#define {entry.macro}_TEXT {json.dumps(text)}"
     yield "/* clang-format on */\n\n#endif"
 
@@ -110,18 +147,33 @@ def generate_typescript(entries: list[Entry]) -> Iterator[str]:
     yield "} as const;"
 
 
+def describe_texts(entry: Entry) -> str:
+    """Returns the code and each wording of an entry, on separate lines."""
+    texts = dict.fromkeys(entry.with_fields(r"{\1}", host) for host in HOSTS)
+    listed = "\n*or:* ".join(filter(None, texts))
+    listed = re.sub(r"\{(\w+)\}", lambda match: match[1].upper(), listed)
+    return f"`{entry.code}`\n{listed or entry.example}"
+
+
+def table_row(*cells: str) -> str:
+    return "| " + " | ".join(cell.replace("|", "\\|").replace("\n", "<br>") for cell in cells) + " |"
+
+
 def generate_page(entries: list[Entry]) -> Iterator[str]:
     yield f"{INTRODUCTION}\n<!-- {BANNER} -->"
     for title in dict.fromkeys([*FIRST_SECTIONS, *(entry.title for entry in entries)]):
-        yield f"\n## {title}\n\n| Code and message | Cause | Remedy |\n|---|---|---|"
-        for entry in (entry for entry in entries if entry.title == title):
-            text = re.sub(r"\{(\w+)\}", lambda m: m[1].upper(), entry.with_fields(r"{\1}")) or entry.example
-            cells = f"`{entry.code}`\n{text}", entry.cause, entry.remedy
-            yield "| " + " | ".join(cell.replace("|", "\\|").replace("\n", "<br>") for cell in cells) + " |"
+        section = [entry for entry in entries if entry.title == title]
+        yield f"\n## {title}\n"
+        if section and section[0].introduction:
+            yield f"{section[0].introduction}\n\n| Code and message | Remedy |\n|---|---|"
+            yield from (table_row(describe_texts(entry), entry.remedy) for entry in section)
+        else:
+            yield "| Code and message | Cause | Remedy |\n|---|---|---|"
+            yield from (table_row(describe_texts(entry), entry.cause, entry.remedy) for entry in section)
 
 
 GENERATED = {
-    "python/reitos/state/common/catalogue.py": generate_python,
+    "python/reitos/wording/catalogue.py": generate_python,
     "src/common/base/messages.h": generate_c,
     "web/common/catalogue.ts": generate_typescript,
     "docs/reference/messages.md": generate_page,
@@ -133,14 +185,27 @@ def read_sources(pattern: str) -> dict[str, str]:
     return {p: Path(p).read_text() for p in listed.splitlines() if p not in GENERATED and Path(p).is_file()}
 
 
+def check_wordings(entry: Entry) -> Iterator[str]:
+    for host in entry.hosts.keys() - HOSTS:
+        yield f"{entry.code}: there is no host {host}"
+    for host in HOSTS:
+        text = entry.text_for(host)
+        if unknown := set(fields_of(text)) - set(entry.fields):
+            yield f"{entry.code}: only the text for {host} has the field {min(unknown)}"
+        if term := re.search(r"\$[a-z]+", text):
+            yield f"{entry.code}: there is no term {term[0]}"
+
+
 def check_entries(entries: list[Entry]) -> Iterator[str]:
     sources = {program: "".join(read_sources(pattern).values()) for program, pattern in SOURCES.items()}
     for entry in entries:
         if sum(other.code == entry.code for other in entries) > 1:
             yield f"{entry.code}: the code is used twice"
-        if not (entry.cause and entry.remedy and entry.shown_by) or bool(entry.text) == bool(entry.example):
+        yield from check_wordings(entry)
+        has_cause = entry.cause or entry.introduction
+        if not (has_cause and entry.remedy and entry.shown_by) or bool(entry.text) == bool(entry.example):
             yield f"{entry.code}: needs shown_by, a cause, a remedy, and either a text or an example"
-        if found := JARGON.search(entry.text + entry.example):
+        if found := JARGON.search(" ".join([entry.text, entry.example, *entry.hosts.values()])):
             yield f'{entry.code}: users do not know the word "{found[0]}"'
         spellings = f'"{entry.code}"', f"'{entry.code}'", entry.macro
         for program in entry.shown_by if not entry.code.startswith(COMPUTED_PREFIX) else ():
@@ -152,7 +217,9 @@ def check_python_calls(entries: list[Entry]) -> Iterator[str]:
     """The compilers check the calls in C and TypeScript."""
     known = {entry.code: entry for entry in select(entries, "kernel")}
     for path, source in read_sources(SOURCES["kernel"]).items():
-        for node in ast.walk(ast.parse(source)) if "common.messages import" in source else ():
+        if not any(word in source for word in ("wording.messages import", "_CODES", *NEED_CODES)):
+            continue
+        for node in ast.walk(ast.parse(source)):
             match node:
                 case ast.Call(ast.Name("message" | "coded" as function), [ast.Constant(str(code)), *_]):
                     entry = known.get(code)
@@ -160,6 +227,11 @@ def check_python_calls(entries: list[Entry]) -> Iterator[str]:
                         yield f"{path}:{node.lineno}: the kernel has no message {code}"
                     elif function == "message" and {k.arg for k in node.keywords} != set(entry.fields):
                         yield f"{path}:{node.lineno}: {code} takes the fields {entry.fields}"
+                case ast.Call(ast.Name(name), [ast.Constant(str()) | ast.JoinedStr()]) if name in NEED_CODES:
+                    yield f"{path}:{node.lineno}: {name}() takes a message of the catalogue"
+                case ast.Assign([ast.Name(name)], ast.Set(codes)) if name.endswith("_CODES"):
+                    for unknown in {each.value for each in codes if isinstance(each, ast.Constant)} - {*known}:
+                        yield f"{path}:{node.lineno}: the kernel has no message {unknown!s}"
 
 
 def main() -> int:

@@ -15,6 +15,7 @@ from reitos.autosave.watcher import Offsets, Watcher
 from reitos.state.common.host import Host
 from reitos.state.frames.code_map import loop_spans
 from reitos.state.frames.syntax import Point
+from reitos.wording.messages import message, reason_of
 
 Site = tuple[tuple[str, int, Point], ...]  # a boundary, and the calls that lead to it
 NOP = dis.opmap["NOP"]
@@ -54,7 +55,7 @@ class Boundaries:
         """
         if not self._watcher.can_start():
             self._watcher.stop()
-            raise NotResumable("a debugger or coverage tool was tracing it")
+            raise NotResumable(message("being-traced"))
         self._avoided = avoided
         self._called.clear()
         obstacle = self._add_frames(sys._getframe(), library_ready_at, renews=True)
@@ -77,7 +78,7 @@ class Boundaries:
                     self._watcher[level.frame] = Offsets(offsets, ready_at)
                 callers.append(level)
         except NotResumable as error:
-            return str(error)
+            return reason_of(error)
         return None
 
     def _on_frame(self, frame: types.FrameType) -> None:

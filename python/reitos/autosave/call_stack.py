@@ -23,6 +23,8 @@ from reitos.state.frames.code_map import CodeMap, loop_spans
 from reitos.state.frames.definitions import Definition
 from reitos.state.frames.reentry import entry_of
 from reitos.state.frames.syntax import NEXT_ITEM, Point, walk_scope
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 SUSPENDS = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # While their code runs, they have state in threads, processes or native code that no savepoint holds.
@@ -36,14 +38,14 @@ AROUND_RANKS = "reitos.state.pytorch.launcher_calls"  # likewise
 RANKS_PARENT = "reitos.script.children.parent", "call"
 DECORATOR_MODULES = "contextlib", "functools"  # the rest of the standard library is opaque too
 LAUNCHER_MODULES = "torch.multiprocessing.spawn", "torch.distributed.launcher.api"  # notebook_launcher's too
-NOT_AT_BOUNDARY = "not between two iterations of a loop"
-NO_LOOP = f"it was {NOT_AT_BOUNDARY}"
-FOR_RANKS = "it was waiting for its ranks; to protect those, use `reitos run --resume -- torchrun SCRIPT`"
-FOR_SAVING_RANKS = "it was waiting for its ranks, which take their own savepoints"
-FOR_PROGRAM = (f"it was waiting for a program, and {NOT_AT_BOUNDARY}; to protect that program, use "
-               "`reitos run --resume -- COMMAND`")
-FOR_COMMAND = (f"it was waiting for a command, and {NOT_AT_BOUNDARY}; start Python with `!python FILE` or "
-               "`!python -m MODULE`, or use `!reitos run --resume -- COMMAND`")
+# The obstacles which only say that the code was not between two iterations of a loop.
+NOT_AT_BOUNDARY_CODES = {"not-in-loop", "inside-package", "waiting-for-program", "waiting-for-command",
+                         "program-has-no-loop", "program-not-saved-yet"}
+NO_LOOP: str = message("not-in-loop")
+FOR_RANKS = message("waiting-for-ranks")
+FOR_SAVING_RANKS = message("waiting-for-saving-ranks")
+FOR_PROGRAM = message("waiting-for-program")
+FOR_COMMAND = message("waiting-for-command")
 COUNTING_ITERATORS = {type(iter(sequence)) for sequence in ([0], (0,), "", "é", range(0))}
 
 
@@ -120,12 +122,11 @@ def _require_plain_function(frame: types.FrameType) -> None:
     if module.startswith("reitos.state.adapters."):
         package = module.rpartition(".")[2]
     if is_standard or f"{module}.".startswith(OPAQUE_MODULES):
-        raise NotResumable(f"it was inside {package}, and {NOT_AT_BOUNDARY}")
+        raise NotResumable(message("inside-package", package=package))
     if code.co_name == "<genexpr>":
-        raise NotResumable(f"it was inside the generator expression on line {frame.f_lineno}; "
-                           "a list comprehension can continue")
+        raise NotResumable(message("inside-generator-expression", line=frame.f_lineno))
     if code.co_flags & SUSPENDS:
-        raise NotResumable(f"it was inside the generator or coroutine {code.co_name}()")
+        raise NotResumable(message("inside-generator", function=code.co_name))
 
 
 def frames_of_cell(innermost: types.FrameType | None, code: CellCode) -> list[types.FrameType]:
@@ -146,7 +147,7 @@ def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[
     for frame in frames_of_cell(innermost, code):
         entry = entry_of(frame.f_code)
         if entry is not None and not entry.has_arrived:
-            raise NotResumable("it was still being re-entered")
+            raise NotResumable(message("being-reentered"))
         if caller is not None and frame.f_back is caller.frame and comprehensions.is_code(frame.f_code):
             caller.comprehension = frame
             continue
@@ -160,7 +161,7 @@ def descend(innermost: types.FrameType, code: CellCode, host: Host) -> Iterator[
             _require_plain_function(frame)
             definition, code_map = frame_reader.source_of(frame.f_code)
             if not is_calling or not caller.stack().calls_directly(frame):
-                raise NotResumable(f"{frame.f_code.co_name}() was called by native code")
+                raise NotResumable(message("called-by-native-code", function=frame.f_code.co_name))
             caller = Level(frame, code_map, definition)
         yield caller
 
@@ -170,9 +171,9 @@ def levels_above(call: types.FrameType, code: CellCode, host: Host) -> list[Leve
     assert call.f_back is not None
     levels = list(descend(call.f_back, code, host))
     if not levels or call.f_back not in (levels[-1].frame, levels[-1].comprehension):
-        raise NotResumable("its command was started by a magic or a coroutine; give it a `!` line of its own")
+        raise NotResumable(message("command-in-magic"))
     if levels[-1].call() is None or not levels[-1].stack().calls_directly(call):
-        raise NotResumable("its command was started by native code; give it a `!` line of its own")
+        raise NotResumable(message("command-in-native-code"))
     return levels
 
 
@@ -206,7 +207,7 @@ def describe_launch(levels: list[Level]) -> str:
     """Empty unless the boundary is just before or after the work of ranks. No counter is meaningful there."""
     if levels[-1].frame.f_globals.get("__name__") != AROUND_RANKS:
         return ""
-    return str(vars(frame_reader.value_of(levels[-1].frame, "wait")).get("place", ""))
+    return losses.Note(vars(frame_reader.value_of(levels[-1].frame, "wait")).get("place", ""))
 
 
 def describe(levels: list[Level]) -> str:

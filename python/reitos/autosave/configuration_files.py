@@ -23,6 +23,7 @@ from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import moved_folder
 from reitos.state.saving import effects
+from reitos.wording.messages import message
 
 Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 Checksums = dict[str, int | None]  # by absolute path; None if the cell writes the file
@@ -112,7 +113,7 @@ class ConfigurationFiles:
         changed = [path for path in saved if not self._is_written(path) and _checksum(path) != saved[path]]
         if moved_folder.carried:  # another machine makes its own caches
             changed = list(filter(is_output, changed))
-        notes = []
+        notes: list[str] = []
         try:
             for path, signature in _earlier_inputs(ask, parent) if parent else ():
                 status = _status(path)
@@ -120,8 +121,8 @@ class ConfigurationFiles:
                 if not is_same and os.path.realpath(path) not in saved:
                     changed.append(path)
         except (Refusal, Closed) as error:
-            notes.append(f"The configuration files of earlier cells were not checked: {error}.")
+            notes.append(message("configuration-not-checked", why=error))
         if changed:
             names = abridged([path.removeprefix(os.path.join(os.getcwd(), "")) for path in sorted(changed)])
-            notes.append(f"Changed after being read: {names}. The values that were read then stay in effect.")
+            notes.append(message("configuration-changed", files=names))
         return notes

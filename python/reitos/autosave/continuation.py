@@ -20,16 +20,17 @@ from reitos.autosave.merge import markers
 from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.needs import Needs
 from reitos.autosave.position import Resumption, waits_for_command
-from reitos.autosave.running_cell import BEFORE_LINE, VARIABLE, RunningCell
+from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave
-from reitos.state.common import continue_options, losses
-from reitos.state.common.messages import message
+from reitos.state.common import continue_options
 from reitos.state.objects import findings, generators
 from reitos.state.pytorch import displaced, torch_options
 from reitos.state.restoring import placement, saved_locals
 from reitos.state.restoring.checkout import Checkout
+from reitos.wording import losses
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message
 
-ACCEPT = "To accept results that may differ, run `%reitos continue --inexact`"
 LOCALS_WIDTH = 200  # characters that list the variables of one function
 
 
@@ -43,7 +44,7 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
         missing, _, notes = checkout.replace(autosave.version, head, continues=continues or opens)
     running = namespace.pop(VARIABLE, None)
     if running is None and continues:
-        raise NotResumable(f"the state of its loops could not be restored ({missing.get(VARIABLE)})")
+        raise NotResumable(message("loops-not-restored", why=missing.get(VARIABLE)))
     reopened = ()
     if running and continues:
         reopened = running.get("files", ())  # see legacy/
@@ -51,23 +52,22 @@ def restore_variables(checkout: Checkout, autosave: Autosave, head: int | None,
         if "frames" in running:
             needs = Needs(running["frames"], namespace, findings.Findings(), [])
             if name := needs.find_missing({name: missing[name] for name in missing if name != VARIABLE}):
-                raise NotResumable(f"{name} could not be restored ({missing[name]})")
+                raise NotResumable(message("needed-variable-not-restored", name=name, why=missing[name]))
     lacking = [name for name in missing if name != VARIABLE and name not in reopened]
     # A variable that is in the savepoint must not keep its value from before the cell.
     unloaded = checkout.recovery.unloaded.reasons()
     for name in lacking:
         if name in unloaded and name in present and continues:
-            raise NotResumable(f"{name} could not be restored ({missing[name]}); "
-                               f"to continue without it, first run `del {name}`")
+            raise NotResumable(message("present-variable-not-restored", name=name, why=missing[name]))
     kept = [name for name in lacking if name in present and name not in unloaded]
     namespace.update((name, present[name]) for name in kept)
     if kept:
-        text = "Not in the savepoint, and left as before: " + ", ".join(kept)
+        text = message("left-as-before", names=", ".join(kept))
         notes.insert(0, losses.note(text, losses.INEXACT, kept))
     if lost := [name for name in lacking if name not in kept]:
-        text = "Not restored: " + ", ".join(f"{name} ({missing[name]})" for name in lost)
+        text = message("not-in-savepoint", names=", ".join(f"{name} ({missing[name]})" for name in lost))
         notes.insert(0, losses.note(text, losses.LOST, lost))
-    return running, [losses.reworded(note.replace(VARIABLE, "a local variable"), note) for note in notes]
+    return running, [losses.with_name(note, VARIABLE, "a local variable") for note in notes]
 
 
 def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple[Any, list[str]]:
@@ -75,12 +75,12 @@ def _restore_exactly(checkout: Checkout, autosave: Autosave, head: int) -> tuple
     with findings.collecting() as found:
         running, notes = restore_variables(checkout, autosave, head)
         inexact = autosave.inexact
-        if not inexact and "frames" in running and not autosave.where.startswith(BEFORE_LINE):
+        if not inexact and "frames" in running and code_of(autosave.where) != "place-before-line":
             inexact = Needs(running["frames"], checkout.host.namespace, found, []).find_inexact()
     if inexact and not autosave.accepts_inexact:
-        raise NotResumable(f"{inexact}. {ACCEPT}")
+        raise NotResumable(message("savepoint-inexact", why=inexact))
     if inexact:
-        notes.insert(0, f"Its results may differ from an undisturbed run: {inexact}.")
+        notes.insert(0, message("results-may-differ", why=inexact))
     return running, notes
 
 
@@ -188,14 +188,14 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     Returns the savepoint's reading of the execution's WorkClock, if it has one.
     """
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
-        raise NotResumable(f"{continue_options.VARIABLE} has the unknown word {min(unknown)} "
-                           f"(use {', '.join(continue_options.WORDS)})")
+        raise NotResumable(message("unknown-continue-option", word=min(unknown),
+                                   known=", ".join(continue_options.WORDS)))
     file_guard.require_current(cell.execution, autosave)
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
     with _merging(checkout, later) as free_saved:
         running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:
-            raise NotResumable(f"its position ({running['where']}) is not that of its variables")
+            raise NotResumable(message("position-differs", where=running["where"]))
         has_waited = "frames" in running and waits_for_command(running["frames"])
         notes += file_guard.require_outputs(cell, running.get("written"), has_waited)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
@@ -205,7 +205,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         if displaced.waiting():
             free_saved()
             if placement.after_checkout(checkout.host):
-                raise NotResumable("its tensors do not fit on the GPU; free some GPU memory and try again")
+                raise NotResumable(message("tensors-do-not-fit"))
         if "frames" in running:
             cell.resumption = corrections.resume(running["frames"], later.redefined)
         else:

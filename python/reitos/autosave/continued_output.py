@@ -6,13 +6,14 @@ import json
 import time
 from typing import Any
 
-from reitos.autosave import displays, progress
+from reitos.autosave import displays
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.transcript import Transcript, display_id_of
-from reitos.state.common import losses
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notice, Notices
+from reitos.wording import losses
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message
 
 AUTOMATIC = "reitos_automatic"  # in a request's metadata; see src/kernels/shim/kernel_continue.c
 IN_PLACE = "reitos_in_place"  # likewise, from the JupyterLab extension
@@ -58,7 +59,7 @@ class ContinuedOutput:
         crash = self._metadata.get(AUTOMATIC)
         if not crash or not self._transcript:
             line = message("continuing", count=autosave.count, savepoint=autosave.describe())
-            if autosave.where.startswith(progress.AT):
+            if code_of(autosave.where) == "place-at":
                 line = message("continuing-at", place=autosave.where, time=autosave.time)
             elif IN_PLACE in self._metadata:  # the cell has a new number
                 line = message("continuing-in-place", savepoint=autosave.describe())

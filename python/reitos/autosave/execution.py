@@ -20,6 +20,7 @@ from reitos.state.common.record import Savepoint, moment
 from reitos.state.common.timeline import Point, Timeline
 from reitos.state.objects import open_files, temporary_folders
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording.messages import to_record
 
 if TYPE_CHECKING:
     from reitos.autosave.going_back import GoingBack
@@ -242,6 +243,9 @@ class AutosaveRecord(Savepoint):
         self.timeline_name = str(self._execution.point or "")
         details: dict[str, Any] = {"resumable": self.resumable, "where": self._where, "obstacle": obstacle,
                                    **self._progress}
+        details["where_message"] = to_record(self._where)
+        if obstacle is not None:
+            details["obstacle_message"] = to_record(obstacle)
         details.update(self._execution.describe_log())
         if self._execution.describe_run:
             details["run"] = self._execution.describe_run()

@@ -16,10 +16,12 @@ from reitos.autosave.execution import Execution
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.state.common import continue_options
-from reitos.state.common.messages import message
 from reitos.state.objects import open_files
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message
 
-PASSING_OBSTACLES = call_stack.NOT_AT_BOUNDARY, "waiting for backward()"  # every training step has these
+# Every training step has these obstacles.
+PASSING_CODES = {*call_stack.NOT_AT_BOUNDARY_CODES, "backward-pending", "variable-has-graph"}
 
 
 class FilesDiffer(NotResumable):
@@ -72,7 +74,7 @@ def poll_unsaved_time(cell: RunningCell) -> None:
     if cell.saving:
         return
     obstacle = execution.obstacle
-    is_blocked = obstacle is not None and not any(text in obstacle for text in PASSING_OBSTACLES)
+    is_blocked = obstacle is not None and code_of(obstacle) not in PASSING_CODES
     is_due = execution.work.is_counted and cell.schedule.is_own_time()  # a job's first rank keeps its time
     if (is_due or is_blocked) and _waits_for_saving_children(cell):  # their savepoints hold the newer work
         return

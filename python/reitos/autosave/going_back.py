@@ -15,9 +15,9 @@ from typing import Any
 
 from reitos.autosave.execution import left_name, savepoint_names
 from reitos.autosave.merge import markers
-from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
+from reitos.wording.messages import message
 
 Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Mapping
 
 from reitos.autosave.position import Position
 from reitos.autosave.schedule import Schedule
-from reitos.state.common.messages import message
 from reitos.state.common.restored import RUNNING_CELL, counted
 from reitos.state.common.timers import timers
+from reitos.wording.messages import message
 
 # Rough rates, which only weigh many small objects against few large ones.
 OBJECT_S = 1e-6
@@ -92,9 +92,11 @@ class LongInterval:
         self._last = now
         limit = max(timers.long_interval_s, schedule.interval)
         if schedule.expected_interval() > limit:
-            seconds, why = schedule.expected_interval(), f"each one takes {schedule.expected_cost:.3g} s"
+            seconds = schedule.expected_interval()
+            why = message("savepoint-is-slow", seconds=schedule.expected_cost)
         elif was_writing and gap > max(limit, 2 * schedule.interval):
-            seconds, why = gap, "writing one to disk takes that long"
+            seconds = gap
+            why = message("disk-is-slow")
         else:
             self.text = self._costliest = None
             return

@@ -1,6 +1,5 @@
 autosave_files = files(
   '__init__.py',
-  'batch.py',
   'before_pause.py',
   'boundaries.py',
   'call_stack.py',

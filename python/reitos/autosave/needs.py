@@ -30,6 +30,7 @@ from reitos.state.objects import attributes, parts, substitutes
 from reitos.state.objects.findings import Findings, Gap
 from reitos.state.objects.reachable import Reachable, is_users
 from reitos.state.process import caches, library_state
+from reitos.wording.messages import message
 
 VISITS_MAX = 1_000_000  # objects, the nearest first
 READS_ANY_ATTRIBUTE = {"__dict__", "vars"}
@@ -144,12 +145,12 @@ class Needs:
         missing = {**missing, **found.incomplete}
         if name := self.find_missing(missing):
             return obstacles.describe_unsaved(name, missing[name], position, levels, found.owners.get(name))
-        doubts = []
+        doubts: list[str] = []
         for name, gap in self._reached_gaps():
             text = obstacles.describe_unsaved(name, gap.why, position, levels, gap.owner)
             if self._is_certain(gap):
                 return text
-            doubts.append(f"a part of {text}")
+            doubts.append(message("part-unsaved", why=text))
         for name, why in missing.items():
             package = library_state.path_in(name).partition(".")[0]
             if name.startswith(library_state.STATE) and package in self._reached.packages:
@@ -165,9 +166,10 @@ class Needs:
         inexact = []
         for key, (value, cause) in self._found.inexact.items():
             if name := self._reached.labels.get(key):
-                text = f"{name} cannot be restored exactly ({cause}){obstacles.use_of(name, self._levels)}"
+                text = message("value-inexact", name=name, cause=cause,
+                               use=obstacles.use_of(name, self._levels))
                 if self._is_in_episode(value):
-                    return f"{text} in the middle of an episode"
+                    return message("inexact-in-episode", why=text)
                 inexact.append((self._namespace.get(name) is not value, text))
         if not inexact or continue_options.INEXACT in continue_options.chosen():
             return None

@@ -9,12 +9,14 @@ from typing import Any
 from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.position import Position
 from reitos.state.common.restored import RUNNING_CELL, excerpt
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 LOOPS = "the state of its loops"
 LOCAL = re.compile(r"\['functions'\]\[(\d+)\]\['(?:variables|cells)'\]\['(\w+)'\]")
 
 
-class Inexact(str):
+class Inexact(losses.Note):
     """An obstacle that `%reitos continue --inexact` accepts."""
 
 
@@ -92,4 +94,5 @@ def describe_unsaved(variable: str, reason: str, position: Position, levels: lis
     why = re.sub(r"^((\w+[.\[].*?|part of \w+|library state \S+): )+", "", reason)
     if owner:
         why = f"{owner}: {why}"
-    return f"{name} could not be saved ({why}){_use_of_local(reason, levels) or use_of(name, levels)}"
+    return message("value-unsaved", name=name, why=why,
+                   use=_use_of_local(reason, levels) or use_of(name, levels))

@@ -16,9 +16,9 @@ import traceback
 from collections.abc import Callable
 
 from reitos.autosave.schedule import Schedule
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.save_queue import SaveQueue
+from reitos.wording.messages import message
 
 DURABLE_S = 900
 EXPLAIN_AFTER_S = 5  # most obstacles, such as a forward pass, are gone by then
@@ -67,7 +67,7 @@ class Pause:
         if not self.is_pending:
             return
         if is_resumable and not self._queue.flush(DURABLE_S):
-            self.refuse("the server has not confirmed its savepoint")
+            self.refuse(message("savepoint-unconfirmed"))
         elif self._queue.complaint:
             self.refuse(f"saving failed ({self._queue.complaint})")
         elif is_resumable:

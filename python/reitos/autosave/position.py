@@ -20,6 +20,7 @@ from reitos.state.frames.syntax import BEFORE, Body, Point, number_of
 from reitos.state.objects import spare_locals
 from reitos.state.process import ambient, modules
 from reitos.state.saving.effects import Walk
+from reitos.wording.messages import message
 
 
 class SavedTopLevel(TypedDict, total=False):
@@ -114,7 +115,7 @@ def _require_not_excluded(level: Level) -> None:
         sources = [level.map.body.root]
     for node in (node for source in sources for node in ast.walk(source)):
         if isinstance(node, ast.Name) and node.id in ambient.excluded:
-            raise NotResumable(f"{node.id} is excluded from saving")
+            raise NotResumable(message("variable-excluded", name=node.id))
 
 
 def _keep_shared(position: Position, levels: list[Level], namespace: dict[str, object]) -> None:
@@ -220,7 +221,7 @@ class Resumption:
         """Called for the cell, and then for the body of each magic."""
         saved, entry = self._top_levels.pop(0), reentry.Entry()
         if shape_of(body) != saved["shape"]:
-            raise NotResumable("its code is no longer compiled in the same way")
+            raise NotResumable(message("compiled-differently"))
         _enter_modes(saved["stack"])
         if self.is_finished():
             for function in self.position["functions"]:

@@ -15,6 +15,7 @@ from reitos.state.frames import frame_reader
 from reitos.state.frames.syntax import NEXT_ITEM
 from reitos.state.objects import attributes, built_in
 from reitos.state.process import secret_values
+from reitos.wording.messages import message
 
 COUNTERS_MAX, NAME_MAX, LINE_MAX = 3, 30, 120
 LIBRARY_COUNTERS = re.compile("epoch|step|batch|iteration")
@@ -22,7 +23,6 @@ UNIT = r"(?:\w+_)?(epoch|step|batch|iteration|iter|episode|fold|trial)"
 UNITS = re.compile(UNIT + "(?:_(?:i|id|idx|index|num|no))?")
 TOTALS = re.compile(UNIT + "e?s", re.IGNORECASE)
 INDICES = re.compile("i|j|b|n|it|idx|index")
-AT = "at "  # starts each result of describe_place(), and no other description of a savepoint's place
 ESCAPES = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(\x07|\x1b\\))")
 OUTPUTS_SEARCHED = 20
 
@@ -173,8 +173,8 @@ def describe_place(levels: list[Level]) -> str | None:
         else:
             words.append(f"{name[:NAME_MAX]} = {value}")
     if len(counters) == 1 and counters[0].is_innermost and levels[-1].point[0] == NEXT_ITEM:
-        return f"{AT}the end of {words[0]}"
-    return AT + ", ".join(words)
+        return message("place-at", position=f"the end of {words[0]}")
+    return message("place-at", position=", ".join(words))
 
 
 def _masked(text: str, namespace: dict[str, Any]) -> str:

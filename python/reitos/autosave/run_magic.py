@@ -23,6 +23,7 @@ from reitos.autosave import NotResumable
 from reitos.autosave.call_stack import Level
 from reitos.patches.patching import Patch
 from reitos.state.frames import definitions, frame_reader
+from reitos.wording.messages import message
 
 MAGICS_MODULE = "IPython.core.magics.execution"
 
@@ -117,7 +118,7 @@ class RunMagic:
             return
         path, saved = os.path.realpath(os.path.expanduser(name)), self._next_script()
         if saved and saved["path"] != path:
-            raise NotResumable(f"%run now names {path} instead of {saved['path']}")
+            raise NotResumable(message("run-names-other-script", path=path, saved=saved["path"]))
         try:
             data = _read(path)
             with warnings.catch_warnings():

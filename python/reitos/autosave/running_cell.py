@@ -63,7 +63,6 @@ from reitos.autosave.schedule import Schedule
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import RUNNING_CELL, missing_of
@@ -79,10 +78,11 @@ from reitos.state.restoring import placement
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message, reason_of
 
 VARIABLE = RUNNING_CELL  # exists only during a save, so that it shares objects with the others
-BEFORE_LINE = "before line"  # where a savepoint between two statements is
-PENDING_GRAPH = "an autograd graph was waiting for backward()"
+PENDING_GRAPH = message("backward-pending")
 LIBRARY_PATIENCE_S = 0.25  # see Boundaries.watch()
 EARLY_PATIENCE_S = 0.1  # the same, while another cell waits for the GPU
 OVERDUE_INTERVALS = 2  # without a savepoint to continue from, after which a notice gives the obstacle
@@ -273,11 +273,11 @@ class RunningCell:
         try:
             action()
         except NotResumable as error:
-            self._decline(str(error))
+            self._decline(reason_of(error))
         except Exception as error:
             self._boundaries.stop()
             self.notices.log_error(f"autosave failed in cell [{self.count}]")
-            self._decline(f"its position could not be read ({text_of(error)})")
+            self._decline(message("position-unreadable", why=text_of(error)))
         finally:
             self._is_busy = False
 
@@ -298,7 +298,7 @@ class RunningCell:
         if outermost := self._obstacles.outermost:
             return outermost.text
         obstacle = self.execution.obstacle
-        if obstacle is not None and call_stack.NOT_AT_BOUNDARY in obstacle:
+        if obstacle is not None and code_of(obstacle) in call_stack.NOT_AT_BOUNDARY_CODES:
             return None  # the cell is merely busy outside any loop
         return obstacle
 
@@ -429,8 +429,8 @@ class RunningCell:
             self.execution.counters = progress.describe_counters(levels)
             frames = position.capture(levels, self.namespace)
         except NotResumable as error:
-            self._obstacles.by_site[site] = str(error)
-            self._decline_at(str(error), levels)
+            self._obstacles.by_site[site] = reason_of(error)
+            self._decline_at(reason_of(error), levels)
             self._save_snapshot(where)
             self._leave_boundary(frame)
             return
@@ -556,7 +556,7 @@ class RunningCell:
         def save() -> None:
             assert self.code.root is not None
             if names := self._graphs.find_at_top_level(self.code.root, statement, self.namespace):
-                raise NotResumable(f"{names[0]} has an autograd graph that is waiting for backward()")
+                raise NotResumable(message("variable-has-graph", name=names[0]))
             frames = position.before_statement(self.code.root, statement, self.namespace)
             if compares_all:
                 self._saver.state.note_code(None)
@@ -565,7 +565,7 @@ class RunningCell:
             def find_obstacle(found: Findings) -> str | None:
                 return Needs(frames, self.namespace, found, [], ahead).find_obstacle(self._missing())
 
-            self._save(frames, f"{BEFORE_LINE} {statement.lineno}", find_obstacle)
+            self._save(frames, message("place-before-line", line=statement.lineno), find_obstacle)
 
         previous_savepoint = self.execution.last_name
         had_saved = self.execution.has_saved
@@ -620,7 +620,7 @@ class RunningCell:
                 if frames is not None:
                     self.namespace[VARIABLE] = self._capture_progress(frames, where)
                 self._choose_variables_to_compare()
-                loop_goes_on = not self.schedule.pausing and not where.startswith(BEFORE_LINE)
+                loop_goes_on = not self.schedule.pausing and code_of(where) != "place-before-line"
                 with libraries_held(), run_magic.as_outside_scripts(), findings.collecting() as found:
                     self._rewrites.save(functools.partial(self._saver.save, record), loop_goes_on)
             except BaseException as error:  # a reducer of the notebook may raise anything
@@ -637,7 +637,7 @@ class RunningCell:
         """Returns what continuation.py needs besides the variables. The keys are part of the stored format."""
         return {
             "frames": frames,
-            "where": where,
+            "where": str(where),
             "clocks": moments.now(),
             "includes": list(self._saver.coalescer.cells),
             "configuration": self.configuration.capture(),
@@ -654,7 +654,7 @@ class RunningCell:
 
     def _report_failed_save(self, record: AutosaveRecord, error: BaseException) -> None:
         """Turns the error that is being handled into an obstacle. A repeated error is logged only once."""
-        obstacle = f"its state could not be saved ({text_of(error)})"
+        obstacle = message("state-unsaved", why=text_of(error))
         if obstacle != self.execution.obstacle:
             self.notices.log_error(f"cannot autosave cell [{self.count}]")
         self._decline(obstacle)

@@ -24,6 +24,7 @@ from reitos.state.daemon.link import Link, Refusal
 from reitos.state.objects import open_files
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.saver import Saver
+from reitos.wording.messages import coded, from_record, message
 
 ANCESTORS_MAX = 10_000
 
@@ -35,7 +36,28 @@ def quote_command(command: str) -> str:
 
 def describe_failure(why: str) -> str:
     """Why there is no savepoint, if saves were failing."""
-    return f"The state could not be saved: {why}."
+    return message("saves-were-failing", why=why)
+
+
+def read_place(details: dict[str, Any]) -> str:
+    """Returns where a savepoint was taken. `details` is the field `autosave` of its version."""
+    if "where_message" in details:
+        return from_record(details["where_message"])
+    # Earlier releases stored only these words. Do not update them when a message changes.
+    where: str = details["where"]
+    if where.startswith("before line "):
+        return coded("place-before-line", where, line=where.removeprefix("before line "))
+    if where.startswith("at "):
+        return coded("place-at", where, position=where.removeprefix("at "))
+    return where
+
+
+def read_obstacle(details: dict[str, Any]) -> str | None:
+    """Returns why a savepoint cannot be continued, if so. That of an earlier release has no code."""
+    if "obstacle_message" in details:
+        return from_record(details["obstacle_message"])
+    obstacle: str | None = details["obstacle"]
+    return obstacle
 
 
 @dataclass
@@ -64,7 +86,7 @@ class Autosave:
     def read(cls, ask: Ask, version: int) -> Autosave:
         shown = ask("show", version=version)[0]
         if "autosave" not in shown:
-            raise Refusal(f"version {version} is not an automatic savepoint")
+            raise Refusal(message("not-a-savepoint", version=version))
         started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00"))
         saved = (started + datetime.timedelta(seconds=shown["seconds"])).astimezone()
         same_day = saved.date() == datetime.date.today()
@@ -78,11 +100,11 @@ class Autosave:
             point = None
         earlier = [names[other] for other in savepoint_names(key)[:2] if names.get(other, version) < version]
         return cls(version, shown["parent"], shown["cell"]["source"], shown["execution_count"],
-                   shown["autosave"]["where"], shown["autosave"]["obstacle"],
+                   read_place(shown["autosave"]), read_obstacle(shown["autosave"]),
                    saved.strftime("%H:%M" if same_day else "%Y-%m-%d %H:%M"), name or key,
                    max(earlier, default=None), shown.get("cell_id", ""),
                    shown["autosave"].get("gpu_job", False),
-                   inexact=shown["autosave"]["obstacle"] if shown["autosave"].get("inexact") else None,
+                   inexact=read_obstacle(shown["autosave"]) if shown["autosave"].get("inexact") else None,
                    is_earlier=not name, point=point, undo_log=shown["autosave"].get("undo_log", ""))
 
     def accepting_inexact(self) -> Autosave:
@@ -103,10 +125,10 @@ class Autosave:
         return f"its savepoint from {self.time}, {self.where}"
 
     def previous_hint(self) -> str:
-        """To append to the reason why it cannot be loaded."""
+        """Returns the advice for when it cannot be loaded, or an empty string."""
         if self.previous is None:
             return ""
-        return f". To try the previous savepoint, run `%reitos continue {self.previous}`"
+        return message("try-previous-savepoint", version=self.previous)
 
     def quoted_command(self) -> str:
         return quote_command(self.command)
@@ -114,16 +136,16 @@ class Autosave:
     def offer(self) -> str:
         command = self.quoted_command()
         if self.needs_number:
-            return f"Run {command} to return to the earlier run [{self.count}]"
+            return message("offer-earlier-run", command=command, count=self.count)
         if self.obstacle and self.inexact:
             command = self.accepting_inexact().quoted_command()
-            return f"Run {command} to accept {self.describe()}, although {self.inexact}"
+            return message("offer-inexact", command=command, savepoint=self.describe(), why=self.inexact)
         if self.later:
-            return (f"Run {command} to resume it at {self.describe()}. Add `{INEXACT}` for the one from "
-                    f"{self.later.time}, where {self.later.inexact}")
+            return message("offer-exact-or-later", command=command, savepoint=self.describe(), option=INEXACT,
+                           time=self.later.time, why=self.later.inexact)
         if self.obstacle:
-            return f"Run {command} to restore the variables of {self.describe()}"
-        return f"Run {command} to resume it at {self.describe()}"
+            return message("offer-variables", command=command, savepoint=self.describe())
+        return message("offer-continue", command=command, savepoint=self.describe())
 
 
 def _name_as_last(names: dict[str, int], key: str, version: int) -> str:
@@ -140,7 +162,7 @@ def current_names(ask: Ask) -> dict[str, int]:
 def find_named(ask: Ask, name: str) -> Autosave:
     version = current_names(ask).get(name)
     if version is None:
-        raise Refusal("it has expired")
+        raise Refusal(message("savepoint-expired"))
     return Autosave.read(ask, version)
 
 
@@ -164,8 +186,7 @@ def find_all(ask: Ask, finished: set[str]) -> list[Autosave]:
                 break
             except Refusal as error:
                 if not found and not error.is_absence:
-                    raise Refusal(f"savepoint {version} cannot be read ({error}). To use an earlier one from "
-                                  "`%reitos log`, run `%reitos continue VERSION`.") from error
+                    raise Refusal(message("savepoint-unreadable", version=version, why=error)) from error
     return found
 
 
@@ -399,8 +420,7 @@ class Savepoints:
             owner = f"the earlier run [{found.count}]"
         else:
             return found
-        raise Refusal(f"the last savepoint, from {found.time}, belongs to {owner}. "
-                      f"To return to it, run `%reitos continue {found.version}`")
+        raise Refusal(message("savepoint-of-earlier-run", time=found.time, owner=owner, version=found.version))
 
     def status(self) -> list[str]:
         """For `%reitos status`, which may itself be the running cell."""

@@ -14,13 +14,14 @@ import types
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from reitos.autosave import NotResumable, batch, before_pause, command, continuation, file_guard
+from reitos.autosave import NotResumable, before_pause, command, continuation, file_guard
 from reitos.autosave.checks import newer_work
 from reitos.autosave.command import Command
 from reitos.autosave.constants import Constants
 from reitos.autosave.continued_output import AUTOMATIC, ContinuedOutput
 from reitos.autosave.corrections import edited_cell
 from reitos.autosave.corrections.corrections import Corrections, Policy
+from reitos.autosave.corrections.frames import PlaceGone
 from reitos.autosave.corrections.suspended import LoadAgain
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
@@ -35,7 +36,6 @@ from reitos.state.common import continue_options
 from reitos.state.common.event_loop import runs_on
 from reitos.state.common.held_interrupts import interruptible
 from reitos.state.common.host import CellInfo, CompilationHooks, Host, RunCommand
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
@@ -49,6 +49,8 @@ from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording import losses, messages
+from reitos.wording.messages import message, render
 
 POLLS_PER_INTERVAL = 20
 BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
@@ -225,11 +227,11 @@ class Autosaver:
             if self.failure is None:
                 _active.transform(tree)
         except NotResumable as error:
-            self.failure = f"cannot continue the cell because {error}"
+            self.failure = message("cannot-continue", why=error)
         except Exception as error:  # IPython would not end the cell
             self._notices.log_error("cannot prepare a cell")
             if _active.resumption is not None:
-                self.failure = f"cannot continue the cell: {text_of(error)}"
+                self.failure = message("continuing-failed", why=text_of(error))
         if self.failure is not None:  # it must not run from its start unasked
             tree.body = [ast.Expr(self._constants.call(self, "fail"))]
             ast.fix_missing_locations(tree)
@@ -245,7 +247,9 @@ class Autosaver:
         return code
 
     def fail(self) -> NoReturn:
-        raise UsageError(self.failure)
+        assert self.failure is not None
+        is_batch = BATCH in self._request_part("metadata")
+        raise UsageError(render(self.failure, messages.BATCH if is_batch else messages.CELL))
 
     def on_cell_end(self, result: Any) -> None:
         """Ends the running cell, unless IPython's `result` is that of a cell that it has run."""
@@ -387,43 +391,42 @@ class Autosaver:
             self._report_no_savepoint()
             return
         if found.obstacle is None:
-            raise UsageError(f"to continue cell [{found.count}], run a cell that contains only:\n"
-                             + found.command)
+            raise UsageError(message("continue-needs-own-cell", count=found.count, command=found.command))
         if found.inexact:
-            raise UsageError(f"cannot continue the cell because {found.inexact}. {continuation.ACCEPT}.")
+            why = message("savepoint-inexact", why=found.inexact)
+            raise UsageError(losses.join([message("cannot-continue", why=why), "."], ""))
         if found.is_opened:  # its variables are there already
-            raise UsageError(f"cannot continue the cell because {found.obstacle}.")
+            raise UsageError(losses.join([message("cannot-continue", why=found.obstacle), "."], ""))
         try:
             notes, has_locals = continuation.restore_snapshot(self._checkout, found, request)
         except NotResumable as error:
-            raise UsageError(f"cannot restore the cell's variables because {error}") from None
+            raise UsageError(message("snapshot-not-restored", why=error)) from None
         self.savepoints.on_snapshot_restored(found, has_locals)
         if has_locals:
-            notes.append(f"For its local variables, run `%reitos open {found.version}`.")
-        print(f"Restored the variables of cell [{found.count}] from {found.describe()}.", *notes, sep="\n")
+            notes.append(message("snapshot-has-locals", version=found.version))
+        print(message("snapshot-restored", count=found.count, savepoint=found.describe()), *notes, sep="\n")
         start_over = f"; to start over, first run `%reitos checkout {found.parent}`" if found.parent else ""
         # An error, so that queued cells do not go on with an unfinished result.
-        raise UsageError(f"the cell cannot continue by itself because {found.obstacle}. Running it again "
-                         f"repeats its work on top of these values{start_over}.")
+        raise UsageError(message("snapshot-cannot-continue", why=found.obstacle, advice=start_over))
 
     def _report_no_savepoint(self) -> None:
         """An error stops the queued cells, which may need the work of a cell that was lost."""
-        rule = f"A cell takes its first after {self.interval:g} s, between two iterations of a loop."
+        rule: str = message("first-savepoint-not-due", seconds=self.interval)
         if not self.interval or self._saver.off:
-            rule = "Automatic savepoints are off."
+            rule = message("no-automatic-savepoints")
         elif self._queue.complaint:
             rule = describe_failure(self._queue.complaint)
         text = message("nothing-to-continue", why=self.savepoints.why_none or rule)
         is_automatic = AUTOMATIC in self._request_part("metadata")
         if self.savepoints.has_just_finished:
-            print("Nothing to continue: the previous cell has finished.")
+            print(message("previous-cell-finished"))
         elif continue_options.IF_SAVED in continue_options.chosen() and not is_automatic:
             print(text)
         else:
-            raise UsageError(f"{text} If a cell was interrupted, run it again.")
+            raise UsageError(losses.join([text, message("run-interrupted-cell")], " "))
 
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
-        self.failure = "interrupted while loading the savepoint"  # unless it gets to the end
+        self.failure = message("loading-interrupted")  # unless it gets to the end
         self._recovery.withdraw_notice()
         self._output = ContinuedOutput(self._host, self._notices, self._transcript,
                                        self._request_part("metadata"))
@@ -444,23 +447,22 @@ class Autosaver:
                 spared_work.record(cell, work, is_script=self._host.is_script)
             self.failure = None
         except file_guard.FilesDiffer as error:
-            self.failure = f"cannot continue the cell because {error}"
-            if BATCH in self._request_part("metadata"):
-                self.failure += ". To start over, leave out --resume"
-                self.failure = batch.in_words_of_commands(self.failure)
-            elif not self._host.is_script:  # a script names its run file instead
-                self.failure += ". To start over, run the cell again"
+            refusal = message("cannot-continue", why=error)
+            self.failure = losses.join([refusal, message("start-cell-over")], ". ")
         except NotResumable as error:
-            hint = autosave.previous_hint()
-            if corrections.has_refused and policy is Policy.ALL:
-                hint = f". To continue with the saved code, run `%reitos continue {command.AS_SAVED}`{hint}"
-            self.failure = f"cannot continue the cell because {error}{hint}"
             is_edited = cell.source != autosave.source or corrections.earlier_cells
-            if is_edited and BATCH in self._request_part("metadata"):
-                self.failure = batch.describe_refusal(error)
+            if is_edited and BATCH in self._request_part("metadata"):  # src/cli/runner/nbrun.c acts on the code
+                code = "edit-restarts-cell" if isinstance(error, PlaceGone) else "edit-refused"
+                self.failure = message(code, why=error)
+                return
+            sentences = [message("cannot-continue", why=error)]
+            if corrections.has_refused and policy is Policy.ALL:
+                sentences.append(message("try-saved-code"))
+            self.failure = losses.join([*sentences, autosave.previous_hint()], ". ")
         except Exception as error:
             self._notices.log_error("cannot load an autosave")
-            self.failure = f"cannot load the savepoint: {text_of(error)}{autosave.previous_hint()}"
+            refusal = message("savepoint-not-loaded", why=text_of(error))
+            self.failure = losses.join([refusal, autosave.previous_hint()], ". ")
 
 
 def same_request(code: str, source: str) -> bool:

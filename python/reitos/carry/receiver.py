@@ -26,9 +26,9 @@ from reitos.carry.origin import birth_ns
 from reitos.carry.repeats import Repeats
 from reitos.carry.variables import StoredContents
 from reitos.demand.mounts import is_below
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
 from reitos.state.process import moved_folder
+from reitos.wording.messages import message
 
 VANISHED = "no longer on this disk"
 
@@ -206,7 +206,7 @@ class Receiver:
         if arrival.placed:
             tell(message("files-restored", files=_list(arrival.placed)), False)
         if arrival.kept:
-            tell(f"What was written after the savepoint is kept in {_list(arrival.kept)}.", False)
+            tell(message("carried-writes-kept", paths=_list(arrival.kept)), False)
         if arrival.conflicts:
             tell(message("files-not-replaced", files=_list(arrival.conflicts), folder=arrival.copies), True)
         return arrival.failures

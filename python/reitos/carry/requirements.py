@@ -9,10 +9,10 @@ import re
 import shlex
 import sys
 
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
 from reitos.state.process import packages
 from reitos.state.process.packages import Distribution
+from reitos.wording.messages import message
 
 Requirements = dict[str, tuple[str, bool]]  # see Manifest.packages
 REQUIREMENT = re.compile(r"[a-z0-9]\w*==[\w.!+]+", re.ASCII)

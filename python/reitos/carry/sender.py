@@ -27,9 +27,9 @@ from reitos.carry.requirements import Requirements
 from reitos.carry.selection import NOT_SEARCHED, Choice
 from reitos.carry.size_limit import SizeLimit
 from reitos.carry.variables import Variables
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.objects import open_files
+from reitos.wording.messages import message
 
 LEFT_MAX = 100  # paths that a manifest names
 TURNED_OFF = "REITOS_MIRROR_FILES was off"

@@ -25,15 +25,13 @@ from reitos.carry.variables import read_manifest
 from reitos.state.common import mark
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import text_of
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.process import moved_folder
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.cell_tracker import CellTracker
-
-MIRROR_FULL = "does not fit"  # in its problem; see describe_problem() in src/saving/mirror/mirror.c
+from reitos.wording.messages import message
 
 
 class Carrier:
@@ -135,7 +133,7 @@ class Carrier:
             sender.send_no_files(TURNED_OFF, packages)
             return
         sender.inputs = self.describe_inputs()
-        if MIRROR_FULL in (self._recovery.mirror.problem or ""):
+        if self._recovery.mirror.is_full:
             sender.limit.shrink(sender.carried_bytes())
 
         folders = {self.origin.folder, os.getcwd()}

@@ -14,9 +14,9 @@ from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import CannotMove, Suspension
 from reitos.patches.patching import Patch
 from reitos.resources import gate
-from reitos.state.common import messages
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
+from reitos.wording import messages
+from reitos.wording.messages import message
 
 SUSPEND = Patch("kernel.control_handlers", "In a GPU job, receives the notice that the job is ending.")
 

@@ -26,11 +26,11 @@ from reitos.daemon_client import DaemonUnavailable, request
 from reitos.demand import file_search
 from reitos.demand.file_transfer import FileTransfer
 from reitos.demand.mounts import Mounts, is_below
-from reitos.state.common import messages
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import abridged
 from reitos.state.saving.effects import Watch
+from reitos.wording import messages
+from reitos.wording.messages import message
 
 BYTES_MAX = 1 << 30
 FILES_MAX = 10_000

@@ -26,15 +26,15 @@ from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.side_effects import SideEffects
 from reitos.demand.suspension import CannotMove, Suspension
 from reitos.patches.patching import Patch
-from reitos.state.common import messages
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.frames.syntax import walk_scope
 from reitos.state.pytorch import displaced
 from reitos.state.restoring import placement
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
+from reitos.wording import messages
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.demand.displaced_use import DisplacedUse

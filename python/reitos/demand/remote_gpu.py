@@ -16,8 +16,8 @@ from reitos.demand.profile import Profile
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.resources import gate
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
+from reitos.wording.messages import message
 
 DRIVER = "libcuda.so"
 UNDETECTED = {"jax": "JAX", "tensorflow": "TensorFlow", "cupy": "CuPy", "numba.cuda": "Numba"}

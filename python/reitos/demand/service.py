@@ -15,13 +15,13 @@ from reitos.demand.remote_gpu import RemoteGpu
 from reitos.demand.repeated_output import RepeatedOutput
 from reitos.demand.suspension import Suspension
 from reitos.patches.patching import Patch
-from reitos.state.common import messages
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
 from reitos.state.idling.idle import Idle
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.effects import Watch
+from reitos.wording import messages
 
 FILES = Patch("IPython's pre_run_cell and post_run_cell",
               "With GPU jobs on demand, notes the local files that must move with the kernel.")

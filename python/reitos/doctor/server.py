@@ -23,7 +23,11 @@ NO_DAEMON = "REITOS is not saving this kernel's state: "  # from src/cli/command
 
 def find_obstacle(output: dict[str, Any]) -> str | None:
     """If this output of a cell says that nothing can be saved, returns the cause without the advice."""
-    if output.get("metadata", {}).get("reitos", {}).get("code") == "cannot-save":
+    notice = output.get("metadata", {}).get("reitos", {})
+    if notice.get("code") == "cannot-save":
+        if why := notice.get("fields", {}).get("why"):
+            return str(why["text"] if isinstance(why, dict) else why)
+        # The server is of a release that sends no fields.
         return str(output["data"]["text/plain"]).partition(": ")[2].rpartition(". ")[0]
     text: str = output.get("text", "")
     if text.startswith(NO_DAEMON):

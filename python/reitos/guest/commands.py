@@ -9,7 +9,7 @@ from reitos.guest.offer import Offer
 from reitos.ipython_api import UsageError
 from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.magics import Commands
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 
 def _needs_server(command: str) -> Callable[..., NoReturn]:
@@ -46,7 +46,7 @@ class GuestCommands(Commands):
     def do_resume(self, version: str | None = None) -> None:
         chosen = self._offer.choose_version(version)
         if chosen is None:
-            print("Nothing to resume: no saved state is waiting for an answer.")
+            print(message("nothing-to-resume"))
         elif not self._offer.resume_in_cell(chosen):
             own = self._offer.set_aside()
             self._check_out(str(chosen), resumes=True)

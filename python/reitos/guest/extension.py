@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from reitos import programs
 from reitos.ipython_api import UsageError
 from reitos.patches.patching import Patch
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.guest.protection import Protection
@@ -43,18 +44,17 @@ def load(shell: Any) -> None:
     """Raises UsageError if the kernel stays unprotected."""
     global _protection
     if not hasattr(getattr(shell, "kernel", None), "shell_handlers"):
-        raise UsageError("reitos protects Jupyter kernels, and this is none. For a script, use "
-                         "`reitos run SCRIPT.py --resume`.")
+        raise UsageError(message("extension-needs-kernel"))
     if _protection is None and _is_own_kernel(shell):
-        print("This kernel was started by REITOS, so it needs no extension; see `%reitos status`.")
+        print(message("extension-not-needed"))
         _unlist_after_cell(shell)
         return
     if threading.current_thread() is not threading.main_thread():
-        raise UsageError("run `%load_ext reitos` in a cell, not in a subshell or thread")
+        raise UsageError(message("extension-needs-cell"))
     try:
         programs.provide_extension()
     except ImportError as error:
-        raise UsageError(f"REITOS cannot save the state of {sys.executable}: {error}") from None
+        raise UsageError(message("extension-python-unsupported", python=sys.executable, why=error)) from None
     if _protection is None:
         from reitos.guest.protection import Protection
         _protection = Protection(shell)

@@ -7,8 +7,8 @@ import urllib.parse
 from typing import Any, NamedTuple
 
 from reitos.ipython_api import UsageError
-from reitos.state.common.messages import message
 from reitos.state.common.restored import EDITOR_VARIABLE
+from reitos.wording.messages import message
 
 VARIABLE = "REITOS_NOTEBOOK"
 NAMED = "/reitos-notebooks/"  # no such folder exists, so a name means the same on every machine
@@ -23,7 +23,7 @@ class Notebook(NamedTuple):
 def _named(name: str) -> Notebook:
     quoted = urllib.parse.quote(os.fsencode(name), safe="")
     if len(quoted) > NAME_BYTES_MAX or not quoted.strip("."):
-        raise UsageError(f"{VARIABLE} is too long, or only dots; choose a name such as lora-run")
+        raise UsageError(message("extension-bad-name", variable=VARIABLE))
     return Notebook(name, NAMED + quoted)
 
 

@@ -23,7 +23,6 @@ from reitos.ipython_api import UsageError
 from reitos.kernel.first_request import ACTS_ON_STATE, FirstRequest
 from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.state.common.held_interrupts import shielded
-from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import counted, describe_time, plural
 from reitos.state.common.visibility import is_hidden
@@ -31,6 +30,7 @@ from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import shell_state
 from reitos.state.restoring.recovery import DECLINED_TAG
+from reitos.wording.messages import coded, message
 
 TAG = "unanswered-"
 LISTED_MAX = 8
@@ -302,11 +302,11 @@ class Offer(FirstRequest):
         if version is not None:
             found = [saved for saved in found if str(saved.version) == version]
             if not found:
-                raise UsageError(f"version {version} is not offered; run `%reitos checkout {version}`")
+                raise UsageError(message("version-not-offered", version=version))
         if len(found) > 1:
             raise self._refuse_choice([self._line(saved, True) for saved in found[:LISTED_MAX]])
         if self.is_open and not found:
-            raise UsageError(f"only a savepoint is saved. {self.describe()}")
+            raise UsageError(message("only-savepoint-offered", offer=self.describe()))
         return found[0].version if found else None
 
     def resume_in_cell(self, version: int) -> bool:
@@ -323,7 +323,7 @@ class Offer(FirstRequest):
             shell.execution_count += ahead
         self._notices.show_pending()
         if not self._recovery.has_resumed():  # the queued cells must not go on without it
-            raise UsageError("the saved state was not loaded, and is still kept")
+            raise UsageError(message("offered-state-not-loaded"))
         self._close()
         return True
 
@@ -337,7 +337,7 @@ class Offer(FirstRequest):
         try:
             return keeper.secure_variables(DURABLE_S)
         except RuntimeError as error:
-            raise UsageError(f"the current variables would be lost, because {error}") from None
+            raise UsageError(message("current-variables-unsaved", why=error)) from None
 
     def close_at(self, version: int) -> list[str]:
         """After a checkout. Returns lines that offer the savepoints of cells that started from there."""

@@ -24,11 +24,11 @@ from reitos.kernel.guest_keeper import GuestKeeper
 from reitos.launch.package import expose_shell
 from reitos.patches.patching import Patch
 from reitos.script import child_programs
-from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
 from reitos.state.process import ambient, secret_values
+from reitos.wording.messages import message
 
 MIRROR_S = 120
 UNLOADED = "the extension is unloaded; run `%load_ext reitos`"
@@ -179,12 +179,11 @@ class Protection:
         self.stop()
         is_new, notebook = not keeper.has_sent, identity.find(self._shell)
         if notebook != self._notebook and not is_new:
-            raise UsageError(f"this kernel has saved as {self._notebook.title}; to save as {notebook.title}, "
-                             "restart it")
+            raise UsageError(message("extension-name-changed", old=self._notebook.title, new=notebook.title))
         store = Store(notebook, "" if is_new else keeper.kernel)
         if store.data != self._store.data:
             store.close()
-            raise UsageError(f"this kernel saves in {self._store.data}; to use {store.data}, restart it")
+            raise UsageError(message("extension-folder-changed", old=self._store.data, new=store.data))
         self._store = store
         self._notebook = notebook
         try:

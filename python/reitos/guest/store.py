@@ -19,7 +19,7 @@ from typing import Any
 from reitos import programs
 from reitos.guest.identity import Notebook
 from reitos.ipython_api import UsageError
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 COMMAND_S = 60
 EXIT_S = 150  # the mirror gets two minutes

@@ -17,20 +17,22 @@ from typing import Any
 
 from reitos.autosave.continued_output import AUTOMATIC
 from reitos.autosave.execution import Execution
-from reitos.autosave.running_cell import BEFORE_LINE, RunningCell
+from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import INEXACT, quote_command
 from reitos.autosave.service import Autosaver
 from reitos.kernel.status_file import StatusFile
 from reitos.patches.patching import Patch
 from reitos.resources import resource_requests
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of
 from reitos.state.daemon.link import Link
 from reitos.state.objects import temporary_folders
 from reitos.state.saving.saver import Saver
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message, message_in, to_record
 
 MARK = "reitos_unfinished"  # as in src/kernels/shim/kernel_continue.c
+REFUSAL = "reitos_refusal"  # as in src/cli/runner/nbrun.c
 QUEUED_REQUEST, QUEUED_REPLY = "reitos_queued_request", "reitos_queued_reply"
 POLL_S = 0.25
 
@@ -46,7 +48,7 @@ def _can_continue(execution: Execution) -> bool:
         return False
     if execution.has_saved:
         return True
-    return bool(execution.continued_from) and not execution.where.startswith(BEFORE_LINE)
+    return bool(execution.continued_from) and code_of(execution.where) != "place-before-line"
 
 
 def _has_failed_in_magic(cell: RunningCell) -> bool:
@@ -77,6 +79,12 @@ def _hint(execution: Execution, cause: str) -> str:
     return message(code, command=quote_command(command), savepoint=savepoint)
 
 
+def _describe_refusal(result: Any) -> dict[str, Any] | None:
+    """Returns the record of the message with which a cell has failed, or None if its error is not one."""
+    refusal = message_in(result.error_in_exec) if result else None
+    return to_record(refusal) if refusal else None
+
+
 class CellOutcome:
     """For the kernel's loop, except on_queued_request()."""
 
@@ -96,6 +104,8 @@ class CellOutcome:
         def with_mark(request: dict[str, Any], metadata: dict[str, Any], reply: Any) -> dict[str, Any]:
             if self._marked and self._marked[0] == request["header"].get("msg_id"):
                 metadata[MARK], self._marked = self._marked[1], None
+            if reply.get("ename") == "UsageError":
+                metadata[REFUSAL] = _describe_refusal(kernel.shell.last_execution_result)
             return dict(finish_metadata(request, metadata, reply))
 
         OUTCOME.replace(kernel, "finish_metadata", with_mark)

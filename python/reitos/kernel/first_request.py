@@ -12,7 +12,6 @@ from reitos.autosave.command import is_command
 from reitos.autosave.savepoints import Savepoints
 from reitos.kernel.status_file import StatusFile
 from reitos.state.common.held_interrupts import shielded
-from reitos.state.common.messages import coded, message
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import EDITOR_VARIABLE
 from reitos.state.common.visibility import cell_id_of, is_hidden
@@ -21,6 +20,7 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.restoring.notebook_cells import NotebookCells, is_first
 from reitos.state.restoring.recovery import Recovery
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording.messages import coded, message
 
 # The extension's buttons send these as hidden requests.
 ACTS_ON_STATE = re.compile(
@@ -91,7 +91,7 @@ class FirstRequest:
             line = self.describe_changes(code)
         except Exception:  # noqa: BLE001 - as above
             self._notices.log_error("cannot look for changed files and cells")
-            line = "Files and cells were not checked for changes; run `%reitos stale`."
+            line = message("stale-check-failed")
         if line:
             self._recovery.add_warning(line)
 
@@ -125,7 +125,7 @@ class FirstRequest:
         if savepoint:
             text += (f"\nCell [{savepoint.count}] had not finished: run `%reitos continue {savepoint.version}` "
                      "to return to its savepoint.")
-        self._notices.tell(coded("started-clean", text))
+        self._notices.tell(coded("started-clean", text, why=reason))
 
     @contextlib.contextmanager
     def _apart_from(self, request: dict[str, Any]) -> Iterator[None]:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from reitos.resources import gate
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from IPython.core.interactiveshell import ExecutionResult

@@ -317,7 +317,7 @@ class Keeper:
         elif op == "failed" and seq in self.queue.waiting:
             self.queue.drop(seq, message.get("reason", ""), codes.of_message(message, "reason"))
         elif op == "mirror":
-            self.recovery.mirror.on_problem(message.get("problem"))
+            self.recovery.mirror.on_status(message)
         elif op == "mirror_overdue":
             self.saver.health.mirror_lag.on_overdue(message)
         elif op == "mirror_caught_up":

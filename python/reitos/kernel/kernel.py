@@ -12,13 +12,10 @@ import contextlib
 import os
 import time
 
-from reitos.resources import gate, private_pools
-from reitos.state.common import gate_interrupt
-from reitos.kernel import hidden_gpus
 from reitos import magics
 from reitos.autosave.transcript import Transcript
+from reitos.kernel import hidden_gpus, pause_request
 from reitos.kernel import kernel_hooks as hooks
-from reitos.kernel import pause_request
 from reitos.kernel.cell_events import CellEnd, CellStart, RequestEvents, SaveScheduler
 from reitos.kernel.cell_outcome import CellOutcome
 from reitos.kernel.first_request import FirstRequest
@@ -26,7 +23,8 @@ from reitos.kernel.keeper import Keeper
 from reitos.kernel.kernel_host import KernelHost
 from reitos.kernel.status_file import StatusFile
 from reitos.patches.patching import Patch
-from reitos.state.common.messages import message
+from reitos.resources import gate, private_pools
+from reitos.state.common import gate_interrupt
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import WELCOME_S
 from reitos.state.idling import idle, reclaim, restart
@@ -34,6 +32,7 @@ from reitos.state.idling.activity import Activity
 from reitos.state.idling.restore_check import RestoreCheck
 from reitos.state.process import ambient, environment, secret_values
 from reitos.state.restoring.recovery import RESTORE_S
+from reitos.wording.messages import message
 
 keeper = None
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.service import Autosaver
-from reitos.state.common.messages import message
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.saver import Saver
+from reitos.wording.messages import message
 
 REQUEST, REPLY = "reitos_pause_request", "reitos_pause_reply"
 POLL_S = 0.5
@@ -33,13 +33,13 @@ class PauseRequests:
 
     def _find_refusal(self, cell: RunningCell | None) -> str | None:
         if not self._cells.busy:
-            return "No cell is running."
+            return message("nothing-to-pause")
         if cell is not None and cell.pause.error is not None:
             return None
         if self._saver.off or not self._autosave.interval:
-            return message("cell-not-paused", why="automatic savepoints are off")
+            return message("cell-not-paused", why=message("savepoints-off"))
         if cell is None or not cell.is_in_loop():
-            return message("cell-not-paused", why="it is not in a Python loop that can take a savepoint")
+            return message("cell-not-paused", why=message("no-loop-to-pause"))
         return None
 
     def _poll(self, cell: RunningCell) -> None:

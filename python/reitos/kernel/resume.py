@@ -3,8 +3,8 @@
 from reitos.autosave.command import Command
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
-from reitos.state.common import losses
-from reitos.state.common.messages import coded
+from reitos.wording import losses
+from reitos.wording.messages import coded
 
 ARRIVAL_S = 10  # a save that takes longer has arrived, and is completed when the store is closed
 

@@ -22,6 +22,7 @@ from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, cu
 from reitos.state.common.notices import Notices
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Link, Refusal
+from reitos.wording.messages import message
 
 RECORD_LIFETIME_S = 90 * 86400
 SOURCE_MAX = 2000  # characters; enough to find the cell in the notebook
@@ -71,7 +72,7 @@ class Unfinished:
         offer = savepoint.offer()
         if cause and not savepoint.obstacle and not savepoint.later:  # later cells may be long ones
             command = replace(savepoint, needs_number=True).quoted_command()
-            offer = f"Run {command} to resume it at {savepoint.describe()}"
+            offer = message("offer-continue", command=command, savepoint=savepoint.describe())
         return f"Cell [{savepoint.count}] {STATES.get(cause, 'did not finish')}. {offer}."
 
     def _read(self, key: str) -> dict[str, Any]:

@@ -4,12 +4,16 @@ job.py describes `reitos run --resume -- COMMAND`, which makes such a run of eac
 """
 
 import contextlib
+import json
 import os
 from collections.abc import Callable
 
+from reitos.wording import losses, messages
+from reitos.wording.messages import render, to_record
+
 
 class Refused(Exception):
-    """The script cannot start or continue. The text says why, and what to do."""
+    """The script cannot start or continue. Its message says why, and what to do."""
 
 
 def _is_any_line(line: str) -> bool:
@@ -21,12 +25,15 @@ notices_file = ""  # replaces stderr if a cell waits for this process (in_cell.p
 
 
 def report(text: str) -> None:
-    """Writes to the process's stderr, even if the script has replaced sys.stderr."""
-    lines = "".join(f"reitos: {line}\n" for line in text.splitlines() if is_news(line))
+    """Shows a message in the words of a script, or passes it to the cell that waits for this process.
+
+    It writes to the process's stderr, even if the script has replaced sys.stderr.
+    """
+    notes = [note for note in losses.lines_of(render(text, messages.SCRIPT)) if note and is_news(note)]
     with contextlib.suppress(OSError):  # the script has closed it
-        data = lines.encode("utf-8", "backslashreplace")
-        if not notices_file:
-            os.write(2, data)
+        if notices_file:
+            with open(notices_file, "ab") as file:
+                file.write("".join(json.dumps(to_record(note)) + "\n" for note in notes).encode())
             return
-        with open(notices_file, "ab") as file:
-            file.write(data)
+        lines = "".join(f"reitos: {line}\n" for note in notes for line in note.splitlines())
+        os.write(2, lines.encode("utf-8", "backslashreplace"))

@@ -17,6 +17,8 @@ from reitos.script.ranks import launch
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.script.step import Step
+from reitos.wording import messages
+from reitos.wording.messages import message, reason_of, render
 
 if TYPE_CHECKING:
     from reitos.script.run import Run
@@ -26,7 +28,7 @@ def _provide_extension() -> None:
     try:
         programs.provide_extension()
     except ImportError as error:
-        raise Refused(f"cannot take savepoints in {sys.executable}: {error}") from error
+        raise Refused(message("python-cannot-save", python=sys.executable, why=error)) from error
 
 
 def _modules_of_python() -> set[str]:
@@ -38,7 +40,7 @@ def _modules_of_python() -> set[str]:
 def _leave_to_python(script: Script) -> NoReturn:
     """It has its own words for a script that does not compile."""
     if isinstance(script.problem, RecursionError):
-        print(f"reitos: {script.name} is nested too deeply, and runs without savepoints.", file=sys.stderr)
+        print("reitos:", message("script-nested-too-deeply", program=script.name), file=sys.stderr)
     os.execv(sys.executable, [sys.executable, *script.command_line[1:]])
 
 
@@ -104,12 +106,12 @@ def main() -> None:
             _notify_at_end(run, script, notify_command, int(notify_after), data)
     except (Refused, OSError) as error:
         if of_cell and step and is_new and step.size == 1:  # nobody has asked for savepoints
-            report(f"It runs without savepoints: {error}.")
+            report(message("command-unprotected", why=error))
             _leave_to_python(script)
         if step is None or step.size == 1 or launch.is_first_to_refuse(step):
             if of_cell:
-                report(f"{in_cell.REFUSED}{error}")
+                report(message("run-refused", why=error))
             else:
-                print(f"reitos run: {error}", file=sys.stderr)
+                print("reitos run:", render(reason_of(error), messages.SCRIPT), file=sys.stderr)
         sys.exit(2)
     run.execute(code)

@@ -15,6 +15,7 @@ import warnings
 from dataclasses import dataclass, field
 
 from reitos.script import invocation
+from reitos.wording.messages import message
 
 TOKEN = re.compile(r"""(?P<skipped>[ \t]+|\\\n|\#.*)
                       |(?P<redirection>[0-9]*[<>]&[0-9-]+|(&|[0-9]*)>>?|[0-9]*<(?!<))
@@ -32,7 +33,6 @@ SETS_PATH = "PYTHONPATH="
 IGNORES_PATH = re.compile(r"\S*python[\d.]*( -[BOPbdqsuv]+)* -[BOPbdqsuv]*[EIS]|unset .*PYTHONPATH")
 SMALL_BYTES = 1 << 16
 RUNS_OTHER_CODE = re.compile(rb"exec|eval|__import__|importlib|pickle|sys\.path")
-ON_ITS_OWN = "give the Python program a `!` line of its own"
 
 
 @dataclass
@@ -120,13 +120,13 @@ def _find_obstacle(parts: list[Part]) -> str:
     """`parts` end with the last program."""
     for part in parts[:-1]:
         if part.outputs or not (_find_program(part.command) or _is_repeatable(part)):
-            return f"continuing would repeat `{os.path.basename((part.command or ['>'])[0])}`; {ON_ITS_OWN}"
+            return message("command-would-repeat", program=os.path.basename((part.command or [">"])[0]))
     if any(IGNORES_PATH.match(" ".join(part.command)) for part in parts):
-        return "its Python ignores PYTHONPATH; remove -E, -I, -S and `unset PYTHONPATH`"
+        return message("command-ignores-pythonpath")
     if any(part.is_piped for part in parts):
-        return "its command reads from a pipe; let it open a file instead"
+        return message("command-reads-pipe")
     if parts[-1].overwrites and sum(bool(_find_program(part.command)) for part in parts) > 1:
-        return f"continuing would overwrite its log; {ON_ITS_OWN}"
+        return message("command-overwrites-log")
     return ""
 
 

@@ -17,11 +17,11 @@ from reitos.autosave import savepoints
 from reitos.kernel.keeper import Keeper
 from reitos.script import mirror_wait, report, stale_savepoint
 from reitos.script.run_file import RunFile
-from reitos.state.common.messages import message
 from reitos.state.common.record import Cell, text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
@@ -73,7 +73,7 @@ class Ending:
             keeper.save_record(record)
             keeper.flush(HANDOVER_S)
         except (Refusal, Closed) as error:
-            report(f"The savepoints of the finished run were not deleted: {error}.")
+            report(message("finished-run-not-released", why=error))
             if label:
                 report(message("result-not-mirrored", why=error))
 
@@ -95,7 +95,7 @@ class Ending:
         keeper.flush(HANDOVER_S)
         self._overdue_notice = ""
         if not has_durable_savepoint(keeper):
-            report(f"The last savepoint was not stored: {keeper.store_error or mirror_wait.TIMED_OUT}.")
+            report(message("last-savepoint-not-stored", why=keeper.store_error or mirror_wait.TIMED_OUT))
             return
         if ranks:
             ranks.await_mirror()
@@ -107,7 +107,7 @@ class Ending:
         elif ranks:
             ranks.report_savepoint()
         else:
-            report(f"The same command continues at the savepoint from {execution.time}, {execution.where}.")
+            report(message("command-continues", time=execution.time, where=execution.where))
             stale_savepoint.warn_at_exit(execution)
 
     def _await_mirror(self) -> str:
@@ -139,7 +139,7 @@ class Ending:
         elif notice is not None:
             report(notice)
         elif not is_quiet:
-            report("SIGTERM: the script reached no new savepoint in time.")
+            report(message("stop-without-savepoint"))
 
     def await_store(self) -> None:
         """From either thread."""
@@ -148,4 +148,4 @@ class Ending:
             self.control.shutdown(socket.SHUT_WR)
             self.control.recv(1)
         except OSError as error:
-            report(f"The last savepoint may not be stored: {error}.")
+            report(message("last-savepoint-in-doubt", why=error))

@@ -24,6 +24,7 @@ from reitos.script.job import Attempt, Member
 from reitos.script.ranks import launch
 from reitos.script.step import FALLBACK, Step
 from reitos.script.step_choice import Choice
+from reitos.wording.messages import message
 
 RANK_ARGUMENT = re.compile(r"--local[-_]rank=\d+")
 OTHER_SIZES = "OMPI_COMM_WORLD_SIZE", "PMI_SIZE", "SLURM_STEP_NUM_TASKS"
@@ -33,7 +34,7 @@ LAUNCHER = Patch("Exit handlers of torchrun and other launchers",
 
 
 class Unprotected(Exception):
-    """The program runs without savepoints. The text says why."""
+    """The program runs without savepoints. Its message says why."""
 
 
 def enter(attempt_path: str, hook: str) -> None:
@@ -50,16 +51,16 @@ def enter(attempt_path: str, hook: str) -> None:
         if called.kind != "other" and not called.is_tool():
             _enter_step(attempt, called, member)
         elif attempt.is_command():
-            raise Unprotected("only a script, a module or an installed command of your own takes them")
+            raise Unprotected(message("not-own-program"))
     except Unprotected as error:
         topic = hashlib.sha256(os.fsencode(str(error))).hexdigest()[:16]
-        attempt.report_once(topic, f"{_title(called)} runs without savepoints: {error}.")
+        attempt.report_once(topic, message("program-unprotected", program=_title(called), why=error))
     except OSError as error:
         os.environ.pop(job.VARIABLE, None)
         reason = str(error)
         if not os.path.exists(f"{attempt_path}/job"):
-            reason = "the command has ended (add `wait` after `&`), or has deleted its .resume.d folder"
-        report(f"{_title(called)} runs without savepoints: {reason}.")
+            reason = message("command-has-ended")
+        report(message("program-unprotected", program=_title(called), why=reason))
 
 
 def _title(called: Invocation) -> str:
@@ -101,11 +102,11 @@ def _read_rank() -> tuple[int, int]:
     number, size = os.environ.get("RANK", ""), os.environ.get("WORLD_SIZE", "")
     if size.isdecimal() and int(size) > 1:
         if not number.isdecimal() or int(number) >= int(size):
-            raise Unprotected(f"WORLD_SIZE is {size}, but RANK is not one of its ranks; start it with torchrun")
+            raise Unprotected(message("rank-out-of-range", size=size))
         return int(number), int(size)
     for name in OTHER_SIZES if not size else ():
         if os.environ.get(name, "") not in ("", "0", "1"):
-            raise Unprotected(f"{name} is {os.environ[name]}; start its ranks with torchrun")
+            raise Unprotected(message("other-launcher", variable=name, value=os.environ[name]))
     return 0, 1
 
 
@@ -118,12 +119,12 @@ def _find_source(called: Invocation) -> tuple[str, str] | None:
     elif found := invocation.find_module(called.target):
         module, path = found
     else:
-        raise Unprotected("its source file was not found")
+        raise Unprotected(message("source-not-found"))
     if not os.path.isfile(path) or not os.access(path, os.R_OK):
-        raise Unprotected("it is not a source file")
+        raise Unprotected(message("not-a-source-file"))
     with open(path, "rb") as file:
         if b"\0" in file.read(4096):
-            raise Unprotected("it is not a source file")
+            raise Unprotected(message("not-a-source-file"))
     return module, path
 
 
@@ -145,10 +146,10 @@ def _is_skipped(attempt: Attempt, member: Member, title: str) -> bool:
     from reitos.script import step_files  # slow to import; this process exits or is replaced next
     if reason := step_files.find_change(member.step, attempt, member.size):
         os.unlink(member.step + job.DONE)
-        report(f"{title} has finished before, but runs again, because {reason}.")
+        report(message("step-runs-again", program=title, why=reason))
         return False
     attempt.is_first(os.path.basename(mark))
-    report(f"Skipping {title}, which has finished.")
+    report(message("step-skipped", program=title))
     return True
 
 
@@ -158,12 +159,11 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
     if source is None:
         return
     if "network_data" in attempt.settings and (started := launch.find()) and started.spans_hosts:
-        raise Unprotected("hosts cannot share a data folder on a network file system; give that one as "
-                          "--mirror, and a local one as --data")
+        raise Unprotected(message("data-folder-shared"))
     try:
         programs.provide_extension()
     except ImportError as error:
-        raise Unprotected(f"{sys.executable} is not supported ({error})") from error
+        raise Unprotected(message("python-unsupported", python=sys.executable, why=error)) from error
     variables = [name for name in attempt.own_variables() if not job.PLACEMENT.fullmatch(name)]
     title = shlex.join([called.target, *called.arguments])
     member.python = sys.executable

@@ -1,32 +1,32 @@
 """What passes between the runs of a `!command` and the cell that waits for it (shell_command.py).
 
-They use two files of the attempt: `saved` changes with each savepoint, and `notices` has what report() would
-have printed, so that the command's own output stays as it is. If a write fails, the cell misses that news.
+They use two files of the attempt: `saved` changes with each savepoint, and `notices` has a JSON line for each
+message that report() would have printed, so that the command's own output stays as it is. If a write fails, the
+cell misses that news.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
-import re
 import time
 from typing import TYPE_CHECKING
 
 from reitos import script
 from reitos.script.job import Attempt
 from reitos.script.step import Step
+from reitos.wording import messages
+from reitos.wording.losses import code_of
+from reitos.wording.messages import from_record, has_code, render
 
 if TYPE_CHECKING:
     from reitos.script.run import Run
 
 INTERVAL = "REITOS_STATE_AUTOSAVE"
-REFUSED = "Refused: "
-CONTINUES = "The same command continues"
-NOTICES_MAX = 1 << 16  # bytes
-# The cell says the first two in its own words. Nobody has asked for savepoints of a tool.
-LEFT_OUT = re.compile(rf"{CONTINUES}|SIGTERM: |.* without savepoints: (only a script|its source file was not)")
-REWORDED = {r"To start over, delete .*": "To start over, run the cell again",
-            r"\bset (REITOS_CONTINUE=[\w,-]+)": r"first run `%env \1`"}
+NOTICES_MAX = 1 << 18  # bytes
+TOOL_CODES = {"not-own-program", "source-not-found"}  # nobody has asked for savepoints of a tool
+ROUTINE_CODES = {"continuing", "continuing-at", "step-skipped", "files-returned"}  # the others are warnings
 
 
 def adopt(attempt: Attempt) -> bool:
@@ -78,19 +78,26 @@ def read_savepoint(attempt: Attempt) -> bytes:
     return _read(f"{attempt.path}/saved")
 
 
+def _parse_notice(line: str) -> str:
+    try:
+        return from_record(json.loads(line))
+    except ValueError:  # a program with an earlier release writes text, and a full disk cuts a line short
+        return line.removeprefix("reitos: ")
+
+
 def read_notices(attempt: Attempt) -> list[str]:
+    """Returns the messages that the command's programs have reported so far."""
     lines = _read(f"{attempt.path}/notices").decode(errors="replace").split("\n")[:-1]
-    return [line.removeprefix("reitos: ") for line in lines]
+    return [_parse_notice(line) for line in lines]
 
 
-def in_words_of_cells(text: str) -> str:
-    for pattern, replacement in REWORDED.items():
-        text = re.sub(pattern, replacement, text)
-    return text
+def for_cell(note: str, has_logs: bool) -> str:
+    """Returns a program's message in the words of the cell, or an empty string if the cell is not to show it.
 
-
-def for_cell(line: str, has_logs: bool) -> str:
-    """Empty if the cell is not to show it. has_logs: it has its own notice about redirected output."""
-    if LEFT_OUT.match(line) or has_logs and line.startswith("Its output is redirected"):
+    has_logs: the cell has its own notice about redirected output.
+    """
+    if has_code(note, TOOL_CODES):
         return ""
-    return in_words_of_cells(line)
+    if has_logs and code_of(note) == "redirected-output-incomplete":
+        return ""
+    return render(note, messages.CELL_COMMAND)

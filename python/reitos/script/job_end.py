@@ -22,6 +22,7 @@ from reitos.script.job import DONE, VARIABLE, Attempt, Member, forget
 from reitos.script.notify import notify
 from reitos.script.ranks import outcomes
 from reitos.script.step import Step
+from reitos.wording.messages import message
 
 STOP_S = 900  # the longest that a run takes to save and exit after SIGTERM (kernel/final_save.py)
 RELEASE_S = 2400  # it includes the wait for the mirror (mirror_wait.py)
@@ -75,7 +76,7 @@ def finish_ranks(attempt: Attempt, launcher: str) -> None:
             if all(rank.outcome == "succeeded" for rank in together):
                 _finish_step(attempt, together)
     except (OSError, subprocess.SubprocessError) as error:
-        report(f"The savepoints of the finished ranks were not deleted: {error}.")
+        report(message("finished-ranks-not-released", why=error))
 
 
 def await_stores(attempt: Attempt, launcher: str) -> None:
@@ -159,4 +160,4 @@ def main() -> None:
             notify(notify_command, attempt.settings["data"], name, int(seconds), failure)
         _clean_up(attempt, code == 0 and not signalled)
     except OSError as error:
-        report(f"Cannot clean up {os.path.dirname(path)}: {error}.")
+        report(message("run-folder-not-removed", folder=os.path.dirname(path), why=error))

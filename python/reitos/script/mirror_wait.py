@@ -14,6 +14,7 @@ from reitos.autosave.going_back import Ask
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.daemon.save_queue import HANDOVER_S
+from reitos.wording.messages import message
 
 RESULT_S, SAVEPOINT_S = 1800, 120
 OUTAGE_S = 20  # that a finished run sits out
@@ -41,7 +42,7 @@ def await_copy(ask: Ask, seconds: float, outage_s: float,
             if status.get("until", 0) > stored_us:
                 return ""
             if not status:
-                return "the process that now holds the data folder has no mirror"
+                return message("data-folder-not-mirrored")
             if not status.get("problem"):
                 last_healthy = now
             elif now - last_healthy >= outage_s:

@@ -6,6 +6,7 @@ import os
 import subprocess
 
 from reitos.script import report
+from reitos.wording.messages import message
 
 DETAIL_MAX = 1000  # bytes
 SCRIPT = 'cd; timeout -k 5 60 /bin/sh -c "$0" || echo "notify-command: exit code $?" >&2'
@@ -24,4 +25,4 @@ def notify(command: str, data: str, name: str, seconds: int, error: str) -> None
             subprocess.run(["/bin/sh", "-c", SCRIPT, command], env={**os.environ, **details}, check=False,
                            stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired) as failure:
-        report(f"Cannot run notify-command: {failure}.")
+        report(message("notify-command-failed", why=failure))

@@ -22,6 +22,8 @@ from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import secret_values
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 
 def masked(arguments: list[str]) -> list[str]:
@@ -92,9 +94,11 @@ def adopt(ask: Ask, file: RunFile, script: Script, carrier: Carrier, is_first_ra
     _restore_commands(run["ranks"], record["reitos_run"], script.arguments)
     file.adopt(record)
     carrier.marks.add(mark)
-    advice = "" if run["owner"] else f" {file.start_over}."
+    text = message("unfinished-run-in-mirror", host=record["saved_on"])
+    if not run["owner"]:
+        text = losses.join([text, " ", file.start_over, "."], "")
     if is_first_rank:
-        report(f"The mirror has an unfinished run from {record['saved_on']}.{advice}")
+        report(text)
 
 
 def _report_other_folder(ask: Ask, file: RunFile, script: Script) -> None:
@@ -105,6 +109,5 @@ def _report_other_folder(ask: Ask, file: RunFile, script: Script) -> None:
             for record, _ in _unfinished(ask, file, other["lineage"]):
                 is_same = record["sha256"] == script.digest() and record["arguments"] == arguments
                 if is_same and record["folder"] != os.getcwd():
-                    report("Starting from the beginning. The mirror has an unfinished run of this script from "
-                           f"{record['folder']}. To continue it, stop this one, and start the script there.")
+                    report(message("unfinished-run-elsewhere", folder=record["folder"]))
                     return

@@ -38,11 +38,13 @@ from reitos.script.signals import HandledSignals
 from reitos.script.step import Step
 from reitos.state.common import mark, names
 from reitos.state.common.event import Event
-from reitos.state.common.messages import message
-from reitos.state.common.notices import DETAILS_HINT, Notice
+from reitos.state.common.notices import Notice
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, environment, modules, secret_values
+from reitos.wording import losses
+from reitos.wording.losses import code_of
+from reitos.wording.messages import has_code, message
 
 if TYPE_CHECKING:
     from reitos.script.ranks.rank import RankProcess
@@ -51,27 +53,18 @@ if TYPE_CHECKING:
 
 WARNINGS_MAX = 5
 OVERDUE_INTERVALS = 3  # most obstacles pass sooner, as when the script has set itself up
-LASTING = re.compile("could not be saved|standard input|torch.distributed")
+# These obstacles do not pass, so they are reported at once.
+LASTING_CODES = {"value-unsaved", "state-unsaved", "reading-standard-input", "distributed-without-launcher",
+                 "distributed-not-recorded"}
 READS_BYTES = re.compile(r"stdin\.buffer|stdin\.fileno|\b(read|open)\(0\b|/dev/stdin")
-REWORDED = {r"\. To try the previous savepoint.*": "", r"first run `%env (\S+)`": r"set \1",
-            r"; to continue without it.*": "", r"^Continuing cell \[\d+\]": "Continuing",
-            r" (in cell|after) \[\d+\]": "", r"\bthe (cell|notebook)\b": "the script",
-            r"run `%reitos continue --inexact`": "set REITOS_CONTINUE=inexact",
-            r"`%reitos continue --inexact`": "REITOS_CONTINUE=inexact", re.escape(DETAILS_HINT): ""}
 
 PROCESS = Patch("Exit handlers, os.register_at_fork",
                 "Records how a script has ended, and keeps its forked children from saving.")
 
 
-def in_words_of_scripts(text: str) -> str:
-    for pattern, replacement in REWORDED.items():
-        text = re.sub(pattern, replacement, text)
-    return text
-
-
 def show_notice(notice: Notice) -> None:
     """Prints a notice of the engine, without its details."""
-    report(in_words_of_scripts(notice.text))
+    report(notice.text)
 
 
 def is_reading_input(text: str) -> bool:
@@ -154,7 +147,8 @@ class Run:
             if not self._result.return_files():
                 return False
         except (Refusal, Closed) as error:
-            raise Refused(f"cannot read the run's savepoints: {error}. {self._file.start_over}") from error
+            raise Refused(message("savepoints-unreadable", why=error,
+                                  start_over=self._file.start_over)) from error
         atexit.unregister(self._at_exit)
         self._file.remove()
         self._ending.await_store()
@@ -197,11 +191,11 @@ class Run:
             if stale_savepoint.starts_with_reserve(reserve, keeper.files, file, self._script):
                 return None
         if host := file.earlier["saved_on"]:
-            raise Refused(f"the savepoint of the unfinished run, taken on {host}, is not in this data folder. "
-                          "If the folder is damaged, run `reitos store repair`. "
-                          f"To change hosts, give every run the same --mirror DIR. {file.start_over}")
-        reason = f", because {found.obstacle}" if found else ""
-        report(f"Starting from the beginning. The last run has no savepoint{reason}.")
+            raise Refused(message("savepoint-on-other-host", host=host, start_over=file.start_over))
+        if found:
+            report(message("run-starts-over-because", why=found.obstacle))
+        else:
+            report(message("run-starts-over"))
         return None
 
     def _has_saved_with_own_ranks(self) -> bool:
@@ -244,14 +238,15 @@ class Run:
 
     def _describe_failure(self, failure: str) -> str:
         """Returns why the savepoint cannot be loaded, and the user's choices."""
-        sentences = [f"{in_words_of_scripts(failure)}."]
+        sentences = []
         saved = self._file.record.get("python", PYTHON)
         if saved != PYTHON:
             remedy = f"set REITOS_PYTHON to the path of a Python {saved}"
             if self._is_step:
                 remedy = f"let the command start Python {saved}"
             sentences.append(message("script-needs-other-python", saved=saved, here=PYTHON, remedy=remedy))
-        return " ".join([*sentences, self._file.start_over])
+        choices = losses.join([*sentences, self._file.start_over], " ")
+        return losses.join([failure, choices], ". ")
 
     def prepare(self) -> types.CodeType:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
@@ -266,7 +261,8 @@ class Run:
         try:
             found = self._find_savepoint()
         except (Refusal, Closed) as error:
-            raise Refused(f"cannot read the run's savepoints: {error}. {self._file.start_over}") from error
+            raise Refused(message("savepoints-unreadable", why=error,
+                                  start_over=self._file.start_over)) from error
         keeper.check_store()
         if not found:
             self._file.begin(script)
@@ -328,12 +324,12 @@ class Run:
         handler = signal.getsignal(signal.SIGINT)
         modules.start.interrupt = None if handler is self._first_interrupt_handler else handler
         if self._signals.is_terminating():  # its variables may now tell it to stop
-            raise NotResumable("it has handled SIGTERM")
+            raise NotResumable(message("sigterm-handled"))
         distributed = sys.modules.get("torch.distributed")
         if not self._ranks and distributed and distributed.is_available() and distributed.is_initialized():
-            raise NotResumable("it uses torch.distributed, and was not started by torchrun")
+            raise NotResumable(message("distributed-without-launcher"))
         if is_reading_input(self._script.text):
-            raise NotResumable("it is reading its standard input; let it open a file instead")
+            raise NotResumable(message("reading-standard-input"))
         self.capturing.emit()
 
     def _check_progress(self, savepoints_before: int | None) -> None:
@@ -358,16 +354,16 @@ class Run:
         obstacle = execution and execution.obstacle
         if is_overdue and (frame := sys._current_frames().get(threading.main_thread().ident or 0)):
             obstacle = call_stack.find_wait_for_children(frame) or obstacle
-        if not obstacle or obstacle == call_stack.FOR_SAVING_RANKS:
+        if not obstacle or code_of(obstacle) == "waiting-for-saving-ranks":
             return
         cell = self._keeper.running_cell
         if cell and cell.schedule.requested and not cell.ranks:  # children/parent.py gives the notice
             return
-        if not (is_overdue or LASTING.search(obstacle)):
+        if not (is_overdue or has_code(obstacle, LASTING_CODES)):
             return
         if obstacle not in self._warned and len(self._warned) < WARNINGS_MAX:
             self._warned.add(obstacle)
-            report(f"No savepoint was taken, because {in_words_of_scripts(obstacle)}.")
+            report(message("no-savepoint", why=obstacle))
 
     def _detach_child(self) -> None:
         self._ending.control.close()
@@ -413,7 +409,7 @@ class Run:
             return None
         try:
             if is_reading_input(self._script.text):  # nothing tells whether another run gets the same
-                self._result.report_unsent("it has read its standard input")
+                self._result.report_unsent(message("result-depends-on-input"))
                 return None
             if self.rank:
                 self._result.leave_to_launcher()
@@ -443,7 +439,7 @@ class Run:
             if runs.of_script:
                 runs.of_script.release(lambda name: True)
         except OSError as error:
-            report(f"The savepoints of the finished ranks were not deleted: {error}.")
+            report(message("finished-ranks-not-released", why=error))
 
     def set_attempt_start(self, time_ns: int) -> None:
         """Before prepare(). What earlier steps have written since is not the work of the killed process."""

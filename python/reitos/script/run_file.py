@@ -16,6 +16,7 @@ from typing import Any
 
 from reitos.script import Refused
 from reitos.script.source import Script
+from reitos.wording.messages import message
 
 BYTES_MAX = 16 << 20
 LOCK_UNTIL_EXIT = 2  # a byte of the file; see script_store.c
@@ -54,7 +55,7 @@ class RunFile:
         data = os.pread(fd, BYTES_MAX, 0)
         self.earlier = parse(data)
         if data and self.earlier is None:
-            raise Refused(f"{name} exists and is not a run file; choose another with -o FILE")
+            raise Refused(message("not-a-run-file", path=name))
         self._record = dict(self.earlier or {})
         self._next_reserve = ""
 
@@ -85,20 +86,19 @@ class RunFile:
 
     @property
     def start_over(self) -> str:
-        return f"To start over, delete {self.pattern}"
+        return message("start-run-over", path=self.pattern)
 
     def require_same(self, script: Script) -> None:
         record, folder = self._record, os.getcwd()
-        separate = f"{self.start_over}; to keep it and start a separate run, add -o FILE"
+        separate = message("start-over-or-separately", path=self.pattern)
         is_same_file = os.path.realpath(record["script"]) == os.path.realpath(script.name)
         if record["sha256"] != script.digest() and not is_same_file and record["folder"] == folder:
-            raise Refused(f"the unfinished run is one of {record['script']}. To continue, run that. {separate}")
+            raise Refused(message("run-has-other-script", script=record["script"], start_over=separate))
         if record["arguments"] != script.arguments:
-            raise Refused("the arguments differ from those of the unfinished run "
-                          f"({shlex.join(record['arguments']) or 'none'}). To continue, use those. {separate}")
+            raise Refused(message("run-has-other-arguments",
+                                  arguments=shlex.join(record["arguments"]) or "none", start_over=separate))
         if record["folder"] != folder:
-            raise Refused(f"the unfinished run started in {record['folder']}. To continue, start there. "
-                          f"{separate}")
+            raise Refused(message("run-has-other-folder", folder=record["folder"], start_over=separate))
 
     def begin(self, script: Script) -> None:
         self._record = {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),

@@ -29,7 +29,6 @@ from dataclasses import dataclass, replace
 
 from reitos import _state
 from reitos.autosave import service
-from reitos.autosave.call_stack import NOT_AT_BOUNDARY
 from reitos.autosave.position import RepeatedCommand
 from reitos.autosave.running_cell import RunningCell
 from reitos.ipython_api import UsageError
@@ -38,10 +37,11 @@ from reitos.script import command_line, in_cell, job
 from reitos.script.children import runs
 from reitos.script.command_line import Plan
 from reitos.script.job import Attempt
-from reitos.state.common.messages import message
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, secret_values
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message
 
 HOOK = os.path.join(os.path.dirname(os.path.abspath(job.__file__)), "hook")
 POLL_S = 0.2
@@ -87,10 +87,10 @@ class Repeat(RepeatedCommand):
 def _find_private(call: types.FrameType, line: str) -> str:
     """A secret or an excluded variable must not reach the disk as part of a command."""
     if secret_values.contains_secret(os.path.expandvars(line)):
-        return "its command contains a secret; let the program read that from the environment"
+        return message("command-has-secret")
     fields = re.findall(r"\{[^}]*|\$\w+", str(call.f_locals.get("cmd")))
     names = set(re.findall(r"\w+", " ".join(fields))) & set(ambient.excluded)
-    return f"{min(names)} is excluded from saving" if names else ""
+    return message("variable-excluded", name=min(names)) if names else ""
 
 
 def run(cell: RunningCell, call: types.FrameType, line: str, plainly: Callable[[str], int]) -> int:
@@ -99,7 +99,7 @@ def run(cell: RunningCell, call: types.FrameType, line: str, plainly: Callable[[
     if plan is None:
         return plainly(line)
     if plan.script and command_line.is_loop_free(plan.script):
-        plan.obstacle = f"{plan.title} has no loop, and the cell was {NOT_AT_BOUNDARY}"
+        plan.obstacle = message("program-has-no-loop", program=plan.title)
     if obstacle := plan.obstacle or _find_private(call, line):
         with cell.waiting(obstacle):
             return plainly(line)
@@ -136,13 +136,14 @@ class Command:
                 line = self._prepare(stack)
             except OSError as error:
                 if self._is_continued:
-                    raise UsageError(f"cannot continue {self._repeat.title}: {error}") from None
-                with cell.waiting(f"its command has no folder for savepoints ({error})"):
+                    raise UsageError(message("command-cannot-continue", program=self._repeat.title,
+                                             why=error)) from None
+                with cell.waiting(message("command-has-no-folder", why=error)):
                     return plainly(self._repeat.line)
             attempt, obstacle = self._attempt, ""
             assert attempt is not None
             if not self._is_continued:
-                obstacle = f"{self._repeat.title} had taken no savepoint, and the cell was {NOT_AT_BOUNDARY}"
+                obstacle = message("program-not-saved-yet", program=self._repeat.title)
             try:
                 with cell.waiting(obstacle, self._stop):
                     self._timer.schedule(self._on_timer)
@@ -152,7 +153,7 @@ class Command:
                 _starting.clear()
             self._guarded(lambda: self._end(attempt, code))
         if self._refusal:  # the lines that follow would use unfinished work
-            raise UsageError(f"cannot continue {self._repeat.title}: {self._refusal}")
+            raise UsageError(message("command-cannot-continue", program=self._repeat.title, why=self._refusal))
         return code
 
     def _prepare(self, stack: contextlib.ExitStack) -> str:
@@ -232,15 +233,18 @@ class Command:
             self._has_savepoint = True
 
     def _show_notices(self, attempt: Attempt) -> None:
-        lines = in_cell.read_notices(attempt)
-        new, self._notices_read = lines[self._notices_read:], len(lines)
-        for line in new:
-            self._has_stopped_early |= line.startswith(in_cell.CONTINUES)
-            if line.startswith(in_cell.REFUSED):
-                self._refusal = in_cell.in_words_of_cells(line.removeprefix(in_cell.REFUSED))
-            elif text := in_cell.for_cell(line, bool(self._plan.logs)):
+        notes = in_cell.read_notices(attempt)[self._notices_read:]
+        self._notices_read += len(notes)
+        for note in notes:
+            code = code_of(note)
+            text = in_cell.for_cell(note, bool(self._plan.logs))
+            if code == "command-continues":
+                self._has_stopped_early = True
+            elif code == "run-refused":
+                self._refusal = text
+            elif text:
                 self._cell.notices.show(message("command-notice", program=self._repeat.title, text=text),
-                                        not text.startswith(("Continuing", "Skipping", "Files returned")))
+                                        loud=code not in in_cell.ROUTINE_CODES)
 
     def _stop(self) -> None:
         """The kernel is about to exit, which would hang up on its children before they have saved."""

@@ -18,7 +18,7 @@ from reitos.script import Refused, report
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.state.common import continue_options
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 
 def starts_plainly(found: Autosave, files: WrittenFiles, gather: Gather = evidence.alone) -> bool:

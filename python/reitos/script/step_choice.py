@@ -15,6 +15,8 @@ import itertools
 import os
 
 from reitos.script.job import DONE, FILES, Attempt, Member, read_json, write_json
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 
 def _run_files(step: str) -> list[str]:
@@ -119,19 +121,18 @@ class Choice:
         attempt, stem = self._attempt, self._name.partition("-")[0]
         if _run_files(member.step):
             return
-        start = f"Starting {title} from the beginning. The unfinished run in"
         for step, changed in self._passed.items():
             if files := _run_files(step):
-                remedy = ""
+                text = message("step-inputs-differ", program=title, path=os.path.relpath(files[0]),
+                               changed=changed)
                 if not attempt.member(os.path.basename(step) + self._suffix):
-                    remedy = " To continue it instead, set REITOS_CONTINUE=changed-inputs."
-                attempt.report_once(f"{os.path.basename(step)}.passed", f"{start} {os.path.relpath(files[0])} "
-                                    f"has read another {changed}, and is kept.{remedy}")
+                    text = losses.join([text, message("accept-changed-inputs")], " ")
+                attempt.report_once(f"{os.path.basename(step)}.passed", text)
                 return
         ours = {each.run_file for each in attempt.members()}
         others = [path for path in glob.glob(f"{glob.escape(attempt.folder)}/{stem}-*.resume")
                   if path not in ours and not path.startswith(self._first)
                   and os.stat(path).st_mtime_ns < attempt.started_ns]
         if others:
-            attempt.report_once(f"{stem}.others", f"{start} {os.path.relpath(min(others))} has other arguments "
-                                "or variables, and is kept.")
+            text = message("step-arguments-differ", program=title, path=os.path.relpath(min(others)))
+            attempt.report_once(f"{stem}.others", text)

@@ -29,6 +29,7 @@ from typing import Any, NamedTuple
 from reitos.script.job import DONE, FILES, Attempt, forget, read_json, write_json
 from reitos.state.common import ignored_paths
 from reitos.state.common.disk_walk import DiskWalk
+from reitos.wording.messages import message
 
 FILES_MAX = 50_000
 HASHED_FILE_MAX, HASHED_TOTAL_MAX = 64 << 20, 512 << 20  # bytes; other files are compared by size and time
@@ -149,7 +150,7 @@ def read_facts(step: str, takes_last: bool = False) -> dict[str, dict[str, Any]]
                 if kind in INPUTS and not _is_same(first, state):
                     facts[kind][subject] = state if takes_last else AMBIGUOUS
             except (ValueError, TypeError, LookupError, RecursionError):
-                facts[OBSTACLE]["the record of its files is damaged"] = None
+                facts[OBSTACLE][message("step-record-damaged")] = None
     return facts
 
 
@@ -319,34 +320,34 @@ def _compare(record: dict[str, Any], folder: str, size: int) -> str:
     if record["obstacles"]:
         return str(record["obstacles"][0])
     if record["python"] != describe_python():
-        return "its interpreter or PYTHONPATH has changed"
+        return message("step-python-changed")
     if record["size"] != size:
-        return "the number of ranks has changed"
+        return message("step-ranks-changed")
     for name, value in record["variables"].items():
         if hash_variable(name) != value:
-            return f"the variable {name} has changed"
+            return message("input-variable-changed", name=name)
     for path, state in record["inputs"].items():
         if not is_unchanged(path, state):
-            return f"{shown(path)} has changed"
+            return message("input-changed", path=shown(path))
     for path, names in record["listed"].items():
         if list_names(path) != names:
-            return f"the folder {shown(path)} has changed"
+            return message("input-folder-changed", path=shown(path))
     if new := _find_new_path(record, folder):
-        return f"{shown(new)} is new"
+        return message("input-new", path=shown(new))
     extended = _appended_by_unfinished_steps(folder)
     for path, state in record["outputs"].items():
         may_grow = path in record["logs"] or bool(state) and (path, state[0]) in extended
         if not is_unchanged(path, state, may_grow):
-            return f"its output {shown(path)} has changed"
+            return message("step-output-changed", path=shown(path))
     return ""
 
 
 def find_redirection(attempt: Attempt) -> str:
     """Returns why this process's streams keep it from being skipped, or ""."""
     if not attempt.has_stream(1) or not attempt.has_stream(2):
-        return "its output is redirected"
+        return message("step-output-redirected")
     if not attempt.has_stream(0):
-        return "its input is redirected"
+        return message("step-input-redirected")
     return ""
 
 
@@ -357,7 +358,7 @@ def find_change(step: str, attempt: Attempt, size: int) -> str:
     try:
         return _compare(read_json(step + DONE) or {}, attempt.folder, size)
     except (LookupError, TypeError, ValueError, AttributeError):
-        return "the record of its files is damaged"
+        return message("step-record-damaged")
 
 
 def shown(path: str) -> str:

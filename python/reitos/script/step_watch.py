@@ -50,6 +50,7 @@ from reitos.script.step_files import (
 )
 from reitos.state.common import audit_events, ignored_paths, native_writes
 from reitos.state.common.audit_events import Use
+from reitos.wording.messages import message
 
 LONG_S = 5  # a shorter step without a savepoint is a helper
 # Libraries start these to describe the machine or the checkout.
@@ -107,10 +108,10 @@ class StepWatch:
     def _report_differences(self) -> None:
         is_forwarded = "SLURM_STEP_ID" in self._attempt.own_variables()  # by the command's srun
         if not self._attempt.has_stream(1) and not is_forwarded:
-            report("Its output is redirected, and lacks what it printed before the savepoint.")
+            report(message("redirected-output-incomplete"))
         if self._rewritten:
-            report(f"An earlier step has changed {self._rewritten}, but this one continues with what it has "
-                   f"read. To start over, delete {step_files.shown(self._attempt.folder)}.")
+            start_over = message("start-run-over", path=step_files.shown(self._attempt.folder))
+            report(message("step-input-rewritten", path=self._rewritten, start_over=start_over))
 
     # ---- recording ----
 
@@ -121,7 +122,7 @@ class StepWatch:
         try:
             yield
         except Exception as error:  # noqa: BLE001
-            self._give_up(f"its files could not be recorded ({error})")
+            self._give_up(message("step-files-unrecorded", why=error))
         finally:
             self._thread.is_busy = False
 
@@ -183,7 +184,7 @@ class StepWatch:
             self._note(STARTED, "first", {"time": os.stat(self._step.path + FILES).st_ctime_ns,
                                           "python": step_files.describe_python(), "size": self._step.size})
         if not self._attempt.has_stream(0):
-            self._note(OBSTACLE, "its input is redirected")
+            self._note(OBSTACLE, message("step-input-redirected"))
         self._note_path(CODE, self._script.path)
         self._note_own_mentions()
 
@@ -220,7 +221,7 @@ class StepWatch:
     def _note_event(self, event: str, arguments: tuple[Any, ...], module: str) -> None:
         """Records an audit event that code in `module` has raised."""
         if event == "builtins.input":
-            self._note(OBSTACLE, "it reads its standard input")
+            self._note(OBSTACLE, message("step-reads-input"))
             return
         for use, path in audit_events.uses_of(event, arguments):
             if use is Use.LIST and module.startswith(IMPORT_SEARCHERS):
@@ -236,7 +237,7 @@ class StepWatch:
         program = os.path.basename(words[0])
         may_do_more = uses_shell and len(words) > 1  # as in `echo done > log`
         if may_do_more or not PROBES.fullmatch(program):
-            self._note(OBSTACLE, f"it starts {program}, whose files are not known")
+            self._note(OBSTACLE, message("step-starts-program", program=program))
 
     def _note_source(self, source: str) -> None:
         for text in set(named_files.strings_in(source)):
@@ -283,7 +284,7 @@ class StepWatch:
         """Records a source file at the step's end, since it may have been corrected after a savepoint."""
         self._note(READ, os.path.abspath(path))
         if os.stat(path).st_mtime_ns > self._started_ns:
-            self._note(OBSTACLE, f"{step_files.shown(path)} was edited while it ran")
+            self._note(OBSTACLE, message("step-edited-while-running", path=step_files.shown(path)))
 
     def _note_modules(self) -> None:
         self._note_code(self._script.path)
@@ -319,9 +320,9 @@ class StepWatch:
             return
         self._note(LONG, "")
         if is_reading_input(self._script.text):
-            self._note(OBSTACLE, "it reads its standard input")
+            self._note(OBSTACLE, message("step-reads-input"))
         if {"multiprocessing.popen_spawn_posix", "multiprocessing.popen_forkserver"} & sys.modules.keys():
-            self._note(OBSTACLE, "it spawns processes, whose files are not known")
+            self._note(OBSTACLE, message("step-spawns-processes"))
         self._note_own_mentions()  # what it has made there is needed too
         self._note_modules()
         self._note_settings()
@@ -339,7 +340,7 @@ class StepWatch:
                 step_files.seal(self._step.path, self._attempt)
             self._record_outcome(has_succeeded)
         except OSError as error:
-            report(f"The end of {self._script.name} was not recorded, so it will not be skipped: {error}.")
+            report(message("step-end-not-recorded", program=self._script.name, why=error))
 
     def on_returned(self) -> None:
         """Records that the mirror's result stands in for the step. Call it in place of start()."""

@@ -22,9 +22,9 @@
 #define INTERRUPT_MS 10000 /* for a cell to end after an interrupt */
 #define TICK_MS 200        /* of the progress line */
 
-/* The start and end of the kernel's UsageError; see python/reitos/autosave/batch.py. */
-#define EDIT_REFUSED "cannot continue with the edited code"
-#define STARTS_AGAIN "It starts again."
+/* The start and end of a refusal from a kernel whose release sends no codes. Do not update them. */
+#define RELEASED_EDIT_REFUSED "cannot continue with the edited code"
+#define RELEASED_PLACE_GONE "It starts again."
 
 enum step { RUN_CELLS, RUN_RESTORE, RUN_SAVE, RUN_TOOL, RUN_FIND_RESULT, RUN_SEND_RESULT };
 
@@ -44,6 +44,7 @@ struct nbrun {
     size_t ncells, at, done;
     int usage_error; /* IPython reports this exception on stderr, without an error output */
     char *refusal;   /* why the edited cell has not continued, or NULL */
+    bool lost_place; /* the refusal is that the edit has removed the saved place */
     enum step step;  /* of the request */
     int result_code; /* see nbresult_exit_code() */
     char session[SYS_UUID_MAX];
@@ -614,6 +615,28 @@ static void take_result_reply(struct nbrun *r, const json_t *content)
     progress_note(&r->progress, text);
 }
 
+static const char *code_of_released_refusal(const char *text)
+{
+    if (strncmp(text, RELEASED_EDIT_REFUSED, strlen(RELEASED_EDIT_REFUSED)) != 0)
+        return "";
+    const char *ending = text + strlen(text) - strlen(RELEASED_PLACE_GONE);
+    return strcmp(ending, RELEASED_PLACE_GONE) == 0 ? MSG_EDIT_RESTARTS_CELL : MSG_EDIT_REFUSED;
+}
+
+/* Records whether a UsageError says that the edited cell cannot continue. The kernel puts the code
+ * in the reply's metadata, or null for any other error (python/reitos/kernel/cell_outcome.py). */
+static void take_refusal(struct nbrun *r, const struct jmsg *reply, const char *text)
+{
+    autojson json_t *metadata = NULL;
+    if (jmsg_json(reply, JPART_METADATA, &metadata, NULL) < 0)
+        return;
+    const json_t *refusal = json_object_get(metadata, "reitos_refusal");
+    const char *code = refusal ? json_get_str(refusal, "code", "") : code_of_released_refusal(text);
+    r->lost_place = strcmp(code, MSG_EDIT_RESTARTS_CELL) == 0;
+    if (r->lost_place || strcmp(code, MSG_EDIT_REFUSED) == 0)
+        r->refusal = xstrdup(text);
+}
+
 static void take_reply(struct nbrun *r, const struct jmsg *m)
 {
     autojson json_t *content = NULL;
@@ -625,8 +648,8 @@ static void take_reply(struct nbrun *r, const struct jmsg *m)
         take_result_reply(r, content);
     else if (r->failed && r->step != RUN_CELLS)
         progress_note(&r->progress, text);
-    else if (r->usage_error && !r->refusal && !strncmp(text, EDIT_REFUSED, strlen(EDIT_REFUSED)))
-        r->refusal = xstrdup(text);
+    else if (r->usage_error && !r->refusal)
+        take_refusal(r, m, text);
     r->replied = 1;
 }
 
@@ -734,8 +757,7 @@ bool nbrun_suspend(struct nbrun *r, int code)
 
 bool nbrun_has_lost_place(const struct nbrun *r)
 {
-    size_t length = r->refusal ? strlen(r->refusal) : 0, ending = strlen(STARTS_AGAIN);
-    return length >= ending && !strcmp(r->refusal + length - ending, STARTS_AGAIN);
+    return r->lost_place;
 }
 
 void nbrun_lost(struct nbrun *r, const struct err *why)

@@ -54,17 +54,32 @@ json_t *notice_content(enum notice_level level, const char *text, const char *di
                      levels[level].name, "details", "", "transient", "display_id", display_id);
 }
 
+static json_t *marker_of(const json_t *content)
+{
+    return json_object_get(json_object_get(content, "metadata"), "reitos");
+}
+
 json_t *notice_with_code(const char *code, json_t *content)
 {
     if (!content)
         return NULL;
     json_t *data = json_object_get(content, "data");
     const char *attributes = strchr(json_get_str(data, "text/html", ""), ' ');
-    json_object_set_new(json_object_get(json_object_get(content, "metadata"), "reitos"), "code",
-                        json_string(code));
+    json_object_set_new(marker_of(content), "code", json_string(code));
+    json_object_set_new(marker_of(content), "fields", json_object());
     if (attributes)
         json_object_set_new(data, "text/html",
                             json_sprintf("<div title=\"%s\"%s", code, attributes));
+    return content;
+}
+
+json_t *notice_with_field(const char *name, const char *value, json_t *content)
+{
+    if (!content)
+        return NULL;
+    json_t *fields = json_object_get(marker_of(content), "fields");
+    assert(fields); /* notice_with_code() comes first */
+    json_object_set_new(fields, name, json_string(value));
     return content;
 }
 

@@ -14,6 +14,8 @@ enum notice_level { NOTICE_INFO, NOTICE_WARNING };
 json_t *notice_content(enum notice_level level, const char *text, const char *display_id);
 /* Adds a code of base/messages.h to `content`, a result of notice_content(), and returns it. */
 json_t *notice_with_code(const char *code, json_t *content);
+/* Adds a field of that message to `content` in the same way. */
+json_t *notice_with_field(const char *name, const char *value, json_t *content);
 /* Removes the notices from an array of a cell's outputs. Ignores any other value. */
 void notice_remove(json_t *outputs);
 

@@ -29,8 +29,11 @@ static void tell(struct kernel *k, const struct jmsg *request)
     autofree char *cause = STEAL(k->loss->cause);
     autofree char *advice = k->loss->notice ? xasprintf(" %s", k->loss->notice) : xstrdup("");
     autofree char *text = xasprintf(MSG_VARIABLES_GONE_TEXT, cause, advice);
-    kernel_say(k, JCHAN_IOPUB, "display_data", request,
-               notice_with_code(MSG_VARIABLES_GONE, notice_content(NOTICE_WARNING, text, NULL)));
+    json_t *content =
+        notice_with_code(MSG_VARIABLES_GONE, notice_content(NOTICE_WARNING, text, NULL));
+    content = notice_with_field("why", cause, content);
+    content = notice_with_field("advice", advice, content);
+    kernel_say(k, JCHAN_IOPUB, "display_data", request, content);
 }
 
 /* Not for other languages, nor for a batch run without --resume. */
@@ -78,8 +81,9 @@ static void explain(struct kernel *k, const struct jmsg *request)
     if (!obstacle)
         return;
     autofree char *text = xasprintf(MSG_CANNOT_SAVE_TEXT, obstacle);
-    kernel_say(k, JCHAN_IOPUB, "display_data", request,
-               notice_with_code(MSG_CANNOT_SAVE, notice_content(NOTICE_WARNING, text, NULL)));
+    json_t *content = notice_with_code(MSG_CANNOT_SAVE, notice_content(NOTICE_WARNING, text, NULL));
+    content = notice_with_field("why", obstacle, content);
+    kernel_say(k, JCHAN_IOPUB, "display_data", request, content);
 }
 
 void kernel_loss_ran(struct kernel *k, struct jmsg *m)

@@ -323,10 +323,12 @@ void kernel_warn_keeps_job(struct kernel *k, const char *node)
 {
     if (!k->last_cell || !k->sleep->refusal)
         return;
-    autofree char *text =
-        xasprintf(MSG_JOB_KEPT_TEXT, kernel_is_pod(node) ? "pod" : "job", k->sleep->refusal);
-    kernel_say(k, JCHAN_IOPUB, "display_data", k->last_cell,
-               notice_with_code(MSG_JOB_KEPT, notice_content(NOTICE_WARNING, text, NULL)));
+    const char *worker = kernel_is_pod(node) ? "pod" : "job";
+    autofree char *text = xasprintf(MSG_JOB_KEPT_TEXT, worker, k->sleep->refusal);
+    json_t *content = notice_with_code(MSG_JOB_KEPT, notice_content(NOTICE_WARNING, text, NULL));
+    content = notice_with_field("worker", worker, content);
+    content = notice_with_field("why", k->sleep->refusal, content);
+    kernel_say(k, JCHAN_IOPUB, "display_data", k->last_cell, content);
 }
 
 void kernel_sleep_answer(struct kernel *k, struct jmsg *m)

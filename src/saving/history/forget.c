@@ -347,6 +347,7 @@ static void blank(json_t *record)
     json_t *cell = json_object_get(record, "cell");
     json_object_set_new(cell, "source", json_string(""));
     json_object_del(cell, "error");
+    json_object_del(cell, "error_code");
     json_object_del(record, "notes");
 }
 

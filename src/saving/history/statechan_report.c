@@ -105,7 +105,8 @@ void statechan_report_mirror(void *arg)
         json_t *status = mirror_notebook_status(sc->conf.store, head_lineage(c->head));
         const char *problem = json_get_str(status, "problem", NULL);
         if (!problem != !json_get_str(c->mirror, "problem", NULL))
-            statechan_send(c, json_pack("{s:s,s:s?}", "op", "mirror", "problem", problem));
+            statechan_send(c, json_pack("{s:s,s:s?,s:b}", "op", "mirror", "problem", problem,
+                                        "full", json_get_bool(status, "full", 0)));
         json_decref(c->mirror);
         c->mirror = status;
         statechan_mark_run(c);

@@ -632,6 +632,14 @@ static json_t *describe_problem(const struct mirror *m, const char *lineage)
                         m->source.home);
 }
 
+/* Whether describe_problem() says that the notebook's state does not fit. */
+static bool is_full_for(const struct mirror *m, const char *lineage)
+{
+    const char *reason;
+    bool has_failed = !strcmp(state_of(m, &reason), "failing");
+    return has_failed && m->error.code == ERR_LIMIT && json_object_get(m->behind, lineage);
+}
+
 json_t *mirror_notebook_status(struct store *s, const char *lineage)
 {
     struct mirror *m = remote_of(s);
@@ -643,6 +651,7 @@ json_t *mirror_notebook_status(struct store *s, const char *lineage)
                                (json_int_t)m->orphan_us, "empty", m->found_no_versions);
     int64_t until_us = json_object_get(m->behind, lineage) ? 0 : m->published_us;
     json_object_set_new(status, "until", json_integer(until_us));
+    json_object_set_new(status, "full", json_boolean(is_full_for(m, lineage)));
     json_object_set_new(status, "unread", json_boolean(!m->was_read));
     if (m->ends_with_container)
         json_object_set_new(status, "in_container", json_string(m->source.home));

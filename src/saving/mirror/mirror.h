@@ -53,11 +53,12 @@ json_t *mirror_status(struct store *s);
 /* Wall clock; every version that was published before it is mirrored. 0 if none is known to be. */
 int64_t mirror_until_us(struct store *s);
 
-/* What a kernel of this lineage must know: {problem, behind, orphan, empty, until, unread}.
+/* What a kernel of this lineage must know: {problem, behind, orphan, empty, until, unread, full}.
  * `problem` is why its saves do not reach the mirror, or null. `behind` is the time of its mark
  * (mirror/backlog.h), and `orphan` that of the newest pack without a manifest; each may be 0.
  * `empty`: no notebook had a version when the store was opened. `until`: the version that was its
  * newest at this time is mirrored. `unread`: this process has yet to learn what it holds.
+ * `full`: the problem is that its state does not fit.
  * `in_container` is added, with the folder, if that is on a container's own layer.
  * New reference; NULL without a mirror. */
 json_t *mirror_notebook_status(struct store *s, const char *lineage);

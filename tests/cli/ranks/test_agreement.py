@@ -11,6 +11,7 @@ sys.path.insert(0, str(BUILD / "python"))
 
 from reitos.script.ranks import agreement
 from reitos.script.ranks.agreement import IDLE, MEETING, SAVING, Advice, Board, Holding, Start
+from reitos.wording.messages import message
 
 BOUNDARY = None
 STEPS_MAX = 200_000
@@ -224,3 +225,11 @@ def holding(*numbers, size=3, has_run=True, has_saved=False, had_common=False):
 ])
 def test_a_job_starts_over_only_if_it_never_had_a_complete_generation(holdings, start):
     assert agreement.choose(holdings) == start
+
+
+@pytest.mark.parametrize(("code", "is_awaited"), [("rank-still-storing", True), ("rank-still-copying", False)])
+def test_nobody_waits_for_a_rank_that_copies_to_the_mirror(code, is_awaited):
+    board = Board.of_size(2)
+    board.open(0)
+    board.publish(1, board.round, {}, message(code))
+    assert (board.wait(0, board.round, {}, []) is Advice.WAIT) == is_awaited

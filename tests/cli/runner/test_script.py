@@ -76,6 +76,13 @@ def assert_continues(cli, *options):
     assert not (cli.work / "train.resume").exists()
 
 
+def test_notice_keeps_the_name_of_a_file(cli):
+    source = TRAIN.replace("STOP", "kill_if(True)").replace("steps.log", "notes on the cell.csv")
+    (cli.work / "train.py").write_text(source)
+    cli(*RUN, rc=-signal.SIGKILL)
+    assert "notes on the cell.csv" in cli(*RUN).err
+
+
 SAME = {
     "identity": "import sys, os\n"
                 "print(sys.argv, sys.orig_argv[1:], sys.path, __file__, __name__, __spec__, __package__)\n"

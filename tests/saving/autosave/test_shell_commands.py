@@ -120,6 +120,16 @@ def test_killed_child_leaves_the_cell_unfinished_and_its_log_is_appended_to(nb):
     assert nb.rows() == steps("a"), nb.shown(continued)
 
 
+def test_notices_of_the_program_reach_the_cell_with_codes_and_fields(nb):
+    name = "notes on the cell.csv"
+    (nb.folder / "train.py").write_text(TRAIN.replace('"rows"', repr(name)))
+    nb.crash_in("!python train.py a hold")
+    notices = [each["content"]["metadata"]["reitos"] for each in nb.run("%reitos continue").of("display_data")]
+    relayed = {each["fields"]["text"]["code"]: each for each in notices if each["code"] == "command-notice"}
+    assert relayed["files-returned"]["fields"]["text"]["fields"] == {"files": name}
+    assert relayed["files-returned"]["notice"] == "info"
+
+
 def test_running_the_cell_again_starts_over_and_releases_the_child(nb):
     cell = "!python train.py a hold"
     request, child = nb.hold(cell)
@@ -161,6 +171,9 @@ def test_edited_script_is_refused_before_the_next_line_runs(nb):
     refused = nb.run("%reitos continue", status="error")
     assert "To start over, run the cell again" in refused.reply["evalue"] and "next" not in refused.text
     assert "%env REITOS_CONTINUE=changed-code" in refused.reply["evalue"]
+    refusal = refused.of("execute_reply")[0]["metadata"]["reitos_refusal"]
+    assert (refusal["code"], refusal["fields"]["program"]) == ("command-cannot-continue", "train.py")
+    assert refusal["fields"]["why"]["code"] == "run-refused"
     nb.run("%env REITOS_CONTINUE=changed-code")
     assert printed_steps(nb.run("%reitos continue").text) == steps("a", 3)
 

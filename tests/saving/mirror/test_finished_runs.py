@@ -19,7 +19,7 @@ from waiting import DEADLINE, scaled
 
 from daemon import free_port
 
-TEXTS = runpy.run_path(str(Path(__file__).parents[3] / "python/reitos/state/common/catalogue.py"))["TEXTS"]
+TEXTS = runpy.run_path(str(Path(__file__).parents[3] / "python/reitos/wording/catalogue.py"))["TEXTS"]
 TRAIN = f'''import json, os, subprocess, sys
 import network
 {CUES}

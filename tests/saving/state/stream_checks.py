@@ -124,7 +124,7 @@ def check_folders():
     with os.scandir("tree") as scan:
         assert "their order have changed" in copied(scan, Path("tree/new").touch)
         folder_walks.unchanged_since = 0
-        assert "has changed during the cell" in copied(scan)
+        assert "has changed during the run" in copied(scan)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from lib_state import BUILD
 
 sys.path.insert(0, str(BUILD / "python"))
 
-from reitos.state.common import losses
+from reitos.wording import losses
 from reitos.state.common.notices import Notice  # noqa: E402
 from reitos.state.common.restored import Restored  # noqa: E402
 
@@ -59,7 +59,8 @@ def test_metadata_lists_every_affected_variable():
     assert Notice(restored.summary()).content()["metadata"]["reitos"]["variables"] == {
         "inexact": ["a", "b"], "lost": [f"v{i}" for i in range(9)]}
     assert Notice(Restored(3).summary()).content()["metadata"] == {
-        "reitos": {"notice": "info", "details": "", "code": "restored"}}
+        "reitos": {"notice": "info", "details": "", "code": "restored",
+                   "fields": {"version": 3, "cause": "crash"}, "parts": [{"text": Restored(3).headline()}]}}
 
 
 def test_only_variables_are_offered_for_recomputing():

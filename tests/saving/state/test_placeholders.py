@@ -72,7 +72,7 @@ PRELUDE = """
 import json, os, sys
 sys.path.insert(0, os.getcwd())
 import reitos.state
-from reitos.state.common import losses
+from reitos.wording import losses
 from reitos.state.common.restored import missing_of
 from reitos.state.process import ambient
 from reitos.state.saving.changes import Changes

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 GATE = Path(__file__).parents[3] / "scripts/lint/messages.py"
-ENTRY, CALLER = "messages/a.toml", "python/reitos/state/common/a.py"
+ENTRY, CALLER = "messages/a.toml", "python/reitos/wording/a.py"
 FILES = {
     ENTRY: 'title = "A"\n[lost]\nshown_by = ["kernel", "shim"]\ntext = "[{count:d}] {why}: %reitos log"\n'
            'cause = "A crash."\nremedy = "Run it."\n',
-    CALLER: 'from reitos.state.common.messages import message\nmessage("lost", count=1, why="")\n',
+    CALLER: 'from reitos.wording.messages import message\nmessage("lost", count=1, why="")\n',
     "messages/internal-variables.txt": "_\n",
     "src/common/base/a.c": "MSG_LOST",
     "web/common/a.ts": "",
@@ -39,6 +39,11 @@ def test_an_entry_becomes_a_format_and_a_row(tree):
     (ENTRY, "log", "daemon", 'the word "daemon"'),
     (ENTRY, '"shim"', '"extension"', "the extension does not show it"),
     (CALLER, '"lost"', '"gone"', "no message gone"),
+    (ENTRY, "cause =", 'hosts.shell = "Lost."\ncause =', "no host shell"),
+    (ENTRY, "cause =", 'hosts.script = "{how}"\ncause =', "has the field how"),
+    (ENTRY, "log", "$cel", "no term $cel"),
+    (CALLER, "\nmessage(", '\nNotResumable("it is lost")\nmessage(', "takes a message"),
+    (CALLER, "\nmessage(", '\nLASTING_CODES = {"lost", "gone"}\nmessage(', "no message gone"),
     (CALLER, "why=", "how=", "takes the fields"),
 ])
 def test_a_violation_is_reported(tree, path, old, new, problem):

@@ -16,8 +16,8 @@ from reitos.autosave.files.nodes import FILE, survey
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common import continue_options
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
+from reitos.wording.messages import message
 
 PATHS_MAX = 1000  # of each rank
 

@@ -25,10 +25,10 @@ from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.undo_log import HORIZON_NS, OVERFLOW
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.state.common import file_prefix
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
 from reitos.state.objects.open_files import Reopening
 from reitos.state.process.moved_folder import after_arrival
+from reitos.wording.messages import message
 
 HDF5_SIGNATURE = b"\x89HDF"
 

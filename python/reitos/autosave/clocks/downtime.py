@@ -26,9 +26,9 @@ from reitos.autosave.clocks.moments import Moment
 from reitos.autosave.clocks.readings import TIMESTAMP, Reading, Readings
 from reitos.autosave.clocks.sources import RUNNING, Position, Sources
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.record import text_of
 from reitos.state.common.restored import abridged
+from reitos.wording.messages import message
 
 DISPLAYS = re.compile(r"tqdm|progress|progbar|notebook|^rich\b|logg")  # modules whose limits only pace output
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from reitos.autosave.corrections.plan import Plan
 from reitos.state.common.restored import abridged
+from reitos.wording.messages import message
 
 # Their objects keep what they have compiled, including the functions that the compiled one calls.
 COMPILERS = "tensorflow.python.eager.", "numba.", "torch.jit."
@@ -37,5 +38,4 @@ def refresh(plan: Plan, namespaces: list[dict[str, Any]], objects: list[Any]) ->
     names = [name for namespace in namespaces for name, value in namespace.items()
              if is_compiled(value) and not plan.has_bound(namespace, name)]
     if names:
-        plan.notes.append(f"Compiled before your changes, and may still run the old code: {abridged(names)}. "
-                          "If that matters, run their definitions again before you continue.")
+        plan.notes.append(message("compiled-before-edit", names=abridged(names)))

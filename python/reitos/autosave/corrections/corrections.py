@@ -53,8 +53,7 @@ from reitos.state.frames import NotResumable
 from reitos.state.frames.definitions import LAMBDA
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.process import modules
-
-ACCEPT = f"To accept that, first run `%env {continue_options.VARIABLE}={CHANGED_CODE}`"
+from reitos.wording.messages import message
 
 
 class Policy(enum.Enum):
@@ -83,7 +82,7 @@ def _require_same_source(saved: SavedFunction) -> None:
     blocks = (inspect.getblock(source[match.start():].splitlines(True))
               for match in re.finditer(re.escape(saved["text"]), source))
     if saved["text"] not in map("".join, blocks):
-        raise NotResumable(f"{function.__name__}() in {file} has changed since the savepoint")
+        raise NotResumable(message("function-changed", function=function.__name__, path=file))
 
 
 def _running(position: Position) -> set[str]:
@@ -118,7 +117,7 @@ class Corrections:
         """Raises NotResumable if the cell was edited. It replaces resume() for a savepoint without frames."""
         if self._source != self._saved_source:
             self.has_refused = True
-            raise NotResumable("it was edited, and its savepoint is from release 0.2.0")
+            raise NotResumable(message("edited-old-savepoint"))
 
     def resume(self, position: Position, redefined: dict[str, object]) -> Resumption:
         """Drafts all corrections, and returns the frames with which the cell continues.
@@ -161,12 +160,12 @@ class Corrections:
         """
         scripts = running_code.edited_scripts(position["top_levels"])
         if scripts and self._policy is Policy.NONE:
-            raise NotResumable(f"{scripts[0]['path']} has changed since the savepoint")
+            raise NotResumable(message("script-changed", path=scripts[0]["path"]))
         is_edited = bool(scripts) or self._source != self._saved_source
         if not is_edited and not has_others:
             return False
         if resource_requests.request_line(self._source) != resource_requests.request_line(self._saved_source):
-            raise NotResumable("its resource request was edited")
+            raise NotResumable(message("request-edited"))
         code = running_code.RunningCode(self._host, self._transform, self._plan)
         position["top_levels"] = code.correct(position["top_levels"], self._saved_source, self._source)
         return code.is_in_loop
@@ -191,8 +190,7 @@ class Corrections:
         """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
         imported_anew = modules.others(position["modules"])
         if imported_anew and not self._accepts(CHANGED_MODULES, CHANGED_CODE):
-            raise NotResumable(f"{sys.modules[imported_anew[0]].__file__} has changed since the savepoint. "
-                               + ACCEPT)
+            raise NotResumable(message("code-changed", what=sys.modules[imported_anew[0]].__file__))
         edited = modules.edited() if self._policy is Policy.ALL else {}
         for name in dict.fromkeys([*edited, *imported_anew]):
             own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
@@ -231,14 +229,13 @@ class Corrections:
         if function.__module__ in MAIN_MODULES:
             return
         if differs(function.__code__, code) and not self._accepts(CHANGED_CODE):
-            raise NotResumable(f"{code.co_name}() in {code.co_filename} has changed since the savepoint. "
-                               + ACCEPT)
+            raise NotResumable(message("code-changed", what=f"{code.co_name}() in {code.co_filename}"))
 
     def _review(self, position: Position) -> None:
         """Raises NotResumable if edited code may have run already, unless the user has accepted that."""
         edit = review.find_edit_that_ran(self._plan, _running(position))
         if edit and not self._accepts(CHANGED_CODE):
-            raise NotResumable(f"{edit} has changed since the savepoint, and may have run already. {ACCEPT}")
+            raise NotResumable(message("edit-may-have-run", what=edit))
 
     def _correct_objects(self, position: Position) -> None:
         """Drafts the changes to existing functions, generators, instances and caches."""
@@ -267,7 +264,7 @@ class Corrections:
             self._ineffective_in_generators = plan.ineffective
             raise suspended.LoadAgain(places)
         plan.ineffective += self._ineffective_in_generators
-        plan.notes += [f"A generator of {each.__name__}() that already exists keeps its old code."
+        plan.notes += [message("generator-keeps-code", function=each.__name__)
                        for each in generators]
 
     def _name_functions(self, position: Position, own: list[types.FunctionType], kinds: set[str]) -> None:
@@ -299,11 +296,9 @@ class Corrections:
         self.applied = list(dict.fromkeys(plan.changed))
         lines = []
         if self.applied:
-            lines.append(f"With your changes to {abridged(self.applied)}.")
+            lines.append(message("edits-applied", names=abridged(self.applied)))
         if plan.ineffective:
-            lines.append("These edits have no effect, because their lines have already run: "
-                         + ", ".join(dict.fromkeys(plan.ineffective)) + ".")
+            lines.append(message("edits-without-effect", edits=", ".join(dict.fromkeys(plan.ineffective))))
         if plan.ineffective and self._policy is Policy.ALL:
-            lines.append("To change a value, assign it in another cell, or after `%reitos open` if it is local "
-                         "to a function, and continue again.")
+            lines.append(message("how-to-change-value"))
         return lines + list(dict.fromkeys(plan.notes))

@@ -17,6 +17,7 @@ from typing import Any
 
 from reitos.autosave.corrections import edits
 from reitos.state.frames.syntax import walk_scope
+from reitos.wording.messages import message
 
 
 class Gone(Exception):
@@ -62,7 +63,7 @@ def local_variables(expression: ast.expr, around: list[ast.AST],
         for name in sorted(wanted & _variables_of(scope)):
             if name not in running.get(scope, {}):
                 owner = f"class {scope.name}" if isinstance(scope, ast.ClassDef) else f"{scope.name}()"
-                raise Gone(f"a default reads {name} of {owner}, which is gone. Write its value there instead")
+                raise Gone(message("default-reads-gone-variable", name=name, owner=owner))
             found[name] = running[scope][name]
             wanted.remove(name)
     return found

@@ -16,6 +16,7 @@ from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.units import Correction, Unit
 from reitos.state.common import names
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 # Its execution count, each source that the savepoint's code may stem from, and its present source.
 EarlierCell = tuple[int, Sequence[str], str]
@@ -35,7 +36,7 @@ def _require_last_binding(edited: set[str], count: int, sources: Sequence[str]) 
     for later in range(count + 1, len(sources)):
         bound = {name for node in parse_cell(sources[later]).body for name in edits.bindings(node)}
         if again := edited & bound:
-            raise NotResumable(f"{min(again)} was edited in cell [{count}], and cell [{later}] binds it again")
+            raise NotResumable(message("edited-name-rebound", name=min(again), count=count, later=later))
 
 
 def correct(cells: Sequence[EarlierCell], saved_count: int, parse: Callable[[str, bool], Unit],
@@ -54,4 +55,4 @@ def correct(cells: Sequence[EarlierCell], saved_count: int, parse: Callable[[str
             _require_last_binding(_edited_names(old, new), count, names.cell_sources(namespace)[:saved_count])
             Correction(old, new, namespace, f" of cell [{count}]", plan).reload()
         if count + 1 < saved_count:
-            plan.notes.append(f"The cells after [{count}] did not run again, and keep what its old code gave.")
+            plan.notes.append(message("later-cells-not-rerun", count=count))

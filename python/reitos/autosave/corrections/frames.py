@@ -25,6 +25,7 @@ from reitos.state.frames import NotResumable, definitions, frame_reader
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.reentry import RECEIVER
 from reitos.state.frames.syntax import Body, Point, number_of
+from reitos.wording.messages import message
 
 
 class PlaceGone(NotResumable):
@@ -39,12 +40,10 @@ def relocate(old: Body, point: Point, new: Body, where: str) -> Point:
     try:
         return places.relocate(old, point, new)
     except places.Lost as lost:
-        kind: type[NotResumable] = PlaceGone
-        fate = "the corrected code no longer has"
+        statement = edits.quote(lost.node)
         if lost.is_ambiguous:
-            kind = NotResumable
-            fate = "cannot be told from a similar line of the corrected code"
-        raise kind(f"it was saved in {edits.quote(lost.node)}{where}, which {fate}") from None
+            raise NotResumable(message("saved-place-ambiguous", statement=statement, where=where)) from None
+        raise PlaceGone(message("saved-place-gone", statement=statement, where=where)) from None
 
 
 def text_of(code: types.CodeType) -> str:
@@ -92,8 +91,7 @@ def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
     else:
         if new and not (new.co_flags ^ code.co_flags) & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
             return new
-    raise kind(f"it was saved in {code.co_name}() on line {code.co_firstlineno}, which has no clear "
-               "counterpart in the corrected code")
+    raise kind(message("saved-function-gone", function=code.co_name, line=code.co_firstlineno))
 
 
 class CorrectedFrame:
@@ -183,7 +181,7 @@ class CorrectedFrame:
             elif name in defaults:
                 self._values[name] = self._evaluate_default(name, defaults[name], callers)
             elif name in self._live:
-                raise NotResumable(f"{text} has the new parameter {name}, which the running call lacks")
+                raise NotResumable(message("new-parameter", function=text, name=name))
 
     def _evaluate_default(self, name: str, expression: ast.expr, callers: list[SavedFunction]) -> object:
         function = self._old["function"]
@@ -193,7 +191,8 @@ class CorrectedFrame:
         try:
             return functions.evaluate_default(name, expression, self._definition.code, revision, running)
         except default_scope.Gone as gone:
-            raise NotResumable(f"{edits.quote(self._definition.node)} cannot be corrected: {gone}") from None
+            raise NotResumable(message("definition-not-corrected",
+                                       definition=edits.quote(self._definition.node), why=gone)) from None
 
     def _is_rebuilt(self, node: edits.Definition) -> bool:
         """Returns whether an inner `def` must run again: it reads other variables, or its function is lost."""
@@ -209,9 +208,8 @@ class CorrectedFrame:
         name = min(missing)
         names = [node for node in ast.walk(self._definition.node) if isinstance(node, ast.Name)]
         uses = [node.lineno for node in names if node.id == name and not isinstance(node.ctx, ast.Store)]
-        raise NotResumable(f"line {max(uses, default=self._definition.node.lineno)}{self._where} reads "
-                           f"{name}, which the savepoint lacks because the old code no longer needed it. "
-                           f"Assign {name} again just before that line")
+        raise NotResumable(message("local-not-saved", line=max(uses, default=self._definition.node.lineno),
+                                   where=self._where, name=name))
 
     def _cells(self, callers: list[SavedFunction]) -> dict[str, types.CellType]:
         """Returns the new frame's cells. Existing cells are kept, because closures share them.
@@ -233,8 +231,8 @@ class CorrectedFrame:
             owners = [caller["cells"] for caller in callers if name in caller["cells"]
                       and _defines(caller["function"].__code__, code)]
             if name not in old and not owners:
-                raise NotResumable(f"{code.co_name}() on line {code.co_firstlineno} now reads {name} of the "
-                                   "code around it, which the savepoint lacks")
+                raise NotResumable(message("outer-variable-not-saved", function=code.co_name,
+                                           line=code.co_firstlineno, name=name))
             cells[name] = old[name] if name in old else owners[-1][name]
         return cells
 

@@ -22,6 +22,7 @@ from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.revision import Ambiguous, Function, Revision, differs, parameter_names
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message, reason_of
 
 SCALARS = type(None), bool, int, float, complex, str, bytes
 
@@ -83,8 +84,8 @@ def evaluate_default(name: str, expression: ast.expr, code: types.CodeType, revi
         compiled = compile(ast.Expression(expression), "<default>", "eval")
         return eval(compiled, revision.namespace, variables)  # noqa: S307
     except Exception as error:
-        raise NotResumable(f"the default of {name} on line {expression.lineno} raised "
-                           f"{text_of(error)}") from error
+        raise NotResumable(message("default-raised", name=name, line=expression.lineno,
+                                   error=text_of(error))) from error
 
 
 def literal(expression: ast.expr) -> object:
@@ -199,8 +200,8 @@ def reachable(roots: Iterable[object], wanted: list[Any], skipped: set[int]) -> 
 
 def _refusal(function: types.FunctionType, reason: str) -> NotResumable:
     code = function.__code__
-    return NotResumable(f"{code.co_name}() on line {code.co_firstlineno} is in use, and cannot take its "
-                        f"correction: {reason}")
+    return NotResumable(message("function-not-corrected", function=code.co_name, line=code.co_firstlineno,
+                                why=reason))
 
 
 def _require_correctable(in_use: list[types.FunctionType], stuck: dict[types.FunctionType, str]) -> None:
@@ -212,7 +213,7 @@ def _require_correctable(in_use: list[types.FunctionType], stuck: dict[types.Fun
         if function in stuck:
             raise _refusal(function, stuck[function])
         if any(other is not function and other.__code__ == function.__code__ for other in in_use):
-            raise _refusal(function, "a loop has made several, and a default reads a variable of that loop")
+            raise _refusal(function, message("default-reads-loop-variable"))
 
 
 def update(plan: Plan, functions: list[types.FunctionType], running: Running, roots: list[object]) -> None:
@@ -230,18 +231,18 @@ def update(plan: Plan, functions: list[types.FunctionType], running: Running, ro
         try:
             new = revision.successor(old)
         except Ambiguous:
-            stuck[function] = "it has no clear counterpart"
+            stuck[function] = message("no-counterpart")
             continue
         if new is None or new is old:
             continue
         if new.co_freevars != old.co_freevars:
-            stuck[function] = "it reads other variables of the function around it"
+            stuck[function] = message("closure-differs")
             continue
         present = plan.present.get(id(function))
         try:
             defaults = _new_defaults(function, new, revision, present, running)
         except default_scope.Gone as gone:
-            stuck[function] = str(gone)
+            stuck[function] = reason_of(gone)
             continue
         if defaults.reads_loop_variable:
             from_loops.append(function)

@@ -24,6 +24,7 @@ from reitos.autosave.corrections.edits import Definition, Line, Regions
 from reitos.autosave.corrections.plan import EditedCall, Plan
 from reitos.state.frames import NotResumable, frame_reader
 from reitos.state.frames.syntax import Body, Point
+from reitos.wording.messages import message
 
 Import = ast.Import | ast.ImportFrom
 # The syntax that a new constant may consist of. It has no calls, attributes or subscripts.
@@ -152,7 +153,7 @@ class FrameEdit:
         abandoned = self._old_variables() & self._no_longer_read
         if abandoned:
             name = min(abandoned)
-            raise NotResumable(f"{text} seems to rename {name}. Keep that name until the cell has finished")
+            raise NotResumable(message("variable-renamed", statement=text, name=name))
 
     def select(self, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> list[ast.stmt]:
         """Returns the edited statements to run before continuing, and reports the others to `plan`.
@@ -178,12 +179,12 @@ class FrameEdit:
                 assert isinstance(node, ast.stmt)
                 self._require_no_rename(text)
                 selected.append(node)
-                plan.notes.append(f"The new {text} runs now, and not where it stands.")
+                plan.notes.append(message("new-line-runs-now", statement=text))
             elif plan.takes_constants and self._is_edited_constant(line):
                 assert isinstance(node, ast.stmt)
                 selected.append(node)
                 plan.edits_that_ran.append(text)
-                plan.notes.append(f"From the savepoint on, {text} applies. Earlier results keep the old value.")
+                plan.notes.append(message("value-applies-from-savepoint", statement=text))
             else:
                 self._skip(line, plan, is_bound, is_called_again)
         self._report_removed(plan, is_called_again)
@@ -221,5 +222,4 @@ class FrameEdit:
         needed = frame_reader.live_at(self._body, self._point) - self._old_variables()
         for name in edits.bindings(line.header):
             if name in needed and not is_bound(name):
-                raise NotResumable(f"{text} is above the saved place, so {name} would have no value. Move that "
-                                   f"line to just before the one that uses {name}")
+                raise NotResumable(message("new-line-passed", statement=text, name=name))

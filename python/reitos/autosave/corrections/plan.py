@@ -22,6 +22,7 @@ from reitos.autosave.corrections import edits
 from reitos.autosave.corrections.revision import Revision
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable, definitions
+from reitos.wording.messages import message
 
 ABSENT = object()  # stands for a variable or value that does not exist
 
@@ -100,7 +101,8 @@ class Plan:
         try:
             exec(definitions.compile_quietly(ast.Module([statement], []), like), namespace)  # noqa: S102
         except (Exception, SystemExit) as error:
-            raise NotResumable(f"{edits.quote(statement)}{where} raised {text_of(error)}") from error
+            raise NotResumable(message("correction-raised", statement=edits.quote(statement), where=where,
+                                       error=text_of(error))) from error
         finally:
             for name in namespace.keys() | before.keys():
                 if namespace.get(name, ABSENT) is not before.get(name, ABSENT):

@@ -24,6 +24,7 @@ from reitos.autosave.corrections.functions import is_plain
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.revision import Revision, Source
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 WRAPPERS_MAX = 32
 # What Python and dataclasses derive from the body of a class.
@@ -116,8 +117,7 @@ def _require_same_structure(old: type, new: type, old_node: ast.ClassDef | None,
         is_same &= _header(old_node) == _header(new_node)
     if not is_same:
         line = f" on line {new_node.lineno}" if new_node else ""
-        raise NotResumable(f"class {old.__name__}{line} has other bases, slots or decorators, which its "
-                           "existing objects cannot take")
+        raise NotResumable(message("class-layout-changed", name=old.__name__, where=line))
 
 
 def _is_same_value(saved: object, value: object) -> bool:
@@ -264,7 +264,7 @@ class Redefinitions:
         for name in *DERIVED, *GENERATED:
             if name in vars(new) and not defined_functions(vars(new)[name], name, self._namespace):
                 self._plan.defer(type.__setattr__, old, name, vars(new)[name])
-        self._plan.notes.append(f"Existing objects of {old.__name__} keep the values of their fields.")
+        self._plan.notes.append(message("objects-keep-fields", name=old.__name__))
 
     def _remove(self, owner: type, names: set[str]) -> None:
         """Plans to delete those of the attributes that the class still has."""

@@ -24,6 +24,7 @@ from reitos.autosave.run_magic import SavedScript
 from reitos.state.common.host import Host
 from reitos.state.frames import NotResumable, definitions
 from reitos.state.frames.syntax import Body, Point
+from reitos.wording.messages import message
 
 
 @dataclass
@@ -40,7 +41,7 @@ def _read(script: SavedScript) -> bytes:
         with open(script["path"], "rb") as file:
             return file.read()
     except OSError as error:
-        raise NotResumable(f"{script['path']} cannot be read: {error.strerror}") from error
+        raise NotResumable(message("script-unreadable", path=script["path"], why=error.strerror)) from error
 
 
 def edited_scripts(top_levels: list[SavedTopLevel]) -> list[SavedScript]:
@@ -87,7 +88,8 @@ class RunningCode:
         try:
             text = host.to_python(source)
         except SyntaxError as error:
-            raise NotResumable(f"line {error.lineno} has a syntax error: {error.msg}") from error
+            raise NotResumable(message("running-code-syntax-error", line=error.lineno,
+                                       why=error.msg)) from error
         definitions.add_source(text)
         file = "<cell>"
         if is_about_to_run:
@@ -100,7 +102,7 @@ class RunningCode:
         path = script["path"]
         data = _read(script)
         if zlib.crc32(data) != script["sum"] and "text" not in script:
-            raise NotResumable(f"{path} has changed since the savepoint")
+            raise NotResumable(message("script-changed", path=path))
         linecache.checkcache(path)
         where = f" of {os.path.basename(path)}"
         new = Unit.parse(data, path, where)
@@ -115,7 +117,7 @@ class RunningCode:
         """
         corrected: list[SavedTopLevel] = []
         namespace = self._host.namespace
-        label = "the cell"
+        label: str = message("whole-cell")
         where = ""
         for index, level in enumerate(top_levels):
             result: SavedTopLevel = {**level}
@@ -131,7 +133,7 @@ class RunningCode:
                 old = self.parse_cell(old_source)
                 new = self.parse_cell(source, is_about_to_run=index == 0)
             if shape_of(Body(old.tree.body)) != level["shape"]:
-                raise NotResumable("its code is no longer compiled in the same way")
+                raise NotResumable(message("compiled-differently"))
             is_magic = index + 1 < len(top_levels)  # every level but the last waits for a magic
             correction = Correction(old, new, namespace, where, self._plan)
             place = correction.continue_at(level["point"], label, is_magic, self.is_in_loop)
@@ -145,5 +147,5 @@ class RunningCode:
                 source = _magic_body(new, point)
                 runs_other = "script" in top_levels[index + 1] and old_source != source
                 if _magic_name(old, level["point"]) != _magic_name(new, point) or runs_other:
-                    raise NotResumable("the line of the magic in which it was saved has changed")
+                    raise NotResumable(message("magic-line-changed"))
         return corrected

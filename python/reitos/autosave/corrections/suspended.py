@@ -21,13 +21,14 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.frames import NotResumable, frame_reader, reentry
 from reitos.state.objects import generators
 from reitos.state.objects.generators import Place
+from reitos.wording.messages import message
 
 
 class LoadAgain(NotResumable):
     """Asks the caller to repeat the load within generators.translating(places)."""
 
     def __init__(self, places: dict[Place, Place]) -> None:
-        super().__init__("a generator cannot take its correction")
+        super().__init__(message("generator-not-corrected"))
         self.places = places
 
 
@@ -98,8 +99,8 @@ def translate(edited: list[Any], plan: Plan) -> dict[Place, Place]:
             was = old["function"].__code__
             is_unchanged = (code.co_cellvars, code.co_freevars) == (was.co_cellvars, was.co_freevars)
         if not is_unchanged:
-            raise NotResumable(f"the generator {code.co_name}() on line {code.co_firstlineno} is suspended, "
-                               "and its correction needs variables that it lacks")
+            raise NotResumable(message("generator-lacks-variables", function=code.co_name,
+                                       line=code.co_firstlineno))
         old_place = (old["function"].__code__, old["text"], old["point"])
         places[old_place] = (code, frames.text_of(code), point)
     return places

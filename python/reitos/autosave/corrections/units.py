@@ -22,6 +22,7 @@ from reitos.autosave.corrections.redefinitions import Redefinitions
 from reitos.autosave.corrections.revision import Ambiguous, Revision, Source
 from reitos.state.frames import NotResumable
 from reitos.state.frames.syntax import Body, Point
+from reitos.wording.messages import message
 
 
 @dataclass
@@ -42,9 +43,10 @@ class Unit:
                     tree = transform(tree)
                 return cls(tree, compile(tree, file, "exec", flags, dont_inherit=True))
         except SyntaxError as error:
-            raise NotResumable(f"line {error.lineno}{where} has a syntax error: {error.msg}") from error
+            raise NotResumable(message("correction-syntax-error", line=error.lineno, where=where,
+                                       why=error.msg)) from error
         except (ValueError, RecursionError) as error:
-            raise NotResumable(f"the code{where} does not compile: {error}") from error
+            raise NotResumable(message("correction-does-not-compile", where=where, why=error)) from error
 
     @property
     def source(self) -> Source:

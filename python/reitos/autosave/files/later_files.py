@@ -24,9 +24,9 @@ from reitos.autosave.files.nodes import FILE, Node, free_bytes, is_folder, node_
 from reitos.autosave.files.records import Changes
 from reitos.autosave.files.rewind import shown
 from reitos.state.common import continue_options, file_prefix
-from reitos.state.common.losses import Note
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
+from reitos.wording.losses import Note
+from reitos.wording.messages import message
 
 PAUSED = ".paused"  # in the name of a file that was kept from clean-up code
 REPEATED_FREE_SHARE = 2

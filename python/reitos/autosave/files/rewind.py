@@ -19,6 +19,8 @@ from reitos.autosave.files.plan import CUT, Plan, kept_link
 from reitos.autosave.files.records import Changes, Original
 from reitos.state.common.ignored_paths import is_shared
 from reitos.state.common.restored import abridged
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 
 def shown(path: str) -> str:
@@ -71,20 +73,21 @@ class Rewind:
     def notices(self, other_copies: Iterable[str] = ()) -> list[str]:
         plan = self._plan
         copies = self._kept_copies.summarize([*self._kept, *other_copies])
-        kept = f"What was written after it is kept in {_list(copies)}." if copies else ""
+        kept = message("later-writes-kept", paths=_list(copies)) if copies else ""
         folders = {path for path, node in (*plan.vacate.items(), *plan.fill.items()) if node.kind == FOLDER}
         if not plan.obstacles:
             vacated = [path for path in plan.vacate if SUFFIX not in path]
             changed = _outermost(sorted({*vacated, *plan.fill, *plan.content, *plan.modes}), folders)
-            return [f"Files returned to the savepoint: {_list(changed)}. {kept}".strip()] * bool(changed)
+            if not changed:
+                return []
+            return [losses.join([message("files-returned", files=_list(changed)), kept], " ")]
         causes = abridged([f"{shown(path)} ({why})" for path, why in plan.obstacles.items()])
-        parts = ["Files NOT returned to the savepoint, so output may be repeated or skipped,",
-                 f"because of {causes}."]
+        parts = [message("files-not-returned", causes=causes)]
         if brought := _outermost([*plan.fill], folders):
-            parts.append(f"Brought back: {_list(brought)}.")
-        parts += [f"Cut to the savepoint: {_list([*plan.content])}."] * bool(plan.content)
-        parts += [kept] * bool(kept)
-        return [" ".join(parts)]
+            parts.append(message("files-brought-back", files=_list(brought)))
+        if plan.content:
+            parts.append(message("files-cut", files=_list([*plan.content])))
+        return [losses.join([*parts, kept], " ")]
 
     # ---- names ----
 

@@ -304,7 +304,7 @@ class UndoLog:
         """The cell is about to give the path to something, or to link to its file."""
         name = self.changes.names.get(path)
         if name is None and len(self.changes.names) >= self._names_max:
-            name = Name(OVERFLOW, None, in_use=False, obstacle=f"the cell changed over {self._names_max}")
+            name = Name(OVERFLOW, None, in_use=False, obstacle=f"the run changed over {self._names_max}")
             self._write(*[name] * (OVERFLOW not in self.changes.names))
             return name
         if name is None:

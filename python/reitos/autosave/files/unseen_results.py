@@ -20,9 +20,9 @@ from reitos.autosave.files.plan import Plan
 from reitos.autosave.files.records import OTHER_WRITER, UNSEEN_WRITER, Changes
 from reitos.autosave.files.rewind import shown
 from reitos.autosave.files.without_log import NO_LOG
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 FREE_SHARE = 2  # the run needs the rest
 

@@ -63,6 +63,7 @@ from reitos.state.common.timeline import Point
 from reitos.state.frames import NotResumable
 from reitos.state.objects.open_files import Content, Reopened
 from reitos.state.process.moved_folder import after_arrival
+from reitos.wording.messages import message
 
 HEARTBEAT_S = 0.5
 RECENT_MAX = 1000  # paths that are remembered without a log
@@ -630,8 +631,7 @@ class WrittenFiles:
                 for file in reopened:
                     reopening.bind(file, self._root)
             except OSError as error:
-                raise NotResumable(f"its files could not be returned to the savepoint ({error}); try again, "
-                                   f"or first run `%env {continue_options.VARIABLE}=keep-files`") from error
+                raise NotResumable(message("returning-files-failed", why=error)) from error
             self._closes.stop()  # it has counted the undo's own writes
             self._recent.update(dict.fromkeys(written["signatures"], self._folder))
             for writer in writers:

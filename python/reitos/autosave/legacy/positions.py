@@ -20,6 +20,7 @@ from reitos.autosave.legacy.lightning_trainer import LightningTraining
 from reitos.autosave.legacy.transformers_trainer import TransformersTraining
 from reitos.state.frames.reentry import Entered
 from reitos.state.frames.syntax import Body, located, replaced
+from reitos.wording.messages import message
 
 Steps = list[tuple[int, "str | None", Any]]
 
@@ -29,7 +30,7 @@ def _require_current(steps: Steps, where: str) -> None:
     recorded = re.match(r"(after|in) iteration (\d+) ", where)
     counts = [state["count"] for _, _, state in steps if isinstance(state, dict) and "count" in state]
     if recorded and (counts[:1] != [int(recorded[2])] or (recorded[1] == "after") != (len(counts) == 1)):
-        raise NotResumable(f"an older release stored a position that is not that of its variables ({where})")
+        raise NotResumable(message("old-position-differs", where=where))
 
 
 class LegacyResumption:

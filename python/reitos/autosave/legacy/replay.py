@@ -16,11 +16,12 @@ from typing import Any
 
 from reitos.autosave.legacy import random_state
 from reitos.state.common.reflection import MRO, class_name
+from reitos.wording.messages import message
 
 COMBINATORS = enumerate, zip, map, filter
 SAMPLE_ITEMS, SAMPLE_ELEMENTS = 8, 256  # how much of an item its fingerprint covers
 
-ORDER_DIFFERS = "Cannot continue: the data is not in the same order as before the crash. Run the cell again."
+ORDER_DIFFERS = message("data-order-differs")
 
 
 def has_base(value: Any, module: str, name: str) -> bool:

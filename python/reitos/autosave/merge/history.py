@@ -18,10 +18,19 @@ from reitos.state.frames import NotResumable
 from reitos.state.restoring.other_histories import Ask
 from reitos.state.restoring.undo import ancestors, is_between_cells
 from reitos.state.saving.effects import ANYTHING
+from reitos.wording.messages import message
 
 Version = dict[str, Any]  # of the query "history"
 # The errors of a cell that could not continue. It has its source, but none of that has run.
-REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot load the savepoint"
+REFUSAL_CODES = {"cannot-continue", "continuing-failed", "savepoint-not-loaded"}
+# The same errors, as releases without codes stored them. Do not update them when a message changes.
+RELEASED_REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot load the savepoint"
+
+
+def _was_refused(cell: dict[str, Any]) -> bool:
+    if "error_code" in cell:
+        return cell["error_code"] in REFUSAL_CODES
+    return str(cell.get("error", "")).startswith(RELEASED_REFUSALS)
 
 
 @dataclass
@@ -45,7 +54,7 @@ class Cells:
 
     def executed(self) -> Iterator[Version]:
         cells = (version for version in self.versions if version["kind"] == "cell")
-        return (version for version in cells if not version["cell"].get("error", "").startswith(REFUSALS))
+        return (version for version in cells if not _was_refused(version["cell"]))
 
     def assigned(self) -> set[str]:
         return {name for version in self.executed() for name in version.get("writes", ())}
@@ -95,7 +104,7 @@ def _find_earlier_cell(ask: Ask, version: int, count: int) -> Cells:
     for earlier in ancestors(ask, version):
         if _count_of(earlier) == count:
             return Cells(0, [earlier], must_rerun=True)
-    raise NotResumable(f"there is no later cell [{count}] to run again")
+    raise NotResumable(message("no-later-cell", count=count))
 
 
 def _joined(steps: list[Cells | Opening]) -> list[Cells | Opening]:

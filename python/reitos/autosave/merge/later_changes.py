@@ -20,15 +20,15 @@ from reitos.autosave.merge.loop_code import LoopCode, Position, parse
 from reitos.autosave.merge.process import ProcessMerge
 from reitos.autosave.merge.stored import Stored
 from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
-from reitos.state.common import losses
 from reitos.state.common.held_interrupts import shielded
-from reitos.state.common.messages import message
 from reitos.state.common.record import Savepoint, text_of
 from reitos.state.common.reflection import ABSENT
 from reitos.state.common.restored import abridged, excerpt
 from reitos.state.daemon.streaming import StreamError
 from reitos.state.frames import NotResumable
 from reitos.state.restoring.checkout import DURABLE_S, Checkout
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 SETTER = re.compile("assign|set_")
 SEEDING = re.compile(r"seed\w*\s*\(")
@@ -82,8 +82,7 @@ class LaterChanges:
             return
         version = self._save_present(last)
         if version is None:
-            raise NotResumable("the present variables are not saved, so their changes cannot be kept (see "
-                               f"`%reitos status`). To continue without them, add `{markers.AS_SAVED}`")
+            raise NotResumable(message("later-changes-unsaved"))
         self.head = version
         self._history = history.read(checkout.saver.ask, self._savepoint, version, self._request)
         if self._history.repeated and not self._request.as_saved:
@@ -133,8 +132,7 @@ class LaterChanges:
         except NotResumable:
             raise
         except Exception as error:
-            raise NotResumable(f"the later changes could not be applied ({text_of(error)}). To do without "
-                               f"them, add `{markers.AS_SAVED}`") from error
+            raise NotResumable(message("later-changes-failed", why=text_of(error))) from error
 
     def _merge(self, present: Present, position: Position | None) -> None:
         checkout, saved = self._checkout, self._checkout.saver.variables()
@@ -159,7 +157,7 @@ class LaterChanges:
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
         self.notes = self._describe(outcome) + outcome.notes + self._process.notes
         if unknown:
-            self.notes.append(f"No such local variable, so it has no effect: {abridged(unknown)}.")
+            self.notes.append(message("no-such-local", names=abridged(unknown)))
         if position:
             inputs = self._host.namespace.get("_ih", [])[:self._savepoint["execution_count"]]
             self.notes += no_effect.Search(self._host, code, position, self.frames, inputs, outcome).notes()
@@ -171,8 +169,7 @@ class LaterChanges:
         for name in self.frames.names:
             if name in outcome.added:
                 outcome.added.remove(name)
-                outcome.notes.append(f"Changes to {name} have no effect, because the version that opened it "
-                                     "was pruned. Interrupt the cell, run `%reitos open`, and repeat them.")
+                outcome.notes.append(message("opened-version-pruned", name=name))
 
     def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
         if isinstance(step, Opening):
@@ -223,7 +220,7 @@ class LaterChanges:
                 source = self._host.to_python(version["cell"]["source"])
                 exec(compile(source, f"<cell [{count}]>", "exec", dont_inherit=True), namespace)
             except Exception as error:
-                raise NotResumable(f"cell [{count}] failed on the savepoint ({text_of(error)})") from None
+                raise NotResumable(message("later-cell-failed", count=count, why=text_of(error))) from None
             self.applied.append(f"cell [{count}]")
             self.notes.append(f"Ran cell [{count}] again: {excerpt(version['cell']['source'])}")
         for name, saved in before.items():
@@ -255,6 +252,6 @@ class LaterChanges:
         if counts and self._verb:
             listed = ",".join(map(str, counts))
             cells = "cell" + "s" * (len(counts) > 1) + " " + ", ".join(f"[{count}]" for count in counts)
-            offer = (f" To run {cells} on the savepoint first, use `%reitos {self._verb} "
-                     f"{self._savepoint['version']} {markers.RERUN} {listed}`.")
-        return [*lines, losses.reworded(conflict + offer, conflict)]
+            offer = message("rerun-on-savepoint", cells=cells, verb=self._verb,
+                            version=self._savepoint["version"], counts=listed)
+        return [*lines, losses.join([conflict, offer], " ")]

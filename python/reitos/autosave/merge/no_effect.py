@@ -21,6 +21,7 @@ from reitos.state.objects import reach
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.fingerprint import is_users
 from reitos.state.saving.effects import Walk
+from reitos.wording.messages import message
 
 LAST_KEY = re.compile(r"(\.\w+|\['\w+'\])$")
 RATE = re.compile(r"(?<![a-z])(lr|learning_rate)\W*$", re.I)
@@ -198,8 +199,8 @@ class Search:
         schedulers = [path for path, value in variables.items() if _sets_rates_from_base(value, optimizer)]
         if not schedulers or any(map(self._is_updated, schedulers)):
             return None
-        return (f"{schedulers[0]} computes rates from its `base_lrs`, so its next step may overwrite "
-                f"{change.path}. " + self._remedy(f"`{schedulers[0]}.base_lrs` too"))
+        return message("scheduler-overwrites-rate", scheduler=schedulers[0], name=change.path,
+                       remedy=self._remedy(f"`{schedulers[0]}.base_lrs` too"))
 
     def _explain(self, change: Change) -> str | None:
         if match := GROUP_RATE.fullmatch(change.path):
@@ -225,18 +226,18 @@ class Search:
                  if not values.has_base(value, values.OPTIMIZER) and not self._is_updated(path)]
         if stale:
             listed = ", ".join(stale[:HOLDERS_MAX])
-            text = f"The new {change.path} has no effect on what was made from the old one"
             if any(variable_in(path) in self._frames.names for path in stale[:HOLDERS_MAX]):
-                return f"{text}. " + self._remedy(f"{listed} to a new value")
-            return f"{text}: change {listed}."
+                return message("derived-local-unchanged", name=change.path,
+                               remedy=self._remedy(f"{listed} to a new value"))
+            return message("derived-value-unchanged", name=change.path, holders=listed)
         return self._find_running_loop(change)
 
     @staticmethod
     def _remedy(place: str) -> str:
-        return f"To change it, interrupt the cell, run `%reitos open`, set {place}, and continue."
+        return message("how-to-change-local", place=place)
 
     def _advice(self, change: Change, use: str, place: str) -> str:
-        return f"{change.path} was already {use}, so the new value has no effect there. {self._remedy(place)}"
+        return message("value-already-used", name=change.path, use=use, remedy=self._remedy(place))
 
     def _is_assigned_in_loop(self, change: Change) -> bool:
         """As in `group["lr"] = lr`."""
@@ -266,14 +267,13 @@ class Search:
         for scope in self._code.scopes:
             for loop in scope.loops():
                 if isinstance(loop, ast.For) and self._reads(scope, loop.iter, change):
-                    return (f"The running loop over `{ast.unparse(loop.iter)}` began with the earlier "
-                            f"{change.path}, so the new one has no effect until that loop starts again.")
+                    return message("loop-keeps-iterable", iterable=ast.unparse(loop.iter), name=change.path)
         if change.old is change.new or values.is_immutable(change.old) or is_a(change.old, tuple):
             return None
         variables = {path: value for path, value in self._all_variables().items()
                      if not self._was_only_passed(path, value, change)}
         found = reach.find(variables, {id(change.old), id(self._host.namespace)}, lambda _: False)
         if names := [path for path in found if id(change.old) in found[path]]:
-            return (f"The new {change.path} has no effect on what holds the old one: "
-                    f"change {', '.join(sorted(names)[:HOLDERS_MAX])}.")
+            return message("holders-keep-old-value", name=change.path,
+                           holders=", ".join(sorted(names)[:HOLDERS_MAX]))
         return None

@@ -17,6 +17,7 @@ from reitos.state.objects.attributes import instance_dict
 from reitos.state.process import ambient, baseline
 from reitos.state.pytorch import torch_options
 from reitos.state.restoring import starting_values
+from reitos.wording.messages import message
 
 PARTS = {"path": "sys.path", "elsewhere": "", "folder": "the working directory", "backend": "",
          "numpy_options": "NumPy options", "pandas_options": "pandas options",
@@ -36,7 +37,7 @@ def _variables(state: dict[str, Any]) -> dict[str, object]:
 
 def note_reset(entry: Any, notes: list[str]) -> None:
     """Names the library of an entry of library state, once."""
-    note = f"A later cell reset a setting of {entry[0].partition('.')[0]}. The savepoint's value is used."
+    note = message("setting-reset-ignored", package=entry[0].partition(".")[0])
     if note not in notes:
         notes.append(note)
 

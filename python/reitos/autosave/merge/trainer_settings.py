@@ -11,6 +11,7 @@ from reitos.state.common.reflection import ABSENT, class_name
 from reitos.state.common.restored import abridged
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.objects import built_in
+from reitos.wording.messages import message
 
 
 def _follow(path: str, variables: Mapping[str, object]) -> object:
@@ -53,9 +54,7 @@ class RunningTrainer:
         late = [key for key in keys if key not in self.changeable]
         if not late:
             return None
-        return (f"{self.name} has already used {abridged(late)} to set up this run, so the change may have no "
-                "effect. To train with it, interrupt the cell, run `%reitos open`, and give the model to a new "
-                f"{self.name}. Its optimizer and schedule start again.")
+        return message("trainer-already-set-up", trainer=self.name, names=abridged(late))
 
 
 def find_running(functions: list[SavedFunction]) -> RunningTrainer | None:

@@ -20,6 +20,7 @@ from reitos.state.common.reflection import ABSENT, is_a
 from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
 from reitos.state.objects import attributes, reach
 from reitos.state.process import library_state, modules
+from reitos.wording.messages import message
 
 COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
 SLOTS = "__dict__", "__weakref__", "__slotnames__", "_abc_impl"  # Python's own, in each copy of a class
@@ -219,8 +220,7 @@ class VariableMerge:
     def _report_holders(self, name: str) -> None:
         """A later cell changed it in place, which cannot be repeated on the savepoint's object."""
         if not values.is_immutable(self._values[name]) and (holders := self._holders_of(name)):
-            self.outcome.notes.append(f"{name} is now a changed copy, and {abridged(holders)} keeps the "
-                                      "savepoint's. To change that one, use `%reitos open` first.")
+            self.outcome.notes.append(message("changed-copy", name=name, holders=abridged(holders)))
 
     def _can_merge(self, name: str) -> bool:
         present = self._present.variables.get(name, ABSENT)

@@ -40,6 +40,7 @@ from reitos.script.ranks.launch import Job
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.script.step import Step
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.script.children.sharing import SharedTensors
@@ -62,8 +63,7 @@ child.become_spawned_run(at_start, *pickle.loads(arguments))
 """
 SEED = "PYTHONHASHSEED"
 STORE_S, IMPORTS_S, POLL_S = 3600, 600, 0.01  # the store may first fetch savepoints from a mirror
-LOST_WRITES = ("this rank has continued from a savepoint, and has then changed a tensor that it was to share "
-               "with its parent. Pass results in files, and start from the beginning")
+LOST_WRITES = message("shared-writes-lost")
 
 PREPARATION = Patch("multiprocessing.spawn.get_preparation_data",
                     "While ranks are spawned: makes each a run before it imports the main module.")
@@ -212,7 +212,7 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except (Refused, OSError) as error:
-        report(f"The ranks cannot run: {error}")
+        report(message("ranks-cannot-run", why=error))
         sys.exit(2)
 
 
@@ -227,21 +227,21 @@ def _start_store(place: Place) -> tuple[str, str, int, RunFile]:
             status = subprocess.call(words, env={**os.environ, **added}, stdin=subprocess.DEVNULL,
                                      stdout=theirs.fileno(), timeout=STORE_S)
         except subprocess.TimeoutExpired as error:
-            raise Refused(f"the store did not open in {STORE_S} s") from error
+            raise Refused(message("rank-store-timeout", seconds=STORE_S)) from error
         if status:
-            raise Refused(f"reitos run exited with code {status}")
-        message, (control, fd), _, _ = socket.recv_fds(ours, io.DEFAULT_BUFFER_SIZE, 2)
+            raise Refused(message("rank-store-failed", status=status))
+        answer, (control, fd), _, _ = socket.recv_fds(ours, io.DEFAULT_BUFFER_SIZE, 2)
     os.set_inheritable(control, False)
     with contextlib.suppress(OSError):  # a file system without locks
         fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB, 1)  # LOCK_OF_SCRIPT in cli/runner/script_store.c
-    data, kernel_id = json.loads(message)
+    data, kernel_id = json.loads(answer)
     return data, kernel_id, control, RunFile(path, fd)
 
 
 def _decline(job: Job, error: Exception) -> None:
     from reitos.script.ranks.local_meeting import FileStore
     from reitos.script.ranks.meeting import Meeting
-    report(f"Rank {job.rank} runs without savepoints: {error}.")
+    report(message("rank-unprotected", rank=job.rank, why=error))
     with contextlib.suppress(OSError):  # the others' waits have deadlines
         Meeting(FileStore(job.folder), job, job.folder).decline("start")
         Meeting(FileStore(job.folder), job, "imports").decline("done")

@@ -31,21 +31,18 @@ from reitos.script.children import runs, sharing, waits
 from reitos.script.children.child import Child, Place
 from reitos.script.children.runs import Runs
 from reitos.script.children.waits import OwnSavepoint, Taken
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.pytorch import launcher_calls
+from reitos.wording.messages import message
 
 START = "torch.multiprocessing.spawn.start_processes"
 ELASTIC = "torch.distributed.elastic.multiprocessing.api"
 LAUNCHERS_FILE = re.compile("/(pytorch-errorfile-|torchelastic_)")  # a rank reports its exception there
 TICK_S, STOP_S = 0.05, 900
-EDITED = ("the ranks cannot continue, because their function, or a value that it reads, has changed since they "
-          "were forked. Undo that change, or start from the beginning")
-NOT_INHERITED = ("The ranks continue with what they inherited, without your changes to {}. To give them those, "
-                 "start from the beginning.")
-NO_RUNS = "The ranks have no savepoint, and start from the beginning. Any files that they wrote before remain."
+EDITED = message("forked-ranks-edited")
+NO_RUNS = message("children-start-over")
 
 _calling: Launch | None = None
 
@@ -63,7 +60,7 @@ def can_have_ranks() -> bool:
 
 
 def tell_unsaved(obstacle: str) -> None:
-    waits.keeper().notices.show(f"The ranks take no savepoints, because {obstacle}.", loud=True)
+    waits.keeper().notices.show(message("children-unprotected", why=obstacle), loud=True)
 
 
 def _bind(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any] | None:
@@ -106,11 +103,11 @@ def begin(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> Launch | I
         return None
     method = given.get("start_method", getattr(given.get("self"), "_start_method", "fork"))
     if not given.get("join", True):
-        obstacle = "their parent does not wait for them; leave out join=False"
+        obstacle: str = message("parent-does-not-wait")
     elif method == "forkserver":
-        obstacle = 'a fork server starts them; use "spawn" or "fork"'
+        obstacle = message("ranks-from-fork-server")
     elif given.get("num_nodes", 1) != 1:
-        obstacle = "they run on several hosts; start them with torchrun"
+        obstacle = message("children-on-several-hosts")
     else:
         obstacle = sharing.find_shared_memory()
     if not obstacle and method == "fork":
@@ -221,8 +218,7 @@ class Launch:
 
     def is_saved(self) -> bool:
         if not self.before.is_saved:
-            tell_unsaved(f"their parent cannot be saved where it starts them: {self.before.obstacle}. "
-                         "Change that, or start them with torchrun")
+            tell_unsaved(message("parent-unsaved", why=self.before.obstacle))
         return self.before.is_saved
 
     def call(self, args: tuple[Any, ...], named: dict[str, Any]) -> Any:
@@ -237,7 +233,8 @@ class Launch:
             text = message("command-may-start-over", program="the ranks' run") if is_mirrored else NO_RUNS
             waits.keeper().notices.show(text, loud=not is_mirrored)
         elif self._is_repeated and self.inherited and cell.applied_changes:
-            waits.keeper().notices.show(NOT_INHERITED.format(abridged(cell.applied_changes)), loud=True)
+            waits.keeper().notices.show(message("ranks-keep-inherited", names=abridged(cell.applied_changes)),
+                                        loud=True)
         if runs.script:
             runs.script.note_savepoint()
             runs.script.waits_for_ranks = True
@@ -270,7 +267,7 @@ class Launch:
         except OSError as error:
             if own.has_runs(self.name):
                 raise
-            tell_unsaved(f"their folder cannot be written ({error})")
+            tell_unsaved(message("ranks-folder-unwritable", why=error))
             return plain(fn, args, nprocs, join=join, start_method=start_method, **others)
         place = Place(own, self.name, job, keeper.interval, script.notices_file,
                       set(keeper.files.ignored))
@@ -303,7 +300,7 @@ class Launch:
             with keeper.files.unobserved():
                 _runs().release(lambda name: key_of(name) not in others and name != kept)
         except (OSError, Refusal, Closed) as error:
-            keeper.notices.show(f"The savepoints of finished ranks were not deleted: {error}.", loud=True)
+            keeper.notices.show(message("children-not-released", why=error), loud=True)
 
 
 class InnerCall:

@@ -44,6 +44,7 @@ from reitos.script import step
 from reitos.script.job import Attempt, Member, hash_entry, read_json, write_json
 from reitos.script.ranks.launch import Job
 from reitos.script.step import Step
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.autosave.running_cell import RunningCell
@@ -121,7 +122,7 @@ def _discard(commands: list[Command], is_quiet: bool) -> None:
             raise TimeoutError(f"it took more than {RELEASE_S} s") from error
     for process in processes:
         if process.returncode != 0:
-            raise OSError(f"reitos run exited with code {process.returncode}")
+            raise OSError(message("rank-store-failed", status=process.returncode))
 
 
 # ---- the commands of a cell ----

@@ -24,6 +24,7 @@ from reitos.script.ranks import launch as ranks_launch
 from reitos.script.ranks.launch import Job
 from reitos.script.step import FALLBACK, Step
 from reitos.state.process import environment
+from reitos.wording.messages import message
 
 END_S = 120  # for the other ranks to end after the script
 
@@ -85,7 +86,7 @@ def launch(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
             own.release(lambda name: name == _name(key))  # of an attempt whose ranks took no savepoint
             job = own.new_job(_name(key), launcher.num_processes, is_repeated=False)
     except OSError as error:
-        parent.tell_unsaved(f"their folder cannot be prepared ({error})")
+        parent.tell_unsaved(message("ranks-folder-unprepared", why=error))
         plain(launcher)
         return
 
@@ -110,8 +111,8 @@ def start_again(key: str) -> Job:
     assert runs.of_script is not None
     record = records.read_json(runs.of_script.script_record(key))
     if record is None:
-        raise Refused(f"{runs.of_script.script_record(key)} is damaged. To start over, delete "
-                      f"{runs.of_script.start_over}")
+        raise Refused(message("rank-record-damaged", path=runs.of_script.script_record(key),
+                              start_over=message("start-run-over", path=runs.of_script.start_over)))
     job = runs.of_script.new_job(_name(key), len(record["commands"]) + 1, is_repeated=True)
     for command in record["commands"]:
         kept = {name: value for name, value in os.environ.items() if name not in command["removed"]}

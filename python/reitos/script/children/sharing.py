@@ -17,10 +17,11 @@ from typing import Any
 from reitos.autosave.files import events
 from reitos.state.common import ignored_paths
 from reitos.state.common.reflection import own_modules
+from reitos.wording.messages import message
 
 SHARED_CLASSES = {"multiprocessing.heap": "BufferWrapper", "multiprocessing.shared_memory": "SharedMemory",
                   "multiprocessing.managers": "BaseProxy"}
-CHANGES_SHARED = "it changes a tensor that it shares with its parent"
+CHANGES_SHARED = message("rank-changes-shared-tensor")
 VISITS_MAX = 100_000
 CLOCK_MIN = 1000.0  # a larger float may be a clock's reading, which continuing moves
 PIECE_BYTES = 64 << 20
@@ -35,7 +36,7 @@ def find_shared_memory() -> str:
     classes = tuple(getattr(sys.modules[module], name) for module, name in SHARED_CLASSES.items()
                     if module in sys.modules)
     if classes and _instances(classes):
-        return "they may share a Value, Array, SharedMemory or Manager; pass their results in files"
+        return message("ranks-share-memory")
     return ""
 
 
@@ -48,7 +49,7 @@ def find_shared_position(data: str) -> str:
         is_stream = any(os.path.exists(name) and os.path.samefile(name, path)
                         for name in ("/proc/self/fd/1", "/proc/self/fd/2"))
         if not is_stream and not fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_APPEND and _has_file_object(fd):
-            return f'they inherit the open file {os.path.basename(path)}; close it, or open it with mode "a"'
+            return message("ranks-inherit-file", path=os.path.basename(path))
     return ""
 
 

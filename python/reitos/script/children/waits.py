@@ -8,6 +8,7 @@ from typing import Any
 from reitos.autosave import service
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
+from reitos.wording.messages import message
 
 ITERATIONS = 3  # the first boundary saves
 STORE_S = 600
@@ -55,7 +56,8 @@ class OwnSavepoint:
         cell.schedule.requested = self._was_requested
         self.is_saved = is_taken and keeper().flush(STORE_S) and not keeper().store_error
         if is_taken:
-            self.obstacle = f"its savepoint was not stored ({keeper().store_error or 'the time ran out'})"
+            self.obstacle = message("parent-savepoint-not-stored",
+                                    why=keeper().store_error or "the time ran out")
         else:
             self.obstacle = cell.last_obstacle
         return False
@@ -68,7 +70,7 @@ class FirstRound:
     """It starts the ranks' undo logs, so that no attempt finds the files that an earlier one has left."""
 
     def __init__(self, is_opener: bool) -> None:
-        self.place = "at the start of the ranks"
+        self.place = message("place-at", position="the start of the ranks")
         self._is_opener, self._deadline = is_opener, time.monotonic() + ROUND_S
 
     def __reduce__(self) -> tuple[Any, ...]:

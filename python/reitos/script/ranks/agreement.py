@@ -17,9 +17,11 @@ import enum
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
+from reitos.wording.losses import code_of
+
 Counts = dict[str, int]
 IDLE, MEETING, SAVING = "idle", "meeting", "saving"
-COPYING = "its last savepoint was still being copied to the mirror"  # nobody waits for such a rank
+COPYING = "rank-still-copying"  # nobody waits for a rank whose reason has this code
 
 
 class Advice(enum.Enum):
@@ -55,6 +57,7 @@ class Board:
 
     counts: list[Counts]  # the last that each has published in this round
     reasons: list[str]  # why each cannot wait at a boundary, if it knows
+    copying: list[bool]  # whether that reason is COPYING
     stocks: list[list[str] | None]  # the stored generations of each waiting rank; None if it is not waiting
     captured: list[bool]
     round: int = 0
@@ -66,7 +69,7 @@ class Board:
     @classmethod
     def of_size(cls, size: int) -> Board:
         assert size > 0
-        return cls([{} for _ in range(size)], [""] * size, [None] * size, [False] * size)
+        return cls([{} for _ in range(size)], [""] * size, [False] * size, [None] * size, [False] * size)
 
     def is_in(self, number: int, phase: str) -> bool:
         assert number <= self.round
@@ -82,14 +85,16 @@ class Board:
         """For a rank that is running, or blocked in a collective."""
         if self.is_in(number, MEETING) and self.stocks[rank] is None:
             assert not is_ahead(self.counts[rank], counts)
-            self.counts[rank], self.reasons[rank] = counts, reason
+            self.counts[rank], self.reasons[rank] = counts, str(reason)
+            self.copying[rank] = code_of(reason) == COPYING
 
     def wait(self, rank: int, number: int, counts: Counts, stock: list[str]) -> Advice:
         """The rank is at a boundary, and none of its saves is in flight. It repeats this while told to wait."""
         if self.is_in(number, MEETING):
             assert self.stocks[rank] is None or self.counts[rank] == counts
             self.counts[rank], self.stocks[rank], self.reasons[rank] = counts, stock, ""
-            if COPYING in self.reasons or any(is_ahead(other, counts) for other in self.counts):
+            self.copying[rank] = False
+            if any(self.copying) or any(is_ahead(other, counts) for other in self.counts):
                 return self.give_way(rank, number)
             stocks = [each for each in self.stocks if each is not None]
             if len(stocks) < len(self.stocks) or any(is_ahead(a, b) for a in self.counts for b in self.counts):

@@ -6,9 +6,10 @@ import os
 import re
 from dataclasses import dataclass
 
+from reitos.wording.messages import message
+
 # Any other type may be shared.
 LOCAL_TYPES = re.compile(r"ext[234]|xfs|btrfs|zfs|f2fs|bcachefs|tmpfs|ramfs|overlay")
-SAME_HOSTS = "continues only if each rank gets its earlier host and data folder"
 
 
 def undo_folder(step: str) -> str:
@@ -66,11 +67,11 @@ class Hosts:
     def describe_gap(self) -> str:
         """Empty if the job continues wherever its ranks are placed."""
         if not self.shared:
-            return f"The hosts do not share the job's folder, so it {SAME_HOSTS}. Name a shared one with -o."
+            return message("hosts-lack-shared-folder")
         if len({(place.machine, place.data) for place in self.places}) == 1:
             return ""
         mirrors = {place.mirror for place in self.places}
         servers = {place.machine for place in self.places if place.has_private_mirror}  # one may export it
         if len(mirrors) > 1 or "" in mirrors or len(servers) > 1:
-            return f"The hosts do not share a mirror, so this job {SAME_HOSTS}. Give all the same --mirror DIR."
+            return message("hosts-lack-shared-mirror")
         return ""

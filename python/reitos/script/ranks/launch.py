@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from reitos.script import Refused, run_file
 from reitos.script.job import Attempt
 from reitos.script.step import Step
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 VARIABLE = "REITOS_RANK"  # the Job of a rank that its parent has started (script/children)
 
@@ -45,7 +47,7 @@ def find() -> Job | None:
     if size == 0 or (size == 1 and not has_store):
         return None
     if not has_store:
-        obstacle = "its ranks were not started by torchrun or accelerate, in whose store they would meet"
+        obstacle = message("ranks-without-launcher")
     elif _number("LOCAL_WORLD_SIZE") != size:
         return Job(rank, size, 0, port, "", host=os.environ.get("MASTER_ADDR", ""), spans_hosts=True,
                    is_first_on_host=_number("LOCAL_RANK") == 0)
@@ -54,13 +56,13 @@ def find() -> Job | None:
 
 def describe_exits(intact: str, pattern: str) -> str:
     """The end of a refusal. intact: a run file that has a savepoint, if any does."""
-    load = f'reitos.load("{os.path.relpath(intact)}", NAME) returns a saved variable. ' if intact else ""
-    return f"{load}To start over, delete {pattern}"
+    load = message("load-saved-variable", path=os.path.relpath(intact)) if intact else ""
+    return losses.join([load, message("start-run-over", path=pattern)], " ")
 
 
 def describe_other_size(saved: int, size: int, intact: str, pattern: str) -> str:
-    return (f"the savepoint was taken by {saved} rank{'s' * (saved > 1)}, and this job has {size}. "
-            f"To continue, start {saved}. {describe_exits(intact, pattern)}")
+    return message("rank-count-differs", saved=saved, ranks="ranks" if saved > 1 else "rank", size=size,
+                   advice=describe_exits(intact, pattern))
 
 
 def _has_saved(path: str) -> bool:

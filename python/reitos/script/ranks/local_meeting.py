@@ -15,6 +15,7 @@ from typing import Any
 from reitos.patches import import_hooks
 from reitos.patches.patching import Patch
 from reitos.script.ranks.launch import Job
+from reitos.wording.messages import message
 
 LOCK_S, POLL_S = 20, 0.0005
 
@@ -90,7 +91,7 @@ def follow_rendezvous(job: Job, ignore: Callable[[str], None], stop_saving: Call
         if parts.scheme == "file":
             ignore(os.path.realpath(parts.path))
         if given("world_size", world_size, query) != job.size:
-            stop_saving("its process group does not consist of the ranks that one parent has started")
+            stop_saving(message("process-group-differs"))
         elif job.is_repeated:
             own = f"/proc/self/fd/{os.open(job.folder, os.O_PATH | os.O_CLOEXEC)}"  # a URL cannot hold any path
             return f"file://{own}/rendezvous{next(numbers)}", given("rank", rank, query), job.size

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from reitos.script.ranks.agreement import Board
 from reitos.script.ranks.launch import Job
 from reitos.script.ranks.store import Store
+from reitos.wording.messages import message
 
 Result = TypeVar("Result")
 
@@ -27,7 +28,7 @@ OPEN, FULL, FAILED = "open", "full", "failed"  # a roll call
 
 class Absent(Exception):
     def __init__(self, rank: int) -> None:
-        super().__init__(f"rank {rank} did not start the same program")
+        super().__init__(message("rank-absent", rank=rank))
 
 
 def _digest(text: str) -> str:

@@ -41,6 +41,8 @@ from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.pytorch import lightning_signals, process_groups
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message, reason_of
 
 IDLE_TICK_S, ROUND_TICK_S, WAIT_POLL_S = 0.1, 0.02, 0.003
 WATCH_S = 0.25  # between renewals of the boundaries that are watched
@@ -52,10 +54,24 @@ CAPTURE_S = 600  # for the slowest rank to capture its state
 PULL_S = 10  # at the start, for what other hosts have mirrored
 CONFIRM_S = 0.25  # once in a round, to learn that the last savepoint is in the mirror
 MIRROR_S = 120  # at the end
-NO_SAVEPOINT, CONTINUES = "No savepoint was taken", "The same command continues"
-NOT_MIRRORED = "The last savepoint has not reached the mirror"
-ONCE_PER_JOB = (NO_SAVEPOINT, CONTINUES, NOT_MIRRORED, "This job is not saved", "SIGTERM",
-                "Starting from the beginning")  # whatever follows
+CONTINUING_CODES = {"continuing", "continuing-at"}  # only rank 0 prints these
+# A job prints one message on each of these topics, whatever its fields are. The keys are codes.
+TOPICS = {
+    "no-savepoint": "no savepoint",
+    "command-continues": "continues",
+    "savepoint-not-mirrored": "not mirrored",
+    "ranks-not-mirrored": "not mirrored",
+    "ranks-unsaved": "unsaved",
+    "ranks-saving-stopped": "unsaved",
+    "stop-without-savepoint": "stop",
+    "stop-while-storing": "stop",
+    "stop-while-copying": "stop",
+    "run-starts-over": "starts over",
+    "run-starts-over-because": "starts over",
+    "ranks-start-over": "starts over",
+    "savepoint-superseded": "starts over",
+    "unfinished-run-elsewhere": "starts over",
+}
 
 
 class Stored(NamedTuple):
@@ -71,11 +87,10 @@ def _name_ranks(ranks: list[int] | tuple[int, ...]) -> str:
 def describe_absence(late: list[int], size: int) -> str:
     """Of the ranks that a round has waited for in vain. It completes "because"."""
     if size == 1:
-        return "the script did not reach the end of an iteration"
+        return message("iteration-not-ended")
     if len(late) == size:
-        return "the ranks did not all reach the end of an iteration between the same two collectives"
-    return (f"{_name_ranks(late)} did not reach the end of an iteration between the same two collectives as "
-            "the others")
+        return message("ranks-not-aligned")
+    return message("ranks-late", ranks=_name_ranks(late))
 
 
 class RankProcess:
@@ -109,9 +124,9 @@ class RankProcess:
                     job = replace(job, restarts=count_restarts(store, job, program, START_S))
                 self._meeting = Meeting(store, job, job.folder or program)
             except Absent as error:
-                self._obstacle = str(error)
+                self._obstacle = reason_of(error)
             except OSError as error:
-                self._obstacle = f"the launcher's store does not answer ({error})"
+                self._obstacle = message("launcher-unreachable", why=error)
         script.is_news = self._is_news
         if self._meeting:
             self._undo = SharedUndo(self._meeting, job.rank, self._on_loaded)
@@ -127,10 +142,11 @@ class RankProcess:
         """From any thread: whether this rank is the one to print a notice."""
         if self._meeting is None and self._job.spans_hosts:  # rank 0 may be the one that is absent
             return self._job.is_first_on_host
-        if line.startswith("Continuing") or self._meeting is None or os.getpid() != self._pid:
+        code = code_of(line) or ""
+        if code in CONTINUING_CODES or self._meeting is None or os.getpid() != self._pid:
             return self._job.rank == 0
         try:
-            return self._meeting.claim(next(filter(line.startswith, ONCE_PER_JOB), line))
+            return self._meeting.claim(TOPICS.get(code, line))
         except OSError:
             return self._job.rank == 0
 
@@ -141,12 +157,12 @@ class RankProcess:
         self._obstacle = obstacle
         if execution := self._keeper.execution:
             execution.unsaved.has_stopped_saving = True
-        report(f"This job is not saved from here on, because {obstacle}.")
-        self._is_news(NO_SAVEPOINT)  # that would add nothing
+        report(message("ranks-saving-stopped", why=obstacle))
+        self._is_news(message("no-savepoint", why=obstacle))  # that would add nothing
         self.leave()
 
     def _lose_store(self, error: OSError) -> None:
-        self._stop_saving(f"the launcher's store does not answer ({error})")
+        self._stop_saving(message("launcher-unreachable", why=error))
 
     # ---- starting ----
 
@@ -165,7 +181,7 @@ class RankProcess:
             if label is None and self._job.folder:  # rank 0 took it before it started the others
                 continue
             if label is None:
-                raise Refusal("they were taken by a single process, without a launcher")
+                raise Refusal(message("saved-without-launcher"))
             stock[label["generation"]] = Stored(name, names[name], label)
         return stock
 
@@ -190,11 +206,10 @@ class RankProcess:
             self._keeper.files.keep_logs_in(logs)
         holdings = self._exchange_holdings(holding, file)
         if holdings is None and (stock or holding.has_saved):
-            raise Refused(f"the job cannot continue at its savepoint, because {self._obstacle}. Start it as "
-                          f"before. {file.start_over}")
+            raise Refused(message("ranks-cannot-meet", why=self._obstacle, start_over=file.start_over))
         if holdings is None:
             outcomes.keep_only(self._program, [])
-            report(f"This job is not saved, because {self._obstacle}.")
+            report(message("ranks-unsaved", why=self._obstacle))
             return None
         start = agreement.choose(holdings)
         if start.other_size or start.missing:
@@ -204,7 +219,7 @@ class RankProcess:
             report(self._warning)
         if not start.generation:
             if any(each.has_run for each in holdings):
-                report("Starting from the beginning. The last run has no savepoint that all ranks have.")
+                report(message("ranks-start-over"))
             return None
         chosen = stock[start.generation]
         found = Autosave.read(self._keeper.ask, chosen.version)
@@ -212,7 +227,7 @@ class RankProcess:
             if stale_savepoint.starts_plainly(found, self._keeper.files, self._undo.gather):
                 return None
         except NotResumable as error:
-            raise Refused(f"the job cannot continue, because {error}. {file.start_over}") from error
+            raise Refused(message("ranks-cannot-continue", why=error, start_over=file.start_over)) from error
         self._undo.kept_log = chosen.label["log"]
         process_groups.expect(chosen.label["groups"])
         found.name, found.is_earlier, found.previous, found.point = chosen.name, False, None, None
@@ -221,7 +236,7 @@ class RankProcess:
     def start_late(self, file: RunFile) -> None:
         """In place of find_savepoint(), in a running script that has just started the other ranks."""
         if self._exchange_holdings(Holding({}, False, False, False), file) is None:
-            report(f"This job is not saved, because {self._obstacle}.")
+            report(message("ranks-unsaved", why=self._obstacle))
 
     def _describe_refusal(self, start: Start, holdings: list[Holding], file: RunFile) -> str:
         intact = next((name for name, each in zip(self._run_files, holdings, strict=True) if each.sizes), "")
@@ -231,8 +246,8 @@ class RankProcess:
         if self._job.spans_hosts:
             remedy = ("Give all hosts the same --mirror and working folder as before, or run each rank on its "
                       "earlier host")
-        return (f"the savepoint of {_name_ranks(start.missing)} is missing. {remedy}. "
-                f"{launch.describe_exits(intact, file.pattern)}")
+        return message("rank-savepoint-missing", ranks=_name_ranks(start.missing), remedy=remedy,
+                       advice=launch.describe_exits(intact, file.pattern))
 
     def _exchange_holdings(self, holding: Holding, file: RunFile) -> list[Holding] | None:
         if self._meeting is None:
@@ -244,7 +259,7 @@ class RankProcess:
             post["place"] = asdict(hosts.find_place(data, self._mirrored.find_name(), self._program))
         posts = self._meeting.exchange("start", post, START_S)
         if None in posts:
-            self._obstacle = str(Absent(posts.index(None)))
+            self._obstacle = reason_of(Absent(posts.index(None)))
             return None
         self._attempt, self._run_files = posts[0]["attempt"], [post["file"] for post in posts]
         tokens = [post["attempt"] for post in posts]
@@ -265,7 +280,7 @@ class RankProcess:
         try:
             distributed.finish_loading(lambda value: meeting.exchange("models", value, CAPTURE_S))
         except (RuntimeError, ValueError) as error:
-            raise NotResumable(f"its process groups could not be restored ({text_of(error)})") from error
+            raise NotResumable(message("process-groups-not-restored", why=text_of(error))) from error
 
     def attach(self, cell: RunningCell) -> None:
         """The script is about to run."""
@@ -316,7 +331,7 @@ class RankProcess:
         except OSError as error:
             self._lose_store(error)
         except RuntimeError as error:  # a back end without the count
-            self._stop_saving(f"its collectives cannot be counted ({text_of(error)})")
+            self._stop_saving(message("collectives-not-counted", why=text_of(error)))
         self._timer.call_later(ROUND_TICK_S if self._is_open else IDLE_TICK_S, self._tick)
 
     def _follow(self, board: Board) -> None:
@@ -330,7 +345,7 @@ class RankProcess:
             self._alone_since = now
         if self._alone_since is not None and now > self._alone_since + max(ROUND_MIN_S, 2 * interval):
             self._alone_since = math.inf
-            report(f"{NO_SAVEPOINT}, because rank {board.ended} has ended.")
+            report(message("no-savepoint", why=message("rank-has-ended", rank=board.ended)))
         self._round, self._is_open = board.round, board.phase == MEETING and not self._has_left
         if self._is_open and (now >= self._expires or self._waited >= WAITING_MAX_S):
             self._abandon(board.round, MEETING)
@@ -341,11 +356,15 @@ class RankProcess:
     def _abandon(self, number: int, phase: str) -> None:
         """From either thread."""
         board, late = self._change(lambda board: board.abandon(number, phase))
-        if late and phase == SAVING:
-            report(f"{NO_SAVEPOINT}, because {_name_ranks(late)} did not finish saving in {CAPTURE_S} s.")
-        elif late:
-            reason = next((f" ({board.reasons[rank]})" for rank in late if board.reasons[rank]), "")
-            report(f"{NO_SAVEPOINT}, because {describe_absence(late, self._job.size)}{reason}.")
+        if not late:
+            return
+        why = describe_absence(late, self._job.size)
+        reasons = [board.reasons[rank] for rank in late if board.reasons[rank]]
+        if phase == SAVING:
+            why = message("ranks-slow-to-save", ranks=_name_ranks(late), seconds=CAPTURE_S)
+        elif reasons:
+            why = message("ranks-absent-because", absence=why, why=reasons[0])
+        report(message("no-savepoint", why=why))
 
     # ---- rounds: the main thread ----
 
@@ -373,16 +392,16 @@ class RankProcess:
         if self._keeper.is_storing and self._cell.schedule.urgent:
             self._keeper.await_last_save(PATIENCE_S)
         if self._keeper.is_storing:
-            return "its last savepoint was still being stored"
+            return message("rank-still-storing")
         is_urgent, patience = self._cell.schedule.urgent, 0.0
         try:
             if self._stock_round != number:
                 self._stock, self._stock_round = self._read_stock(self._cell.execution.key), number
                 patience = PATIENCE_S if is_urgent else CONFIRM_S
             if self._mirrored and self._mirrored.is_copying(self._stock, patience) and not is_urgent:
-                return COPYING
+                return message(COPYING)
         except (Refusal, Closed) as error:
-            return f"its savepoints could not be listed: {error}"
+            return message("rank-savepoints-unlisted", why=error)
         return distributed.find_unsettled() or self._obstacle
 
     def _safe_generations(self, stock: Collection[str]) -> list[str]:
@@ -410,12 +429,12 @@ class RankProcess:
         assert self._agreed
         number = self._agreed.round
         if process_groups.counts() != self._agreed.counts[self._job.rank]:
-            return "another thread issued a collective meanwhile"
+            return message("collective-in-other-thread")
         try:
             if not self._change(lambda board: board.is_in(number, SAVING))[1]:
-                return "the other ranks did not wait for it"
+                return message("rank-left-behind")
         except OSError as error:
-            return f"the launcher's store does not answer ({error})"
+            return message("launcher-unreachable", why=error)
         return None
 
     def describe(self, log: str) -> dict[str, Any]:
@@ -460,7 +479,7 @@ class RankProcess:
             try:
                 outcomes.note_success(self._program, self._token)
             except OSError as error:
-                report(f"The savepoints of the finished job will not be deleted: {error}.")
+                report(message("ranks-end-not-recorded", why=error))
 
     def await_mirror(self) -> None:
         """Once this rank's saves have settled. After SIGTERM, the stop's own deadline may end the wait."""
@@ -469,20 +488,19 @@ class RankProcess:
         self._awaits_mirror = True
         try:
             if self._mirrored.is_copying(self._read_stock(self._cell.execution.key), MIRROR_S):
-                report(f"{NOT_MIRRORED}: the time ran out.")
+                report(message("ranks-not-mirrored", why="the time ran out"))
             elif self._mirrored.problem:
-                report(f"{NOT_MIRRORED}: {self._mirrored.problem}.")
+                report(message("ranks-not-mirrored", why=self._mirrored.problem))
         except (Refusal, Closed) as error:
-            report(f"{NOT_MIRRORED}: {error}.")
+            report(message("ranks-not-mirrored", why=error))
         self._awaits_mirror = False
 
     def report_overdue_stop(self) -> None:
         """From the timer's thread, which is about to end the process."""
         if self._awaits_mirror:
-            report("SIGTERM: the last savepoint is still being copied to the mirror. If the job is killed "
-                   "first, other hosts continue at the one before.")
+            report(message("stop-while-copying"))
         elif not self._awaits_others and not self.has_lost_rank():
-            report("SIGTERM: the script reached no new savepoint in time.")
+            report(message("stop-without-savepoint"))
         if self._meeting and self._job.spans_hosts:
             with contextlib.suppress(OSError):  # the others have lost the store too
                 self._meeting.post("ended", [])
@@ -520,5 +538,5 @@ class RankProcess:
             self._keeper.notices.log(f"cannot tell where the job would continue: {error}")
             return
         if generation := agreement.newest_common(stocks):
-            report(f"{CONTINUES} at the savepoint from {found[generation].time}, {found[generation].where}.")
+            report(message("command-continues", time=found[generation].time, where=found[generation].where))
             stale_savepoint.warn_at_exit(self._cell.execution)

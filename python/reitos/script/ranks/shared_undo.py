@@ -21,6 +21,7 @@ from reitos.autosave.files.records import IGNORED, OTHER_WRITER, Changes, Name, 
 from reitos.script.ranks import hosts
 from reitos.script.ranks.meeting import Meeting
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 LOAD_S = 3600  # for the slowest rank to load its savepoint, and for rank 0 to undo
 OUT_OF_REACH = "on a network file system, and the hosts do not share the working folder"
@@ -166,5 +167,5 @@ class SharedUndo:
     def _await_all(self, topic: str, value: list[object]) -> list[Any]:
         posts = self._meeting.exchange(topic, value, LOAD_S)
         if None in posts:
-            raise NotResumable(f"rank {posts.index(None)} did not load its savepoint within an hour")
+            raise NotResumable(message("rank-load-timeout", rank=posts.index(None)))
         return posts

@@ -28,6 +28,7 @@ from reitos.script.step_files import NOT_OWN_CODE, SETTINGS_MAX, SETTINGS_SUFFIX
 from reitos.state.common import ignored_paths
 from reitos.state.process import secret_values
 from reitos.state.saving import effects
+from reitos.wording.messages import message
 
 FOLDER_ENTRIES_MAX, NAMED_FILES_MAX = 2000, 10_000
 HASHED_BYTES_MAX = 512 << 20  # in all; further files are sampled
@@ -230,18 +231,18 @@ class InputWatch:
         present = set(filter(os.path.lexists, files))
         for path in sorted(present):
             if not fingerprints.matches(path, files[path]):
-                return f"{shown(path)} has changed"
+                return message("input-changed", path=shown(path))
         # Nobody should have to fetch a data set to get a model back. A part of one is other data, though.
         data_folders = set(map(os.path.dirname, present)) - set(map(os.path.dirname, outputs)) - {self._folder}
         sources = set(filter(_is_source, saved.read))
         for path in sorted(files.keys() - present - outputs):
             if path in sources or os.path.dirname(path) in data_folders:
-                return f"{shown(path)} is missing"
+                return message("input-missing", path=shown(path))
         for path in sorted(sources):
             self._add_words(_words_of_file(path))
         if new := self.found.files.keys() - files.keys() - outputs:
-            return f"{shown(min(new))} is new"
+            return message("input-new", path=shown(min(new)))
         for name, fingerprint in saved.variables.items():
             if name not in self._environment or fingerprints.of_text(self._environment[name]) != fingerprint:
-                return f"the variable {name} has changed"
+                return message("input-variable-changed", name=name)
         return ""

@@ -21,10 +21,10 @@ from reitos.script import Refused
 from reitos.script.results.inputs import LOG, Inputs, InputWatch
 from reitos.script.results.label import Label, find_latest
 from reitos.script.step_files import shown
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged, describe_time
 from reitos.state.daemon.channel import Closed, close_all
 from reitos.state.daemon.link import Refusal
+from reitos.wording.messages import message
 
 
 @dataclass
@@ -103,13 +103,13 @@ class Lookup:
         elif self.is_step:
             for path in differing:
                 if not LOG.search(path):
-                    return f"this machine has another {shown(path)}"
+                    return message("result-file-differs", path=shown(path))
         return self.watch.find_change(inputs, outputs)
 
     def _find_doubt(self, inputs: Inputs, absent: list[str]) -> str:
         if absent:
-            return f"{abridged(sorted(map(shown, absent)))} cannot be restored"
+            return message("result-files-absent", files=abridged(sorted(map(shown, absent))))
         # It may be a new setting, or merely part of this machine's environment.
         if added := self.watch.found.variables.keys() - inputs.variables.keys():
-            return f"that run did not have the variable {min(added)}"
+            return message("result-lacks-variable", name=min(added))
         return ""

@@ -28,8 +28,8 @@ from reitos.script.results.lookup import Lookup
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
 from reitos.script.step import Step
-from reitos.state.common.messages import message
 from reitos.state.common.record import Cell
+from reitos.wording.messages import from_record, message, reason_of, to_record
 
 START_S, DOWNLOAD_S = 120, 3600  # for rank 0 to start, and to get the files
 POLL_S = 0.02
@@ -56,7 +56,7 @@ def _await_decision(path: str) -> bool:
         decision = job.read_json(path) or {}
         state = decision.get("state")
         if state == REFUSED:
-            raise Refused(decision["text"])
+            raise Refused(from_record(decision))
         if state in (RUNS, RETURNED):
             return bool(state == RETURNED)
         if time.monotonic() - started > (DOWNLOAD_S if state else START_S):
@@ -94,7 +94,7 @@ class ScriptResult:
             if self._decide():
                 decision = {"state": RETURNED}
         except Refused as error:
-            decision = {"state": REFUSED, "text": str(error)}
+            decision = {"state": REFUSED, **to_record(reason_of(error))}
             raise
         finally:
             job.write_json(path, decision)
@@ -145,7 +145,7 @@ class ScriptResult:
         """Records this rank's part of the result, for gather_ranks(). Raises OSError."""
         assert self._step is not None and self._step.size > 1
         if not self._has_all_ranks:
-            self.report_unsent("its ranks were not all started by one launcher")
+            self.report_unsent(message("result-of-several-launchers"))
             return
         carrier = self._keeper.require_carrier()
         self.finish()

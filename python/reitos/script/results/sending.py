@@ -9,7 +9,7 @@ from reitos.autosave.files import events
 from reitos.kernel.keeper import Keeper
 from reitos.script import mirror_wait
 from reitos.script.results.inputs import InputWatch
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 STORE_S = 300  # for the version to become durable on this machine
 NEEDS_CLOSING = re.compile(r"\.(gz|bz2|xz|zst|zip|npz|tar|tgz|h5|hdf5|nc|parquet|arrow|mp4)$")

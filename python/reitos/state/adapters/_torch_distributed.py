@@ -18,6 +18,7 @@ from reitos.state.pytorch import process_groups, replicas, shards
 from reitos.state.pytorch.process_groups import C10D
 from reitos.state.pytorch.replicas import DDP
 from reitos.state.pytorch.shards import FSDP
+from reitos.wording.messages import message
 
 RENDEZVOUS = "torch.distributed.rendezvous"
 MAKERS = "init_process_group", "_new_group_with_tag", "split_group"
@@ -112,7 +113,7 @@ def _note_group(function: str, group: Any, /, *args: Any, **options: Any) -> Non
 
 
 def _note_use(name: str, /, *args: Any, **options: Any) -> None:
-    _stop_saving(f"it uses {name}")
+    _stop_saving(message("parallelism-unsupported", name=name))
 
 
 def _report_use(name: str, cls: str, function: str, module: Any) -> None:
@@ -127,7 +128,7 @@ def _check_fsdp(_: None, state: Any) -> None:
     has_names = hasattr(api, "_apply_to_module") and hasattr(api.FSDPModule, "_orig_cls_mro_index")
     is_older = sys.modules["torch"].__version__ < FSDP_OLDEST  # PyTorch's string compares as a version
     if is_older or not has_names or not hasattr(state, "_fsdp_param_groups"):
-        _stop_saving(f"FSDP2 is saved with PyTorch {FSDP_OLDEST}, and not with this version")
+        _stop_saving(message("fsdp-too-old", version=FSDP_OLDEST))
 
 
 def _separate_attempts(restarts: int, module: Any) -> None:
@@ -146,11 +147,11 @@ def _separate_attempts(restarts: int, module: Any) -> None:
 
 def _find_unsupported() -> str:
     if not adapter.is_active():
-        return "the adapter for torch is off"
+        return message("torch-adapter-off")
     if GROUPS.has_failed or TRAFFIC.has_failed or REDUCERS.has_failed:
-        return "its use of torch.distributed could not be recorded"
+        return message("distributed-not-recorded")
     if process_groups.has_unknown_group():
-        return "it has a process group that neither init_process_group() nor new_group() has made"
+        return message("process-group-unknown")
     return replicas.find_unsupported() or shards.find_unsupported()
 
 
@@ -163,13 +164,13 @@ def find_unsettled() -> str:
         return obstacle
     unawaited = getattr(sys.modules["torch"]._C._distributed_c10d, "_get_work_registry_size", int)()
     if unawaited or process_groups.has_unfinished_work():
-        return "an asynchronous collective was unfinished"
+        return message("collective-unfinished")
     return replicas.find_unsettled() or shards.find_unsettled()
 
 
 def finish_loading(exchange: Callable[[list[str]], list[Any]]) -> None:
     """All ranks call it once their variables are loaded. Raises RuntimeError."""
     if not adapter.is_active():
-        raise RuntimeError("the adapter for torch is off")
+        raise RuntimeError(message("torch-adapter-off"))
     process_groups.repeat_calls()
     replicas.connect_loaded(exchange)

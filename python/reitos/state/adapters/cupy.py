@@ -19,6 +19,7 @@ from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.pytorch import device_digest, device_memory
 from reitos.state.pytorch.device_handles import LOST_TIMING, Reduced
+from reitos.wording.messages import message
 
 adapter = BuiltIn("cupy", tested="12.3")
 
@@ -124,7 +125,7 @@ def save_array(save: Any, array: Any) -> How:
 
 def upload(contents: Any, device: int, was_borrowed: bool) -> Any:
     if was_borrowed:
-        restore_notes.add("CuPy arrays over another library's memory were restored as separate copies.")
+        restore_notes.add(message("cupy-arrays-copied"))
     with gate.copying_state(), _using(device) as cupy:
         pointer = cupy.cuda.alloc(contents.nbytes)
         pointer.copy_from_host(contents.ctypes.data, contents.nbytes)

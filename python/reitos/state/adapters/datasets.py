@@ -17,8 +17,8 @@ from reitos import random_generators
 from reitos.state.common import continue_options
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects.built_in import BuiltIn
-from reitos.state.pytorch.loader_iterators import REMEDY
 from reitos.state.pytorch.loader_passes import fingerprint
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -28,8 +28,6 @@ adapter.needs("datasets.iterable_dataset", "IterableDataset.__iter__", "Iterable
 PASSES = adapter.patch("datasets.IterableDataset.__iter__, iter",
                        "Counts the examples of a pass, so that a restore can read up to the same place.")
 
-MISMATCH = ("A restored stream of `datasets` no longer starts with the same {} items: the data has changed, or "
-            "is transformed at random.")
 
 _plain: dict[str, Any] = {}  # the methods that start a pass
 
@@ -85,9 +83,10 @@ class Pass:
         finally:
             held.update(present)
         if checksum != self.checksum:
-            print(MISMATCH.format(self.count), file=sys.stderr)  # loops often catch every error of next()
+            # Loops often catch every error of next().
+            print(message("items-differ", count=self.count), file=sys.stderr)
             if continue_options.OTHER_BATCHES not in continue_options.chosen():
-                raise RuntimeError(f"Cannot continue with other items. {REMEDY}")
+                raise RuntimeError(message("other-items"))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return restore_pass, (), {**vars(self), "items": None}

@@ -27,6 +27,7 @@ from reitos.state.adapters import _duckdb_export as export
 from reitos.state.common import native_files
 from reitos.state.common.restored import abridged
 from reitos.state.objects import attributes, findings, substitutes
+from reitos.wording.messages import message
 
 adapter = Adapter("duckdb", oldest="1.2", tested="2.0")
 adapter.needs("duckdb", "set_default_connection")
@@ -357,15 +358,14 @@ def fill_connection(connection: Any, state: tuple[Any, ...]) -> None:
         export.apply_settings(connection, saved.settings, omitted)
         omitted += saved.omitted
     if omitted:
-        native_files.report_loss(f"A DuckDB connection was restored without {abridged(omitted)}.")
+        native_files.report_loss(message("duckdb-parts-lost", parts=abridged(omitted)))
     if is_outdated:
-        native_files.report_loss("A DuckDB connection had a result with unread rows. Its committed data was "
-                                 "restored, but not an open transaction or recent changes to temporary tables.")
+        native_files.report_loss(message("duckdb-transaction-lost"))
 
 
 def fill_committed(connection: Any, state: tuple[Any, ...]) -> None:
     fill_connection(connection, state)
-    native_files.report_loss(f"A DuckDB connection has its committed data again, but not {UNREAD}.")
+    native_files.report_loss(message("duckdb-session-lost", parts=UNREAD))
 
 
 def fill_relation(relation: Any, state: tuple[Any, ...]) -> None:

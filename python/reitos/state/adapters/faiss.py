@@ -7,6 +7,7 @@ from typing import Any
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common.errors import restore_notes
 from reitos.state.objects import native_properties
+from reitos.wording.messages import message
 
 adapter = Adapter("faiss", tested="1.16")
 Reduced = tuple[Any, ...]
@@ -66,7 +67,7 @@ def read_exported(kind: str, data: Any, settings: Settings, inner: dict[str, Any
         v.own_fields, index.thisown, copy.thisown = False, True, True
         v.referenced_objects = [index]
     if not is_owner:
-        restore_notes.add(f"A FAISS {type(v).__name__} that was part of another index is now a separate copy.")
+        restore_notes.add(message("faiss-index-copied", kind=type(v).__name__))
     return v
 
 

@@ -16,6 +16,7 @@ from reitos.state.common import native_files
 from reitos.state.common.reflection import class_name, find
 from reitos.state.objects import attributes, outside
 from reitos.state.objects.column_memory import Call
+from reitos.wording.messages import message
 
 adapter = Adapter("sqlalchemy", tested="2.1")
 adapter.needs("sqlalchemy.pool.base", "_ConnectionRecord")
@@ -156,8 +157,7 @@ def connection_attributes(connection: Any) -> dict[str, Any]:
 
 def reconnect_later(database: str | None) -> None:
     """A Connection whose driver's connection is None takes another from the pool."""
-    native_files.report_loss(f"The connection to the database {database} opens again on first use, without its "
-                             "temporary tables and session settings.")
+    native_files.report_loss(message("database-reconnects", database=database))
 
 
 # ---- names and results ----

@@ -10,6 +10,7 @@ from typing import Any
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common import native_files
 from reitos.state.common.reflection import POINTER
+from reitos.wording.messages import message
 
 adapter = Adapter("sqlite3")
 
@@ -93,7 +94,7 @@ def reduce_cursor(cursor: sqlite3.Cursor) -> tuple[Any, ...]:
 
 def new_cursor(connection: sqlite3.Connection, status: str, members: dict[str, object]) -> sqlite3.Cursor:
     if status == "unread":
-        native_files.report_loss("The unread rows of an SQLite cursor were not restored; run its query again.")
+        native_files.report_loss(message("cursor-rows-lost"))
     cursor = connection.cursor(UnreadCursor if status in ("unread", "lost") else sqlite3.Cursor)
     for name, value in members.items():
         set_read_only(cursor, name, value)

@@ -21,6 +21,7 @@ from reitos.state.adapters import _wandb_versions as versions
 from reitos.state.common import departure, native_files
 from reitos.state.common.plain_data import plain
 from reitos.state.process import secret_values
+from reitos.wording.messages import message
 
 adapter = Adapter("wandb", oldest="0.19", tested="0.32")
 adapter.needs("wandb", "_attach", "sdk._attach", "Settings.model_fields")
@@ -49,8 +50,6 @@ PASSIVE = {"config", "config_static", "disabled", "display", "entity", "group", 
 UNSAVED_SETTINGS = {"api_key", "x_stats_pid", "x_executable", "host"}
 FIRST_START_SETTINGS = {"x_start_time", "x_sync_dir_suffix", "resume", "resumed", "reinit"}
 FLUSH_INTERVAL_S = 0.2  # of the run's file; wandb's default would let a crash lose the last 15 s
-BUFFERED = ("The wandb run {} may lack the last rows that were logged before the kernel stopped, because wandb "
-            "{} buffers them. Upgrade wandb to keep them.")
 
 CLOSE_TIMEOUT_S = 60
 
@@ -199,7 +198,8 @@ def restore_run(settings: dict[str, Any], config: Any, summary: dict[str, Any], 
         if run not in active:
             active.append(run)  # so that the next wandb.init() finishes it
         if has_lost_buffer and not native_files.is_trial and not versions.flushes_its_file():
-            native_files.report_loss(BUFFERED.format(settings["run_id"], wandb.__version__))
+            native_files.report_loss(message("wandb-rows-buffered", run=settings["run_id"],
+                                             version=wandb.__version__))
     return run
 
 

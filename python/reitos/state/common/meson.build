@@ -1,7 +1,6 @@
 state_files = files(
   '__init__.py',
   'audit_events.py',
-  'catalogue.py',
   'command_cells.py',
   'context_variables.py',
   'continue_options.py',
@@ -21,9 +20,7 @@ state_files = files(
   'host_memory.py',
   'ignored_paths.py',
   'lazy_imports.py',
-  'losses.py',
   'mark.py',
-  'messages.py',
   'model_caches.py',
   'names.py',
   'native_files.py',

@@ -14,9 +14,10 @@ import traceback
 from typing import Any, NamedTuple
 
 from reitos.patches import patching
-from reitos.state.common import losses
 from reitos.state.common.event import Event
 from reitos.state.common.host import Host
+from reitos.wording import losses
+from reitos.wording.messages import to_record
 
 VISIBLE_LINES = 2
 DETAILS_HINT = " Details: `%reitos details`"
@@ -36,7 +37,7 @@ def _as_html(text: str) -> str:
 class Notice(NamedTuple):
     """`text` starts with what happened and what to do. A `loud` notice reports a loss or a risk of one.
 
-    If `text` is a losses.Note, the metadata has its variables and its code in the catalogue.
+    If `text` is a losses.Note, the metadata has its variables, and its code, fields and parts.
     """
 
     text: str
@@ -55,8 +56,9 @@ class Notice(NamedTuple):
         marker: dict[str, Any] = {"notice": level, "details": self.details}
         if variables := losses.variables_of(self.text):
             marker["variables"] = variables
-        if code := losses.code_of(self.text):
-            marker["code"] = code
+        record = to_record(self.text)
+        marker.update({key: record[key] for key in ("code", "fields", "parts") if key in record})
+        code = losses.code_of(self.text)
         box = BOX.format(title=f' title="{code}"' if code else "", rgb=COLOURS[level], body=self._html())
         return {"data": {"text/plain": plain, "text/html": box}, "metadata": {"reitos": marker},
                 "transient": {}}

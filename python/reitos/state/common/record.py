@@ -4,6 +4,8 @@ import datetime
 import time
 
 from reitos.state.common.errors import readable
+from reitos.wording.losses import code_of
+from reitos.wording.messages import message_in
 
 SHOWN_MAX = 5      # names in a sentence
 REASON_MAX = 500
@@ -29,6 +31,7 @@ class Cell:
     """One cell that has ended and is to be saved."""
 
     names = {}  # what it read, bound and did: reitos.state.saving.effects
+    error_code = None  # of the catalogue, if the error is ours
     done = True
     coalesced = False  # it has a log entry, and a later save includes its changes
     unchanged = False  # it changed no variable, so it does not displace another kernel's state as the latest
@@ -48,12 +51,16 @@ class Cell:
         if result is None:
             self.error = "CancelledError"
         elif not result.success:
-            self.error = text_of(result.error_before_exec or result.error_in_exec)
+            error = result.error_before_exec or result.error_in_exec
+            self.error = text_of(error)
+            self.error_code = code_of(message_in(error))
 
     def record(self, notes):
         cell = {"source": self.source, "execution_count": self.count, "status": "ok"}
         if self.error is not None:
             cell.update(status="error", error=self.error)
+        if self.error_code:
+            cell["error_code"] = self.error_code
         record = {"kind": "cell", "started": moment(self.started), "seconds": round(self.seconds, 6),
                   "cell": cell}
         return {**record, "notes": notes} if notes else record

@@ -3,9 +3,9 @@
 import re
 import time
 
-from reitos.state.common import losses
-from reitos.state.common.catalogue import INTERNAL_VARIABLES, TEXTS
-from reitos.state.common.messages import about_worker, coded
+from reitos.wording import losses
+from reitos.wording.catalogue import INTERNAL_VARIABLES, TEXTS
+from reitos.wording.messages import about_worker, coded, message
 
 SHOWN_MAX = 5      # names in a sentence
 LOST_LINES = 20    # of a lost cell's source
@@ -38,7 +38,10 @@ def plural(n, what):
 
 def abridged(items):
     more = len(items) - SHOWN_MAX
-    return ", ".join(items[:SHOWN_MAX]) + f" and {more} more" * (more > 0)
+    rest = f" and {more} more" * (more > 0)
+    if any(map(losses.code_of, items[:SHOWN_MAX])):  # a host may have other words for such an item
+        return losses.join([losses.join(items[:SHOWN_MAX], ", "), rest], "")
+    return ", ".join(items[:SHOWN_MAX]) + rest
 
 
 def internal_cause(reason):
@@ -226,12 +229,11 @@ class Restored:
         """Two lines at most, and then one for each way in which the restore was not exact."""
         lines = [losses.note(self.headline(), losses.LOST, self.missing()), self.advice()]
         if self.damaged:
-            lines.insert(1, f"These are older values, from version {self.version}: version {self.damaged} is "
-                            "damaged on disk. Run `reitos store verify`.")
+            lines.insert(1, message("version-damaged", version=self.version, damaged=self.damaged))
         if self.lost and not self.error and self.lost[0] == self.savepoint_cell:
-            lines.append(f"The variables are from a savepoint inside cell [{self.lost[0]}], so running that "
-                         "cell unchanged repeats its work up to there.")
-        return coded("restore-failed" if self.error else "restored", losses.join([*lines, *self.notes]))
+            lines.append(message("restored-inside-cell", count=self.lost[0]))
+        return coded("restore-failed" if self.error else "restored", losses.join([*lines, *self.notes]),
+                     version=self.version or 0, cause=self.cause or "unknown")
 
     def details(self):
         """What the summary leaves out or shortens."""

@@ -72,4 +72,5 @@ def _current_names() -> dict[str, str]:
                 for path in glob.glob("[a-z]*.py", root_dir=os.path.join(os.path.dirname(root), "kernel"))]
     names = {to_stored(module): module for module in modules}
     assert len(names) == len(modules), "two modules have the same stored name"
+    names[PREFIX + "losses"] = "reitos.wording.losses"  # a saved exception may hold a Note
     return names

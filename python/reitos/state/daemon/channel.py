@@ -13,6 +13,8 @@ import select
 import socket
 import time
 
+from reitos.wording.messages import message
+
 PACKET_MAX = 65536
 FILES_MAX = 253  # in one packet, as Linux has it
 SEND_S = 5     # for a daemon that reads slowly
@@ -100,7 +102,7 @@ class Channel:
 
     def check(self):
         if not self.descriptor.ours():
-            raise Closed("its descriptor was closed by the notebook")
+            raise Closed(message("connection-closed-by-code"))
 
     def close(self):
         if self.descriptor.ours():

@@ -21,6 +21,7 @@ _RELEASED_WORDING = {
     NO_VERSION: "^(no version|nothing has been saved)",
     BUDGET_WARNING: "of closed notebooks are removed",
 }
+_RELEASED_MIRROR_FULL = "does not fit"
 _RELEASED_NOT_FETCHED = re.compile(r"\bmirror (/|cannot be read)")
 
 # The codes within an image's reasons (STATE_MARK_* in src/saving/state/image.h).
@@ -35,6 +36,13 @@ def of_message(message: dict[str, Any], text_field: str, code_field: str = "code
     """A daemon that knows codes always sends the field, as null if none applies."""
     code: str | None = message.get(code_field)
     return code if code_field in message else _of_released_text(message.get(text_field) or "")
+
+
+def is_mirror_full(status: dict[str, Any]) -> bool:
+    """Returns whether the mirror's problem is that this notebook's state does not fit."""
+    if "full" in status:
+        return bool(status["full"])
+    return _RELEASED_MIRROR_FULL in (status.get("problem") or "")
 
 
 def is_not_fetched(reason: str) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 import os
 
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
+from reitos.wording.messages import message
 
 MARK = "container-notice"  # in the data folder; see src/common/base/config/data_folder.c
 

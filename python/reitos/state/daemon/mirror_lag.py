@@ -11,11 +11,11 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import describe_time
 from reitos.state.daemon.link import Link
 from reitos.state.daemon.mirror_status import describe_age
+from reitos.wording.messages import message
 
 
 def describe_overdue(report: dict[str, Any]) -> str:

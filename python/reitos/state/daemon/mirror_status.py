@@ -8,9 +8,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import describe_time
+from reitos.state.daemon import codes
+from reitos.wording.messages import message
 
 
 def describe_age(seconds: float) -> str:
@@ -41,6 +42,7 @@ class MirrorStatus:
         self._notices = notices
         self.is_used = False
         self.problem: str | None = None
+        self.is_full = False  # the problem is that the notebook's state does not fit
         self._behind_us = 0  # the time of a change that is not, or not wholly, in the mirror
         self._orphan_us = 0  # the time of data, of any notebook, whose manifest is not in the mirror
         self._warning = ""
@@ -50,7 +52,7 @@ class MirrorStatus:
     def on_welcome(self, welcome: dict[str, Any]) -> None:
         status = welcome.get("mirror", {})
         self.is_used, self._behind_us = bool(status), status.get("behind", 0)
-        self.on_problem(status.get("problem"))
+        self.on_status(status)
         if status.get("unread") and not welcome.get("head") and not self._has_warned_unread:
             self._has_warned_unread = True
             self._notices.tell(message("mirror-unread"), True)
@@ -62,7 +64,10 @@ class MirrorStatus:
         if self._orphan_us > known_us and status.get("empty") and not welcome.get("last_run"):
             self._notices.tell(message("mirror-unfinished", time=describe_time(self._orphan_us / 1e6)), True)
 
-    def on_problem(self, problem: str | None) -> None:
+    def on_status(self, status: dict[str, Any]) -> None:
+        """Reports that a problem has started or ended."""
+        problem = status.get("problem")
+        self.is_full = codes.is_mirror_full(status)
         before, self.problem = self.problem, problem
         if problem and not before:
             self._warning = message("mirror-failing", why=problem)
@@ -83,8 +88,7 @@ class MirrorStatus:
             return ""
         if marked_us <= max(run.get("time", 0), self._behind_us):
             return ""
-        return (f"These are older values: the state from {describe_time(marked_us / 1e6)} never reached "
-                "the mirror. To get it, run REITOS on the machine that saved it.")
+        return message("state-never-mirrored", time=describe_time(marked_us / 1e6))
 
     def describe_gap(self, run: dict[str, Any], is_partial: bool) -> str:
         """Why the state of `run` may not be the notebook's latest; empty if it is."""
@@ -94,20 +98,19 @@ class MirrorStatus:
         ahead_us = self._behind_us - run.get("time", 0)
         advice = "To get it, run REITOS on the machine that saved it, with enough space in the mirror."
         if ahead_us > 1:
-            return (f"These are older values: the state from {describe_time(self._behind_us / 1e6)} is missing "
-                    f"from the mirror. {advice}")
+            return message("state-missing-from-mirror", time=describe_time(self._behind_us / 1e6),
+                           advice=advice)
         if run.get("fallback"):
-            return ("These are older values: later versions were missing or damaged in the mirror "
-                    "(see `%reitos log`).")
+            return message("mirrored-versions-damaged")
         if ahead_us == 1:
-            return "These may be older values: the mirror was emptied, so work on other machines is missing."
+            return message("mirror-emptied")
         if ahead_us == 0 and is_partial:
-            return f"The data of large variables did not fit the mirror. {advice}"
+            return message("variables-exceed-mirror", advice=advice)
         if self.problem:
-            return "These may be older values: the mirror is failing, so work on other machines may be missing."
+            return message("restored-while-mirror-fails")
         if not run.get("ended"):
-            return "These may be older values: the last kernel's end was not recorded in the mirror."
+            return message("end-not-mirrored")
         if self._orphan_us > run.get("time", 0):
             when = describe_time(self._orphan_us / 1e6)
-            return f"These may be older values: a copy to the mirror at {when} did not finish."
+            return message("later-copy-unfinished", time=when)
         return ""

@@ -10,12 +10,12 @@ from typing import Any, NamedTuple
 
 from reitos.resources.cgroup import memory_limit
 from reitos.state.common.event import Event
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.record import GAP_MARK
 from reitos.state.daemon import sender
 from reitos.state.daemon.channel import Closed, Descriptor, sealed_json
 from reitos.state.daemon.link import PAUSE_S, WELCOME_S, Link
+from reitos.wording.messages import message, reason_of
 
 UNREACHABLE = "the daemon was unreachable"
 HANDOVER_S = 60
@@ -107,20 +107,20 @@ class SaveQueue:
         if not self._link.welcomed:
             return  # it is sent after the next welcome
         if not all(file.ours() for file in save.files):
-            self.drop(save.seq, "its file descriptor was closed by the notebook")
+            self.drop(save.seq, message("save-closed-by-code"))
             return
-        message = {"op": "save", "seq": save.seq, "covered": save.covered, "streamed": save.streamed}
+        request = {"op": "save", "seq": save.seq, "covered": save.covered, "streamed": save.streamed}
         if save.cell.autosave or save.cell.autosave_names:
-            message.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
+            request.update(autosave=save.cell.autosave, autosaves=save.cell.autosave_names)
         if save.cell.timeline_name:
-            message["timeline"] = save.cell.timeline_name
+            request["timeline"] = save.cell.timeline_name
         if save.cell.is_script:
-            message["script"] = True
+            request["script"] = True
         if save.cell.unchanged:
-            message["unchanged"] = True
+            request["unchanged"] = True
         if save.base is not None:
-            message["base"] = save.base
-        self.send(message, [file.fd for file in save.files])
+            request["base"] = save.base
+        self.send(request, [file.fd for file in save.files])
         if save.image_bytes > SMALL_BYTES and self._link.welcomed:
             save.close()  # a running cell would not read the confirmation
 
@@ -185,7 +185,7 @@ class SaveQueue:
                     if link.stalled or is_interrupted():
                         return False
             except Closed as error:
-                link.lose(str(error))
+                link.lose(reason_of(error))
                 continue
             link.take_in()
         return True

@@ -11,13 +11,14 @@ import time
 from typing import NamedTuple
 
 from reitos import _state
+from reitos.wording.messages import message
 
 NAME = _state.SENDER_NAME.encode()  # of its thread and its clone
 POLL_S = 0.005
 STALLED = "the daemon does not keep up"
 REASONS = {  # the daemon explains the other failures
     errno.ETIMEDOUT: STALLED,
-    errno.ENOMEM: "the notebook needed the memory that the save was using",
+    errno.ENOMEM: message("save-gave-up-memory"),
     errno.ESRCH: "the process that was sending the save was killed",
     errno.EFAULT: "a library keeps its memory from the process that was sending the save",
 }

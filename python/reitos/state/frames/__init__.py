@@ -2,4 +2,4 @@
 
 
 class NotResumable(Exception):
-    """Code cannot continue from its current point. The text completes "cannot continue because"."""
+    """Code cannot continue from its current point. Its message completes "cannot continue because"."""

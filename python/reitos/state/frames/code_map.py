@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from reitos.state.frames import NotResumable, comprehensions
 from reitos.state.frames.syntax import BEFORE, INSIDE, NEXT_ITEM, Body, Point, clone, number_of
+from reitos.wording.messages import message
 
 CALLS = {"CALL", "CALL_KW", "CALL_METHOD", "CALL_FUNCTION", "CALL_FUNCTION_KW", "CALL_FUNCTION_EX"}
 YIELDS = {"YIELD_VALUE", "YIELD_FROM"}
@@ -91,7 +92,7 @@ class CodeMap:
         self._labelled = disassemble(compile_statements(_labelled(statements)))
         labelled = _landmarks(self._labelled)
         if [first.name for first, _ in real] != [first.name for first, _ in labelled]:
-            raise NotResumable(f"the code of {code.co_name} does not match its source")
+            raise NotResumable(message("code-differs-from-source", function=code.co_name))
         self.calls: dict[int, Point] = {}
         self.yields: dict[int, Point] = {}
         self._comprehensions: dict[int, int] = {}  # node numbers of those that have frames, by offset

@@ -12,6 +12,7 @@ import types
 from collections.abc import Callable, Mapping
 
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 Comprehension = ast.ListComp | ast.DictComp
 
@@ -21,7 +22,7 @@ BINDS_VARIABLES = ast.Lambda, ast.NamedExpr, ast.comprehension
 
 
 def refusal(node: Comprehension) -> NotResumable:
-    return NotResumable(f"the comprehension on line {node.lineno} cannot be re-entered")
+    return NotResumable(message("comprehension-not-reenterable", line=node.lineno))
 
 
 def element_field(node: Comprehension) -> str:

@@ -24,6 +24,7 @@ from reitos.state.common import generated_code
 from reitos.state.frames import NotResumable
 from reitos.state.frames.code_map import CodeMap, disassemble
 from reitos.state.frames.syntax import Body, clone, located, replaced, walk_scope
+from reitos.wording.messages import message
 
 CACHED = 256  # functions
 INNER_NAME = "<function>"
@@ -169,7 +170,7 @@ class Definition:
             return again
         if _lines_of_jumps(again) == _lines_of_jumps(self.code):
             return self.code
-        raise NotResumable(f"the line numbers of {self.code.co_name}() do not match its source")
+        raise NotResumable(message("lines-differ-from-source", function=self.code.co_name))
 
 
 def _lines_of_jumps(code: types.CodeType) -> list[int]:
@@ -293,11 +294,11 @@ def add_source(source: str) -> None:
 
 def find(code: types.CodeType) -> Definition:
     if code.co_name.startswith("<") and code.co_name != LAMBDA:
-        raise NotResumable(f"a comprehension or top-level code of {code.co_filename} was running")
+        raise NotResumable(message("top-level-code-running", path=code.co_filename))
     origin = generated_code.origin_of(code)
     excerpt = excerpt_of(code, origin) if origin else ""
     definition = _search(code, code.co_filename, tuple(code.co_lines()), excerpt)
     if definition is None:
-        raise NotResumable(f"the source of {code.co_name}() is missing or has changed "
-                           f"({code.co_filename}, line {code.co_firstlineno})")
+        raise NotResumable(message("source-missing", function=code.co_name, path=code.co_filename,
+                                   line=code.co_firstlineno))
     return definition

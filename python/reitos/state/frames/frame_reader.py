@@ -29,6 +29,7 @@ from reitos.state.frames.syntax import (
     is_unpacked,
     operands_before,
 )
+from reitos.wording.messages import message
 
 NEWEST_PYTHON = 3, 15
 ITERATOR_SLOTS = 1 + (sys.version_info >= (3, 15))  # see read_iterator()
@@ -166,16 +167,16 @@ class Stack:
 
     def _read_operands(self, parent: ast.AST, child: ast.AST) -> None:
         if isinstance(parent, ast.BinOp) and isinstance(parent.op, ast.Mod) and isinstance(child, ast.Tuple):
-            raise NotResumable(f"line {parent.lineno} is formatting a string")  # compiled like an f-string
+            raise NotResumable(message("inside-formatting", line=parent.lineno))  # compiled like an f-string
         for operand in operands_before(parent, child):
             if isinstance(parent, ast.Call) and operand is parent.func:
                 if isinstance(operand, ast.Name) and operand.id == "super":  # may be compiled without a call
-                    raise NotResumable(f"line {parent.lineno} is in the arguments of super()")
+                    raise NotResumable(message("inside-super-arguments", line=parent.lineno))
                 self._read_callable(_callable_slots(parent))
             elif isinstance(parent, ast.AugAssign):
                 assert isinstance(operand, ast.Name)
                 if self._read_slot()[0] is not value_of(self._frame, operand.id):
-                    raise NotResumable(f"{operand.id} has changed while line {operand.lineno} updates it")
+                    raise NotResumable(message("operand-changed", name=operand.id, line=operand.lineno))
             else:
                 self.values += self._read_slot()
 
@@ -288,4 +289,4 @@ def _passes_self_test() -> bool:
 
 def require_supported_interpreter() -> None:
     if not _passes_self_test():
-        raise NotResumable(f"REITOS cannot read the frames of this build of Python {sys.version.split()[0]}")
+        raise NotResumable(message("frames-unreadable", version=sys.version.split()[0]))

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
 
 Node = TypeVar("Node", bound=ast.AST)
 
@@ -89,7 +90,7 @@ def block_of(parent: ast.AST, statement: ast.stmt) -> str:
         for field in "body", "orelse":
             if statement in getattr(parent, field, ()):
                 return field
-    raise NotResumable(f"line {statement.lineno} is in a `finally` or `async` block")
+    raise NotResumable(message("inside-finally", line=statement.lineno))
 
 
 def handles_end_of_iteration(node: ast.AST) -> bool:
@@ -118,8 +119,8 @@ def operands_before(parent: ast.AST, child: ast.AST) -> list[ast.AST]:
         return parts[:parts.index(child)]
     line = getattr(child, "lineno", None) or getattr(parent, "lineno", 0)
     if isinstance(child, ast.ExceptHandler):
-        raise NotResumable(f"line {line} is handling an exception")
-    raise NotResumable(f"the expression on line {line} cannot be re-entered")
+        raise NotResumable(message("handling-exception", line=line))
+    raise NotResumable(message("expression-not-reenterable", line=line))
 
 
 def is_unpacked(argument: ast.AST) -> bool:

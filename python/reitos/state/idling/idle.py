@@ -14,13 +14,13 @@ import os
 import time
 
 from reitos.state.common import host_memory
-from reitos.state.common.messages import message
 from reitos.state.common.names import user_names
 from reitos.state.common.restored import missing_of
 from reitos.state.idling.activity import SHOWN_MAX
 from reitos.state.objects import native_types, workers
 from reitos.state.process import ambient, environment, modules, secret_values, settings
 from reitos.state.pytorch import autograd, device_memory
+from reitos.wording.messages import message
 
 REQUEST, REPLY = "reitos_sleep_request", "reitos_sleep_reply"
 NOT_YET = {"reason": "", "saving": True}  # the shim asks again, whereas a reason is final

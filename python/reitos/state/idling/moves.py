@@ -20,13 +20,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from reitos.state.common import departure
-from reitos.state.common.messages import message
 from reitos.state.common.names import cell_sources, user_names
 from reitos.state.common.restored import abridged, variable_of
 from reitos.state.idling import library_threads
 from reitos.state.idling.activity import SHOWN_MAX, Activity, descriptors, few
 from reitos.state.objects import reach, workers
 from reitos.state.process import ambient
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from reitos.state.common.notices import Notices

@@ -14,10 +14,10 @@ from typing import Any
 from reitos.ipython_api import UsageError
 from reitos.patches.patching import Patch
 from reitos.state.common.event_loop import runs_on
-from reitos.state.common.messages import message
 from reitos.state.idling.idle import Idle, StateGaps
 from reitos.state.pytorch import device_memory
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording.messages import message
 
 PAYLOAD = {"source": "reitos_restart"}  # as in src/kernels/shim/kernel_sleep.c
 

@@ -103,7 +103,7 @@ def reduce_scan(scan: Any) -> Reduced:
     if not isinstance(path, (str, bytes)) or not os.path.exists(path) or not os.path.samefile(path, folder):
         raise Unsaveable("iterator of os.scandir() whose path does not lead to its folder")
     if os.stat(folder).st_mtime >= unchanged_since:
-        raise Unsaveable("iterator of os.scandir() over a folder that has changed during the cell")
+        raise Unsaveable("iterator of os.scandir() over a folder that has changed during the run")
     names, left = os.listdir(folder), _names_left(stream, folder)
     return reopen_scan, (path, _digest(names), len(names) - len(left), b"/".join(map(os.fsencode, left)))
 

@@ -99,15 +99,15 @@ def _read_expression(frame: types.FrameType, has_started: bool) -> SavedFunction
     inlined = sum(item.opname in ("LIST_APPEND", "SET_ADD", "MAP_ADD") and (item.arg or 0) > 1
                   for item in instructions)  # comprehensions, from Python 3.12
     if sum(item.opname == "FOR_ITER" for item in instructions) - inlined > 1:
-        raise NotResumable("it is an expression with several `for` clauses")
+        raise Unsaveable("generator")  # it has several `for` clauses
     if has_started and code.co_cellvars and any(inner.co_name == "<lambda>" for inner in codes(code)):
-        raise NotResumable("it is an expression that shares its variable with a lambda")
+        raise Unsaveable("generator")  # it shares its variable with a lambda
     if has_started or sys.version_info >= (3, 15):  # which makes the iterator inside the new frame
         iterator = frame_reader.read_iterator(frame, len(slot_names(code)))
     if type(iterator) is Source:
         iterator = iterator.iterator
     if not hasattr(type(iterator), "__next__"):
-        raise NotResumable("it has no iterator yet")
+        raise Unsaveable("generator")  # it has no iterator yet
     cells = {name: variables[name] for name in code.co_freevars}
     function = types.FunctionType(code, frame.f_globals, None, None, tuple(cells.values()))
     return {"function": function, "text": "", "point": START, "cells": cells, "variables": {},

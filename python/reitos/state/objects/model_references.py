@@ -18,6 +18,7 @@ from reitos import _state
 from reitos.state.common import host_memory, model_caches
 from reitos.state.common.errors import restore_notes
 from reitos.state.common.model_caches import FileVersion
+from reitos.wording.messages import message
 
 ALIGNMENT = 8  # that mapped elements need
 
@@ -68,9 +69,8 @@ def _opened(path: str) -> Iterator[tuple[int, FileVersion]]:
 def _depend_on(version: FileVersion, file: dict[str, str]) -> None:
     model_caches.depend_on(version)
     if version.path == file.get("link") and not os.path.exists(file["path"]):
-        restore_notes.add(f"The model {file['model']} is no longer in its cache, but saved state keeps "
-                          f"{version.size >> 20} MiB of it on disk. To free them, delete {version.path}; "
-                          "earlier versions then need the model downloaded again.")
+        restore_notes.add(message("model-kept-outside-cache", model=file["model"], mib=version.size >> 20,
+                                  path=version.path))
 
 
 def _read(reference: Reference, buffer: memoryview) -> None:
@@ -89,7 +89,7 @@ def _read(reference: Reference, buffer: memoryview) -> None:
             return
         problem = "has changed"
     model, path = reference.file["model"], reference.file["path"]
-    restore_notes.add(f"The file {path} of the model {model} {problem}. Download it again or put it back.")
+    restore_notes.add(message("model-file-unusable", path=path, model=model, problem=problem))
     raise ModelFileError(f"the model {model} {problem}: {path}")
 
 

@@ -21,6 +21,7 @@ from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.common.reflection import MRO, class_name, own_modules
 from reitos.state.objects import outside, substitutes, text_files
 from reitos.state.process import moved_folder
+from reitos.wording.messages import message
 
 Reduced = tuple[Any, ...]
 Content = tuple[str, int, str, int]  # path, size, file_prefix.digest(), modification time in ns
@@ -105,7 +106,7 @@ def find_input(content: Content) -> str:
     if not file_prefix.matches(found, size, digest):
         raise ValueError(f"{path} was changed or removed after the savepoint")
     if found == path and os.stat(path).st_mtime_ns != modified:
-        restore_notes.add(f"{path} was modified after the savepoint, and is read from the same position.")
+        restore_notes.add(message("open-file-modified", path=path))
     return found
 
 

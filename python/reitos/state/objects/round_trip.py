@@ -15,7 +15,6 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Collection
 from typing import Any
 
-from reitos.state.common import losses
 from reitos.state.common.names import user_names
 from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.common.restored import RUNNING_CELL, abridged, counted, shown
@@ -23,6 +22,8 @@ from reitos.state.objects import attributes, findings, pickling_code, reach
 from reitos.state.objects.attributes import Attributes
 from reitos.state.objects.guarded_reducer import StreamGuard
 from reitos.state.process.caches import ADDRESSES, is_cache_name, is_resource
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
 MAPPINGS = frozenset({dict, OrderedDict, defaultdict, Counter})
@@ -281,7 +282,7 @@ def note_omitted(v: object, variable: str, kind: str, names: list[str]) -> None:
 
 def note_loss(variable: str, cause: str) -> None:
     if variable == RUNNING_CELL:
-        variable = "a local variable of the cell"
+        variable = message("local-variable")
     if shown(variable) and not variable.startswith(("library state ", "open comm")):
         _losses.setdefault(cause, set()).add(variable)
 
@@ -302,7 +303,8 @@ def take_notes(namespace: dict[str, Any] | None = None) -> list[str]:
                 note_loss(name, _incomplete[key][1])
     _incomplete.clear()
     notes: list[str] = [
-        losses.note(f"Not restored exactly: {abridged(sorted(names))} ({cause}).", losses.INEXACT, names)
+        losses.note(message("not-restored-exactly", names=abridged(sorted(names)), why=cause), losses.INEXACT,
+                    names)
         for cause, names in _losses.items()]
     _losses.clear()
     return notes

@@ -19,7 +19,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NoReturn
 
 from reitos import _state
-from reitos.state.common import losses
 from reitos.state.common.names import user_names
 from reitos.state.common.reflection import (
     MRO,
@@ -34,6 +33,8 @@ from reitos.state.common.reflection import (
 from reitos.state.common.restored import RUNNING_CELL, abridged, shortened, shortened_path, shown, variable_of
 from reitos.state.objects import built_in, progress_bars, reach
 from reitos.state.objects.attributes import instance_dict
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 CLOSED_FLAGS = "closed", "is_closed", "_closed", "_shutdown", "_shutdown_thread"
 OPEN_FLAGS = ("is_open",)
@@ -136,9 +137,9 @@ def find_partial(variables: Mapping[str, object]) -> dict[str, list[Lost]]:
 def _describe_parts(reason: str, paths: set[str], reaching: set[str]) -> str:
     holders = {name for name in map(variable_of, paths) if name}
     paths = paths or {f"part of {name}" for name in reaching}
-    text = f"Restored without {abridged(sorted(paths))} ({reason}); using that part raises an error."
+    text = message("restored-without-part", paths=abridged(sorted(paths)), why=reason)
     if others := reaching.difference(map(variable_of, paths)):
-        text += f" It is also part of {abridged(sorted(others))}."
+        text = losses.join([text, message("part-is-shared", names=abridged(sorted(others)))], " ")
     return losses.note(text, losses.PARTIAL, holders | reaching)
 
 
@@ -172,7 +173,7 @@ def take_notes(namespace: dict[str, Any]) -> list[str]:
     notes, variables = _take_lost_notes(namespace), sorted(_with_placeholders)
     _with_placeholders.clear()
     if variables:
-        text = f"Closed handles were restored as placeholders in: {', '.join(variables)}."
+        text = message("closed-handles-replaced", names=", ".join(variables))
         notes.append(losses.note(text, losses.INEXACT, variables))
     return notes
 

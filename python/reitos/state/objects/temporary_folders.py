@@ -6,6 +6,7 @@ import os
 import weakref
 
 from reitos.state.objects import open_files, round_trip
+from reitos.wording.messages import message
 
 _saved: weakref.WeakSet[object] = weakref.WeakSet()
 _kept: set[object] = set()
@@ -34,10 +35,9 @@ def restore(cls: type, path: str, existed: bool, variable: str) -> object:
 
 def create_missing(paths: set[str]) -> list[str]:
     """After the files of a continued cell have been returned to its savepoint. Returns notices."""
-    notices = []
+    notices: list[str] = []
     for path in sorted(paths):
         if not os.path.isdir(path):
             os.makedirs(path, 0o700)
-            notices.append(f"Not restored exactly: the temporary folder {path} had been deleted, "
-                           "and is now empty.")
+            notices.append(message("temporary-folder-emptied", path=path))
     return notices

@@ -16,6 +16,7 @@ from reitos.state.common.errors import restore_notes
 from reitos.state.common.heap import find_instances
 from reitos.state.objects import open_files
 from reitos.state.pytorch import loader_iterators
+from reitos.wording.messages import message
 
 # (module, object, attribute with the process ID) of helper processes that outlive the workers they serve
 HELPERS = (("multiprocessing.resource_tracker", "_resource_tracker", "_pid"),
@@ -56,7 +57,7 @@ class StoppedWorkers:
 
 
 def restore_stopped_workers() -> StoppedWorkers:
-    restore_notes.add("Persistent DataLoader workers restart at the next epoch, with new random seeds.")
+    restore_notes.add(message("persistent-workers-restart"))
     return StoppedWorkers()
 
 

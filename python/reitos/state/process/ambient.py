@@ -32,6 +32,8 @@ from reitos.state.process import (
     shell_state,
     traits,
 )
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 _start = {}
 _modules = {}
@@ -102,8 +104,7 @@ def capture_running():
 def restore_running(then):
     ended = ", ".join(dict.fromkeys(f for f in then if f not in running()))
     if ended:
-        return (f"Background work was not restarted: {ended}. Variables that it was modifying may be "
-                "inconsistent.")
+        return message("background-work-ended", work=ended)
 
 
 def capture_own_modules():
@@ -113,7 +114,7 @@ def capture_own_modules():
 def restore_own_modules(sums):
     changed = ", ".join(sorted(modules.others(sums)))
     if changed:
-        return f"Modules reloaded from files that changed after the save: {changed}"
+        return message("modules-changed", modules=changed)
 
 
 def capture_ipython():
@@ -153,10 +154,11 @@ def capture_settings():
 
 def restore_settings(unkept):
     lost = {name: cell for name, cell in unkept.items() if name not in settings.start.unkept}
-    gone = ", ".join(f"{name} in cell [{cell}]" for name, cell in settings.said(lost))
+    calls = [message("library-call", name=name, count=cell) for name, cell in settings.said(lost)]
+    gone = losses.join(calls, ", ")
     settings.start.gone.update(unkept)
     if gone:
-        return f"Library state may be missing. If these calls changed it, run them again: {gone}"
+        return message("library-state-doubtful", calls=gone)
 
 
 def capture_failures():
@@ -165,7 +167,7 @@ def capture_failures():
 
 def restore_failures(errors):
     listing = ", ".join(f"{name.replace('_', ' ')} ({why})" for name, why in errors.items())
-    return f"Settings that could not be saved; set them again if you changed them: {listing}"
+    return message("settings-unsaved", settings=listing)
 
 
 def capture_excluded():
@@ -270,7 +272,7 @@ def restore(state, shell=None, parts=PARTS):
         if part not in state:
             continue
         if secret_values.is_incomplete(state[part]):
-            notes.append(f"Settings that contain a secret were not restored: {part.replace('_', ' ')}")
+            notes.append(message("secret-settings-lost", settings=part.replace("_", " ")))
             continue
         try:
             note = RESTORES[part](state[part])

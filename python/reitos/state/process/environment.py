@@ -14,6 +14,7 @@ from typing import Any
 
 from reitos.state.common.plain_data import while_same
 from reitos.state.process import secret_values
+from reitos.wording.messages import message
 
 OURS = re.compile("(REITOS|JPY)_.*")  # the next process has its own
 SERVICE_ADDRESSES = {"WANDB_SERVICE"}  # dropped by a restore as well, because earlier releases saved them
@@ -86,7 +87,7 @@ def restore_environment(state: dict[str, Any]) -> str | None:
     keys = state.get("held", {})
     gone = [name for name in state["secret"] if not secret_values.restore_variable(name, keys.get(name, ""))]
     if gone:
-        return "Environment variables that look like secrets are not saved; set them again: " + ", ".join(gone)
+        return message("secret-environment-lost", names=", ".join(gone))
     return None
 
 

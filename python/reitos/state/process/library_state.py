@@ -19,13 +19,15 @@ from collections.abc import Iterator
 from typing import Any
 
 from reitos import _state, adapters
-from reitos.state.common import context_variables, losses
+from reitos.state.common import context_variables
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.former_value import FORGOTTEN, FormerValue
 from reitos.state.common.reflection import ABSENT, class_name, is_a, lookup, originals, own_modules
 from reitos.state.common.restored import abridged
 from reitos.state.process import baseline, caches, credentials, replaced_code, ties
 from reitos.state.process.baseline import ATTRIBUTES, DICT, SET, SLOTS, Change, Items
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 PREFIXES = {caches.STATE: "library state ", caches.DERIVED: "library cache "}
 STATE, DERIVED = PREFIXES.values()
@@ -352,7 +354,7 @@ def withhold(entries: dict[str, Any], lost: list[str]) -> list[str]:
             if depends_on(name, entries[name], paths):
                 del entries[name]
                 reset += [path_in(name)] * name.startswith(STATE)
-    text = f"Reset to defaults, because they belong with lost library state: {abridged(reset)}."
+    text = message("library-state-reset", names=abridged(reset))
     return [losses.note(text, losses.LOST, [STATE + path for path in reset])] if reset else []
 
 

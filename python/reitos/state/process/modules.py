@@ -36,7 +36,7 @@ from io import open  # the notebook may wrap the builtin one
 
 from reitos import _state, adapters
 from reitos.patches import import_hooks
-from reitos.state.common import generated_code, losses
+from reitos.state.common import generated_code
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.mark import import_module
 from reitos.state.common.names import cell_sources, keys
@@ -52,6 +52,8 @@ from reitos.state.process import (
     settings,
     traits,
 )
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 SIGNALS = [int(n) for n in signal.valid_signals() if n not in (signal.SIGINT, _state.WATCHDOG_SIGNAL)]
 LOGGER, SIGNAL, MAGIC, FIGURE = " of logger ", "handler of signal ", " magic ", "pyplot's figure "
@@ -660,7 +662,7 @@ def reset(known, libraries, namespace, shell):
                 undo(name, known, libraries, shell)
         except Exception:
             stays.append(name)
-    return ["Changes by later cells that could not be reverted: " + ", ".join(stays)] if stays else []
+    return [message("changes-not-reverted", names=", ".join(stays))] if stays else []
 
 
 def put_back(left, namespace, shell):

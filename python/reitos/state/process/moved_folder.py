@@ -8,6 +8,7 @@ from typing import Any
 
 from reitos.state.common.disk_walk import DiskWalk
 from reitos.state.process import traits
+from reitos.wording.messages import message
 
 ENTRIES_MAX = 50_000  # of the search
 
@@ -85,7 +86,7 @@ def follow(state: dict[str, Any]) -> list[str]:
         new = search(old, device, inode)
     if not new:
         return []
-    state["folder"], note = new, f"The working directory {old} was renamed to {new}."
+    state["folder"], note = new, message("working-directory-renamed", old=old, new=new)
     while os.path.basename(old) == os.path.basename(new):  # to the folder that was itself renamed
         parents = os.path.dirname(old), os.path.dirname(new)
         if os.path.isdir(parents[0]):

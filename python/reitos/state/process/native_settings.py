@@ -22,6 +22,7 @@ from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import find
 from reitos.state.process import settings
 from reitos.state.process.settings import Statement, target_of
+from reitos.wording.messages import message
 
 CANDIDATE = re.compile(r"(^|; *)[^\W\d]\w*((\.\w+)*\(|(\.\w+)+ *=)", re.M)  # spares most cells a parse
 
@@ -101,4 +102,4 @@ def restore_native_settings(statements: list[Statement]) -> str | None:
         except Exception as e:  # noqa: BLE001 - the library may have changed
             failed.append(f"{source} ({type(e).__name__}: {e})")
         log.statements.append((source, roots))
-    return f"Library settings that could not be restored: {', '.join(failed)}" if failed else None
+    return message("library-settings-lost", settings=", ".join(failed)) if failed else None

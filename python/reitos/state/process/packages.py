@@ -18,6 +18,7 @@ from io import open as open_file  # the notebook may wrap the builtin one
 from typing import Any, NamedTuple
 
 from reitos.patches import import_hooks
+from reitos.wording.messages import message
 
 METADATA_FOLDER = re.compile(r"([^-]+)-([^-]+)(-.*)?\.(dist|egg)-info")
 LISTINGS = "RECORD", "top_level.txt"
@@ -165,5 +166,4 @@ def changes_since(saved: tuple[str, str] | None) -> list[str]:
             changes.append(describe(name, version, installed))
     if not changes:
         return []
-    return [f"Packages changed after they were imported: {', '.join(changes)}. Objects that the old version "
-            "created may not work; run their cells again."]
+    return [message("packages-changed", packages=", ".join(changes))]

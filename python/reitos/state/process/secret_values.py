@@ -19,11 +19,11 @@ from typing import Any
 
 from reitos.patches.patching import Patch
 from reitos.state.common.errors import Unsaveable
-from reitos.state.common.messages import message
 from reitos.state.common.names import cell_sources
 from reitos.state.common.restored import SECRET_MISSING, abridged, shown
 from reitos.state.process import credentials, secret_files, secret_stores, vault
 from reitos.state.process.vault import Secret
+from reitos.wording.messages import message
 
 JSON_STRING = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
 ASSIGNED_ANSWER = re.compile(r"^\s*(\w+)\s*=.*\bgetpass\(", re.MULTILINE)
@@ -39,7 +39,8 @@ _read_from_files: dict[str, str] = {}  # value -> label, until the next save
 _announced: set[str] = set()  # keys and environment variables that a notice has covered
 _environment_values: dict[str, str] = {}  # by key, for a checkout; the vault may be full or absent
 _withheld_environment: set[str] = set()
-_notes: dict[str, set[str]] = {}  # for the next notice of a restore: sentence -> names
+# For the next notice of a restore: the environment variable that was read again, or "" for asterisks -> names
+_notes: dict[str, set[str]] = {}
 _last_notes: dict[str, set[str]] = {}
 
 PASSWORDS = Patch("kernel._input_request", "Learns the answers to getpass(), so that they are not saved.")
@@ -286,7 +287,8 @@ def take_warning() -> str | None:
     _announced.update(environment, *(_holders[name] for name in holders))
     if not holders and not environment:
         return None
-    return message("secret-unsaved", names=abridged(_display_names(holders) + environment))
+    fate = message("secrets-in-memory" if vault.exists() else "secrets-only-in-process")
+    return message("secret-unsaved", names=abridged(_display_names(holders) + environment), fate=fate)
 
 
 def obstacles(variables: Iterable[str], environment: dict[str, str]) -> Iterator[str]:
@@ -359,11 +361,7 @@ def _recall_from_file(key: str, size: int) -> Secret:
 def _recall_without_checksum(name: str, variable: str, size: int) -> str:
     """An older image loads as it did in its release, because it could otherwise never be loaded again."""
     value = os.environ.get(variable)
-    if value:
-        note = f"Secrets were read from the environment again: {variable}. If it has changed, so have"
-    else:
-        note = "An earlier release replaced secrets with asterisks; set them again in"
-    _notes.setdefault(note, set()).add(name)
+    _notes.setdefault(variable if value else "", set()).add(name)
     return value or "*" * size  # of the same length, because it may be part of an encoding
 
 
@@ -378,14 +376,20 @@ def is_incomplete(setting: object) -> bool:
 
 def repeat_notes() -> None:
     """The last notice was withdrawn unseen."""
-    for note, names in _last_notes.items():
-        _notes.setdefault(note, set()).update(names)
+    for variable, names in _last_notes.items():
+        _notes.setdefault(variable, set()).update(names)
+
+
+def _describe_replacement(variable: str, names: list[str]) -> str:
+    if variable:
+        return message("secrets-read-again", variable=variable, names=abridged(names))
+    return message("secrets-were-masked", names=abridged(names))
 
 
 def take_notes() -> list[str]:
     if _notes:
         _last_notes.clear()
         _last_notes.update(_notes)
-    listed = {note: _display_names(names) for note, names in _notes.items()}
+    listed = {variable: _display_names(names) for variable, names in _notes.items()}
     _notes.clear()
-    return [f"{note}: {abridged(names)}." for note, names in listed.items() if names]
+    return [_describe_replacement(variable, names) for variable, names in listed.items() if names]

@@ -20,6 +20,11 @@ class Secret(NamedTuple):
     variable: str
 
 
+def exists() -> bool:
+    """Returns whether there is a vault. A script and a guest kernel have no shim to hold one."""
+    return os.path.exists(os.environ.get("REITOS_VAULT", ""))
+
+
 def read() -> list[Secret]:
     """Empty if there is no vault."""
     try:

@@ -16,8 +16,9 @@ import weakref
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from reitos.state.common import losses
 from reitos.state.common.names import user_names
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 LIVE, FREED = "live", "freed"  # stored in images: whether backward() could still run through the graph
 UNNAMED = "LostGraphBackward"  # the node of a tensor from an image that lacks its name
@@ -26,8 +27,7 @@ INTACT_NODES = 4  # that show a graph to be live; fewer may be operations on a f
 MAX_OBJECTS = 200_000  # visited to find the variables that contain a tensor
 MAX_NAMES = 5  # listed in the notice
 ENGINE_ARGUMENTS = "tensors", "grad_tensors", "keep_graph", "create_graph", "inputs"
-BACKWARD_ERROR = ("Cannot differentiate through this tensor: the kernel was restored, and autograd graphs are "
-                  "not saved. Run the forward pass again, or call detach() to use the value as a constant.")
+BACKWARD_ERROR = message("backward-without-graph")
 
 # Both are keyed by id(), because tensors compare elementwise.
 saved_live: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
@@ -208,6 +208,5 @@ def take_notes(namespace: dict[str, Any]) -> list[str]:
     if not names:
         return []
     more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
-    text = (f"Restored without an autograd graph: {', '.join(names[:MAX_NAMES])}{more}. The values are intact; "
-            "run the forward pass again before calling backward().")
-    return [losses.aside(losses.note(text, losses.INEXACT, names))]
+    text = message("autograd-graph-lost", names=", ".join(names[:MAX_NAMES]), more=more)
+    return [losses.Aside(losses.note(text, losses.INEXACT, names))]

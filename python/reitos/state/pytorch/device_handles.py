@@ -14,10 +14,11 @@ from typing import Any, NoReturn
 from reitos.resources import pool_cuda
 from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.pytorch import stream_pool
+from reitos.wording.messages import message
 
 Reduced = tuple[Any, ...]
 
-LOST_TIMING = "GPU events were recorded again by the restore, so their elapsed times start there."
+LOST_TIMING = message("gpu-events-recorded-again")
 
 
 class AbsentGpuObject:
@@ -49,8 +50,7 @@ def on_device(create: Callable[..., Any], device: str, *arguments: Any) -> Any:
             return create(torch.device(device), *arguments)
         except (RuntimeError, AssertionError) as error:  # a CPU build of torch asserts
             cause = str(error).partition("\n")[0]
-    restore_notes.add(f"Streams, events and properties of {device} are unusable until the notebook next "
-                      f"resumes with that GPU ({cause}).")
+    restore_notes.add(message("gpu-handles-unusable", device=device, why=cause))
     return AbsentGpuObject(create, device, *arguments)
 
 
@@ -104,5 +104,5 @@ def reduce_properties(properties: Any) -> Reduced:
 def find_properties(device: Any, name: str) -> Any:
     properties = getattr(sys.modules["torch"], device.type).get_device_properties(device)
     if properties.name != name:
-        restore_notes.add(f"The saved properties of {device} now describe {properties.name} instead of {name}.")
+        restore_notes.add(message("gpu-properties-changed", device=device, new=properties.name, old=name))
     return properties

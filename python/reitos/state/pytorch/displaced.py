@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from reitos.resources import gate, pool_cuda
 from reitos.state.pytorch import autograd, device_memory, wrapper_tensors
+from reitos.wording.messages import message
 
 if TYPE_CHECKING:
     from torch import Tensor, UntypedStorage
@@ -98,14 +99,13 @@ def _displace(host: UntypedStorage, device: str, is_full: bool) -> UntypedStorag
 
 
 def _without_device(host: UntypedStorage, device: str, cause: str) -> UntypedStorage:
-    note = f"Tensors from {device} were restored to the CPU: {cause}. "
     if not _keeps_device():
-        _notes.add(f"{note}They stay there until you move them with `.to('{device}')`.")
+        _notes.add(message("tensors-stay-on-cpu", device=device, why=cause))
         return host
     if os.environ.get("REITOS_KEEP_DEVICE") == "on":  # the on-demand server's setting
-        _notes.add(f"Tensors from {device} are on the CPU until a cell requests a GPU.")
+        _notes.add(message("tensors-await-request", device=device))
     else:
-        _notes.add(f"{note}They return to {device} when the notebook next resumes with that GPU.")
+        _notes.add(message("tensors-await-device", device=device, why=cause))
     _displace(host, device, is_full=False)
     _homes[host._cdata].was_denied = "busy or unavailable" in cause
     return host

@@ -16,10 +16,7 @@ from reitos.state.common import continue_options
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.mark import import_module
 from reitos.state.pytorch import loader_passes, worker_random
-
-MISMATCH = ("The workers of a restored DataLoader no longer produce the same batch {}: the data has changed, "
-            "or their random choices could not be restored.")
-REMEDY = f"To accept that, run `%env {continue_options.VARIABLE}={continue_options.OTHER_BATCHES}` and retry."
+from reitos.wording.messages import message
 
 
 class Tasks:
@@ -101,10 +98,11 @@ class RestoredLoaderIterator:
             if loader_passes.fingerprint(next(iterator, None)) == expected or differs:
                 continue
             differs = True
-            print(MISMATCH.format(number), file=sys.stderr)  # loops often catch every error of next()
+            # Loops often catch every error of next().
+            print(message("batch-differs", number=number), file=sys.stderr)
             if continue_options.OTHER_BATCHES not in continue_options.chosen():
                 iterator._shutdown_workers()
-                raise RuntimeError(f"Cannot continue with other batches. {REMEDY}")
+                raise RuntimeError(message("other-batches"))
 
 
 def is_repeatable(iterator: Any) -> bool:

@@ -24,6 +24,7 @@ from typing import Any
 from reitos.adapters import Unsaveable
 from reitos.patches import patching
 from reitos.state.common.reflection import MAIN_MODULES
+from reitos.wording.messages import message
 
 CUSTOM_OPS = "torch._library.custom_ops"
 FAKE_IMPL = "torch._library.fake_impl"
@@ -357,5 +358,4 @@ def restore(saved: Any) -> None:
     for record, kernels in libraries:
         _register_kernels(record, kernels)
     if later:
-        patching.notify(f"Kernels that were registered later through torch.library ({', '.join(sorted(later))})"
-                        " stay registered. Restart the kernel to remove them.")
+        patching.notify(message("operators-stay-registered", names=", ".join(sorted(later))))

@@ -15,6 +15,7 @@ from reitos.resources import gate
 from reitos.state.common import cuda_driver
 from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.pytorch import device_memory
+from reitos.wording.messages import message
 
 # Stored in images. Pinning copies a storage, so one that a NumPy array shares is restored unpinned.
 PINNED, ALIASED = "pinned", "aliased"
@@ -92,9 +93,8 @@ def restore(storage: Any, kind: str) -> Any:
             known[copy] = kind
             return copy
     if kind in (PINNED, ALIASED):
-        note = f"Some pinned tensors were restored unpinned ({cause}). Call pin_memory() to pin them."
+        note = message("tensors-unpinned", why=cause)
     else:
-        note = (f"Tensors in managed memory, such as a paged optimizer's, were restored to ordinary memory "
-                f"({cause}). A GPU cannot access them.")
+        note = message("managed-memory-lost", why=cause)
     restore_notes.add(note)
     return storage

@@ -19,6 +19,7 @@ from typing import Any
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.pytorch import process_groups
+from reitos.wording.messages import message
 
 DDP = "torch.nn.parallel.distributed"
 COPY = "copy"  # in place of a group's name: one rank may copy or unpickle a module without the others
@@ -71,7 +72,7 @@ def find_unsupported() -> str:
         if any(state is not None and not isinstance(state, group_class) for _, state in model._comm_hooks):
             features.append("a communication hook that has state")
         if features:
-            return f"it uses DistributedDataParallel with {features[0]}"
+            return message("ddp-feature-unsupported", feature=features[0])
     return ""
 
 
@@ -79,13 +80,13 @@ def find_unsettled() -> str:
     """Returns why a module has state at this moment that only its reducer knows."""
     for model, wiring in list(_wirings.items()):
         if type(model)._active_ddp_module is not None:
-            return "it was inside DistributedDataParallel's forward pass"
+            return message("inside-ddp-forward")
         if model.find_unused_parameters:
             has_gradients = any(parameter.grad is not None for parameter in wiring.parameters)
             if has_gradients and not model.require_forward_param_sync:
-                return "DistributedDataParallel was collecting the used parameters under no_sync()"
+                return message("ddp-collecting-parameters")
         elif not model._has_rebuilt_buckets and any(model.reducer.get_backward_stats()):
-            return "DistributedDataParallel had not arranged its buckets yet"
+            return message("ddp-buckets-pending")
     return ""
 
 

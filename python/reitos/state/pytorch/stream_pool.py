@@ -10,6 +10,7 @@ import sys
 from typing import Any
 
 from reitos.state.common.errors import restore_notes
+from reitos.wording.messages import message
 
 POOL_SIZE = 32  # kStreamsPerPool
 PRIORITIES = 0, -1, -2, -3, 1
@@ -31,7 +32,7 @@ def _search(module: Any, device: Any, stream_id: int) -> Any:
             for _ in range(ids.index(last) + 1):  # so that the next new stream is none of the restored
                 module.Stream(device, priority)
             return pool[ids.index(stream_id)]
-    restore_notes.add(f"A stream of {device} was restored with the default priority.")
+    restore_notes.add(message("stream-priority-lost", device=device))
     return module.Stream(device)
 
 

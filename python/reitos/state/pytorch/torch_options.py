@@ -11,6 +11,7 @@ from typing import Any
 from reitos.resources import gate
 from reitos.state.common.errors import capture_setting
 from reitos.state.pytorch import stream_pool
+from reitos.wording.messages import message
 
 Option = tuple[Callable[[Any], Any], Callable[[Any, Any], object]]  # read(torch), write(torch, value)
 
@@ -175,4 +176,4 @@ def restore(torch: Any, values: dict[str, Any]) -> str | None:
         except Exception as error:
             cause = str(error).partition("\n")[0]
             failed.append(f"{name} = {values[name]} ({cause})")
-    return f"PyTorch options that could not be restored: {', '.join(failed)}." if failed else None
+    return message("torch-options-lost", options=", ".join(failed)) if failed else None

@@ -11,6 +11,7 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.objects import generators
 from reitos.state.pytorch import torch_options
 from reitos.state.restoring import image_loader, placement
+from reitos.wording.messages import message
 
 DURABLE_S = 30  # for what has changed since the last version
 
@@ -102,6 +103,6 @@ class Checkout:
         if lineage and not self.saver.off:
             self.saver.savepoint(0)
         if held:
-            notes.append("left unchanged because they cannot be saved: " + ", ".join(sorted(held)))
+            notes.append(message("unsaveable-left-unchanged", names=", ".join(sorted(held))))
         return ({n: why for n, why in missing_of(report).items() if n not in held},
                 [n for n in gone if shown(n)], notes)

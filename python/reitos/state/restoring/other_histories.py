@@ -11,8 +11,8 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.state.common.messages import message
 from reitos.state.daemon.link import Refusal
+from reitos.wording.messages import message
 
 Ask = Callable[..., tuple[dict[str, Any], list[int]]]
 

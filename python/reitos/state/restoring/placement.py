@@ -12,11 +12,11 @@ from reitos.analysis.mentions import mentions
 from reitos.analysis.source import compiled
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.pytorch import displaced
 from reitos.state.saving.changes import OUTPUT, Changes, reached
 from reitos.state.saving.image_writer import collect
+from reitos.wording.messages import message
 
 
 def describe_waiting() -> list[str]:
@@ -43,8 +43,7 @@ def describe_unused_gpu(namespace: dict[str, Any]) -> list[str]:
         # Unlike device_count(), this never initializes CUDA.
         if not names or getattr(torch.cuda, "_device_count_nvml", int)() <= 0:
             return []
-    return [f"This kernel has a GPU, but `{names[0]}` is still 'cpu'. To use the GPU, run the cell that sets "
-            "it again, and move your model."]
+    return [message("device-still-cpu", name=names[0])]
 
 
 def may_use(host: Host, changes: Changes, source: str, only_waiting: bool = False) -> bool:

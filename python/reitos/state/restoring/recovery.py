@@ -13,13 +13,11 @@ from typing import Any, Protocol
 
 from reitos import _state
 from reitos.resources import gate
-from reitos.state.common import losses
 from reitos.state.common.errors import capture_setting
 from reitos.state.common.event import Event
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.host import Host
 from reitos.state.common.mark import Mark
-from reitos.state.common.messages import coded, message
 from reitos.state.common.names import user_names
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.record import text_of
@@ -47,6 +45,8 @@ from reitos.state.restoring.unloaded import Unloaded
 from reitos.state.saving.cell_tracker import CellTracker
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
+from reitos.wording import losses
+from reitos.wording.messages import coded, message
 
 RESTORE_S = 60  # for a daemon that may be starting, too, and has what is to be restored
 DECLINED_TAG = "before-clean-start"
@@ -268,7 +268,7 @@ class Recovery:
         restored.lost = self._cells.adopt_lost_cells()
         if restored.lost and (autosave := savepoints.find_offer(restored.lost, restored.version)):
             if autosave.needs_number:
-                restored.notes.append(f"It has no savepoint. {autosave.offer()}.")
+                restored.notes.append(message("earlier-savepoint-offered", offer=autosave.offer()))
             else:
                 restored.offer = autosave.offer()
                 if autosave.count != restored.lost[1]:
@@ -277,7 +277,7 @@ class Recovery:
         if self._fallback and not restored.error:
             restored.fall_back(self._fallback["version"], self._fallback["fallback_time"] / 1e6)
         if ambient.excluded:
-            restored.notes.append("Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
+            restored.notes.append(message("excluded-from-saving", names=", ".join(sorted(ambient.excluded))))
         self._notice = restored.summary()
         self._notices.tell(self._notice, restored.is_loss(), restored.details())
         if self.has_resumed() and (gap := self.mirror.describe_gap(self.last_run, bool(restored.missing()))):
@@ -323,8 +323,7 @@ class Recovery:
         if run and self.slept is None:
             restored.saved_at = _saved_at(run)
         if run and run.get("rival") and self.has_resumed():
-            restored.notes.append("Another kernel of this notebook saved a different state on its own branch: "
-                                  f"run `%reitos checkout {run['rival']}` to use that one.")
+            restored.notes.append(message("other-branch-saved", version=run["rival"]))
 
     def _find_unfinished_cell(self, restored: Any, savepoints: SavepointFinder) -> None:
         """Notes the cell that the last kernel was running, as a process that crashed would have."""
@@ -337,13 +336,13 @@ class Recovery:
         if autosave := savepoints.find_unfinished(restored.version):
             self._mark.before = autosave.count, [autosave.count], autosave.count, autosave.source
             if last > autosave.count:
-                restored.notes.append(f"The later cell [{last}] was not saved.")
+                restored.notes.append(message("later-cell-unsaved", count=last))
         elif last >= saved:
             self._mark.before = last, [saved], last, ""
         elif interrupted:
-            note = f"Cell [{interrupted}] was interrupted, and its changes so far are included."
+            note = message("interrupted-cell-included", count=interrupted)
             if autosave := savepoints.find_interrupted(restored.version):
-                note += f" {autosave.offer()}."
+                note = losses.join([note, " ", autosave.offer(), "."], "")
             restored.notes.append(note)
 
     def _offer_first_cell(self, savepoints: SavepointFinder) -> None:
@@ -435,12 +434,10 @@ class Recovery:
     def _keep_unloaded(self, restored: Any, report: Any) -> None:
         self.unloaded.adopt(restored.version, report)
         if (saved_by := report.ambient.get("python", PYTHON)) != PYTHON:
-            restored.notes.append(f"The state was saved by Python {saved_by}, and this is Python {PYTHON}. "
-                                  f"Functions and classes of the notebook load only under {saved_by}: run "
-                                  "their cells again.")
+            restored.notes.append(message("saved-by-other-python", saved=saved_by, here=PYTHON))
         if kept := {name: why for name, why in self.unloaded.reasons().items() if name.isidentifier()}:
             restored.report.update({name: ("missing", why) for name, why in kept.items()})
-            restored.notes.append(f"Still saved, and restored once the cause is fixed: {abridged(list(kept))}.")
+            restored.notes.append(message("variables-still-saved", names=abridged(list(kept))))
 
     # ---- lazy loading of a large state (late.py) ----
 

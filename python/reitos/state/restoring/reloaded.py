@@ -32,6 +32,8 @@ from reitos.state.common.reflection import DICT, class_name, is_a
 from reitos.state.common.restored import abridged
 from reitos.state.objects.fingerprint import SCALARS, Fingerprint
 from reitos.state.process import baseline, modules
+from reitos.wording import losses
+from reitos.wording.messages import message
 
 PATHS_MAX = 200  # a larger value is summarized by its definition
 PREPARE_S = 0.1  # of CPU time in one call of prepare()
@@ -292,7 +294,8 @@ def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str
     for name in filter(saved.get, saved):
         with contextlib.suppress(Exception):  # reported when its variables are assigned
             import_module(name)
-    edited, notes = modules.others(sums), []
+    edited = modules.others(sums)
+    notes: list[str] = []
     capture()
     for name in sorted(filter(_summaries.__contains__, edited)):
         old, new = before.get(name, {"version": "an earlier date", "values": {}}), _summaries[name]
@@ -301,10 +304,11 @@ def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str
         replaced = without_state(name, replaced)
         for variable in replaced:
             del restored[variable]
-        notes.append(f"Module {name} was imported from the file of {old['version']}; the file is now of "
-                     f"{new['version']}." + f" Taken from the new file: {abridged(replaced)}." * bool(replaced))
+        note = message("module-file-changed", module=name, old=old["version"], new=new["version"])
+        if replaced:
+            note = losses.join([note, message("module-values-replaced", names=abridged(replaced))], " ")
+        notes.append(note)
     for name in sorted((saved.keys() & before.keys() & _summaries.keys()) - set(edited)):
         if outdated := find_outdated(name, {v: restored[v] for v in saved[name]}, before[name]["values"]):
-            notes.append(f"Restored with values from an earlier environment: {abridged(outdated)}. To use the "
-                         f"current one, reload {name} with `importlib.reload`.")
+            notes.append(message("module-values-outdated", names=abridged(outdated), module=name))
     return notes

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from reitos.state.common.restored import abridged, shortened
 from reitos.state.objects.substitutes import IN_FRAMES, Lost, find_partial
+from reitos.wording.messages import message
 
 
 class LeftOut(NamedTuple):
@@ -57,4 +58,4 @@ def describe_unsaved(values: dict[str, object]) -> list[str]:
         if reasons := [lost._lost_reason for lost in reached if lost._lost_path == IN_FRAMES]:
             what = path if type(value) is Lost else f"part of {path}"
             unsaved.append(f"{what} ({shortened(reasons[0])})")
-    return [f"Local variables that could not be saved: {abridged(unsaved)}."] if unsaved else []
+    return [message("locals-unsaved", names=abridged(unsaved))] if unsaved else []

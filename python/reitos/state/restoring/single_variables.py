@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from reitos import _state
-from reitos.state.common.messages import message
 from reitos.state.common.restored import abridged, counted, missing_of
 from reitos.state.daemon.channel import close_all
 from reitos.state.daemon.link import Refusal
@@ -19,6 +18,7 @@ from reitos.state.objects import load_notes
 from reitos.state.pytorch import displaced
 from reitos.state.restoring import extraction, global_reads, placement
 from reitos.state.restoring.checkout import Checkout
+from reitos.wording.messages import message
 
 
 def _holds_data(value: object) -> bool:

@@ -10,6 +10,7 @@ from typing import Any
 
 from reitos.state.common.restored import abridged
 from reitos.state.process import environment, moved_folder, secret_values
+from reitos.wording.messages import message
 
 SEPARATORS = ": "  # in search paths and in lists of options
 LEASED = "CUDA_VISIBLE_DEVICES"  # its starting value follows the kernel's leases
@@ -88,8 +89,7 @@ def merge(state: dict[str, Any]) -> list[str]:
             state["path"] = merge_path(base["path"], state["path"], environment.start["path"])
         if "environment" in base and "environment" in state:
             if conflicts := _merge_environment(base["environment"], state["environment"]["changed"]):
-                notes.append("The notebook's settings override new values of these environment variables: "
-                             f"{abridged(conflicts)}.")
+                notes.append(message("environment-overridden", names=abridged(conflicts)))
     return notes + moved_folder.follow(state)
 
 
@@ -109,5 +109,5 @@ def follow_notebook(state: dict[str, Any], shell: Any) -> list[str]:
         return []
     if old == old_start or is_near and old not in code and os.path.isdir(new):
         os.chdir(new)
-        return [f"The notebook has moved, so the working directory is {new} instead of {old}."]
-    return [f"The notebook has moved to {start}, but the working directory that it chose is still {old}."]
+        return [message("working-directory-moved", new=new, old=old)]
+    return [message("working-directory-stayed", new=start, old=old)]

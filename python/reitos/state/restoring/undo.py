@@ -11,7 +11,6 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from reitos.state.common.messages import message
 from reitos.state.common.record import GAP_MARK
 from reitos.state.common.restored import abridged, counted, excerpt
 from reitos.state.daemon.link import Refusal
@@ -19,6 +18,7 @@ from reitos.state.process import ambient
 from reitos.state.restoring import lasting_effects
 from reitos.state.restoring.checkout import Checkout
 from reitos.state.restoring.other_histories import Ask
+from reitos.wording.messages import message
 
 Version = dict[str, Any]  # of the query "history"
 

@@ -18,9 +18,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos import _state
-from reitos.state.common import losses
 from reitos.state.common.host import Host
-from reitos.state.common.messages import coded
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import SECRET_MISSING, abridged, missing_of, shown
 from reitos.state.daemon import codes
@@ -35,6 +33,8 @@ from reitos.state.restoring import placement, reloaded
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.saver import Saver
 from reitos.state.saving.stranded import omitted_in
+from reitos.wording import losses
+from reitos.wording.messages import coded, message
 
 TAG = "unloaded-{}"
 # Not TAG, which only a later restore removes: after each restart that restores nothing, one would remain.
@@ -246,7 +246,7 @@ class Unloaded:
         loaded = [name for name in decoded if not modules.place_all([name], values, self._host.ipython)]
         namespace.update(values)
         if device_memory.DESTROYED in map(source.reasons.get, loaded):
-            notes.append("These values are from before the CUDA error. Other variables may be newer.")
+            notes.append(message("values-before-cuda-error"))
         # A variable that is absent from the report was erased with `%reitos forget`.
         source.reasons = {name: report[name][1] or why for name, why in source.reasons.items()
                           if name in report and name not in loaded}

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from reitos import adapters
 from reitos.state.common.errors import capture_errors, capture_setting
-from reitos.state.common.messages import message
+from reitos.wording.messages import message
 
 
 def flush_libraries(warn: Callable[[str], None]) -> None:

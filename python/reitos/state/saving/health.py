@@ -20,7 +20,6 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from reitos.state.common.messages import message
 from reitos.state.common.notices import Notices
 from reitos.state.common.visibility import cell_id_of, is_hidden
 from reitos.state.daemon import codes
@@ -29,6 +28,7 @@ from reitos.state.daemon.link import Link
 from reitos.state.daemon.mirror_lag import MirrorLag
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording.messages import message
 
 OUTAGE_S = 60  # a restart of the daemon takes less, and saves wait for it
 PROBE_S = 10

@@ -11,12 +11,12 @@ from typing import TypedDict
 
 from reitos.state.common import model_caches
 from reitos.state.common.event import Event
-from reitos.state.common.messages import message
 from reitos.state.common.model_caches import FileVersion
 from reitos.state.common.notices import Notices
 from reitos.state.objects import model_references
 from reitos.state.saving.changes import Changes
 from reitos.state.saving.model_catalog import TENSOR_MIN, ModelCatalog
+from reitos.wording.messages import message
 
 POLL_S = 2
 LOADERS = "torch", "safetensors"  # a kernel without these has no reason to search the caches

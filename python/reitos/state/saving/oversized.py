@@ -12,13 +12,13 @@ from typing import Any, NoReturn
 
 from reitos import _state
 from reitos.state.common.errors import Unsaveable
-from reitos.state.common.messages import coded
 from reitos.state.common.notices import Notices
 from reitos.state.common.restored import abridged
 from reitos.state.daemon import codes
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.daemon.streaming import Streaming
 from reitos.state.saving.changes import Changes
+from reitos.wording.messages import coded
 
 WARNED_CELLS = 2  # as in src/saving/history/budget_watch.c
 SIZE_MIN = 64 << 10  # as in enc_sizes()

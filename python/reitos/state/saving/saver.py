@@ -44,6 +44,7 @@ from reitos.state.saving.save_state import SaveState
 from reitos.state.saving.stranded import StrandedWork
 from reitos.state.saving.time_budget import SaveTooSlow, TimeBudget
 from reitos.state.saving.unsaved import UnsavedNotice
+from reitos.wording.messages import message, reason_of
 
 REPLY_S = 0.1  # for ipykernel's threads to send a cell's output and reply
 LARGE_S = 300  # for a large save to become durable
@@ -290,7 +291,7 @@ class Saver:
                 return self.save(cell)
             if not isinstance(error, StreamError):
                 raise
-            self._queue.record_failure(cell, str(error), error.code)  # the background check tries again
+            self._queue.record_failure(cell, reason_of(error), error.code)  # the background check tries again
         self.state.on_cell_saved(cell)
         self.cell_saved.emit()
         return True
@@ -333,10 +334,10 @@ class Saver:
     def savepoint(self, wait: float) -> int | None:
         """See reitos.savepoint()."""
         if not self._link.mine() or threading.current_thread() is not threading.main_thread():
-            raise RuntimeError("savepoint() must be called from the main thread of the kernel")
+            raise RuntimeError(message("savepoint-needs-main-thread"))
         self.savepoint_requested.emit()
         if self.off:
-            raise RuntimeError("saving is off; run `%reitos on` to enable it")
+            raise RuntimeError(message("saving-is-off"))
         queue, cells = self._queue, self._cells
         queue.catch_up()
         seq, failures = queue.seq + 1, queue.failures
@@ -346,7 +347,7 @@ class Saver:
         if wait and not queue.wait_until_durable(seq, wait):
             raise RuntimeError("the version is not durable yet: the daemon does not answer")
         if queue.failures is not failures:
-            raise RuntimeError(f"the version was not saved: {queue.failures[-1][1]}")
+            raise RuntimeError(message("version-not-saved", why=queue.failures[-1][1]))
         return self._queue.version if wait else None
 
     def can_autosave(self, waiting_max: float) -> bool:
@@ -445,7 +446,7 @@ class Saver:
     def ask(self, what: str, **arguments: Any) -> tuple[dict[str, Any], list[int]]:
         """Link.ask(), after any large save that is in flight."""
         if not runs_on(self._loop):
-            raise Refusal("this command is not available in a subshell or thread; run it in a cell")
+            raise Refusal(message("command-needs-cell"))
         if self.writing_large():  # the daemon answers in order, which may exceed the usual timeout
             self._queue.wait_until_durable(self._queue.seq, LARGE_S)
         return self._link.ask(what, **arguments)

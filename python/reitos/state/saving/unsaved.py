@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Any
 
 from reitos.state.common.host import Host
-from reitos.state.common.messages import coded, message
 from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import abridged, internal_cause, missing_of, shortened, shortened_path
 from reitos.state.objects.placeholders import Vital
@@ -18,6 +17,7 @@ from reitos.state.process import secret_values
 from reitos.state.pytorch.device_memory import DESTROYED
 from reitos.state.saving import watchdog
 from reitos.state.saving.changes import Changes
+from reitos.wording.messages import coded, message
 
 POSTPONED = "left for when the kernel is idle"  # ends the reason for a slow object that is saved in a moment
 
@@ -35,7 +35,7 @@ def describe(missing: dict[str, str]) -> str:
     text = f"Not saved: {listed}. A crash would lose {'it' if len(missing) == 1 else 'them'}."
     if any(recurring_cause(name, why) for name, why in missing.items()):
         text += " Further variables with this cause are listed only by `%reitos status`."
-    return coded("variable-unsaved", text)
+    return coded("variable-unsaved", text, variables=listed)
 
 
 class UnsavedNotice:

@@ -33,10 +33,10 @@ from reitos import _state
 from reitos.patches.patching import Patch
 from reitos.state.common import held_interrupts, host_memory
 from reitos.state.common.event import Event
-from reitos.state.common.messages import message
 from reitos.state.common.restored import RUNNING_CELL
 from reitos.state.common.timers import timers
 from reitos.state.daemon.streaming import StreamError
+from reitos.wording.messages import message
 
 Result = TypeVar("Result")
 

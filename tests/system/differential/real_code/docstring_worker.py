@@ -117,7 +117,7 @@ def run_plain(shell, statements):
 def step(shell, run, sources, previous, image):
     """Loads `previous`, runs `sources` and saves to `image`. Without sources, describes the variables."""
     from reitos import state
-    from reitos.state.common import losses
+    from reitos.wording import losses
     from reitos.state.common.restored import Restored
     from reitos.state.process import patches
 
