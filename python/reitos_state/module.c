@@ -692,20 +692,15 @@ static struct PyModuleDef definition = {
 PyMODINIT_FUNC PyInit__state(void);
 PyMODINIT_FUNC PyInit__state(void)
 {
+    static int (*const parts[])(PyObject *) = {
+        watch_setup,         identity_register,     frames_register,        span_register,
+        references_register, call_entries_register, call_recorder_register, sender_register,
+        watchdog_register,   data_walk_register,    namespace_register,
+    };
     PyObject *module = mapping_setup() < 0 ? NULL : PyModule_Create(&definition);
-    if (module &&
-        (watch_setup(module) < 0 || identity_register(module) < 0 || frames_register(module) < 0))
-        Py_CLEAR(module);
-    if (module && (span_register(module) < 0 || references_register(module) < 0))
-        Py_CLEAR(module);
-    if (module && (call_entries_register(module) < 0 || call_recorder_register(module) < 0))
-        Py_CLEAR(module);
-    if (module && (sender_register(module) < 0 || watchdog_register(module) < 0))
-        Py_CLEAR(module);
-    if (module && data_walk_register(module) < 0)
-        Py_CLEAR(module);
-    if (module && namespace_register(module) < 0)
-        Py_CLEAR(module);
+    for (size_t i = 0; module && i < sizeof parts / sizeof *parts; i++)
+        if (parts[i](module) < 0)
+            Py_CLEAR(module);
     if (module && PyModule_AddStringConstant(module, "SHARES_WITH", DEC_SHARES_WITH) < 0)
         Py_CLEAR(module);
     return module;

@@ -25,8 +25,8 @@
 #include "memory_use.h"
 #include "sender_clone.h"
 #include "staging.h"
-#include "watchdog.h"
 #include "state/image.h"
+#include "watchdog.h"
 
 #define NAME "reitos-sender"                    /* as in proc/ksender.c */
 #define FRAME_BYTES ((size_t)128 * STATE_PIECE) /* the clone releases memory frame by frame */
