@@ -340,7 +340,8 @@ def test_kernel_death_ends_the_proxy(own, source, code):
     wait_until(lambda: not own.km.is_alive())
     assert own.km.provisioner.process.returncode == code
     # wait_for_ready() repeats its request every second, and reads only one reply.
-    assert {reply["msg_type"] for reply in own.kc.shell_channel.get_msgs()} <= {"kernel_info_reply"}
+    while own.kc.shell_channel.msg_ready():
+        assert own.kc.get_shell_msg(timeout=DEADLINE)["msg_type"] == "kernel_info_reply"
 
 
 def test_error_called_like_ours_is_a_reply(shared):

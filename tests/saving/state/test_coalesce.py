@@ -124,7 +124,7 @@ def test_saves_at_once(nb, how):
     elif how == "savepoint":
         version = nb.text("import reitos; print(reitos.savepoint())")
     elif how == "gpu_wanted":  # only after the save was deferred
-        nb.run("__import__('reitos').gate.wanted = __import__('pathlib').Path('wanted').exists")
+        nb.run("__import__('reitos').resources.gate.wanted = __import__('pathlib').Path('wanted').exists")
         Path(nb.d.root, "wanted").touch()
         nb.settle(version := 5)
     elif how == "restart":
