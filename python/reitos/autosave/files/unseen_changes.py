@@ -108,6 +108,8 @@ class Search:
     def _reach(self) -> Reach:
         """Returns the reach of the mentioned paths and of those in the undo log."""
         logged_folders = set(filter(os.path.isdir, self._changes.names))
+        # Creating or removing a link changes nothing in the folder that it points to.
+        logged_folders = {path for path in logged_folders if not os.path.islink(path)}
         reach = Reach({os.getcwd(), *self._mentioned, *logged_folders})
         for folder in set(map(os.path.dirname, self._changes.names.keys() - logged_folders)):
             reach.add_files_in(folder)
