@@ -40,10 +40,12 @@ def replace_machine(reitos):
 
 @with_archives("steps")
 def test_finished_step_is_skipped_and_killed_step_continues(reitos):
-    # A real upgrade keeps the interpreter. This machine may have another build of it.
+    # A real upgrade keeps the interpreter and its packages. This machine has another installation of them.
     (done,) = reitos.work.glob("job.resume.d/*.done")
     record = json.loads(done.read_text())
     record["python"][1] = reitos.python("-c", "import sys; print(sys.version, end='')")
+    record["inputs"] = {path: state for path, state in record["inputs"].items()
+                        if not path.startswith((f"{PLACE}/venv/", "/usr/lib/"))}
     done.write_text(json.dumps(record))
     assert_continues(reitos, killed=REMAINING, last=list(range(6)))
 
