@@ -1,6 +1,8 @@
 # A copy of the package beside the extension, so that both are found with PYTHONPATH=<build>/python,
 # and by reitos-shim: beside itself, and in lib/reitos when it is installed.
 fs = import('fs')
+# fs.copyfile() starts Python for each file, which takes minutes for the whole package.
+copy_file = {'command': [find_program('cp'), '-p', '@INPUT@', '@OUTPUT@'], 'build_by_default': true}
 package_files = files(
   '__init__.py',
   '__main__.py',
@@ -18,7 +20,7 @@ package_files = files(
   'zygote.py',
 )
 foreach f : package_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(package_files, install_dir: package_dir)
 extension_files = files(

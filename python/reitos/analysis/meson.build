@@ -9,6 +9,6 @@ analysis_files = files(
   'source.py',
 )
 foreach f : analysis_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(analysis_files, install_dir: package_dir / 'analysis')

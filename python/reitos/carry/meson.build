@@ -16,6 +16,6 @@ carry_files = files(
   'variables.py',
 )
 foreach f : carry_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(carry_files, install_dir: package_dir / 'carry')

@@ -17,6 +17,6 @@ demand_files = files(
   'tcp_activity.py',
 )
 foreach f : demand_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(demand_files, install_dir: package_dir / 'demand')

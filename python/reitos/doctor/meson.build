@@ -3,6 +3,6 @@ doctor_files = files('__init__.py', 'assumptions.py', 'child.py', 'driver.py', '
   'patch_list.py', 'probes.py', 'pytorch.py', 'ranks.py', 'report.py',
   'saving.py', 'scheduler.py', 'server.py', 'session.py', 'workloads.py')
 foreach f : doctor_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(doctor_files, install_dir: package_dir / 'doctor')

@@ -18,6 +18,6 @@ kernel_files = files(
   'unfinished.py',
 )
 foreach f : kernel_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(kernel_files, install_dir: package_dir / 'kernel')

@@ -14,6 +14,6 @@ launch_files = files(
   'variables.py',
 )
 foreach f : launch_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(launch_files, install_dir: package_dir / 'launch')

@@ -6,6 +6,6 @@ patches_files = files(
   'reimport.py',
 )
 foreach f : patches_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(patches_files, install_dir: package_dir / 'patches')

@@ -9,6 +9,6 @@ resources_files = files(
   'resource_requests.py',
 )
 foreach f : resources_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(resources_files, install_dir: package_dir / 'resources')

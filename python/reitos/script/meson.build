@@ -5,7 +5,7 @@ script_files += files('command_line.py', 'in_cell.py', 'other_machine.py')
 script_files += files('ending.py', 'mirror_wait.py')
 script_files += files('child_programs.py', 'shell_command.py')
 foreach f : script_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(script_files, install_dir: package_dir / 'script')
 subdir('children')

@@ -12,6 +12,6 @@ stale_files = files(
   'syntax.py',
 )
 foreach f : stale_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(stale_files, install_dir: package_dir / 'stale')

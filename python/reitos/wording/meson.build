@@ -5,6 +5,6 @@ wording_files = files(
   'messages.py',
 )
 foreach f : wording_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(wording_files, install_dir: package_dir / 'wording')

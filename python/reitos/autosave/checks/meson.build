@@ -7,6 +7,6 @@ check_files = files(
   'unsaved_time.py',
 )
 foreach f : check_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(check_files, install_dir: package_dir / 'autosave' / 'checks')

@@ -12,6 +12,6 @@ clock_files = files(
   'sources.py',
 )
 foreach f : clock_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(clock_files, install_dir: package_dir / 'autosave' / 'clocks')

@@ -23,6 +23,6 @@ corrections_files = files(
   'units.py',
 )
 foreach f : corrections_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(corrections_files, install_dir: package_dir / 'autosave' / 'corrections')

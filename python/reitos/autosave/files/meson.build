@@ -31,6 +31,6 @@ autosave_files = files(
   'written_files.py',
 )
 foreach f : autosave_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(autosave_files, install_dir: package_dir / 'autosave/files')

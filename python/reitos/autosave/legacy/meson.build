@@ -8,6 +8,6 @@ autosave_files = files(
   'transformers_trainer.py',
 )
 foreach f : autosave_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(autosave_files, install_dir: package_dir / 'autosave/legacy')

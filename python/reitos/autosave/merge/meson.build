@@ -15,6 +15,6 @@ merge_files = files(
   'variables.py',
 )
 foreach f : merge_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(merge_files, install_dir: package_dir / 'autosave' / 'merge')

@@ -1,6 +1,6 @@
 rank_files = files('__init__.py', 'agreement.py', 'hosts.py', 'launch.py', 'local_meeting.py', 'meeting.py',
                    'mirrored.py', 'outcomes.py', 'rank.py', 'shared_undo.py', 'store.py')
 foreach f : rank_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(rank_files, install_dir: package_dir / 'script' / 'ranks')

@@ -9,6 +9,6 @@ results_files = files(
   'sending.py',
 )
 foreach f : results_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(results_files, install_dir: package_dir / 'script' / 'results')

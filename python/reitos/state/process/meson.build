@@ -30,6 +30,6 @@ state_files = files(
   'vault.py',
 )
 foreach f : state_files
-  fs.copyfile(f)
+  custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach
 install_data(state_files, install_dir: package_dir / 'state/process')
