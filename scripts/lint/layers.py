@@ -152,9 +152,11 @@ PYTHON_ALLOWED = {
     "autosave/files": f"modules {STATE_BASE}",
     "autosave/checks": f"modules {STATE_BASE} autosave/files",
     "autosave/clocks": f"modules analysis {STATE_BASE}",
-    "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring",
+    "autosave/planning": f"modules {STATE_BASE}",
+    "autosave/inputs": f"modules {STATE_BASE} state/saving autosave/files autosave/planning",
+    "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/planning",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge "
-                "autosave/checks autosave/clocks",
+                "autosave/checks autosave/clocks autosave/inputs autosave/planning",
     "autosave/corrections": f"modules analysis {STATE_BASE} state/restoring autosave",
     "autosave/legacy": f"modules {STATE_BASE} autosave",
     "demand": f"modules analysis {STATE_BASE} state/saving state/restoring state/idling autosave",

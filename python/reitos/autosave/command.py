@@ -10,8 +10,9 @@ from reitos.autosave.merge.markers import AS_SAVED, RERUN
 from reitos.resources import resource_requests
 
 INEXACT = "--inexact"
-USAGE = (f"%reitos continue [VERSION] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the number of a "
-         "savepoint, and CELL that of a later cell")
+APPLY = "--apply"
+USAGE = (f"%reitos continue [VERSION] [{APPLY}] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the "
+         "number of a savepoint, and CELL that of a later cell")
 CELLS = re.compile(r"[0-9]{1,9}(,[0-9]{1,9}){0,15}")
 VERSION = re.compile(r"[0-9]{1,18}")
 
@@ -24,11 +25,12 @@ class Command:
     source: str | None = None  # the corrected cell, if the command is a line above its code
     rerun: tuple[int, ...] = ()  # later cells to run again on the savepoint
     earlier_cells: Sequence[tuple[int, Sequence[str], str]] = ()  # see corrections/earlier_cells.py
+    apply: bool = False  # the user accepts the plan
 
 
 def parse_words(words: Sequence[str]) -> Command | None:
     """Takes the words after `continue`. Returns None if they are not valid."""
-    numbers = [word for word in words if word not in (INEXACT, AS_SAVED)]
+    numbers = [word for word in words if word not in (INEXACT, AS_SAVED, APPLY)]
     cells = []
     while RERUN in numbers[:-1]:
         index = numbers.index(RERUN)
@@ -39,7 +41,8 @@ def parse_words(words: Sequence[str]) -> Command | None:
     rerun = tuple(sorted({int(count) for listed in cells for count in listed.split(",")}))
     if len(numbers) > 1 or not all(map(VERSION.fullmatch, numbers)):
         return None
-    return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words, rerun=rerun)
+    return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words, rerun=rerun,
+                   apply=APPLY in words)
 
 
 def parse(code: str) -> Command | None:

@@ -19,6 +19,8 @@ from reitos.autosave.going_back import GoingBack
 from reitos.autosave.merge import markers
 from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.needs import Needs
+from reitos.autosave.planning import consent
+from reitos.autosave.planning.changes import ChangePlan
 from reitos.autosave.position import Resumption, waits_for_command
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave
@@ -192,6 +194,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
                                    known=", ".join(continue_options.WORDS)))
     file_guard.require_current(cell.execution, autosave)
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
+    plan = ChangePlan(autosave.version, autosave.where)
     with _merging(checkout, later) as free_saved:
         running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:
@@ -213,6 +216,8 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             corrections.require_unedited()
             cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
+        consent.require(plan, command.apply or continue_options.APPLY in continue_options.chosen())
+        plan.apply()
         notes += cell.execution.rewind_files(running.get("written"), has_waited)
         notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
     notes = corrections.apply() + later.notes + notes

@@ -25,6 +25,7 @@ from reitos.autosave.corrections.frames import PlaceGone
 from reitos.autosave.corrections.suspended import LoadAgain
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
+from reitos.autosave.planning.consent import PlanStopped
 from reitos.autosave.position import Resumption
 from reitos.autosave.run_magic import RunMagic, SavedScript
 from reitos.autosave.running_cell import RunningCell
@@ -446,6 +447,8 @@ class Autosaver:
                 from reitos.autosave import spared_work
                 spared_work.record(cell, work, is_script=self._host.is_script)
             self.failure = None
+        except PlanStopped as stopped:
+            self.failure = messages.reason_of(stopped)
         except file_guard.FilesDiffer as error:
             refusal = message("cannot-continue", why=error)
             self.failure = losses.join([refusal, message("start-cell-over")], ". ")

@@ -17,8 +17,10 @@ STALE = "stale"  # a run continues although it has written files long after its 
 IF_SAVED = "if-saved"  # having no savepoint is not an error
 INEXACT = "inexact"  # objects that are not restored exactly are no obstacle
 START_AGAIN = "start-again"  # a batch notebook's edited cell does not continue; the runner acts on it
+APPLY = "apply"  # the changes of the plan are accepted
+AS_SAVED = "as-saved"  # the run continues without them
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
-         IF_SAVED, INEXACT, START_AGAIN)
+         IF_SAVED, INEXACT, START_AGAIN, APPLY, AS_SAVED)
 
 
 def chosen() -> set[str]:

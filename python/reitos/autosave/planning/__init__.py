@@ -1,0 +1,1 @@
+"""The plan for continuing a run: what differs from its savepoint, and whether the user must decide."""

@@ -1,0 +1,79 @@
+"""Collects the differences between a saved run and the present, and applies them once they are accepted.
+
+    plan.add(Change(Kind.SETTING, "loader.batch_size", Verdict.CONFIRM, old="64", new="32",
+                    apply=lambda: resize(loader, 32), is_in_effect=lambda: loader.batch_size == 32))
+
+Whoever adds a change must leave the user's objects and files alone until its `apply` is called. consent.py
+decides whether that happens.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from reitos.state.common.restored import abridged
+from reitos.state.frames import NotResumable
+from reitos.wording.messages import message
+
+
+class Kind(enum.Enum):
+    """What has changed. The values appear in JSON."""
+
+    CODE = "code"
+    VARIABLE = "variable"
+    SETTING = "setting"  # a value that the set-up now builds differently
+    ARGUMENT = "argument"
+    ENVIRONMENT = "environment"
+    FILE = "file"
+    PACKAGE = "package"
+
+
+class Verdict(enum.Enum):
+    """What continuing does about a change. The values appear in JSON."""
+
+    CERTAIN = "certain"  # it applies without a question
+    CONFIRM = "confirm"  # the run stops, unless the user has accepted the plan
+    REFUSED = "refused"  # the run cannot continue with it
+
+
+@dataclass(frozen=True)
+class Change:
+    """One line of a plan. `old` and `new` are short texts for people, and never hold a secret."""
+
+    kind: Kind
+    name: str
+    verdict: Verdict
+    old: str = ""
+    new: str = ""
+    note: str = ""  # a message that says what accepting it does, or why it is refused
+    apply: Callable[[], object] | None = None  # None if nothing is left to do
+    is_in_effect: Callable[[], bool] | None = None  # reads the change back from the frames that will run
+
+
+@dataclass
+class ChangePlan:
+    """The changes with which the savepoint `version` would continue. `place` is, for example, "at epoch 3"."""
+
+    version: int
+    place: str
+    changes: list[Change] = field(default_factory=list)
+
+    def add(self, change: Change) -> None:
+        assert change.note or change.verdict is not Verdict.REFUSED
+        self.changes.append(change)
+
+    def has(self, verdict: Verdict) -> bool:
+        """Returns whether any change has this verdict."""
+        return any(change.verdict is verdict for change in self.changes)
+
+    def apply(self) -> None:
+        """Makes the changes in their order. Raises NotResumable if one of them cannot be read back."""
+        assert not self.has(Verdict.REFUSED)
+        for change in self.changes:
+            if change.apply is not None:
+                change.apply()
+        absent = [change.name for change in self.changes if change.is_in_effect and not change.is_in_effect()]
+        if absent:
+            raise NotResumable(message("change-not-in-effect", names=abridged(absent)))
