@@ -201,6 +201,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             raise NotResumable(message("position-differs", where=running["where"]))
         has_waited = "frames" in running and waits_for_command(running["frames"])
         notes += file_guard.require_outputs(cell, running.get("written"), has_waited)
+        changed_inputs = cell.inputs.draft(running, plan, command.as_saved)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])

@@ -52,6 +52,7 @@ from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.clocks import moments
 from reitos.autosave.configuration_files import ConfigurationFiles
 from reitos.autosave.execution import AutosaveRecord, Execution
+from reitos.autosave.inputs.run_inputs import RunInputs
 from reitos.autosave.interrupts import Interrupts
 from reitos.autosave.long_interval import LongInterval, find_costliest
 from reitos.autosave.needs import Needs
@@ -134,6 +135,7 @@ class RunningCell:
         self.namespace = host.namespace
         self.code = CellCode()
         self.configuration = ConfigurationFiles(cells.watch)
+        self.inputs = RunInputs(self.configuration)
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
         self.resumption: Resumes | None = None  # set while a continuing cell has code left to rewrite
         self.applied_changes: list[str] = []  # what the user has changed since the savepoint that was loaded
@@ -641,6 +643,7 @@ class RunningCell:
             "clocks": moments.now(),
             "includes": list(self._saver.coalescer.cells),
             "configuration": self.configuration.capture(),
+            "inputs": self.inputs.capture(),
             "transcript": self.execution.capture_output(),
             "work": self.execution.work.capture(),
             "written": self.execution.capture_files(),

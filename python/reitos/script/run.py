@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 from reitos.autosave import NotResumable, call_stack, savepoints
 from reitos.autosave.execution import key_of
+from reitos.autosave.inputs import run_inputs
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
@@ -112,6 +113,7 @@ class Run:
         keeper.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
         child_programs.install()
+        run_inputs.arguments[:] = script.arguments
         names.script_sources[:], mark.script_folder = ("", script.text), os.getcwd()
         PROCESS.install(atexit.register, self._at_exit)  # it runs after the script's handlers
         PROCESS.install(os.register_at_fork, after_in_child=self._detach_child)

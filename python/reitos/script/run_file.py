@@ -10,7 +10,6 @@ import errno
 import fcntl
 import json
 import os
-import shlex
 import sys
 from typing import Any
 
@@ -94,9 +93,6 @@ class RunFile:
         is_same_file = os.path.realpath(record["script"]) == os.path.realpath(script.name)
         if record["sha256"] != script.digest() and not is_same_file and record["folder"] == folder:
             raise Refused(message("run-has-other-script", script=record["script"], start_over=separate))
-        if record["arguments"] != script.arguments:
-            raise Refused(message("run-has-other-arguments",
-                                  arguments=shlex.join(record["arguments"]) or "none", start_over=separate))
         if record["folder"] != folder:
             raise Refused(message("run-has-other-folder", folder=record["folder"], start_over=separate))
 

@@ -1,6 +1,7 @@
 inputs_files = files(
   '__init__.py',
   'changed.py',
+  'run_inputs.py',
 )
 foreach f : inputs_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)
