@@ -1,0 +1,128 @@
+"""The variables of a program that stands in a loop: its globals, its own modules and its running frames."""
+
+from __future__ import annotations
+
+import ast
+import sys
+import textwrap
+import types
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from reitos.analysis import source as sources
+from reitos.state.common import reflection
+from reitos.state.common.host import Host
+from reitos.state.frames import definitions
+from reitos.state.frames.syntax import Body
+from reitos.state.process import modules
+
+TOP_LEVEL = "<module>"
+
+
+@dataclass(eq=False)
+class Frame:
+    """A running function, or top-level code. Changes to a saved frame reach the code that continues."""
+
+    name: str
+    namespace: dict[str, Any]  # its globals
+    variables: dict[str, Any]  # at the top level, the globals
+    cells: dict[str, types.CellType] = field(default_factory=dict)
+    stack: list[Any] = field(default_factory=list)
+    path: tuple[ast.AST, ...] = ()  # of a saved frame: from its body to the node at which it stands
+    code: types.CodeType | None = None  # None at the top level
+
+    @property
+    def is_library(self) -> bool:
+        return self.code is not None and "-packages/" in self.code.co_filename
+
+    def read(self) -> dict[str, Any]:
+        """Returns the variables that have a value, including those that closures share."""
+        shared = {name: value for name, cell in self.cells.items() for value in reflection.cell_content(cell)}
+        return self.variables | shared
+
+    def write(self, name: str, value: object) -> None:
+        if name in self.cells:
+            self.cells[name].cell_contents = value
+        else:
+            self.variables[name] = value
+
+    def loops(self) -> list[ast.For | ast.While]:
+        """Returns the running loops, from the outermost."""
+        return [node for node, child in zip(self.path, (*self.path[1:], None), strict=False)
+                if isinstance(node, (ast.For, ast.While)) and (child is None or child in node.body)]
+
+    def iterator_slots(self) -> list[int]:
+        """Returns the places of the running `for` loops' iterators in the stack, from the outermost."""
+        return [slot for slot, value in enumerate(self.stack) if hasattr(type(value), "__next__")]
+
+
+@dataclass(eq=False)
+class Scopes:
+    """`frames` lead from the top level inwards. `iterator` is that of the outermost loop, if it has one."""
+
+    namespace: dict[str, Any]
+    frames: list[Frame]
+    iterator: Any = None
+
+    def loop_frame(self) -> Frame | None:
+        """Returns the saved frame that has the outermost running loop."""
+        return next((frame for frame in self.frames if frame.loops() or frame.iterator_slots()), None)
+
+
+def own_modules() -> dict[str, types.ModuleType]:
+    """Returns the user's modules that this process has imported."""
+    if getattr(modules, "start", None) is not None:
+        list(modules.variables())  # finds those that were imported since the last save
+    return {name: sys.modules[name] for name in sorted(reflection.own_modules) if name in sys.modules}
+
+
+def from_frames(namespace: dict[str, Any], frames: Sequence[types.FrameType] = (),
+                iterator: object = None) -> Scopes:
+    """Describes a live program that is about to start its loop.
+
+    `frames` lead from the top level to the frame with the loop. For a `for` loop, `iterator` is its iterator
+    or its iterable, from which no item has been taken.
+    """
+    functions = [Frame(frame.f_code.co_name, frame.f_globals, dict(frame.f_locals), code=frame.f_code)
+                 for frame in frames if frame.f_locals is not frame.f_globals]
+    return Scopes(namespace, functions, iterator)
+
+
+def _top_levels(namespace: dict[str, Any], position: Mapping[str, Any], source: str,
+                host: Host | None) -> Iterator[Frame]:
+    for saved in position["top_levels"]:
+        tree = sources.parse(host.to_python(source) if host else source)
+        paths = Body(tree.body if tree else []).paths
+        number = saved["point"][1]
+        path = paths[number] if number < len(paths) and "script" not in saved else ()
+        yield Frame(TOP_LEVEL, namespace, namespace, stack=saved["stack"], path=path)
+        source = ""
+        if path and isinstance(path[-1], ast.Call) and path[-1].args:  # a magic, whose body is the next level
+            source = textwrap.dedent(str(getattr(path[-1].args[-1], "value", "")))
+
+
+def from_function(saved: Mapping[str, Any]) -> Frame:
+    """Describes the saved frame of a function or a generator."""
+    function = saved["function"]
+    path: tuple[ast.AST, ...] = ()
+    if saved["text"]:
+        path = definitions.from_text(function.__code__, saved["text"]).body.paths[saved["point"][1]]
+    return Frame(function.__code__.co_name, function.__globals__, saved["variables"], saved["cells"],
+                 saved["stack"], path, function.__code__)
+
+
+def from_position(namespace: dict[str, Any], position: Mapping[str, Any], source: str,
+                  host: Host | None = None) -> Scopes:
+    """Describes a loaded savepoint. `source` is the cell or script into which `position` points.
+
+    `host` translates a cell's magics.
+    """
+    frames = [*_top_levels(namespace, position, source, host), *map(from_function, position["functions"])]
+    scopes = Scopes(namespace, frames)
+    frame = scopes.loop_frame()
+    if frame is None or any(isinstance(loop, ast.While) for loop in frame.loops()[:1]):
+        return scopes
+    for slot in frame.iterator_slots()[:1]:
+        scopes.iterator = frame.stack[slot]
+    return scopes
