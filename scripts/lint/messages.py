@@ -39,7 +39,7 @@ Programs find the code in the output's `metadata.reitos.code`, and the values th
 `metadata.reitos.fields`. A value that is itself a message, as WHY often is, has its own `code`, `fields` and
 `text`. A notice that consists of several messages lists them in `metadata.reitos.parts`.
 
-These lines have no code of their own:
+These lines have no code of their own in the metadata, although this page lists some of them:
 
 - The reason why a particular [object cannot be saved](saved-objects.md), or a particular
   [file cannot be returned](continuing.md#changes-that-cannot-be-reversed)

@@ -12,15 +12,17 @@ from reitos.carry.path_rules import PathRules
 from reitos.carry.selection import Search
 from reitos.demand import file_search
 from reitos.state.common.restored import abridged
+from reitos.wording import stored_reasons
 
 REMOVED_MAX = 1000
 
-Reasons = dict[str, str]  # why each path does not travel, in words for the user
+Reasons = dict[str, str]  # why each path does not travel, as a manifest stores it
 
 
 def describe(reasons: Reasons) -> str:
     """Returns the outermost paths with their reasons, for a notice."""
-    return abridged([f"{shown(path)} ({reasons[path]})" for path in file_search.outermost(set(reasons))])
+    return abridged([f"{shown(path)} ({stored_reasons.describe_file(reasons[path])})"
+                     for path in file_search.outermost(set(reasons))])
 
 
 class Inventory:

@@ -202,7 +202,7 @@ class OnServer:
         try:
             if not cell.save_before(statement, compares_all=True):
                 self._suspension.require_nothing_lost()
-                raise CannotMove(cell.execution.obstacle or "its state could not be saved")
+                raise CannotMove(cell.execution.obstacle or message("move-state-unsaved"))
             savepoint = self._suspension.last_savepoint(cell.execution)
             self._check_move(savepoint, is_current=True)
             self._suspension.suspend(savepoint, job=1)

@@ -22,6 +22,7 @@ from reitos.state.daemon.link import Refusal
 from reitos.state.idling.idle import Idle
 from reitos.state.objects import workers
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording.messages import message
 
 TICKET = "reitos_suspended"
 DURABLE_S = 900
@@ -70,14 +71,14 @@ class Suspension:
         if not self._queue.flush(DURABLE_S):
             raise CannotMove("the daemon does not answer")
         if self._queue.complaint:
-            raise CannotMove(f"the last save failed: {self._queue.complaint}")
+            raise CannotMove(message("move-save-failed", why=self._queue.complaint))
 
     def last_savepoint(self, execution: Execution) -> Autosave:
         self._flush()
         try:
             return find_named(self._saver.ask, execution.last_name)
         except (Refusal, Closed) as error:
-            raise CannotMove(f"its savepoint cannot be read: {error}") from None
+            raise CannotMove(message("move-savepoint-unreadable", error=error)) from None
 
     def require_nothing_lost(self) -> None:
         self._idle.leaves_host = True
@@ -104,7 +105,7 @@ class Suspension:
             with self._files.unobserved():
                 self._local_files.pack_and_report()
         except OSError as error:  # only on the server
-            raise CannotMove(f"its local files cannot be copied: {error}") from None
+            raise CannotMove(message("move-files-not-copied", error=error)) from None
         ticket: dict[str, object] = {"job": job, "shown": shown or {}, "memory_mib": host_memory.own_mib()}
         ticket["has_just_stopped"] = self._cells.busy  # otherwise the user continues an earlier run
         if savepoint is not None:

@@ -163,7 +163,7 @@ class Offer(FirstRequest):
             return (f"`%reitos continue{number} {command.INEXACT}` continues {saved.text}, although "
                     f"{saved.savepoint.inexact}.")
         if saved.savepoint.obstacle:
-            return f"`%reitos continue{number}` loads the variables of {saved.text}."
+            return message("guest-offer-variables", argument=number, state=saved.text)
         return f"`%reitos continue{number}` continues {saved.text}."
 
     def describe(self) -> str:
@@ -258,7 +258,7 @@ class Offer(FirstRequest):
         lines = [self._line(saved, True) for saved in found[:LISTED_MAX]]
         own = self._status_file.unfinished.stopped_here() if self._savepoints.unfinished else None
         if own and found:
-            lines.append(f"`%reitos continue {own.version}` continues this kernel's cell at {own.describe()}.")
+            lines.append(message("guest-offer-own-cell", version=own.version, place=own.describe()))
         if len(lines) > 1:
             raise self._refuse_choice(lines)
         if not found:
@@ -348,7 +348,7 @@ class Offer(FirstRequest):
 
     def decline(self) -> str:
         if not self.is_open:
-            return "No saved state is waiting for an answer."
+            return message("guest-no-offer")
         has_version = any(saved.is_latest for saved in self._of_kind(savepoints=False))
         self._start_empty()
         self._close()

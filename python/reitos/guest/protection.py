@@ -125,7 +125,7 @@ class Protection:
     def describe(self) -> str:
         """Where the state goes."""
         if self._keeper.refusal:
-            return f"Nothing is saved: {self._keeper.refusal}."
+            return message("guest-nothing-saved", why=self._keeper.refusal)
         place = self._store.data
         if self._store.mirror and self._keeper.is_mirrored:
             place += f", and mirrored to {self._store.mirror}"
@@ -224,13 +224,13 @@ class Protection:
         if not keeper.has_sent or not keeper.is_mirrored:
             return None
         if not keeper.is_connected:
-            return "the store process does not answer"
+            return message("guest-store-unreachable")
         from reitos.script.ranks.mirrored import Mirrored
         mirrored = Mirrored(keeper.ask_directly)
         try:
             keeper.flush(HANDOVER_S)
             if mirrored.is_copying(["last"], MIRROR_S):
-                return f"the copy takes over {MIRROR_S} s"
+                return message("guest-mirror-slow", seconds=MIRROR_S)
         except (Refusal, Closed) as error:
             return str(error)
         return mirrored.problem

@@ -3,6 +3,7 @@ wording_files = files(
   'catalogue.py',
   'losses.py',
   'messages.py',
+  'stored_reasons.py',
 )
 foreach f : wording_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

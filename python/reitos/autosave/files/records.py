@@ -11,6 +11,7 @@ from typing import Any
 from reitos.autosave.files import databases
 from reitos.autosave.files.nodes import FILE, Node
 
+# These spellings are stored, so they cannot change (wording/stored_reasons.py).
 OTHER_WRITER = "changed by something else"
 UNSEEN_WRITER = "written by native code or another process"
 TOO_LARGE = "too large to keep"

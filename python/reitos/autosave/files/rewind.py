@@ -19,7 +19,7 @@ from reitos.autosave.files.plan import CUT, Plan, kept_link
 from reitos.autosave.files.records import Changes, Original
 from reitos.state.common.ignored_paths import is_shared
 from reitos.state.common.restored import abridged
-from reitos.wording import losses
+from reitos.wording import losses, stored_reasons
 from reitos.wording.messages import message
 
 
@@ -81,7 +81,8 @@ class Rewind:
             if not changed:
                 return []
             return [losses.join([message("files-returned", files=_list(changed)), kept], " ")]
-        causes = abridged([f"{shown(path)} ({why})" for path, why in plan.obstacles.items()])
+        causes = abridged([f"{shown(path)} ({stored_reasons.describe_file(why)})"
+                           for path, why in plan.obstacles.items()])
         parts = [message("files-not-returned", causes=causes)]
         if brought := _outermost([*plan.fill], folders):
             parts.append(message("files-brought-back", files=_list(brought)))

@@ -3,7 +3,7 @@
 import re
 import time
 
-from reitos.wording import losses
+from reitos.wording import losses, stored_reasons
 from reitos.wording.catalogue import INTERNAL_VARIABLES, TEXTS
 from reitos.wording.messages import about_worker, coded, message
 
@@ -12,12 +12,11 @@ LOST_LINES = 20    # of a lost cell's source
 MISSING_MAX = 100  # variables in the details
 REASON_MAX = 120   # characters
 EXCERPT_MAX = 60   # characters of a lost cell's source
-SECRET_MISSING = "secrets are not saved to disk"
+SECRET_MISSING = "secrets are not saved to disk"  # stored, so it cannot change
 RUNNING_CELL = "__reitos_running_cell__"  # the variable that holds the frames of a savepoint
 FILE_MANIFEST, FILE_CONTENTS = "__reitos_files__", "__reitos_file_contents__"  # see reitos.carry
 CARRIED = FILE_MANIFEST, FILE_CONTENTS  # they are in versions, and never in the namespace
 EDITOR_VARIABLE = "__vsc_ipynb_file__"  # VS Code sets it in every kernel
-NOT_RESTORED = " is not restored: "
 UNCOPYABLE = "object, which cannot be copied"  # follows a class's name; a cause may follow in parentheses
 PATH_MAX = 60      # characters of the path to a part of a variable
 
@@ -57,7 +56,7 @@ def internal_cause(reason):
 def shortened(reason):
     """The kind of object. The path to it is left out if it is long or private, as is a library's message."""
     before, marker, _ = reason.partition(UNCOPYABLE)
-    reason = before + marker
+    reason = stored_reasons.describe_object(before) + marker
     if cause := internal_cause(reason):
         reason = f"contains: {cause}"
     elif len(reason) > REASON_MAX and (found := re.fullmatch(r"\w+[.\[].*?: (.+)", reason)):
@@ -117,6 +116,17 @@ def missing_of(report):
             for n, (how, why) in report.items() if how == "missing" and shown(n)}
 
 
+def is_secret(why):
+    """Returns whether a variable with this stored reason is missing because it held a secret."""
+    return stored_reasons.includes(why, ["object-secret"])
+
+
+def failures_in(notes):
+    """Returns {name: why} for the notes of a restore that report a part as not restored."""
+    return {note.fields["name"]: note.fields["why"]
+            for note in notes if losses.code_of(note) == "part-not-restored"}
+
+
 class Report(dict):
     """What became of each name in a restore: (how, why)."""
 
@@ -127,7 +137,7 @@ class Report(dict):
 
     def note_unplaced(self, notes):
         """Takes and returns the sentences of modules.place_all()."""
-        self.failures.update(note.split(NOT_RESTORED, 1) for note in notes if NOT_RESTORED in note)
+        self.failures.update(failures_in(notes))
         return notes
 
 
@@ -217,7 +227,7 @@ class Restored:
 
     def rebuildable(self):
         # A secret has its own advice, and no cell recomputes an entry such as "library state ...".
-        return [n for n, why in self.missing().items() if SECRET_MISSING not in why and counted(n)]
+        return [n for n, why in self.missing().items() if not is_secret(why) and counted(n)]
 
     def recompute_advice(self):
         if not self.statements:
@@ -246,7 +256,8 @@ class Restored:
         if self.native:
             lines.append(f"Native types that are not known to be restored exactly: {abridged(self.native)}.")
         if len(missing) > SHOWN_MAX or any(why != shortened(why) for why in missing.values()):
-            lines += [f"{n} is not restored: {why}" for n, why in list(missing.items())[:MISSING_MAX]]
+            lines += [message("part-not-restored", name=n, why=stored_reasons.describe_object(why))
+                      for n, why in list(missing.items())[:MISSING_MAX]]
         if self.lost or self.has_own_advice():
             lines.append(self.recompute_advice())
         if self.lost:

@@ -30,7 +30,7 @@ def describe_progress(status: dict[str, Any]) -> str:
     if not until and status.get("mirrored_until"):  # this notebook's later versions did not fit
         until = datetime.fromisoformat(status["mirrored_until"].replace("Z", "+00:00")).timestamp()
     if not until:
-        return f"No save has reached {status['folder']} since REITOS started."
+        return message("mirror-no-save-yet", folder=status["folder"])
     return (f"{status['folder']} has what was saved before {describe_time(until)} "
             f"({describe_age(time.time() - until)} ago).")
 

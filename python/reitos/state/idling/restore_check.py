@@ -26,7 +26,7 @@ from reitos.state.common.event_loop import runs_on
 from reitos.state.common.mark import Mark
 from reitos.state.common.names import user_names
 from reitos.state.common.notices import Notices
-from reitos.state.common.restored import NOT_RESTORED, shown
+from reitos.state.common.restored import shown
 from reitos.state.daemon.channel import Closed, close_all, memory_file
 from reitos.state.daemon.link import Link, Refusal
 from reitos.state.daemon.save_queue import SaveQueue
@@ -66,7 +66,6 @@ def judge(result: dict[str, Any], fingerprints: dict[str, Fingerprint]) -> list[
     if "error" in result:
         return [f"a trial restore failed: {result['error']}"]
     failures = dict(result["missing"])
-    failures.update(note.split(NOT_RESTORED, 1) for note in result["notes"] if NOT_RESTORED in note)
     if has_gpu_driver():  # objects such as a CUDA generator cannot be tested without a GPU
         failures = {name: why for name, why in failures.items() if not NEEDS_GPU.search(why)}
     reasons = [f"{name} could not be restored: {why}" for name, why in failures.items() if shown(name)]

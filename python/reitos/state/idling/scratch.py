@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.state.common import native_files
-from reitos.state.common.restored import missing_of
+from reitos.state.common.restored import failures_in, missing_of
 from reitos.state.idling.restore_check import NO_GPU
 from reitos.state.idling.sandbox import Sandbox
 from reitos.state.objects.fingerprint import Fingerprint
@@ -59,7 +59,8 @@ def restore(job: dict[str, Any], shell: Any) -> dict[str, Any]:
     skipped = {path for paths in job["names"].values() for path in paths}
     fingerprints = {name: Fingerprint(name, values[name], skip=lambda path, _: path in skipped).tables()
                     for name in job["names"] if name in values}
-    return {"missing": missing_of(report), "notes": notes, "fingerprints": fingerprints}
+    # A kernel of an earlier release, which has outlived an upgrade, requires "notes".
+    return {"missing": missing_of(report) | failures_in(notes), "notes": notes, "fingerprints": fingerprints}
 
 
 def main(job_fd: int, start_kernel: Callable[[list[str]], Any]) -> None:

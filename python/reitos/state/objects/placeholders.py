@@ -18,7 +18,6 @@ import abc
 import collections
 import contextlib
 import functools
-import re
 import sys
 import types
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,14 +29,15 @@ from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, ow
 from reitos.state.common.restored import RUNNING_CELL, UNCOPYABLE, shown
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects import built_in, by_attributes, findings, pickling_code, reach, substitutes
-from reitos.state.pytorch import device_memory
+from reitos.wording import stored_reasons
 
 COMPLETE_OR_MISSING = "library ", "handlers of "  # a placeholder in these would break the library itself
 PLACEHOLDERS_MAX = 2000  # in one variable; each costs a call of Python in every save
 PATHS_MAX = 5  # that are reported for one variable and reason
 REPEATS_MAX = 3  # a reducer may recreate the object to be cut each time
 # The variable is saved later or in another way, or is restored from an earlier version.
-NOT_A_LEAF = re.compile(f"kernel is idle|refers to itself|is left out|--space-budget|{device_memory.DESTROYED}")
+NOT_A_LEAF_CODES = {"object-postponed", "object-cyclic", "object-left-out", "object-over-budget",
+                    "object-destroyed-on-gpu"}
 ITERATORS = "generator", "DataLoader iterator"  # whoever holds one goes on reading it
 LAYOUTS = (object, dict, list, tuple, set, frozenset, collections.OrderedDict, collections.defaultdict,
            collections.deque, types.SimpleNamespace)
@@ -154,7 +154,9 @@ class Planner:
             return False
         is_tensor = any(class_name(t)[0] in ("torch", "torch.storage") and class_name(t)[1].endswith(
             ("Tensor", "Storage")) for t in MRO(type(v)))
-        return not is_tensor and not NOT_A_LEAF.search(why) and self._count < PLACEHOLDERS_MAX
+        if is_tensor or stored_reasons.includes(why, NOT_A_LEAF_CODES):
+            return False
+        return self._count < PLACEHOLDERS_MAX
 
     def replace(self, error: BaseException, owners: Sequence[object], trail: Sequence[object], name: str,
                 path: str, why: str, lost: Lost | None, is_resource: bool) -> How | None:

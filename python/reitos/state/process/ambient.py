@@ -277,7 +277,7 @@ def restore(state, shell=None, parts=PARTS):
         try:
             note = RESTORES[part](state[part])
         except Exception as e:
-            note = f"{part.replace('_', ' ')} is not restored: {type(e).__name__}: {e}"
+            note = message("part-not-restored", name=part.replace("_", " "), why=f"{type(e).__name__}: {e}")
         if note:
             notes.append(note)
     if shell is not None and "shell" in state:

@@ -686,6 +686,6 @@ def place_all(names, found, shell):
             place(name, value, shell)
         except Exception as e:
             if not name.startswith(library_state.DERIVED):
-                text = f"{name} is not restored: {type(e).__name__}: {e}"
+                text = message("part-not-restored", name=name, why=f"{type(e).__name__}: {e}")
                 notes.append(losses.note(text, losses.LOST, [name]))
     return notes

@@ -7,6 +7,7 @@ from typing import Any
 
 from reitos.state.common.restored import abridged
 from reitos.state.objects import outside
+from reitos.wording.messages import message
 
 
 def _database_file(value: object) -> str | None:
@@ -25,10 +26,11 @@ def describe(cell: dict[str, Any], changed: list[str],
              namespace: dict[str, Any]) -> tuple[list[str], list[str]]:
     """Call it after the checkout. Returns the `changed` variables that are really reverted, and sentences."""
     databases = {name: path for name in changed if (path := _database_file(namespace.get(name)))}
-    lines = [f"Not reverted: {name}. What was committed stays in {path}." for name, path in databases.items()]
+    lines: list[str] = [message("undo-database-stays", name=name, path=path)
+                        for name, path in databases.items()]
     written = cell.get("effects", {}).get("files", ())  # these include attempts, such as on an existing folder
     if cell.get("files") is not None:
         written = cell["files"].get("written", ())
     if files := [path for path in written if path not in databases.values()]:
-        lines.append(f"Files stay as the cell left them: {abridged(files)}.")
+        lines.append(message("undo-files-stay", files=abridged(files)))
     return [name for name in changed if name not in databases], lines

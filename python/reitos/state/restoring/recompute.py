@@ -28,6 +28,7 @@ from reitos.state.process import ambient, modules
 from reitos.state.restoring.recompute_parts import restored_part_differs
 from reitos.state.saving.coalesce import expand_history
 from reitos.state.saving.effects import ANYTHING
+from reitos.wording.messages import message
 
 PAGE = 100                  # versions asked for at a time
 COMPARED_MAX = 64 << 20     # bytes of other names that are compared
@@ -128,10 +129,10 @@ class Planner:
             if name in c.writes:
                 return i
             if c.gap and name in c.missing and i > 0 and name not in self.cells[i - 1].missing:
-                raise NoPlan(f"the version of the cell that created {name} was pruned")
+                raise NoPlan(message("recompute-pruned", name=name))
         if not self.whole:
             raise Earlier
-        raise NoPlan(f"no version records the cell that created {name}")
+        raise NoPlan(message("recompute-unrecorded", name=name))
 
     def concerns(self, i, objects, later):
         """Whether a cell changed or used one of the objects, or bound what cells after it use."""
@@ -237,13 +238,12 @@ def check(plan, shell):
     """Cells that use the result of the one before would take another one."""
     for c in plan.cells:
         if c.kind == "savepoint":
-            raise NoPlan(f"the kernel process exited during cell [{c.count}]")
+            raise NoPlan(message("recompute-process-exited", count=c.count))
         if c.follows_attempt:
-            raise NoPlan(f"cell [{c.count}] was continued after an error or after later cells, which running "
-                         "it from its start would not repeat")
+            raise NoPlan(message("recompute-cell-continued", count=c.count))
         code = compiled(shell.transform_cell(runnable(c)))
         if code is not None and RESULTS & own_accesses(code, deleting_reads=False)[0]:
-            raise NoPlan(f"cell [{c.count}] uses the result of the cell before it")
+            raise NoPlan(message("recompute-uses-result", count=c.count))
 
 
 @contextlib.contextmanager
@@ -284,7 +284,7 @@ def run_cells(plan, shell):
         result = shell.run_cell(runnable(c), store_history=False, silent=True)
         if not result.success and c.status != "error":
             error = result.error_before_exec or result.error_in_exec
-            raise NoPlan(f"cell [{c.count}] failed this time ({type(error).__name__}); nothing has changed")
+            raise NoPlan(message("recompute-cell-failed", count=c.count, error=type(error).__name__))
 
 
 def encoded(name, value, namespace):
@@ -329,7 +329,7 @@ def run(plan, shell, source, ask, checkout):
         there = dict(ns)
     lost = [n for n in plan.names if n not in there]
     if lost:
-        raise NoPlan(f"the cells ran but did not create {', '.join(lost)}; nothing has changed")
+        raise NoPlan(message("recompute-not-created", names=", ".join(lost)))
     verdicts = compared(plan, there, kept, ns, sizes)
     for name in plan.names:
         if verdicts.setdefault(name, "unknown") != "equal" or name in plan.related:

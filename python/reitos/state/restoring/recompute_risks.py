@@ -13,6 +13,7 @@ from typing import Any
 
 from reitos.state.common.restored import abridged
 from reitos.state.restoring import recompute
+from reitos.wording.messages import message
 
 ADVISED_MAX = 20  # variables for which a restore makes a plan
 PAGES_MAX = 3  # of history that a restore reads
@@ -44,9 +45,9 @@ def describe(plan: recompute.Plan, listed: Callable[[list[str]], str] = ", ".joi
     risks = [f"They {verb}: {listed(list(effects[kind]))}"
              for kind, verb in EFFECTS.items() if effects.get(kind)]
     if inputs := sorted(changed - written):
-        risks.insert(bool(written), f"They used files that have changed since: {listed(inputs)}")
+        risks.insert(bool(written), message("recompute-inputs-changed", files=listed(inputs)))
     if unknown:
-        risks.append(f"They may have written or read files that were not recorded, in {listed(unknown)}")
+        risks.append(message("recompute-files-unknown", cells=listed(unknown)))
     return risks
 
 
@@ -68,7 +69,7 @@ class Advisor:
 
     def _history(self, what: str, version: object, limit: int) -> Any:
         if version not in self._pages and len(self._pages) == PAGES_MAX:
-            raise recompute.NoPlan("its cells are too old")
+            raise recompute.NoPlan(message("recompute-too-old"))
         self._pages.add(version)
         return self._ask(what, version=version, limit=limit)[0]
 
@@ -94,5 +95,5 @@ class Advisor:
         if cells:
             names = sorted({name for plan in self._plans if describe(plan) for name in plan.names})
             risks = describe(recompute.Plan(names, list(cells.values()), None, set(), set(), []), abridged)
-            sentences.append(f"Check the cells of {abridged(names)} before you run them again. {risks[0]}")
+            sentences.append(message("recompute-check-cells", names=abridged(names), risk=risks[0]))
         return " ".join(sentences)

@@ -74,6 +74,7 @@ def undo_cell(checkout: Checkout) -> list[str]:
                                 names=abridged(reverted) or "none", version=head)]
     lines += lasting
     if excluded := sorted(ambient.excluded.intersection(checkout.host.namespace)):
-        lines.append(f"Excluded from saving, and so not reverted: {abridged(excluded)}.")
-    lines += [f"{name or 'The state of the process'} is missing: {why}" for name, why in missing.items()]
+        lines.append(message("undo-excluded", names=abridged(excluded)))
+    lines += [message("undo-missing", name=name or "The state of the process", why=why)
+              for name, why in missing.items()]
     return lines + notes

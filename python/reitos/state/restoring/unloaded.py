@@ -20,7 +20,7 @@ from typing import Any
 from reitos import _state
 from reitos.state.common.host import Host
 from reitos.state.common.notices import Notices
-from reitos.state.common.restored import SECRET_MISSING, abridged, missing_of, shown
+from reitos.state.common.restored import abridged, is_secret, missing_of, shown
 from reitos.state.daemon import codes
 from reitos.state.daemon.channel import Closed, close_all
 from reitos.state.daemon.link import Link, Refusal
@@ -156,7 +156,7 @@ class Unloaded:
         """Handlers and registrations are not kept: assigning them later could undo newer ones. Library state
         that waits for a variable is kept until the library has newer state."""
         follows = library_state.is_entry(name) and _state.SHARES_WITH in why
-        if not shown(name) or (" " in name and not follows) or SECRET_MISSING in why:
+        if not shown(name) or (" " in name and not follows) or is_secret(why):
             return
         version = self._identify(number)
         if version not in self._sources:

@@ -14,6 +14,7 @@ from reitos.state.common.event import Event
 from reitos.state.daemon.save_queue import SaveQueue
 from reitos.state.pytorch import device_barrier, device_memory
 from reitos.state.saving.cell_tracker import CellTracker
+from reitos.wording import stored_reasons
 
 PATIENCE_S = 3  # for the GPU, before a save omits its data
 DURABLE_S = 30
@@ -22,7 +23,8 @@ RETRY_MAX_S = 60
 
 
 def omitted_in(report: dict[str, tuple[str, str | None]]) -> dict[str, str]:
-    return {name: why for name, (_, why) in report.items() if why and device_memory.STRANDED in why}
+    return {name: why for name, (_, why) in report.items()
+            if why and stored_reasons.includes(why, ["object-waits-for-gpu"])}
 
 
 class StrandedWork:

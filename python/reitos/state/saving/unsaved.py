@@ -14,12 +14,13 @@ from reitos.state.common.notices import Notice, Notices
 from reitos.state.common.restored import abridged, internal_cause, missing_of, shortened, shortened_path
 from reitos.state.objects.placeholders import Vital
 from reitos.state.process import secret_values
-from reitos.state.pytorch.device_memory import DESTROYED
-from reitos.state.saving import watchdog
 from reitos.state.saving.changes import Changes
+from reitos.wording import stored_reasons
 from reitos.wording.messages import coded, message
 
-POSTPONED = "left for when the kernel is idle"  # ends the reason for a slow object that is saved in a moment
+# The object is saved in a moment, or the watchdog reports it.
+UNREPORTED_CODES = {"object-postponed", "object-stalled", "object-growing", "object-interrupted"}
+GPU_FAILURE_CODES = {"object-destroyed-on-gpu"}  # on_gpu_failure() reports it
 
 
 def recurring_cause(name: str, why: str) -> str | None:
@@ -56,12 +57,12 @@ class UnsavedNotice:
         if self._request is not None and (warning := secret_values.take_warning()):
             self.show(warning)
         missing = {name: why for name, why in missing_of(self._changes.missing).items()
-                   if name in self._host.namespace and DESTROYED not in why}
+                   if name in self._host.namespace and not stored_reasons.includes(why, GPU_FAILURE_CODES)}
         missing.update((shortened_path(path), why) for name, parts in self._changes.lost.items()
                        for path, why in parts.items() if type(why) is Vital and name in self._host.namespace)
         self._reported &= missing.keys()
         new = [name for name, why in missing.items()
-               if name not in self._reported and not why.endswith((POSTPONED, *watchdog.REASONS))]
+               if name not in self._reported and not stored_reasons.ends_with(why, UNREPORTED_CODES)]
         if not new or self._request is None:
             return
         known = {recurring_cause(name, missing[name]) for name in self._reported} - {None}

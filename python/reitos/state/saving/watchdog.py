@@ -46,10 +46,10 @@ RETRY_SHARE = 0.1  # of the limits, for a variable that has exceeded them before
 OUTSIDE_SHARE = 10  # of the limits, for the work before the first variable
 STOP_NOTICE_S = 0.05  # for the control thread to read a shutdown request that came with the interrupt
 
+# These spellings are stored, so they cannot change (wording/stored_reasons.py).
 STALLED = "saving it did not end"
 GROWING = "saving it took ever more memory"
 INTERRUPTED = "saving it was interrupted"
-REASONS = STALLED, GROWING, INTERRUPTED
 
 TICKS = Patch("The handler of the signal SIGRTMAX-3, during a save", "Gives up a save that does not end.")
 
