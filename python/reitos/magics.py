@@ -67,6 +67,7 @@ from reitos.state.daemon.mirror_status import describe_progress
 from reitos.state.process import ambient, secret_values
 from reitos.state.restoring import other_histories
 from reitos.tables import table
+from reitos.wording import stored_reasons
 from reitos.wording.messages import message, message_in
 
 WIDTH = 96  # characters that a cell's output has room for in JupyterLab on a small screen
@@ -154,34 +155,34 @@ class Commands:
         if "until" in lent():
             print(held())
         if k is None:
-            print(f"No state is kept in this kernel: {self.why}")
+            print(message("status-no-state", why=self.why))
             return
         s = k.status()
         if s["off"]:
-            print("Saving is off. Run `%reitos on` to enable it.")
+            print(message("status-off"))
         print(self.describe_saved(s))
         if k.queue.is_durable():
             print(f"  On disk as version {s['version']} (durable).")  # scripts wait for these words
         elif s["durable_cell"]:
-            print(f"  Last saved cell: [{s['durable_cell']}]")
+            print("  " + message("status-last-saved", count=s["durable_cell"]))
         if not s["connected"]:
-            print("  The REITOS server does not answer. Saving resumes when it does.")
+            print("  " + message("status-disconnected"))
         if s["alone"]:
-            print("  No other node had a replica of it when it was saved.")
+            print("  " + message("status-no-replica"))
         if k.recovery.mirror.problem:
-            print(f"  It is NOT mirrored: {k.recovery.mirror.problem}")
+            print("  " + message("status-not-mirrored", why=k.recovery.mirror.problem))
         if k.recovery.mirror.is_used and s["connected"]:
             self.print_mirror()
         if s["complaint"]:
-            print(f"  Later changes are NOT saved: {s['complaint']}")
+            print("  " + message("status-changes-unsaved", why=s["complaint"]))
         if not s["covered"]:
-            print("  Variables that recent cells do not mention have yet to be compared with the save.")
+            print("  " + message("status-not-compared"))
         for count, n in s["under_way"]:
-            print(f"  [{count}] is being saved: {size(n)}")
+            print("  " + message("status-cell-saving", count=count, size=size(n)))
         for count, why in s["unsaved"][-5:]:
-            print(f"  [{count}] was NOT saved: {why}")
+            print("  " + message("status-cell-unsaved", count=count, why=why))
         for name, why in s["missing"].items():
-            print(f"  {name} is not saved: {why}")
+            print("  " + message("status-variable-unsaved", name=name, why=stored_reasons.describe_object(why)))
         if ambient.excluded:
             print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
         if s["connected"] and not s["off"]:
@@ -190,19 +191,19 @@ class Commands:
         for line in [unfinished] if unfinished else k.autosave.savepoints.status():
             print(f"  {line}")
         for why in () if k.host.is_guest else k.idle.reasons():
-            print(f"  The kernel cannot sleep: {why}")
+            print("  " + message("status-cannot-sleep", why=why))
         restored = k.recovery.restored
         if restored is not None:
             for said in restored.later(k.shell.user_ns) if restored.past else [restored.text()]:
                 print(said)
             if restored.mapped:
-                print("  Verifying the checksums of large arrays.")
+                print("  " + message("status-verifying"))
 
     def print_mirror(self):
         try:
             status = self.keeper.link.ask("mirror")[0]
         except (Refusal, Closed) as error:
-            print(f"  The mirror's status is unknown: {error}")
+            print("  " + message("status-mirror-unknown", error=error))
             return
         if status:  # a worker has none
             print(f"  {describe_progress(status)}")

@@ -36,6 +36,7 @@ from reitos.state.common.event import Event
 from reitos.state.common.restored import RUNNING_CELL
 from reitos.state.common.timers import timers
 from reitos.state.daemon.streaming import StreamError
+from reitos.wording import stored_reasons
 from reitos.wording.messages import message
 
 Result = TypeVar("Result")
@@ -67,7 +68,7 @@ class _Stop(KeyboardInterrupt):
         name = f"`{self.variable}`"
         if self.variable == RUNNING_CELL:
             name = "a local variable"
-        why = self.reason
+        why = stored_reasons.describe_object(self.reason)
         for frame, _ in traceback.walk_tb(self.__traceback__):
             if not str(frame.f_globals.get("__name__")).startswith("reitos."):
                 why += f", in {getattr(frame.f_code, 'co_qualname', frame.f_code.co_name)}()"
