@@ -104,18 +104,21 @@ class Corrections:
         self._constants = constants
         self._policy = policy
         self._count = count
-        self._saved_source = saved_source
-        self._source = source
+        self.saved_source = saved_source
+        self.source = source
         self._plan = Plan()
         self._is_second_load = False
         self._ineffective_in_generators: list[str] = []  # found by the first load
         self.earlier_cells: Sequence[earlier_cells.EarlierCell] = ()  # of a batch run
+        self.saved_position: Position  # resume() sets it, and the next two
+        self.position: Position  # in the corrected code
+        self.needs_setup = False  # an edit may change what the code before the loop builds
         self.has_refused = False  # because of an edit
         self.applied: list[str] = []  # the names of what apply() has changed
 
     def require_unedited(self) -> None:
         """Raises NotResumable if the cell was edited. It replaces resume() for a savepoint without frames."""
-        if self._source != self._saved_source:
+        if self.source != self.saved_source:
             self.has_refused = True
             raise NotResumable(message("edited-old-savepoint"))
 
@@ -127,6 +130,7 @@ class Corrections:
         fit, and LoadAgain, at most once, if a suspended generator was edited.
         """
         self._plan = Plan(takes_constants=self._policy is Policy.NOT_RUN)
+        self.saved_position = position
         position = {**position, "functions": list(map(self._with_aliases, position["functions"]))}
         self.has_refused = True
         with self._plan.drafting():
@@ -139,6 +143,8 @@ class Corrections:
             if self._plan.revisions or self._plan.classes:
                 self._correct_objects(position)
         self.has_refused = False
+        self.position = position
+        self.needs_setup = bool(self._plan.ineffective)
         return Resumption(position, self._constants, preambles)
 
     def _accepts(self, *words: str) -> bool:
@@ -161,13 +167,13 @@ class Corrections:
         scripts = running_code.edited_scripts(position["top_levels"])
         if scripts and self._policy is Policy.NONE:
             raise NotResumable(message("script-changed", path=scripts[0]["path"]))
-        is_edited = bool(scripts) or self._source != self._saved_source
+        is_edited = bool(scripts) or self.source != self.saved_source
         if not is_edited and not has_others:
             return False
-        if resource_requests.request_line(self._source) != resource_requests.request_line(self._saved_source):
+        if resource_requests.request_line(self.source) != resource_requests.request_line(self.saved_source):
             raise NotResumable(message("request-edited"))
         code = running_code.RunningCode(self._host, self._transform, self._plan)
-        position["top_levels"] = code.correct(position["top_levels"], self._saved_source, self._source)
+        position["top_levels"] = code.correct(position["top_levels"], self.saved_source, self.source)
         return code.is_in_loop
 
     def _adopt(self, redefined: dict[str, object]) -> None:
@@ -220,7 +226,7 @@ class Corrections:
         position["functions"] = corrected
         for call in self._plan.calls:
             arguments.pass_on(call, corrected, self._plan)
-        if self._policy is Policy.NOT_RUN and self._source != self._saved_source:
+        if self._policy is Policy.NOT_RUN and self.source != self.saved_source:
             self._review(position)
         return preambles
 
