@@ -212,6 +212,9 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
                 raise NotResumable(message("tensors-do-not-fit"))
         if "frames" in running:
             cell.resumption = corrections.resume(running["frames"], later.redefined)
+            if checkout.host.is_script and (changed_inputs or corrections.needs_setup):
+                from reitos.autosave.setup.rerun import SetUp
+                SetUp(checkout, corrections, changed_inputs, plan).draft_script()
         else:
             from reitos.autosave.legacy.positions import LegacyResumption
             corrections.require_unedited()
