@@ -1,4 +1,5 @@
 /* reitos run: connects a run with the recorder, if an option asks for it. */
+#include "cli/commands/notebooks/run_choice.h"
 #include "cli/commands/notebooks/run_job.h"
 #include "cli/commands/notebooks/run_options.h"
 #include "cli/commands/notebooks/run_script.h"
@@ -12,11 +13,14 @@ static int run_plain(struct run *r, const struct cli *c, struct err *e)
 
 static int run_run(struct cli *c, struct err *e)
 {
+    int rc = run_choice_export(c, e);
+    if (rc < 0)
+        return rc;
     if (run_script_is_requested(c))
         return run_script(c, e);
     if (run_job_is_named(c))
         return run_job(c, e);
-    int rc = run_script_refuse_launcher(c->operands[0], e);
+    rc = run_script_refuse_launcher(c->operands[0], e);
     if (rc < 0)
         return rc;
     if (c->noperands > 2)
@@ -39,6 +43,8 @@ const struct cli_command cli_run = {
                    "Ctrl-C interrupts the cell, saves the notebook and exits with code 130.\n"
                    "With --resume, a run that failed, timed out or was killed continues at the "
                    "first unfinished or changed cell. The first run must also use --resume.\n"
+                   "If a setting or input has changed since the savepoint, the run prints its plan "
+                   "and exits with code 2. Repeat it with --apply or --as-saved.\n"
                    "With --record, the variables after each cell are kept for reitos compare.\n"
                    "A script runs as under plain Python. With --resume it takes savepoints, and "
                    "the same command continues it after a kill. -o then names its run file "

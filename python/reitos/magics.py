@@ -12,9 +12,10 @@
     %reitos restore VERSION NAME   restore one or more variables, and leave the others
     %reitos resume, %reitos fresh  in a reopened notebook, load its variables or start empty
     %reitos continue [VERSION]     resume an interrupted cell at its last savepoint; --inexact
-                                   accepts objects that are not restored exactly; --as-saved
-                                   leaves out the changes of later cells; --rerun N first runs
-                                   the later cell [N] on the savepoint
+                                   accepts objects that are not restored exactly; --dry-run
+                                   [--json] shows what has changed since, --apply accepts that,
+                                   and --as-saved leaves it out; --rerun N first runs the later
+                                   cell [N] on the savepoint
     %reitos open [VERSION]         load a savepoint and its local variables, without running it
     %reitos restart [--force]      start a new process, as a new package needs, and keep the
                                    variables; --force accepts losing what cannot be saved
@@ -389,8 +390,8 @@ class Commands:
     def do_open(self, *words):
         from reitos.autosave import NotResumable, command, continuation
         request = command.parse_words(words)
-        if request is None:
-            raise UsageError(command.USAGE.replace("continue", "open"))
+        if request is None or request.dry_run:
+            raise UsageError(command.OPEN_USAGE)
         found = self.keeper.autosave.savepoints.choose(request.version, False)
         if found is None:
             raise UsageError("there is no savepoint to open; `%reitos log` lists those of earlier runs")

@@ -11,8 +11,12 @@ from reitos.resources import resource_requests
 
 INEXACT = "--inexact"
 APPLY = "--apply"
-USAGE = (f"%reitos continue [VERSION] [{APPLY}] [{INEXACT}] [{AS_SAVED}] [{RERUN} CELL]; VERSION is the "
-         "number of a savepoint, and CELL that of a later cell")
+DRY_RUN = "--dry-run"
+JSON = "--json"
+_OPERANDS = "VERSION is the number of a savepoint, and CELL that of a later cell"
+USAGE = (f"%reitos continue [VERSION] [{APPLY} | {AS_SAVED}] [{DRY_RUN} [{JSON}]] [{INEXACT}] [{RERUN} CELL]; "
+         f"{_OPERANDS}")
+OPEN_USAGE = f"%reitos open [VERSION] [{AS_SAVED}] [{RERUN} CELL]; {_OPERANDS}"
 CELLS = re.compile(r"[0-9]{1,9}(,[0-9]{1,9}){0,15}")
 VERSION = re.compile(r"[0-9]{1,18}")
 
@@ -26,11 +30,18 @@ class Command:
     rerun: tuple[int, ...] = ()  # later cells to run again on the savepoint
     earlier_cells: Sequence[tuple[int, Sequence[str], str]] = ()  # see corrections/earlier_cells.py
     apply: bool = False  # the user accepts the plan
+    dry_run: bool = False  # the plan is only shown
+    as_json: bool = False
+    is_automatic: bool = False  # after a crash or a move, so nobody is there to accept a change
 
 
 def parse_words(words: Sequence[str]) -> Command | None:
     """Takes the words after `continue`. Returns None if they are not valid."""
-    numbers = [word for word in words if word not in (INEXACT, AS_SAVED, APPLY)]
+    if APPLY in words and AS_SAVED in words:
+        return None
+    if JSON in words and DRY_RUN not in words:
+        return None
+    numbers = [word for word in words if word not in (INEXACT, AS_SAVED, APPLY, DRY_RUN, JSON)]
     cells = []
     while RERUN in numbers[:-1]:
         index = numbers.index(RERUN)
@@ -42,7 +53,7 @@ def parse_words(words: Sequence[str]) -> Command | None:
     if len(numbers) > 1 or not all(map(VERSION.fullmatch, numbers)):
         return None
     return Command(next(iter(numbers), None), INEXACT in words, AS_SAVED in words, rerun=rerun,
-                   apply=APPLY in words)
+                   apply=APPLY in words, dry_run=DRY_RUN in words, as_json=JSON in words)
 
 
 def parse(code: str) -> Command | None:
@@ -60,6 +71,11 @@ def parse(code: str) -> Command | None:
     lines = code.split("\n")
     del lines[used[0]]
     return replace(command, source="\n".join(lines))
+
+
+def without_source(code: str) -> str:
+    """Returns only the command's line of a cell that parse() accepts."""
+    return next(line for line in code.split("\n") if line.split()[:2] == ["%reitos", "continue"])
 
 
 def is_command(code: str) -> bool:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import textwrap
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from reitos.autosave import NotResumable, file_guard
@@ -19,11 +21,11 @@ from reitos.autosave.going_back import GoingBack
 from reitos.autosave.merge import markers
 from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.needs import Needs
-from reitos.autosave.planning import consent
+from reitos.autosave.planning import consent, report
 from reitos.autosave.planning.changes import ChangePlan
 from reitos.autosave.position import Resumption, waits_for_command
 from reitos.autosave.running_cell import VARIABLE, RunningCell
-from reitos.autosave.savepoints import Autosave
+from reitos.autosave.savepoints import Autosave, quote_command
 from reitos.state.common import continue_options
 from reitos.state.objects import findings, generators
 from reitos.state.pytorch import displaced, torch_options
@@ -183,6 +185,22 @@ def _merging(checkout: Checkout, later: LaterChanges) -> Iterator[Callable[[], N
     later.commit()
 
 
+def _require_consent(plan: ChangePlan, autosave: Autosave, cell: RunningCell, command: Command) -> None:
+    """Raises PlanStopped or FilesDiffer unless the cell may continue with the plan."""
+    def quote(option: str) -> str:
+        words = [replace(autosave, needs_number=True).command, option]
+        if command.rerun and option != markers.AS_SAVED:
+            words += markers.RERUN, ",".join(map(str, command.rerun))
+        return quote_command(" ".join(words))
+
+    if not command.dry_run:
+        file_guard.refuse_if_only_finding(plan)
+    answer = consent.Answer(accepts=continue_options.APPLY in continue_options.chosen(),
+                            shown_id=os.environ.get(continue_options.SHOWN_PLAN, ""),
+                            is_shared=plan.has_programs or cell.host.is_script, is_dry_run=command.dry_run)
+    consent.require(plan, answer, cell.execution.gather, quote)
+
+
 def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, autosave: Autosave,
          cell: RunningCell, command: Command, corrections: Corrections) -> dict[str, float] | None:
     """Prepares `cell` to continue. Until it ends, a crash still restores the state before this call.
@@ -192,15 +210,18 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
     if unknown := continue_options.chosen().difference(continue_options.WORDS):
         raise NotResumable(message("unknown-continue-option", word=min(unknown),
                                    known=", ".join(continue_options.WORDS)))
-    file_guard.require_current(cell.execution, autosave)
     later = LaterChanges(checkout, _marker(markers.CONTINUE, autosave, command))
     plan = ChangePlan(autosave.version, autosave.where)
+    file_guard.check_newer_work(plan, cell.execution, autosave)
+    if not command.dry_run:
+        file_guard.refuse_if_only_finding(plan)  # without the cost of loading
     with _merging(checkout, later) as free_saved:
         running, notes = _restore_exactly(checkout, autosave, later.head)
         if running.get("where", autosave.where) != autosave.where:
             raise NotResumable(message("position-differs", where=running["where"]))
         has_waited = "frames" in running and waits_for_command(running["frames"])
-        notes += file_guard.require_outputs(cell, running.get("written"), has_waited)
+        plan.has_programs = has_waited
+        notes += file_guard.check_outputs(plan, cell, running.get("written"), has_waited)
         changed_inputs = cell.inputs.draft(running, plan, command.as_saved)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
@@ -220,8 +241,9 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             corrections.require_unedited()
             cell.namespace.update(later.redefined)
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
-        consent.require(plan, command.apply or continue_options.APPLY in continue_options.chosen())
+        _require_consent(plan, autosave, cell, command)
         plan.apply()
+        notes[:0] = report.describe_applied(plan)
         notes += cell.execution.rewind_files(running.get("written"), has_waited)
         notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
     notes = corrections.apply() + later.notes + notes

@@ -1,7 +1,8 @@
 """Applies the checks of reitos.autosave.checks to a cell or script that is about to continue.
 
-A finding raises FilesDiffer before any of the user's code has run or any file has been returned, and the
-savepoint stays. A word in REITOS_CONTINUE accepts each kind of finding.
+A finding blocks the plan before any of the user's code has run or any file has been returned, and the
+savepoint stays. A word in REITOS_CONTINUE accepts each kind of finding. `--apply` and `--as-saved` do not,
+because they are about the user's edits.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any
 from reitos.autosave import NotResumable, call_stack
 from reitos.autosave.checks import evidence, newer_work, replaced_outputs
 from reitos.autosave.execution import Execution
+from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.state.common import continue_options
@@ -28,16 +30,29 @@ class FilesDiffer(NotResumable):
     """The files do not fit the savepoint. The text names them, and how to continue all the same."""
 
 
-def require_current(execution: Execution, autosave: Autosave) -> None:
-    """Raises FilesDiffer if continuing would displace newer work. To go back is to ask for just that."""
+def _block(plan: ChangePlan, name: str, why: str) -> None:
+    plan.add(Change(Kind.FILE, name, Verdict.REFUSED, note=why))
+    plan.is_blocked = True
+
+
+def refuse_if_only_finding(plan: ChangePlan) -> None:
+    """Raises FilesDiffer if a finding is all that there is to decide, which one sentence can say."""
+    doubts = [change for change in plan.changes if change.verdict is not Verdict.CERTAIN]
+    if plan.is_blocked and len(doubts) == 1:
+        raise FilesDiffer(doubts[0].note)
+
+
+def check_newer_work(plan: ChangePlan, execution: Execution, autosave: Autosave) -> None:
+    """Blocks the plan if continuing would displace newer work. To go back is to ask for just that."""
     if autosave.is_earlier:
         return
     if newer := newer_work.find_unless_waived(autosave.undo_log, execution.files, execution.gather):
-        raise FilesDiffer(newer.describe(autosave.time))
+        _block(plan, "newer files", newer.describe(autosave.time))
 
 
-def require_outputs(cell: RunningCell, written: dict[str, Any] | None, has_waited: bool) -> list[str]:
-    """Raises FilesDiffer if earlier outputs were replaced or erased. Returns a notice if that is accepted.
+def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] | None,
+                  has_waited: bool) -> list[str]:
+    """Blocks the plan if earlier outputs were replaced or erased. Returns a notice if that is accepted.
 
     has_waited: the savepoint was taken while a command ran.
     """
@@ -58,7 +73,8 @@ def require_outputs(cell: RunningCell, written: dict[str, Any] | None, has_waite
         return []
     if continue_options.CHANGED_OUTPUTS in options:
         return [message("outputs-accepted", files=found.list_files())]
-    raise FilesDiffer(found.describe())
+    _block(plan, "earlier outputs", found.describe())
+    return []
 
 
 def _waits_for_saving_children(cell: RunningCell) -> bool:

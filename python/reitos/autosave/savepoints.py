@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -120,6 +120,13 @@ class Autosave:
         command = "%reitos continue" + f" {self.version}" * self.needs_number
         command += f" {INEXACT}" * self.accepts_inexact
         return f"{request}\n{command}" if request else command
+
+    def is_repeated_by(self, source: str, cell_id: str) -> bool:
+        """Returns whether this code is the savepoint's cell, perhaps with corrections."""
+        if source == self.source:
+            return True
+        is_other_cell = bool(cell_id and self.cell_id) and cell_id != self.cell_id
+        return not is_other_cell and _is_edit(self.source, source)
 
     def describe(self) -> str:
         return f"its savepoint from {self.time}, {self.where}"
@@ -267,6 +274,16 @@ class Savepoints:
         else:
             self.files.watch()
         return execution
+
+    @contextlib.contextmanager
+    def on_trial(self) -> Iterator[None]:
+        """Surrounds the begin() and end() of a dry run, which must leave the offers as they are."""
+        before = self.offered, self._is_overtaken, self.why_none, dict(self._sources)
+        try:
+            yield
+        finally:
+            self.offered, self._is_overtaken, self.why_none, self._sources = before
+            self._saver.status_changed.emit()
 
     def _find_repeated(self, execution: Execution) -> str:
         """The key of the unfinished execution whose cell starts again, perhaps with corrections, or ""."""

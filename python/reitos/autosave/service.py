@@ -26,6 +26,7 @@ from reitos.autosave.corrections.suspended import LoadAgain
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
 from reitos.autosave.planning.consent import PlanStopped
+from reitos.autosave.planning.report import Preview
 from reitos.autosave.position import Resumption
 from reitos.autosave.run_magic import RunMagic, SavedScript
 from reitos.autosave.running_cell import RunningCell
@@ -56,6 +57,7 @@ from reitos.wording.messages import message, render
 POLLS_PER_INTERVAL = 20
 BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
 SUSPENDED = "reitos_suspended"  # likewise; see reitos.demand.suspension
+SHOWN_PLAN = "reitos_shown_plan"  # likewise: the ID of the only plan that `--apply` accepts
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
 MAY_START_PYTHON = re.compile(r"python|\.py\b|torchrun|accelerate")
@@ -134,6 +136,9 @@ class Autosaver:
         self._command = Command()  # the request for that
         self._is_in_other_cell = False  # that request's cell has only the command
         self.failure: str | None = None  # why the running cell cannot continue
+        self.preview: Preview | None = None  # the plan at which the present request has stopped
+        self._dry_run: tuple[Autosave, Command] | None = None  # what the next cell is to show the plan of
+        self._answer = contextlib.ExitStack()  # keeps the user's choice in the environment until the cell ends
         self._transcript: Transcript | None = None  # a script has none
         self._output: ContinuedOutput | None = None  # while a cell continues
         self._timer_is_set = False
@@ -192,6 +197,11 @@ class Autosaver:
         global _active
         if self.info is not None or not runs_on(self._loop):
             return  # a cell that another one runs, or a subshell's
+        if self._dry_run:
+            found, request = self._dry_run
+            self._dry_run = None
+            self.preview = self.make_preview(found, request)
+            return
         armed = self._armed if self._continues(info.raw_cell) else None
         self._armed = None
         if armed and self._starts_plainly(armed):
@@ -265,6 +275,7 @@ class Autosaver:
             return
         cell, _active, self.info = _active, None, None
         self.failure = None
+        self._answer.close()
         if self._output is not None:
             self._output.end()
             self._output = None
@@ -334,6 +345,28 @@ class Autosaver:
         assert autosave.obstacle is None
         self._armed, self._command, self._is_in_other_cell = autosave, request, False
 
+    def make_preview(self, autosave: Autosave, request: Command) -> Preview:
+        """Returns the plan for continuing with `request.source`, and changes nothing. No cell may be running."""
+        global _active
+        assert request.dry_run and request.source is not None and _active is None
+        own_source = self._cells.source
+        self._cells.source = request.source
+        self._command = request
+        self.preview = None
+        with self.savepoints.on_trial(), contextlib.redirect_stdout(sys.stderr):  # imports may print
+            execution = self.savepoints.begin(autosave, None, autosave.cell_id)
+            cell = RunningCell(self._host, self._queue, self._changes, self._cells, self._notices, self._saver,
+                               math.inf, execution)
+            _active = cell
+            try:
+                with interruptible():
+                    self._load(autosave, cell)
+                assert self.failure is not None
+                return self.preview or Preview.without_plan("impossible", self.failure)
+            finally:
+                self.end_cell(succeeded=False)
+                self._cells.source = own_source
+
     def _continues(self, source: str) -> bool:
         if self._armed is None:
             return False
@@ -359,6 +392,8 @@ class Autosaver:
         return Policy.ALL
 
     def on_request(self, content: dict[str, Any], metadata: dict[str, Any]) -> None:
+        if runs_on(self._loop):
+            self.preview = self._dry_run = None
         self._replace_command(content, metadata)
         if self.observer and not content.get("silent") and runs_on(self._loop):
             self.observer.on_request(content.get("code", ""), self._armed)
@@ -369,15 +404,24 @@ class Autosaver:
         request = command.parse(code)
         if not request or content.get("silent") or not runs_on(self._loop):
             return
+        if AUTOMATIC in metadata or SUSPENDED in metadata:
+            request = dataclasses.replace(request, is_automatic=True)
+        elif continue_options.AS_SAVED in continue_options.chosen() and not request.apply:
+            request = dataclasses.replace(request, as_saved=True)
+        if request.dry_run:
+            content["code"] = command.without_source(code)
         with contextlib.suppress(Refusal, Closed):
             found = self.savepoints.choose(request.version, request.inexact)
             if found and found.obstacle:
                 self._recovery.withdraw_notice()  # it would suggest this very command
-            elif found and same_request(code, found.source):
+            elif found and (request.dry_run or same_request(code, found.source)):
                 self._saver.flush_large_saves()  # the state is about to be replaced
                 source = found.source
                 if self._policy(request, metadata) is not Policy.NONE:
                     source = edited_cell.find(found, request, metadata, self._notebook, self._saver.ask)
+                if request.dry_run:  # the history must not get the code of a cell that does not run
+                    self._dry_run = found, dataclasses.replace(request, source=source)
+                    return
                 content["code"] = source
                 self.arm(found, dataclasses.replace(request, source=source))
                 self._is_in_other_cell = request.source is None
@@ -388,6 +432,9 @@ class Autosaver:
         if request is None:
             raise UsageError(command.USAGE)
         found = self.savepoints.choose(request.version, request.inexact)
+        if request.dry_run:
+            self._show_preview(found, request)
+            return
         if found is None:
             self._report_no_savepoint()
             return
@@ -410,6 +457,17 @@ class Autosaver:
         # An error, so that queued cells do not go on with an unfinished result.
         raise UsageError(message("snapshot-cannot-continue", why=found.obstacle, advice=start_over))
 
+    def _show_preview(self, found: Autosave | None, request: Command) -> None:
+        if found is None:
+            self.preview = Preview.without_plan("no-savepoint", message("dry-run-without-savepoint"))
+        elif found.obstacle:
+            why = message("savepoint-inexact", why=found.inexact) if found.inexact else found.obstacle
+            self.preview = Preview.without_plan("impossible", message("cannot-continue", why=why))
+        elif self.preview is None:
+            raise UsageError(message("continue-needs-own-cell", count=found.count,
+                                     command=f"{found.command} {command.DRY_RUN}"))
+        print(self.preview.format(messages.CELL, request.as_json))
+
     def _report_no_savepoint(self) -> None:
         """An error stops the queued cells, which may need the work of a cell that was lost."""
         rule: str = message("first-savepoint-not-due", seconds=self.interval)
@@ -426,8 +484,20 @@ class Autosaver:
         else:
             raise UsageError(losses.join([text, message("run-interrupted-cell")], " "))
 
+    def _export_answer(self) -> None:
+        """Puts the command's answer to the plan into the environment, where the cell's programs find it too."""
+        metadata = self._request_part("metadata")
+        if BATCH in metadata:  # `reitos run` has done so
+            return
+        if self._command.apply:
+            shown = re.sub(r"\W", "_", str(metadata.get(SHOWN_PLAN, ""))[:64], flags=re.ASCII)
+            self._answer.enter_context(continue_options.answering(continue_options.APPLY, shown))
+        elif self._command.as_saved or self._command.is_automatic:
+            self._answer.enter_context(continue_options.answering(continue_options.AS_SAVED, ""))
+
     def _load(self, autosave: Autosave, cell: RunningCell) -> None:
         self.failure = message("loading-interrupted")  # unless it gets to the end
+        self._export_answer()
         self._recovery.withdraw_notice()
         self._output = ContinuedOutput(self._host, self._notices, self._transcript,
                                        self._request_part("metadata"))
@@ -449,6 +519,7 @@ class Autosaver:
             self.failure = None
         except PlanStopped as stopped:
             self.failure = messages.reason_of(stopped)
+            self.preview = Preview(self.failure, stopped.record)
         except file_guard.FilesDiffer as error:
             refusal = message("cannot-continue", why=error)
             self.failure = losses.join([refusal, message("start-cell-over")], ". ")

@@ -2,7 +2,8 @@
 
 A cell with a savepoint is unfinished after an exception, an interrupt (also one that it catches) or a pause.
 It gets a hint, and its reply has the metadata `reitos_unfinished`. The shim answers that with the IDs of the
-cells that it drops from its queue. Nothing is added to the output or reply of any other cell.
+cells that it drops from its queue. If the cell runs from its first line again, as with Run All, a notice names
+the command that continues it instead. Nothing is added to the output of any other cell.
 
 The daemon must be asked for the savepoint. While it is away or writing a large save, the hint is made from what
 the kernel knows, and the status follows later.
@@ -17,8 +18,9 @@ from typing import Any
 
 from reitos.autosave.continued_output import AUTOMATIC
 from reitos.autosave.execution import Execution
+from reitos.autosave.planning import report
 from reitos.autosave.running_cell import RunningCell
-from reitos.autosave.savepoints import INEXACT, quote_command
+from reitos.autosave.savepoints import INEXACT, Autosave, quote_command
 from reitos.autosave.service import Autosaver
 from reitos.kernel.status_file import StatusFile
 from reitos.patches.patching import Patch
@@ -33,6 +35,7 @@ from reitos.wording.messages import message, message_in, to_record
 
 MARK = "reitos_unfinished"  # as in src/kernels/shim/kernel_continue.c
 REFUSAL = "reitos_refusal"  # as in src/cli/runner/nbrun.c
+PLAN = "reitos_plan"  # likewise, and in the JupyterLab extension
 QUEUED_REQUEST, QUEUED_REPLY = "reitos_queued_request", "reitos_queued_reply"
 POLL_S = 0.25
 
@@ -95,6 +98,7 @@ class CellOutcome:
         self._unfinished = status_file.unfinished
         self._info: Any = None  # IPython's, of the running cell
         self._marked: tuple[str, str] | None = None  # the request's ID and the execution's key, until the reply
+        self._passed_over: Autosave | None = None  # by the running cell, which has started over
         self._timer: asyncio.TimerHandle | None = None
 
     def install(self) -> None:
@@ -106,10 +110,21 @@ class CellOutcome:
                 metadata[MARK], self._marked = self._marked[1], None
             if reply.get("ename") == "UsageError":
                 metadata[REFUSAL] = _describe_refusal(kernel.shell.last_execution_result)
+            if plan := self._find_plan(reply):
+                metadata[PLAN] = plan
             return dict(finish_metadata(request, metadata, reply))
 
         OUTCOME.replace(kernel, "finish_metadata", with_mark)
         OUTCOME.replace(getattr(kernel, "control_handlers", {}), QUEUED_REQUEST, self.on_queued_request)
+
+    def _find_plan(self, reply: dict[str, Any]) -> dict[str, Any] | None:
+        """Returns the plan at which the request, or a program of its cell, has stopped."""
+        if self._autosave.preview:
+            return self._autosave.preview.record
+        result = self._app.shell.last_execution_result
+        if reply.get("ename") != "UsageError" or result is None:
+            return None
+        return report.find_field(message_in(result.error_in_exec))
 
     def _request(self) -> dict[str, Any]:
         return dict(self._app.kernel.get_parent("shell"))
@@ -120,10 +135,15 @@ class CellOutcome:
         if cell is not None and info is not self._autosave.info:
             return  # the running cell runs another one
         self._info = info
+        self._passed_over = None
         self._unfinished.forget_dismissal()
         if self._autosave.failure:
             return
         execution = cell.execution if cell else None
+        if execution and execution.continued_from:
+            self._unfinished.forget_set_aside()
+        elif info.store_history:
+            self._offer_instead(info.raw_cell)
         if self._unfinished.is_run_by(info.raw_cell, cell_id_of(self._request()), execution):
             self._status_file.dismiss_unfinished()
         if cell is None:
@@ -133,6 +153,25 @@ class CellOutcome:
             cell.watch_interrupts()
         if ticket := (self._request().get("metadata") or {}).get(AUTOMATIC):
             cell.schedule.restart(ticket.get("cost", 0))
+
+    def _offer_instead(self, source: str) -> None:
+        """Says how to continue, if the cell starts over although it has a savepoint."""
+        request = self._request()
+        if (request.get("metadata") or {}).get("reitos_batch"):
+            return
+        savepoint = self._unfinished.set_aside(source, cell_id_of(request))
+        self._passed_over = savepoint
+        if savepoint:
+            self._notices.show(message("cell-starts-over", savepoint=savepoint.describe(),
+                                       command=savepoint.quoted_command()), False)
+
+    def _end_new_start(self, savepoint: Autosave, result: Any, cause: str | None) -> None:
+        """Repeats the offer after an interrupt, because the cell may have cleared it or scrolled it away."""
+        if cause in ("interrupt", "pause") or isinstance(result.error_in_exec, KeyboardInterrupt):
+            self._notices.show(message("earlier-run-kept", savepoint=savepoint.describe(),
+                                       command=savepoint.quoted_command()), False)
+        elif result.success and cause is None:
+            self._unfinished.forget_set_aside()
 
     def end_cell(self, result: Any) -> None:
         """Also ends the cell for reitos.autosave."""
@@ -153,6 +192,8 @@ class CellOutcome:
             self._look_up()
         elif cell is not None and cause is not None:
             self._leave_unfinished(cell.execution, cause, result)
+        if self._passed_over:
+            self._end_new_start(self._passed_over, result, cause)
 
     def _find_cause(self, cell: RunningCell, result: Any) -> str | None:
         paused = cell.pause.error

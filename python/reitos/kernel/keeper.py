@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from reitos.autosave.command import Command
 from reitos.autosave.execution import Execution
+from reitos.autosave.planning.report import Preview
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
 from reitos.autosave.service import Autosaver
@@ -216,6 +217,12 @@ class Keeper:
         self._note_cell_start(source)
         self.autosave.install()
         self.autosave.on_cell_start(CellInfo(source))
+
+    def preview_script(self, source: str, savepoint: Autosave) -> Preview:
+        """Returns the plan with which begin_script() would continue, in place of that call."""
+        self._note_cell_start(source)
+        self.autosave.install()
+        return self.autosave.make_preview(savepoint, Command(source=source, dry_run=True))
 
     def watch_script(self) -> None:
         """Starts to record the script's effects, and to save on SIGTERM. Call it just before the code runs."""

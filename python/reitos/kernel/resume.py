@@ -1,10 +1,14 @@
 """For `reitos run --resume`: a fresh kernel goes on where another one of its notebook stood."""
 
+import contextlib
+import os
+import sys
+
 from reitos.autosave.command import Command
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.wording import losses
-from reitos.wording.messages import coded
+from reitos.wording.messages import BATCH, coded
 
 ARRIVAL_S = 10  # a save that takes longer has arrived, and is completed when the store is closed
 
@@ -30,6 +34,19 @@ def resume(version, autosave=0, earlier_cells=()):
     if autosave:
         keeper.changes.forget()  # this state is about to be replaced, and must not become a version
     keeper.cells.count = keeper.shell.execution_count
+
+
+def preview(version, autosave, earlier_cells, source):
+    """Prints the plan with which the cell `source` would continue after resume(). The kernel then only exits."""
+    keeper = kernel.keeper
+    with contextlib.redirect_stdout(sys.stderr):  # imports may print
+        resume(version, autosave, earlier_cells)
+    request = Command(as_saved=True, source=source, earlier_cells=earlier_cells, dry_run=True)
+    try:
+        result = keeper.autosave.make_preview(Autosave.read(keeper.ask, autosave), request)
+    finally:
+        keeper.saver.state.switch(on=False)
+    print(result.format(BATCH, as_json=os.environ.get("REITOS_DRY_RUN") == "json"))
 
 
 def finish():

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from reitos.autosave.command import is_command
+from reitos.autosave.command import parse
 from reitos.autosave.execution import Execution, key_of
 from reitos.autosave.savepoints import Autosave, Savepoints, belongs_to_head, current_names, find_all
 from reitos.state.common.notices import Notices
@@ -49,6 +49,7 @@ class Unfinished:
         self._folder = Path(link.path).parent.parent / "unfinished"
         self._entry: Entry | None = None
         self._dismissed: Entry | None = None  # by the running cell, which may yet be refused
+        self._set_aside: Autosave | None = None  # of a run that a restart or a new start has left unfinished
 
     @property
     def status(self) -> dict[str, Any] | None:
@@ -99,7 +100,10 @@ class Unfinished:
         found, self._entry = self._savepoints.offered, None
         try:
             if found is None or found.needs_number:
-                found = self._find_recorded() if reads_record else None
+                self._set_aside = self._find_recorded()
+                found = None
+                if self._set_aside and reads_record and belongs_to_head(self._link.ask, self._set_aside):
+                    found = self._set_aside
             if found is None:
                 return
             key = key_of(found.name)
@@ -109,14 +113,14 @@ class Unfinished:
             entry = Entry(key, record, found.source, record.get("cell_id", found.cell_id))
             self._complete(entry, self._continued_from(record) or found)
             self._entry = entry
+            self._set_aside = None
         except (Refusal, Closed) as error:
             if not (isinstance(error, Refusal) and error.is_absence):  # a new notebook has no history
                 self._notices.log(f"cannot look for an unfinished cell: {error}")
 
     def _find_recorded(self) -> Autosave | None:
         latest = find_all(self._link.ask, set())[:1] if self._folder.exists() else []
-        return next((each for each in latest if "queued" in self._read(key_of(each.name))
-                     and belongs_to_head(self._link.ask, each)), None)
+        return next((each for each in latest if "queued" in self._read(key_of(each.name))), None)
 
     def _continued_from(self, record: dict[str, Any]) -> Autosave | None:
         """The savepoint of a continued run that took none of its own. It need not be the execution's last."""
@@ -205,6 +209,23 @@ class Unfinished:
         variables = sorted(name for name in names - {"_"} if name.isidentifier() and name[:2] != "__")
         return variables if len(json.dumps(variables)) <= NAMES_BYTES_MAX else None
 
+    # ---- starting it over ----
+
+    def set_aside(self, source: str, cell_id: str) -> Autosave | None:
+        """Returns the savepoint that a cell passes over by running from its first line, and remembers it."""
+        if COMMAND_LINE.search(source):
+            return None
+        offered = self._entry.savepoint if self._entry else None
+        for savepoint in offered, self._set_aside:
+            if savepoint and not savepoint.obstacle and savepoint.is_repeated_by(source, cell_id):
+                self._set_aside = replace(savepoint, needs_number=True)
+                return self._set_aside
+        return None
+
+    def forget_set_aside(self) -> None:
+        """Call it when that run has continued, or its cell has finished."""
+        self._set_aside = None
+
     # ---- dismissing it ----
 
     def is_run_by(self, source: str, cell_id: str, execution: Execution | None) -> bool:
@@ -214,8 +235,8 @@ class Unfinished:
         if execution is not None and execution.key == entry.key:
             return True
         savepoint = entry.savepoint
-        if savepoint and savepoint.obstacle and not savepoint.inexact and is_command(source):
-            return True  # which only restores its variables
+        if savepoint and savepoint.obstacle and not savepoint.inexact and (command := parse(source)):
+            return not command.dry_run  # it only restores the variables
         if COMMAND_LINE.search(source):  # the kernel has not replaced it with the cell, and will refuse it
             return False
         return source == entry.source or "" != cell_id == entry.cell_id

@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from reitos import programs
-from reitos.script import Refused, in_cell, report
+from reitos.script import Refused, dry_run, in_cell, report
 from reitos.script.children import runs
 from reitos.script.job import Attempt
 from reitos.script.notify import notify
@@ -39,6 +39,8 @@ def _modules_of_python() -> set[str]:
 
 def _leave_to_python(script: Script) -> NoReturn:
     """It has its own words for a script that does not compile."""
+    if dry_run.is_requested():
+        raise Refused(message("cannot-continue", why=script.problem))
     if isinstance(script.problem, RecursionError):
         print("reitos:", message("script-nested-too-deeply", program=script.name), file=sys.stderr)
     os.execv(sys.executable, [sys.executable, *script.command_line[1:]])
@@ -59,6 +61,8 @@ def main() -> None:
     data, kernel, control, run_name, run_fd, interval, seeded, *rest = sys.argv[1:]
     notify_command, notify_after, mirror, name, *arguments = rest
     os.set_inheritable(int(control), False)
+    if dry_run.is_requested():
+        dry_run.reserve_output()
     if seeded:
         del os.environ["PYTHONHASHSEED"]
     step, at_start = Step.from_environment(), _modules_of_python()
@@ -92,7 +96,7 @@ def main() -> None:
             in_cell.attach(run, of_cell)
         # A cell's kernel sends the files of its commands, and a parent those of the ranks that it has started.
         is_own_command = step is None or bool(watch and step.member)
-        if is_own_command and not of_cell and run.return_result(step):
+        if is_own_command and not of_cell and not dry_run.is_requested() and run.return_result(step):
             if watch:
                 watch.on_returned()
             return
@@ -105,6 +109,9 @@ def main() -> None:
         elif notify_command:
             _notify_at_end(run, script, notify_command, int(notify_after), data)
     except (Refused, OSError) as error:
+        if dry_run.is_requested():
+            dry_run.show_without_plan("impossible", reason_of(error))
+            return
         if of_cell and step and is_new and step.size == 1:  # nobody has asked for savepoints
             report(message("command-unprotected", why=error))
             _leave_to_python(script)

@@ -18,7 +18,7 @@ import sys
 
 from reitos import programs
 from reitos.patches.patching import Patch
-from reitos.script import in_cell, invocation, job, job_end, report
+from reitos.script import dry_run, in_cell, invocation, job, job_end, report
 from reitos.script.invocation import Invocation
 from reitos.script.job import Attempt, Member
 from reitos.script.ranks import launch
@@ -40,6 +40,15 @@ class Unprotected(Exception):
 def enter(attempt_path: str, hook: str) -> None:
     """Returns if Python is to start the program as usual."""
     called = invocation.parse(sys.orig_argv[1:])
+    starts_ranks = called.is_launcher() and invocation.RANK_LAUNCHERS.fullmatch(called.name)
+    try:
+        _enter_process(attempt_path, hook, called)
+    finally:
+        if dry_run.is_requested() and not starts_ranks:
+            dry_run.exit_unstarted()
+
+
+def _enter_process(attempt_path: str, hook: str, called: Invocation) -> None:
     try:
         attempt = Attempt(attempt_path)
         in_cell.adopt(attempt)

@@ -19,7 +19,7 @@ import threading
 import traceback
 import types
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable, call_stack, savepoints
 from reitos.autosave.execution import key_of
@@ -28,7 +28,7 @@ from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
-from reitos.script import Refused, child_programs, report, source, stale_savepoint
+from reitos.script import Refused, child_programs, dry_run, report, source, stale_savepoint
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.host import ScriptHost
@@ -250,6 +250,17 @@ class Run:
         choices = losses.join([*sentences, self._file.start_over], " ")
         return losses.join([failure, choices], ". ")
 
+    def _show_plan(self, found: Autosave | None) -> NoReturn:
+        """Ends a dry run."""
+        if found:
+            dry_run.show(self._keeper.preview_script(self._script.text, found))
+        else:
+            dry_run.show_start()
+        if not self._file.earlier:
+            self._file.remove()
+        self._ending.await_store()
+        os._exit(0)  # the exit handlers that the savepoint has restored are part of the program
+
     def prepare(self) -> types.CodeType:
         """Loads the savepoint, if there is one. Returns the script's code, or the rest of it."""
         keeper = self._keeper
@@ -265,6 +276,8 @@ class Run:
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
                                   start_over=self._file.start_over)) from error
+        if dry_run.is_requested():
+            self._show_plan(found)
         keeper.check_store()
         if not found:
             self._file.begin(script)

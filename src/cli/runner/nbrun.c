@@ -45,6 +45,7 @@ struct nbrun {
     int usage_error; /* IPython reports this exception on stderr, without an error output */
     char *refusal;   /* why the edited cell has not continued, or NULL */
     bool lost_place; /* the refusal is that the edit has removed the saved place */
+    bool has_plan;   /* the refusal is a plan, about which the user must decide */
     enum step step;  /* of the request */
     int result_code; /* see nbresult_exit_code() */
     char session[SYS_UUID_MAX];
@@ -177,6 +178,8 @@ static bool needs_restart(const struct nbrun *r)
 int nbrun_save(struct nbrun *r, struct err *e)
 {
     size_t bytes = 0;
+    if (r->conf.is_dry_run)
+        return 0;
     if (r->streaming && (!r->over || needs_restart(r)))
         return 0;
     if (r->at < r->ncells && r->cells[r->at].fold)
@@ -228,7 +231,7 @@ static void finish(struct nbrun *r, int code)
         r->conf.done(r->conf.arg, code, !r->replied);
         return;
     }
-    if (code == 0 && !r->conf.allow_errors)
+    if (code == 0 && !r->conf.allow_errors && !r->conf.is_dry_run)
         code = nbrun_report_shown_errors(r->conf.notebook);
     if (r->conf.steps.ops && r->conf.steps.ops->finish)
         r->conf.steps.ops->finish(r->conf.steps.arg, code == 0);
@@ -490,11 +493,11 @@ static void tell_captured(struct nbrun *r)
 /* Nothing has run, so no tolerance applies, and the cell keeps the output of its earlier run. */
 static void end_refused(struct nbrun *r, struct run_cell *c)
 {
-    autofree char *text = xasprintf("Cell %zu %s", r->at + 1, r->refusal);
+    autofree char *text = xasprintf("Cell %zu%s %s", r->at + 1, r->has_plan ? ":" : "", r->refusal);
     progress_note(&r->progress, text);
     nb_cell_free(c->fold);
     c->fold = nb_cell_new();
-    r->ending = 1;
+    r->ending = r->has_plan ? err_exit(ERR_INVALID) : 1;
 }
 
 /* Reply and idle have both arrived. */
@@ -546,6 +549,8 @@ static void step_ended(struct nbrun *r)
 {
     if (r->step == RUN_FIND_RESULT)
         end_result_search(r);
+    if (r->conf.is_dry_run)
+        finish(r, r->failed);
     if (r->over)
         return;
     if (r->step == RUN_TOOL)
@@ -633,7 +638,8 @@ static void take_refusal(struct nbrun *r, const struct jmsg *reply, const char *
     const json_t *refusal = json_object_get(metadata, "reitos_refusal");
     const char *code = refusal ? json_get_str(refusal, "code", "") : code_of_released_refusal(text);
     r->lost_place = strcmp(code, MSG_EDIT_RESTARTS_CELL) == 0;
-    if (r->lost_place || strcmp(code, MSG_EDIT_REFUSED) == 0)
+    r->has_plan = json_is_object(json_object_get(metadata, "reitos_plan"));
+    if (r->lost_place || r->has_plan || strcmp(code, MSG_EDIT_REFUSED) == 0)
         r->refusal = xstrdup(text);
 }
 
@@ -684,6 +690,15 @@ static void show_notice(struct jmsg *m)
         fputs(json_get_str(content, "text", ""), stderr);
 }
 
+static void show_plan(struct jmsg *m)
+{
+    autojson json_t *content = NULL;
+    if (!jmsg_is(m, "stream") || jmsg_json(m, JPART_CONTENT, &content, NULL) < 0)
+        return;
+    bool is_plan = !strcmp(json_get_str(content, "name", ""), "stdout");
+    fputs(json_get_str(content, "text", ""), is_plan ? stdout : stderr);
+}
+
 static void take_iopub(struct nbrun *r, struct jmsg *m)
 {
     struct nb_cell *fold = r->at < r->ncells ? r->cells[r->at].fold : NULL;
@@ -698,6 +713,8 @@ static void take_iopub(struct nbrun *r, struct jmsg *m)
         log_output(m);
     if (is_about_result(r))
         show_notice(m);
+    if (r->conf.is_dry_run)
+        show_plan(m);
     if (jmsg_is(m, "status")) {
         autojson json_t *content = NULL;
         if (jmsg_json(m, JPART_CONTENT, &content, NULL) >= 0 &&

@@ -29,6 +29,7 @@ struct nbrun_conf {
     const char *restore;      /* code that takes a fresh kernel to where they left it; NULL: none */
     const char *mirrored_out; /* `out` as an absolute path, if the run has a result (nbresult.h) */
     bool is_output_lost;      /* with its machine, so the mirror may have that result */
+    bool is_dry_run;          /* only `restore` runs, and prints a plan; nothing is written */
     struct run_steps steps;
     void (*send)(void *arg, struct jmsg *m);
     void (*interrupt)(void *arg);

@@ -190,6 +190,13 @@ struct resume_plan resume_plan_make(const json_t *notebook, const json_t *old,
     return plan;
 }
 
+char *resume_plan_next_source(const struct resume_plan *plan, const json_t *notebook)
+{
+    autojson json_t *cells = counted_cells(notebook);
+    assert(plan->autosave && plan->done < json_array_size(cells));
+    return nb_source(json_array_get(cells, plan->done));
+}
+
 void resume_plan_free(struct resume_plan *plan)
 {
     json_decref(plan->corrections);

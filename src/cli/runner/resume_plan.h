@@ -34,6 +34,8 @@ struct resume_rules resume_rules_parse(const char *words);
 struct resume_plan resume_plan_make(const json_t *notebook, const json_t *old,
                                     const json_t *versions, struct resume_rules rules);
 void resume_plan_free(struct resume_plan *plan);
+/* Returns the text of the cell that continues at the plan's autosave. Heap. */
+char *resume_plan_next_source(const struct resume_plan *plan, const json_t *notebook);
 
 /* Judges by the unindented lines, and errs towards false. Imports count as definitions. */
 bool resume_plan_only_defines(const char *source);

@@ -18,6 +18,8 @@
 #define MSG_CELL_PAUSED "cell-paused"
 #define MSG_DISK_FULL "disk-full"
 #define MSG_DISK_FULL_TEXT "The disk is full. Cells still run, but variables and the notebook cannot be saved until you delete some files."
+#define MSG_DRY_RUN_BETWEEN_CELLS "dry-run-between-cells"
+#define MSG_DRY_RUN_BETWEEN_CELLS_TEXT "No cell would continue from a savepoint. The run would keep %d of its %d cells, and run the others."
 #define MSG_EDIT_REFUSED "edit-refused"
 #define MSG_EDIT_REFUSED_TEXT "cannot continue with the edited code because %s. To start the cell again instead, set REITOS_CONTINUE=start-again."
 #define MSG_EDIT_RESTARTS_CELL "edit-restarts-cell"

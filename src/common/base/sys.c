@@ -114,6 +114,11 @@ void sys_default_env(const char *name, const char *value)
     setenv(name, value, 0);
 }
 
+void sys_set_env(const char *name, const char *value)
+{
+    setenv(name, value, 1);
+}
+
 void sys_add_to_path(const char *dir)
 {
     const char *path = sys.env("PATH");

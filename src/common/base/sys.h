@@ -34,5 +34,7 @@ void sys_random_hex(char *out, size_t n);
 void sys_add_to_path(const char *dir);
 /* Sets an environment variable unless it is set already. Only before threads start. */
 void sys_default_env(const char *name, const char *value);
+/* Sets or replaces an environment variable. Only before threads start. */
+void sys_set_env(const char *name, const char *value);
 
 #endif

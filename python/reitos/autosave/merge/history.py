@@ -22,7 +22,7 @@ from reitos.wording.messages import message
 
 Version = dict[str, Any]  # of the query "history"
 # The errors of a cell that could not continue. It has its source, but none of that has run.
-REFUSAL_CODES = {"cannot-continue", "continuing-failed", "savepoint-not-loaded"}
+REFUSAL_CODES = {"cannot-continue", "continuing-failed", "savepoint-not-loaded", "plan", "plan-empty"}
 # The same errors, as releases without codes stored them. Do not update them when a message changes.
 RELEASED_REFUSALS = "UsageError: cannot continue the cell", "UsageError: cannot load the savepoint"
 

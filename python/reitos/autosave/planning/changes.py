@@ -13,6 +13,7 @@ import enum
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from reitos.state.common.record import text_of
 from reitos.state.common.restored import abridged
 from reitos.state.frames import NotResumable
 from reitos.wording.messages import message
@@ -59,6 +60,8 @@ class ChangePlan:
     version: int
     place: str
     changes: list[Change] = field(default_factory=list)
+    is_blocked: bool = False  # by a refused change that continuing as saved does not avoid
+    has_programs: bool = False  # the run was waiting for programs, which make their own plans
 
     def add(self, change: Change) -> None:
         assert change.note or change.verdict is not Verdict.REFUSED
@@ -69,11 +72,17 @@ class ChangePlan:
         return any(change.verdict is verdict for change in self.changes)
 
     def apply(self) -> None:
-        """Makes the changes in their order. Raises NotResumable if one of them cannot be read back."""
+        """Makes the changes in their order. Raises NotResumable if one fails or cannot be read back."""
         assert not self.has(Verdict.REFUSED)
         for change in self.changes:
-            if change.apply is not None:
+            if change.apply is None:
+                continue
+            try:
                 change.apply()
+            except NotResumable:
+                raise
+            except Exception as error:
+                raise NotResumable(message("change-failed", name=change.name, why=text_of(error))) from error
         absent = [change.name for change in self.changes if change.is_in_effect and not change.is_in_effect()]
         if absent:
             raise NotResumable(message("change-not-in-effect", names=abridged(absent)))

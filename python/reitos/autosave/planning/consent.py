@@ -1,10 +1,15 @@
 """Decides whether a run may continue with its plan.
 
 Certain changes need no answer. Any other stops the run before its code runs, and the message names the choices.
-The savepoint stays, so the user can then accept the plan, continue as saved, or start over.
+The savepoint stays, so the user can then accept the plan, continue as saved, or start over. A dry run always
+stops. The ranks of a job pool their plans and answers first, so that all of them go on or none does.
 """
 
 from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 
 from reitos.autosave.planning import report
 from reitos.autosave.planning.changes import ChangePlan, Verdict
@@ -12,18 +17,63 @@ from reitos.state.frames import NotResumable
 from reitos.wording import losses
 from reitos.wording.messages import message
 
+Gather = Callable[[str, list[str]], list[str]]  # see checks/evidence.py
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What the user has said about the plan in advance."""
+
+    accepts: bool = False
+    shown_id: str = ""  # if set, only the plan with this ID is accepted
+    is_shared: bool = False  # with a parent or child, whose plan may be the one that was shown
+    is_dry_run: bool = False
+
 
 class PlanStopped(NotResumable):
     """The run has not continued. The message has the plan and the user's choices."""
 
-    def __init__(self, plan: ChangePlan, choices: str) -> None:
-        super().__init__(losses.join([report.as_text(plan), choices]))
-        self.plan = plan
+    def __init__(self, plan: ChangePlan, *advice: str) -> None:
+        super().__init__(losses.join([report.as_text(plan), *advice]))
+        self.record = report.as_record(plan)
 
 
-def require(plan: ChangePlan, is_accepted: bool) -> None:
-    """Raises PlanStopped unless the run may continue with all of the plan's changes."""
-    if plan.has(Verdict.REFUSED):
-        raise PlanStopped(plan, message("plan-refused", version=plan.version))
-    if plan.has(Verdict.CONFIRM) and not is_accepted:
-        raise PlanStopped(plan, message("plan-needs-consent", version=plan.version))
+def _pool(plan: ChangePlan, gather: Gather) -> ChangePlan:
+    """Returns a plan to show, which has each change of any rank once."""
+    own = [json.dumps(report.record_change(change)) for change in plan.changes]
+    records = dict.fromkeys(gather("plan", own))
+    return replace(plan, changes=[report.read_change(json.loads(record)) for record in records])
+
+
+def _describe_choices(plan: ChangePlan, quote: Callable[[str], str]) -> str:
+    code = "plan-needs-consent"
+    if plan.is_blocked:
+        code = "plan-blocked"
+    elif plan.has(Verdict.REFUSED):
+        code = "plan-refused"
+    return message(code, version=plan.version, apply=quote("--apply"), as_saved=quote("--as-saved"),
+                   plan=report.as_field(plan))
+
+
+def require(plan: ChangePlan, answer: Answer, gather: Gather, quote: Callable[[str], str]) -> None:
+    """Raises PlanStopped unless the run may continue with all of the plan's changes.
+
+    quote(option) returns the command that continues a notebook's cell with that option.
+    """
+    plan = _pool(plan, gather)
+    is_doubtful = plan.has(Verdict.CONFIRM) or plan.has(Verdict.REFUSED)
+    if answer.is_dry_run:
+        advice: list[str] = []
+        if plan.has_programs:
+            advice.append(message("plan-lacks-programs"))
+        if is_doubtful:
+            advice.append(_describe_choices(plan, quote))
+        raise PlanStopped(plan, *advice)
+    is_other_plan = answer.shown_id not in ("", report.identify(plan))
+    if is_other_plan and not answer.is_shared:
+        raise PlanStopped(plan, message("plan-outdated"), _describe_choices(plan, quote))
+    if not is_doubtful:
+        return
+    objections = gather("objections", [] if answer.accepts else ["not accepted"])
+    if objections or is_other_plan or plan.has(Verdict.REFUSED):
+        raise PlanStopped(plan, _describe_choices(plan, quote))

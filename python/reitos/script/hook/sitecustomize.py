@@ -27,6 +27,8 @@ def _enter(attempt):
         if _mark(attempt, "unsupported"):
             sys.stderr.write("reitos: " + sys.executable + " runs without savepoints, which need CPython 3.10 "
                              "or later.\n")
+        if os.environ.get("REITOS_DRY_RUN"):
+            os._exit(2)
         return
     path = os.path.join(HOOK, "..", "..", "loader.py")
     loader = {"__file__": path}

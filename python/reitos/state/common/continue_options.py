@@ -21,10 +21,30 @@ APPLY = "apply"  # the changes of the plan are accepted
 AS_SAVED = "as-saved"  # the run continues without them
 WORDS = (KEEP_FILES, OTHER_BATCHES, CHANGED_MODULES, CHANGED_CODE, CHANGED_INPUTS, CHANGED_OUTPUTS, STALE,
          IF_SAVED, INEXACT, START_AGAIN, APPLY, AS_SAVED)
+SHOWN_PLAN = "REITOS_SHOWN_PLAN"  # for a cell's programs: the ID of the only plan that APPLY accepts
 
 
 def chosen() -> set[str]:
     return set(os.environ.get(VARIABLE, "").replace(",", " ").split())
+
+
+@contextlib.contextmanager
+def answering(answer: str, shown_plan: str) -> Iterator[None]:
+    """Makes APPLY or AS_SAVED the choice of this process and of those that it starts, within the context."""
+    assert answer in (APPLY, AS_SAVED)
+    words = chosen() - {APPLY, AS_SAVED} | {answer}
+    values = {VARIABLE: ",".join(sorted(words)), SHOWN_PLAN: shown_plan}
+    before = {name: os.environ[name] for name in values if name in os.environ}
+    os.environ.update(values)
+    try:
+        yield
+    finally:
+        for name, value in values.items():
+            if os.environ.get(name) != value:  # the cell has set it
+                continue
+            del os.environ[name]
+            if name in before:
+                os.environ[name] = before[name]
 
 
 @contextlib.contextmanager

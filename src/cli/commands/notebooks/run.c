@@ -11,8 +11,10 @@
 #include "base/alloc.h"
 #include "base/files/fs.h"
 #include "base/io/loop.h"
+#include "base/messages.h"
 #include "base/process/stop_cause.h"
 #include "base/sys.h"
+#include "cli/commands/notebooks/run_choice.h"
 #include "cli/core/cli.h"
 #include "cli/core/kern.h"
 #include "cli/runner/keep.h"
@@ -215,9 +217,24 @@ static char *restore_code(const struct resume_plan *plan)
         corrects ? pending : "");
 }
 
+/* The code that prints the changes with which the unfinished cell would continue. Heap. */
+static char *preview_code(const struct run *r, const struct resume_plan *plan)
+{
+    autofree char *source = resume_plan_next_source(plan, r->notebook);
+    autojson json_t *arguments = json_pack("[I,I,O,s]", (json_int_t)plan->version,
+                                           (json_int_t)plan->autosave, plan->pending, source);
+    autofree char *text = json_text(arguments); /* which is also Python */
+    return xasprintf("__import__('reitos.state.resume', fromlist=['preview']).preview(*%s)", text);
+}
+
 static int follow_plan(struct run *r, const struct resume_plan *plan, const json_t *old,
                        struct nbrun_conf *nc, char **restore, struct err *e)
 {
+    if (nc->is_dry_run) {
+        nc->skip = plan->done;
+        *restore = plan->autosave ? preview_code(r, plan) : NULL;
+        return 0;
+    }
     nbresume_mark_corrections(r->notebook, plan->corrections);
     if (!plan->done && !plan->autosave) {
         if (!r->has_lost_place && !nc->is_output_lost) /* nbrun.c reports these */
@@ -318,7 +335,7 @@ static int keep_state(struct run *r, const struct cli *c, struct nbrun_conf *nc,
     const char *out = r->absolute_out = absolute_path(r->out, e);
     if (!out)
         return ERR_NOT_FOUND;
-    if (*c->conf.mirror && cli_given(c, "resume") && !r->steps.ops)
+    if (*c->conf.mirror && cli_given(c, "resume") && !r->steps.ops && !nc->is_dry_run)
         nc->mirrored_out = out;
     int rc = keep_open(&r->loop, c, out, &r->keep, e);
     if (rc >= 0 && cli_given(c, "resume"))
@@ -486,6 +503,7 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
                             .allow_errors = cli_given(c, "allow-errors"),
                             .log_output = cli_given(c, "log-output"),
                             .hide_progress = cli_given(c, "no-progress-bar"),
+                            .is_dry_run = cli_given(c, "dry-run"),
                             .steps = steps,
                             .send = on_send,
                             .interrupt = on_interrupt,
@@ -505,6 +523,12 @@ int run_notebook(struct run *r, const struct cli *c, struct run_steps steps, str
     if (rc >= 0)
         rc = nbrun_save(r->nbrun, e); /* tells now whether the place can be written */
     int left = !nc.skip || nc.skip < nbresume_count(r->notebook);
+    if (rc >= 0 && nc.is_dry_run && !restore) {
+        autofree char *text = xasprintf(MSG_DRY_RUN_BETWEEN_CELLS_TEXT, (int)nc.skip,
+                                        (int)nbresume_count(r->notebook));
+        run_choice_print_start(c, MSG_DRY_RUN_BETWEEN_CELLS, text);
+        left = 0;
+    }
     if (rc >= 0 && left)
         rc = start_kernel(r, c, e);
     if (rc >= 0 && left) {

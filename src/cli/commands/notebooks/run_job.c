@@ -17,6 +17,7 @@
 #include "base/files/fs.h"
 #include "base/sys.h"
 #include "cli/commands/notebooks/command_process.h"
+#include "cli/commands/notebooks/run_choice.h"
 #include "cli/commands/notebooks/run_script.h"
 #include "cli/core/python_module.h"
 #include "cli/runner/script_footprint.h"
@@ -282,6 +283,10 @@ static void end_attempt(const struct cli *c, const struct job *job, struct comma
     if (end.was_terminated)
         signalled = end.relayed_sigterm ? "relayed" : "terminated";
     const char *notify = seconds >= c->conf.notify_after ? c->conf.notify_command : "";
+    if (cli_given(c, "dry-run")) { /* its success does not finish the job */
+        signalled = "other";
+        notify = "";
+    }
     const char *args[] = {job->attempt, status, signalled, name, duration, notify, NULL};
     paths_find(&paths, &c->conf);
     struct python_module module = {
@@ -307,10 +312,26 @@ static int run_attempt(const struct cli *c, struct job *job, struct err *e)
     command_process_exit(end.status);
 }
 
+/* A dry run of a command that must not be started. Returns only on failure. */
+static int exec_dry_run(const struct cli *c, struct err *e)
+{
+    struct paths paths;
+    autofree char *folder = name_folder(c);
+    const char *args[] = {folder, c->conf.data, c->conf.mirror, NULL};
+    paths_find(&paths, &c->conf);
+    struct python_module module = {
+        .python = paths.python, .name = "reitos.script.dry_run", .args = args, .isolated = true};
+    int rc = python_module_exec(&module, e);
+    paths_free(&paths);
+    return rc;
+}
+
 int run_job(const struct cli *c, struct err *e)
 {
     struct job job = {0};
     int rc = run_script_check_options(c, e);
+    if (rc >= 0 && cli_given(c, "dry-run") && !run_choice_can_start_dry(c))
+        return exec_dry_run(c, e);
     if (rc >= 0)
         rc = run_attempt(c, &job, e);
     script_footprint_free(job.footprint);

@@ -50,6 +50,10 @@ const struct cli_option repeat_options[] = {
 
 const struct cli_option run_options[] = {
     COMMON_OPTIONS,
+    {"apply", 0, NULL, "with --resume, accept the changes since the savepoint"},
+    {"as-saved", 0, NULL, "with --resume, continue without those changes"},
+    {"dry-run", 0, NULL, "with --resume, print those changes and run nothing"},
+    {"json", 0, NULL, "with --dry-run, print them as JSON"},
     CLI_OPTIONS_END,
 };
 

@@ -76,7 +76,8 @@ static int require_one_process(struct err *e)
 int run_script_check_options(const struct cli *c, struct err *e)
 {
     for (int i = 0; i < c->nvalues; i++)
-        if (!conf_word("resume|output|data|mirror", c->values[i].option->name))
+        if (!conf_word("resume|apply|as-saved|dry-run|json|output|data|mirror",
+                       c->values[i].option->name))
             return err_set(e, ERR_INVALID,
                            "--%s is for notebooks; put the script's own arguments after --",
                            c->values[i].option->name);

@@ -1,0 +1,93 @@
+#include "cli/commands/notebooks/run_choice.h"
+
+#include <fnmatch.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/alloc.h"
+#include "base/sys.h"
+
+#define VARIABLE "REITOS_CONTINUE"
+#define DRY_RUN "REITOS_DRY_RUN" /* "text" or "json"; see python/reitos/script/dry_run.py */
+
+static int check_options(const struct cli *c, struct err *e)
+{
+    static const char *const choices[] = {"apply", "as-saved", "dry-run"};
+    static const char *const writing[] = {"prepare-only", "record",     "seed",
+                                          "replay-order", "order-seed", "deterministic"};
+    for (size_t i = 0; i < COUNTOF(choices); i++)
+        if (cli_given(c, choices[i]) && !cli_given(c, "resume"))
+            return err_set(e, ERR_INVALID,
+                           "--%s needs --resume; put the script's own arguments after --",
+                           choices[i]);
+    if (cli_given(c, "apply") && cli_given(c, "as-saved"))
+        return err_set(e, ERR_INVALID, "give either --apply or --as-saved");
+    if (cli_given(c, "json") && !cli_given(c, "dry-run"))
+        return err_set(e, ERR_INVALID,
+                       "--json needs --dry-run; put the script's own arguments after --");
+    for (size_t i = 0; i < COUNTOF(writing); i++)
+        if (cli_given(c, "dry-run") && cli_given(c, writing[i]))
+            return err_set(e, ERR_INVALID, "--dry-run runs nothing; leave out --%s", writing[i]);
+    return 0;
+}
+
+/* An option overrules the answer that the environment has, and keeps its other words. */
+static void export_answer(const char *answer)
+{
+    autofree char *old = xstrdup(sys.env(VARIABLE) ? sys.env(VARIABLE) : "");
+    autofree char *words = xstrdup(answer);
+    char *rest = old;
+    for (char *word; (word = strsep(&rest, ", \t\n"));) {
+        if (!*word || conf_word("apply|as-saved", word))
+            continue;
+        autofree char *before = words;
+        words = xasprintf("%s,%s", before, word);
+    }
+    sys_set_env(VARIABLE, words);
+}
+
+int run_choice_export(const struct cli *c, struct err *e)
+{
+    int rc = check_options(c, e);
+    if (rc < 0)
+        return rc;
+    if (cli_given(c, "apply"))
+        export_answer("apply");
+    if (cli_given(c, "as-saved"))
+        export_answer("as-saved");
+    if (cli_given(c, "dry-run"))
+        sys_set_env(DRY_RUN, cli_given(c, "json") ? "json" : "text");
+    return 0;
+}
+
+bool run_choice_can_start_dry(const struct cli *c)
+{
+    const char *program = basename(c->operands[0]);
+    for (int i = 1; i < c->noperands; i++) /* with these, a launcher starts no new Python */
+        if (!fnmatch("--no[-_]p*", c->operands[i], 0) || !fnmatch("--run[-_]p*", c->operands[i], 0))
+            return false;
+    if (conf_word("torchrun|accelerate", program))
+        return true;
+    if (fnmatch("python*([0-9.])", program, FNM_EXTMATCH) != 0)
+        return false;
+    for (int i = 1; i < c->noperands; i++) {
+        const char *word = c->operands[i];
+        if (word[0] != '-' || !strcmp(word, "-m"))
+            return true;
+        if (!conf_word("-u|-B|-O|-OO|-P|-s", word))
+            return false;
+    }
+    return false;
+}
+
+void run_choice_print_start(const struct cli *c, const char *code, const char *text)
+{
+    if (!cli_given(c, "json")) {
+        puts(text);
+        return;
+    }
+    autojson json_t *plan = json_pack("{s:s,s:[],s:{s:s,s:s}}", "outcome", "no-savepoint",
+                                      "changes", "reason", "code", code, "text", text);
+    autofree char *line = json_text(plan);
+    puts(line);
+}

@@ -1,0 +1,21 @@
+/* --apply, --as-saved and --dry-run: the user's answer to the plan for continuing a run.
+ *
+ * The answer reaches the run's processes as words of REITOS_CONTINUE. They make the plan
+ * (python/reitos/autosave/planning). */
+#ifndef REITOS_CLI_RUN_CHOICE_H
+#define REITOS_CLI_RUN_CHOICE_H
+
+#include <stdbool.h>
+
+#include "cli/core/cli.h"
+
+/* Checks the options, and adds their words to the environment. Call it before threads start. */
+int run_choice_export(const struct cli *c, struct err *e) WARN_UNUSED;
+
+/* Whether the command is sure to reach our hook before it runs any of the user's code. */
+bool run_choice_can_start_dry(const struct cli *c);
+
+/* Prints the result of a dry run that has no savepoint to compare with. */
+void run_choice_print_start(const struct cli *c, const char *code, const char *text);
+
+#endif
