@@ -34,6 +34,7 @@ from typing import Any, NamedTuple, TypeVar
 from reitos.patches import import_hooks, patching
 from reitos.state.common.errors import Unsaveable, capture_setting
 from reitos.state.common.reflection import MRO, class_name
+from reitos.wording.stored_reasons import stored_reason
 
 __all__ = ["Adapter", "Unsaveable"]
 
@@ -60,8 +61,8 @@ class Rule(NamedTuple):
         except Exception as error:
             if version := self.adapter.untested_version():
                 library = f"{self.adapter.package} {self.adapter.tested_range()}"
-                raise Unsaveable(f"the adapter for {library} does not work with version {version} "
-                                 f"({type(error).__name__}: {error})") from error
+                raise Unsaveable(stored_reason("unsaved-adapter-failed", library=library, version=version,
+                                               kind=type(error).__name__, error=error)) from error
             raise
 
 

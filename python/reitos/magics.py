@@ -185,7 +185,7 @@ class Commands:
         for name, why in s["missing"].items():
             print("  " + message("status-variable-unsaved", name=name, why=stored_reasons.describe_object(why)))
         if ambient.excluded:
-            print("  Excluded from saving: " + ", ".join(sorted(ambient.excluded)))
+            print("  " + message("status-excluded-names", names=", ".join(sorted(ambient.excluded))))
         if s["connected"] and not s["off"]:
             print(f"  {describe_interval(k.autosave.interval, k.saver.state.savepoint_cost)}")
         unfinished = k.status_file.unfinished.describe()
@@ -214,11 +214,11 @@ class Commands:
     def describe_saved(self, s):
         k = self.keeper
         if s["under_way"]:
-            return "The latest changes are not on disk yet."
+            return message("status-not-on-disk")
         if not s["version"]:
-            return "This kernel has saved no variables yet."
+            return message("status-nothing-saved-yet")
         if s["complaint"] or s["off"] or k.recovery.deferred:
-            return f"The last saved variables are those of version {s['version']}."
+            return message("status-saved-version", version=s["version"])
         saved = sum(counted(n) and n not in s["missing"] for n in k.changes.report if n)
         last, restored = k.saver.last, k.recovery.restored
         when = last.started + last.seconds if last else restored and restored.saved_at

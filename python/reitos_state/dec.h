@@ -15,7 +15,8 @@
 #include "buffers.h"
 #include "state/image.h"
 
-/* Starts the reason of a name that fails only because another has; Python's _state.SHARES_WITH. */
+/* Starts the reason of a name that fails only because another has; Python's _state.SHARES_WITH.
+ * Python recognizes the reason through this shared constant. */
 #define DEC_SHARES_WITH "shares objects with"
 
 enum dseg_state { DSEG_NEW, DSEG_OPEN, DSEG_DONE, DSEG_FAILED };

@@ -18,10 +18,13 @@ import tomllib
 
 FOLDER = Path("messages")
 BANNER = "Generated from the folder messages by scripts/lint/messages.py --write. Do not edit."
-SOURCES = {"kernel": "python/*.py", "shim": "src/*.[ch]", "extension": "web/*.ts*"}
+SOURCES = {"kernel": "python/*.py", "shim": "src/*.[ch]", "extension": "web/*.ts*",
+           "encoder": "python/reitos_state/*.c"}
 COMPUTED_PREFIX = "ended-"  # a stop cause completes these codes
 FIRST_SECTIONS = "Why a kernel stopped", "Unfinished cells", "Restoring and resuming", "Saving"
-NEED_CODES = "NotResumable", "Unprotected", "report"  # calls that must not be given a bare sentence
+# Calls that must not be given a bare sentence.
+NEED_CODES = "NotResumable", "Unprotected", "Unsaveable", "ReadFailed", "Refused", "GpuNeeded", "report"
+FORK_SERVER = "python/reitos/launch/fork_server.py"  # its own Refused answers the shim, not a user
 JARGON = re.compile(r"\b(daemon|durable|unverified|shim|zygote|spare|journal|lineage|chunk)s?\b", re.I)
 HOSTS = "cell", "batch", "script", "cell_command"
 IN_CELL, IN_SHELL = r"first run `%env REITOS_CONTINUE=\1`", r"set REITOS_CONTINUE=\1"
@@ -207,28 +210,49 @@ def check_entries(entries: list[Entry]) -> Iterator[str]:
             yield f"{entry.code}: needs shown_by, a cause, a remedy, and either a text or an example"
         if found := JARGON.search(" ".join([entry.text, entry.example, *entry.hosts.values()])):
             yield f'{entry.code}: users do not know the word "{found[0]}"'
-        spellings = f'"{entry.code}"', f"'{entry.code}'", entry.macro
+        spellings = [f'"{entry.code}"', f"'{entry.code}'", entry.macro]
+        if "encoder" in entry.shown_by:  # it has the words, and no codes
+            spellings = [json.dumps(entry.example)]
         for program in entry.shown_by if not entry.code.startswith(COMPUTED_PREFIX) else ():
             if not any(spelling in sources.get(program, "") for spelling in spellings):
                 yield f"{entry.code}: the {program} does not show it"
+
+
+def has_literal_words(node: ast.expr) -> bool:
+    """Returns whether an expression makes its text from words that are written in it."""
+    match node:
+        case ast.Constant(str(text)):
+            return any(character.isalpha() for character in text)
+        case ast.JoinedStr(parts) | ast.BoolOp(_, parts):
+            return any(map(has_literal_words, parts))
+        case ast.BinOp(first, _, second) | ast.IfExp(_, first, second):
+            return has_literal_words(first) or has_literal_words(second)
+        case ast.Call(ast.Attribute(template, "format")):
+            return has_literal_words(template)
+    return False
 
 
 def check_python_calls(entries: list[Entry]) -> Iterator[str]:
     """The compilers check the calls in C and TypeScript."""
     known = {entry.code: entry for entry in select(entries, "kernel")}
     for path, source in read_sources(SOURCES["kernel"]).items():
-        if not any(word in source for word in ("wording.messages import", "_CODES", *NEED_CODES)):
+        if not any(word in source for word in ("reitos.wording", "_CODES", *NEED_CODES)):
             continue
         for node in ast.walk(ast.parse(source)):
             match node:
-                case ast.Call(ast.Name("message" | "coded" as function), [ast.Constant(str(code)), *_]):
+                case ast.Call(ast.Name("message" | "coded" | "stored_reason" as function),
+                              [ast.Constant(str(code)), *_]):
                     entry = known.get(code)
-                    if entry is None or (function == "message" and not entry.text):
+                    if entry is None or (function != "coded" and not entry.text):
                         yield f"{path}:{node.lineno}: the kernel has no message {code}"
-                    elif function == "message" and {k.arg for k in node.keywords} != set(entry.fields):
+                    elif function != "coded" and {k.arg for k in node.keywords} != set(entry.fields):
                         yield f"{path}:{node.lineno}: {code} takes the fields {entry.fields}"
-                case ast.Call(ast.Name(name), [ast.Constant(str()) | ast.JoinedStr()]) if name in NEED_CODES:
-                    yield f"{path}:{node.lineno}: {name}() takes a message of the catalogue"
+                case ast.Call(ast.Name("Unsaveable"), [ast.Call(ast.Name("message" | "coded"))]):
+                    yield f"{path}:{node.lineno}: Unsaveable() takes stored_reason(), because it is stored"
+                case ast.Call(ast.Name(name) | ast.Attribute(_, name), [text, *_]) if name in NEED_CODES:
+                    is_other_report = name == "report" and len(node.args) > 1  # the doctor's
+                    if path != FORK_SERVER and not is_other_report and has_literal_words(text):
+                        yield f"{path}:{node.lineno}: {name}() takes a message of the catalogue"
                 case ast.Assign([ast.Name(name)], ast.Set(codes)) if name.endswith("_CODES"):
                     for unknown in {each.value for each in codes if isinstance(each, ast.Constant)} - {*known}:
                         yield f"{path}:{node.lineno}: the kernel has no message {unknown!s}"

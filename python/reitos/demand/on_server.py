@@ -225,27 +225,23 @@ class OnServer:
         if cell is not None:
             self._gpu_cells.add(cell.source)
         if cell is None or threading.get_native_id() != self._pid:
-            raise RuntimeError("This host has no GPU, and only a cell's main thread can move the kernel to a "
-                               f"{messages.worker}. Start the cell with `%%reitos gpu=1`.")
+            raise RuntimeError(str(message("gpu-outside-main-thread", worker=messages.worker)))
         try:
             self._move_from_restart_point(cell)
         except CannotMove as error:
-            raise GpuNeeded(f"the cell gets no GPU, because the kernel cannot migrate: {error}. Remove the "
-                            "cause, and run the cell again.") from None
+            raise GpuNeeded(str(message("gpu-cannot-migrate", error=error))) from None
 
     def _move_from_restart_point(self, cell: RunningCell) -> NoReturn:
         if self._obstacle:
             raise CannotMove(self._obstacle)
         effect = self._effects.describe()
         if not self._output.is_complete():
-            effect = "printed too much to skip"
+            effect = message("gpu-effect-output")
         elif not self._has_restart_point(cell):
             self._suspension.require_nothing_lost()
-            effect = "no saved state before it"
+            effect = message("gpu-effect-no-state")
         if effect:
-            raise GpuNeeded(f"the cell needs a GPU {messages.worker}, which would have to repeat code that has "
-                            f"{effect}. Run the cell again to start it in a {messages.worker}. With "
-                            "`%%reitos gpu=1` as its first line, it always does.")
+            raise GpuNeeded(str(message("gpu-would-repeat", worker=messages.worker, effect=effect)))
         savepoint = None
         if cell.execution.last_name:
             savepoint = self._suspension.last_savepoint(cell.execution)

@@ -14,6 +14,7 @@ from reitos.autosave.files.undo_log import is_log
 from reitos.demand.tcp_activity import sent_segments
 from reitos.state.common.ignored_paths import is_output
 from reitos.state.saving.effects import Watch, effects_of
+from reitos.wording.messages import message
 
 SEMAPHORE_BYTES = 32  # sem_open() writes a sem_t, as for the lock of the first tqdm bar
 FILE_CLOCK_S = 0.02  # the resolution of time stamps
@@ -62,24 +63,24 @@ class SideEffects:
             if is_log(path):
                 continue
             if is_output(path) and not self._is_old_folder(path):
-                return f"written {path}"
+                return message("gpu-effect-file", path=path)
             with contextlib.suppress(OSError):  # a temporary name
                 cached_bytes += os.path.getsize(path) * os.path.isfile(path)
         if "programs" in found:
-            return f"started {found['programs'][0]}"
+            return message("gpu-effect-program", program=found["programs"][0])
         if "network" in found:
-            return f"connected to {found['network'][0]}"
+            return message("gpu-effect-connection", address=found["network"][0])
         if sent_segments() != self._sent:
-            return "used a network connection"
+            return message("gpu-effect-network")
         if mapped := _writable_mappings() - self._own_mappings:
-            return f"possibly written the memory-mapped file {min(mapped)}"
+            return message("gpu-effect-mapped-file", path=min(mapped))
         if self.has_read_input:
-            return "asked for input"
+            return message("gpu-effect-input")
         written = write_counter.of_thread() - self._written
         if written:
             written -= len(_semaphores() - self._semaphores) * (SEMAPHORE_BYTES - write_counter.WAKEUP_BYTES)
         if written > cached_bytes or written and not cached_bytes:
-            return "written to a file"
+            return message("gpu-effect-write")
         return None
 
     def _is_old_folder(self, path: str) -> bool:

@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from reitos.programs import find_program
+from reitos.wording.catalogue import TEXTS
 
 from .child import CallError, CallTimeout, ProbeError
 from .session import Skipped, require
 
 LOG_LINES = 20
-NO_DAEMON = "REITOS is not saving this kernel's state: "  # from src/cli/commands/server/kernel_proxy.c
+# The kernel's proxy sends this message as a stream output, which has no metadata for a code.
+NO_DAEMON = TEXTS["server-not-started"].partition("{why}")[0]
 
 
 def find_obstacle(output: dict[str, Any]) -> str | None:

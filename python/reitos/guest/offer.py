@@ -144,13 +144,15 @@ class Offer(FirstRequest):
             shown = self._keeper.ask("show", version=version)[0]
             if "autosave" in shown:
                 found = Autosave.read(self._keeper.ask, version)
-                return Saved(version, f"cell [{found.count}] at {found.describe()}", found, is_latest)
+                text = message("guest-offer-savepoint", count=found.count, place=found.describe())
+                return Saved(version, text, found, is_latest)
         except Refusal as error:  # resuming falls back to an earlier version
-            return Saved(version, f"a state that cannot be read now ({error})", None, is_latest)
+            return Saved(version, message("guest-offer-unreadable", error=error), None, is_latest)
         started = datetime.datetime.fromisoformat(shown["started"].replace("Z", "+00:00")).timestamp()
         count = sum(entry["kind"] == "name" and counted(entry["name"]) for entry in shown["names"])
         when = describe_time(started + shown["seconds"])
-        return Saved(version, f"{plural(count, 'variable')} from {when}", None, is_latest)
+        text = message("guest-offer-state", variables=plural(count, "variable"), when=when)
+        return Saved(version, text, None, is_latest)
 
     def _of_kind(self, savepoints: bool) -> list[Saved]:
         return [saved for saved in self._saved if bool(saved.savepoint) == savepoints]
@@ -158,21 +160,21 @@ class Offer(FirstRequest):
     def _line(self, saved: Saved, with_number: bool) -> str:
         number = f" {saved.version}" * with_number
         if saved.savepoint is None:
-            return f"`%reitos resume{number}` loads {saved.text}."
+            return message("guest-offer-resume", number=number, state=saved.text)
         if saved.savepoint.inexact:
-            return (f"`%reitos continue{number} {command.INEXACT}` continues {saved.text}, although "
-                    f"{saved.savepoint.inexact}.")
+            return message("guest-offer-inexact", number=number, flag=command.INEXACT, state=saved.text,
+                           why=saved.savepoint.inexact)
         if saved.savepoint.obstacle:
             return message("guest-offer-variables", argument=number, state=saved.text)
-        return f"`%reitos continue{number}` continues {saved.text}."
+        return message("guest-offer-continue", number=number, state=saved.text)
 
     def describe(self) -> str:
-        lines = ["This notebook has saved state, which is kept until you run one of these in a new cell:"]
+        lines: list[str] = [message("guest-offer-heading")]
         for saved in self._saved[:LISTED_MAX]:
             lines.append(self._line(saved, len(self._of_kind(bool(saved.savepoint))) > 1))
         if len(self._saved) > LISTED_MAX:
-            lines[-1] += f" `%reitos log` lists earlier ones, tagged {TAG}*."
-        return "\n".join([*lines, "`%reitos fresh` goes on without it."])
+            lines[-1] += " " + message("guest-offer-earlier", tag=TAG)
+        return "\n".join([*lines, message("guest-offer-fresh")])
 
     # ---- cells that do not answer it ----
 
@@ -250,7 +252,7 @@ class Offer(FirstRequest):
             self._notices.log(f"the next kernel repeats an offer that was answered: {error}")
 
     def _refuse_choice(self, lines: list[str]) -> Refusal:
-        return Refusal("\n".join(["several states are saved. Choose one:", *lines]))
+        return Refusal("\n".join([message("guest-offer-ambiguous"), *lines]))
 
     def _name_default_savepoint(self) -> str | None:
         """For a bare `%reitos continue`. None leaves the choice to the usual rules. Raises Refusal."""
@@ -352,7 +354,7 @@ class Offer(FirstRequest):
         has_version = any(saved.is_latest for saved in self._of_kind(savepoints=False))
         self._start_empty()
         self._close()
-        text = "The saved state is no longer offered."
+        text: str = message("guest-offer-declined")
         if has_version:
-            text += f" `%reitos checkout {DECLINED_TAG}` still loads its last variables."
+            text += " " + message("guest-offer-still-stored", tag=DECLINED_TAG)
         return text

@@ -1,4 +1,4 @@
-"""Decodes the reasons that images, undo logs and manifests store for single objects and files.
+"""Makes and decodes the reasons that images, undo logs and manifests store for single objects and files.
 
 Those formats hold a reason as a plain string, without a code. The spellings here are therefore part of the
 formats: every release writes them, and they must never change. To reword a reason, edit the catalogue.
@@ -13,7 +13,13 @@ import functools
 import re
 from collections.abc import Iterable
 
+from reitos.wording.catalogue import TEXTS
 from reitos.wording.messages import message
+
+# An object's reason is stored as "PATH: REASON". That syntax and these markers are frozen spellings too.
+PART_PREFIX = "part of "  # precedes a variable's name, in place of a path into it
+LIBRARY_PREFIX = "library "  # starts the name of an entry that holds a library's state or cache
+UNCOPYABLE = "object, which cannot be copied"  # follows a class's name; a cause may follow in parentheses
 
 # Each is a part of a reason, which may also have the path to the object.
 OBJECT_SPELLINGS = {
@@ -55,6 +61,11 @@ FILE_SPELLINGS = {
     "file-no-space": "over the free space, quota or space budget",
     "file-not-fetched": "its data is not available from the mirror",
 }
+
+
+def stored_reason(code: str, /, **fields: object) -> str:
+    """Returns a reason of messages/unsaveable.toml as an exact str, which can be pickled or passed to C."""
+    return TEXTS[code].format(**fields)
 
 
 @functools.cache

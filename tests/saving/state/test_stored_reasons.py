@@ -34,6 +34,17 @@ def test_reworded_object_reason_keeps_its_code(monkeypatch, stored, code):
     assert restored.shortened(reason) == "run.log: other words"
 
 
+def test_a_reason_to_store_is_an_exact_string():
+    reason = stored_reasons.stored_reason("unsaved-cursor-error", error=message("not-in-loop"))
+    assert type(reason) is str
+    assert TEXTS["not-in-loop"] in reason
+
+
+@pytest.mark.parametrize("code", ["unsaved-device-size-limit", "unsaved-device-time-limit"])
+def test_a_device_limit_is_named_in_its_reason(code):
+    assert device_memory.LIMITS in TEXTS[code]
+
+
 def test_file_reasons_are_decoded():
     assert stored_reasons.describe_file(records.OTHER_WRITER).code == "file-other-writer"
     assert stored_reasons.describe_file("no copy could be kept: {full}").fields == {"error": "{full}"}

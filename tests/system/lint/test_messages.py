@@ -44,6 +44,10 @@ def test_an_entry_becomes_a_format_and_a_row(tree):
     (ENTRY, "log", "$cel", "no term $cel"),
     (CALLER, "\nmessage(", '\nNotResumable("it is lost")\nmessage(', "takes a message"),
     (CALLER, "\nmessage(", '\nLASTING_CODES = {"lost", "gone"}\nmessage(', "no message gone"),
+    (CALLER, "\nmessage(", '\nerrors.Unsaveable(f"open {kind}")\nmessage(', "takes a message"),
+    (CALLER, "\nmessage(", '\nRefused(why if why else "no " + name)\nmessage(', "takes a message"),
+    (CALLER, "\nmessage(", '\nUnsaveable(message(code))\nmessage(', "takes stored_reason()"),
+    (CALLER, "\nmessage(", '\nstored_reason("lost")\nmessage(', "takes the fields"),
     (CALLER, "why=", "how=", "takes the fields"),
 ])
 def test_a_violation_is_reported(tree, path, old, new, problem):

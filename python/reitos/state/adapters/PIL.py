@@ -10,6 +10,7 @@ from reitos.state.common.reflection import class_name, find
 from reitos.state.common.saved_as import AS_REDUCE, How, make
 from reitos.state.objects import pillow_images
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -44,7 +45,7 @@ def image_parts(v: Any) -> tuple[Any, ...]:
     if not several or file is None:
         return type(v), state, {n: x for n, x in vars(v).items() if n not in PIXELS}, None, 0
     if file.closed:
-        raise Unsaveable("multi-frame image whose file is closed")
+        raise Unsaveable(stored_reason("unsaved-closed-image"))
     return type(v), state, {}, file, v.tell()
 
 

@@ -15,6 +15,7 @@ from typing import Any
 
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.process import secret_files, secret_values
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("botocore", tested="1.45", guards_secrets=True)
 adapter.needs("botocore.session", "Session.get_credentials", "Session.instance_variables")
@@ -138,7 +139,7 @@ def reduce_credentials(credentials: Any) -> Any:
     if credentials not in _origins:
         return credentials.__reduce_ex__(4)
     if _is_asynchronous(credentials):
-        raise Unsaveable("credentials of an aiobotocore client")
+        raise Unsaveable(stored_reason("unsaved-async-credentials"))
     return Unresolved, (_origins[credentials],)
 
 

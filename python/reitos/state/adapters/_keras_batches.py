@@ -26,6 +26,7 @@ from tensorflow.python.data.ops.iterator_ops import OwnedIterator
 
 from reitos.adapters import Unsaveable
 from reitos.state.objects.column_memory import Call
+from reitos.wording.stored_reasons import stored_reason
 
 BATCH_TIMEOUT_S = 30
 # The methods of Keras's data adapters that start a pass. Its pipelines look them up for each pass.
@@ -78,7 +79,7 @@ class Pass:
             except StopIteration:
                 raise
             except BaseException as error:  # the training meets it later; a restored source would just end
-                self.obstacle = f"batches from Python whose source has raised {type(error).__name__}"
+                self.obstacle = stored_reason("unsaved-batches-failed", error=type(error).__name__)
                 raise
             if not self.obstacle and not self.has_workers:
                 self._waiting.append(_copied(batch))
@@ -99,7 +100,7 @@ class Pass:
         if self.has_workers:  # new ones load the finished batches again
             return Pass, (None, (), self.taken)
         if self.source is not None and not self.is_held:
-            raise Unsaveable("batches from Python that TensorFlow's thread is reading")
+            raise Unsaveable(stored_reason("unsaved-batches-in-use"))
         return Pass, (), {"source": self.source, "taken": self.taken,
                           "_ahead": collections.deque([*self._waiting, *self._ahead])}
 

@@ -23,6 +23,7 @@ from reitos.adapters import Unsaveable
 from reitos.patches.patching import Patch
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects import findings, round_trip
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -43,7 +44,7 @@ def _export(variant: Any) -> bytes:
     graph: bytes = _tf().raw_ops.DatasetToGraphV2(input_dataset=variant, strip_device_assignment=True,
                                                   external_state_policy=IGNORE_EXTERNAL_STATE).numpy()
     if not graph:
-        raise Unsaveable("tf.data pipeline that is too large")
+        raise Unsaveable(stored_reason("unsaved-pipeline-too-large"))
     return graph
 
 
@@ -85,7 +86,7 @@ def _before_first_draw(state: bytes) -> bytes:
     shared, own = b"epoch_num_random_samples", b"num_random_samples"
     changed, count = re.subn(shared + b"|" + own, lambda key: own if key[0] == shared else shared, state)
     if count != 2:
-        raise Unsaveable("this version of TensorFlow checkpoints a shuffle in an unknown way")
+        raise Unsaveable(stored_reason("unsaved-shuffle-unknown"))
     return changed
 
 
@@ -164,7 +165,7 @@ def _caches_shuffled(graph: Any) -> bool:
 def _find_loss(graph: Any) -> str:
     operations = {node.op for node in _nodes(graph)}
     if not operations.isdisjoint(CALLS_PYTHON):
-        raise Unsaveable("tf.data pipeline that calls Python, as from_generator() and numpy_function() do")
+        raise Unsaveable(stored_reason("unsaved-pipeline-calls-python"))
     if draws_seeded_numbers(graph):
         return "restarts its random operations"
     if any(operation.startswith(("VarHandleOp", "MutableHashTable")) for operation in operations):
@@ -182,14 +183,14 @@ def _stages(dataset: Any) -> list[Any]:
 def save_dataset(save: Handlers, dataset: Any) -> How:
     tensors = [tensor for stage in _stages(dataset) for tensor in getattr(stage, "_tensors", ())]
     if sum(tensor.shape.num_elements() * tensor.dtype.size for tensor in tensors) > DATA_MAX:
-        raise Unsaveable("tf.data pipeline over more than 1 GiB of tensors")
+        raise Unsaveable(stored_reason("unsaved-pipeline-tensors"))
     exported = _export(dataset._variant_tensor)
     graph, seeds = _parse(exported), {}
     for _, name in _handles(graph):
         if name in _seeds:
             seeds[name] = _seeds[name]
         elif "MemoryCache" not in name:
-            raise Unsaveable(f"tf.data pipeline with the resource {name}")
+            raise Unsaveable(stored_reason("unsaved-pipeline-resource", name=name))
     if loss := _find_loss(graph):
         findings.report_inexact(dataset, loss)
     public = {name: value for name, value in vars(dataset).items() if not name.startswith("_")}
@@ -226,7 +227,7 @@ def restore_dataset(kind: str, exported: bytes, spec: Any, seeds: dict[str, Seed
 
 def reduce_iterator(iterator: Any) -> tuple[Any, ...]:
     if not hasattr(iterator, "_dataset"):
-        raise Unsaveable("tf.data iterator that a tf.function has returned")
+        raise Unsaveable(stored_reason("unsaved-traced-iterator"))
     return restore_iterator, (iterator._dataset, Checkpoint(iterator._iterator_resource))
 
 

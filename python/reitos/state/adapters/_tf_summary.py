@@ -16,6 +16,7 @@ from reitos.adapters import Unsaveable
 from reitos.patches.patching import Patch
 from reitos.state.common import native_writes
 from reitos.state.objects import open_files
+from reitos.wording.stored_reasons import stored_reason
 
 MODULE = "tensorflow.python.ops.summary_ops_v2"
 DEFAULTS = {"writer": None, "step": None, "is_recording": None}
@@ -67,7 +68,7 @@ def watch_writers(patch: Patch, module: Any) -> None:
 def reduce_writer(writer: Any) -> tuple[Any, ...]:
     held = vars(writer)
     if "_reitos_options" not in held:
-        raise Unsaveable("summary writer of a graph or a mesh")
+        raise Unsaveable(stored_reason("unsaved-summary-writer"))
     writer.flush()  # the events of a saved cell must survive a crash too
     if open_files.saved is not None and not writer._closed:
         open_files.saved.update((os.path.realpath(path), False) for path in held.get("_reitos_files", ()))

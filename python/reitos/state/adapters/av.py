@@ -15,6 +15,7 @@ from reitos.state.common.reflection import class_name
 from reitos.state.objects import call_arguments, call_journal, native_properties
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.call_journal import Journal, Step
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("av", tested="18.1")
 CONTAINERS = adapter.patch("av.open, and InputContainer.seek, decode and demux",
@@ -89,7 +90,7 @@ def record_demuxing(result: Any, args: tuple[Any, ...], *_: object) -> None:
     journal = call_journal.journal_of(args[0])
     entries = journal.extra.generators.values() if journal.extra else ()
     if not any(getattr(entry.target, "gi_running", False) for entry in entries):
-        journal.spoil("demux() has changed it")
+        journal.spoil(stored_reason("unsaved-demuxed"))
 
 
 @adapter.closed_test(CONTAINER)
@@ -103,7 +104,7 @@ def is_closed(container: Any) -> bool:
 
 def reduce_container(container: Any) -> Reduced:
     if is_closed(container):
-        raise Unsaveable("closed InputContainer")  # substitutes.py replaces it
+        raise Unsaveable(stored_reason("unsaved-closed-container"))  # substitutes.py replaces it
     journal, kind = call_journal.journal_of(container), "InputContainer"
     decoding, settings = journal.extra or Decoding(), _settings(container)
     steps = journal.checked_steps(kind, sum(entry.seconds for entry in decoding.generators.values()))
@@ -144,7 +145,7 @@ def reduce_generator(container_entry: Any, index: int, entry: Any) -> Reduced:
     container = container_entry.target
     reduce_container(container)  # or the generator would be restored from a placeholder
     if index != len(container_entry.journal.steps) - 1:
-        raise call_journal.refusal("generator", "its container has been used since")
+        raise call_journal.refusal("generator", stored_reason("unsaved-container-used"))
     return claim_generator, (container,)
 
 
@@ -163,7 +164,7 @@ def is_stream_closed(stream: Any) -> bool:
 @adapter.reducer(*STREAMS)
 def reduce_stream(stream: Any) -> Reduced:
     if ".".join(class_name(type(stream.container))) != CONTAINER:
-        raise Unsaveable("stream of a file that is being written")
+        raise Unsaveable(stored_reason("unsaved-output-stream"))
     reduce_container(stream.container)
     return take_stream, (stream.container, stream.index)
 
@@ -178,7 +179,7 @@ def take_stream(container: Any, index: int) -> Any:
 @adapter.reducer("av.video.frame.VideoFrame", "av.audio.frame.AudioFrame")
 def reduce_frame(frame: Any) -> Reduced:
     if frame.opaque is not None or getattr(frame, "rotation", None):
-        raise Unsaveable(f"{type(frame).__name__} with a rotation or an opaque value")
+        raise Unsaveable(stored_reason("unsaved-media-frame", kind=type(frame).__name__))
     fields = {name: getattr(frame, name) for name in FRAME_FIELDS if getattr(frame, name, None) is not None}
     if hasattr(frame, "samples"):
         shape: tuple[Any, ...] = frame.format.name, frame.layout.name, frame.samples

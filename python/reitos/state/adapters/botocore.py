@@ -15,6 +15,7 @@ from typing import Any
 from reitos.adapters import Unsaveable
 from reitos.state.adapters._aws_credentials import adapter
 from reitos.state.objects.column_memory import Call
+from reitos.wording.stored_reasons import stored_reason
 
 _texts: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()  # by the description's owner
 
@@ -56,7 +57,7 @@ def find_operation(model: Any, name: str) -> Any:
 @adapter.reducer("botocore.response.StreamingBody")
 def reduce_body(body: Any) -> tuple[Any, ...]:
     if body._content_length is None or body._amount_read != int(body._content_length):
-        raise Unsaveable("response body that has not been read")
+        raise Unsaveable(stored_reason("unsaved-response-body"))
     return finished_body, (body._content_length,)
 
 

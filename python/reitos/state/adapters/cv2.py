@@ -7,6 +7,7 @@ from typing import Any
 
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.objects import call_journal, native_properties
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("cv2", tested="5.1")
 TOOLS = adapter.patch("cv2.VideoCapture, and the factories and setters of detectors, matchers and networks",
@@ -44,7 +45,7 @@ def reduce_match(match: Any) -> tuple[Any, ...]:
 @adapter.reducer("cv2.VideoWriter")
 def reduce_writer(writer: Any) -> tuple[Any, ...]:
     if writer.isOpened():
-        raise Unsaveable("VideoWriter that is not released")
+        raise Unsaveable(stored_reason("unsaved-video-writer"))
     return type(writer), ()
 
 

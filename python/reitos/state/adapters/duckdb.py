@@ -28,6 +28,7 @@ from reitos.state.common import native_files
 from reitos.state.common.restored import abridged
 from reitos.state.objects import attributes, findings, substitutes
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("duckdb", oldest="1.2", tested="2.0")
 adapter.needs("duckdb", "set_default_connection")
@@ -215,7 +216,7 @@ def _refresh_instance(instance: Instance, cursor: Any, catalog: object) -> None:
 def _refresh_private(session: Session, connection: Any, cursor: Any) -> None:
     query = "SELECT current_transaction_id()"
     if export.ask(connection, query) == export.ask(connection, query):
-        raise Unsaveable("database connection in a transaction: commit() first")
+        raise Unsaveable(stored_reason("unsaved-transaction"))
     token = session.instance.version, export.checksums(connection, ["temp"])
     if token != session.token:
         session.private, session.token = export.read_private(connection, cursor), token
@@ -252,20 +253,20 @@ def refresh(connection: Any) -> Session:
 def reduce_connection(connection: Any) -> tuple[Any, ...]:
     import duckdb
     if native_files.caches_cells:
-        raise Unsaveable("database connection")
+        raise Unsaveable(stored_reason("unsaved-connection"))
     if name := session_of(connection).instance.name:
-        raise Unsaveable(f"database connection to {name}, which other connections may share")
+        raise Unsaveable(stored_reason("unsaved-shared-connection", name=name))
     try:
         session = refresh(connection)
     except duckdb.Error as error:
         if substitutes.is_closed(connection):
             return closed_connection, ()
-        raise Unsaveable(f"database connection: {str(error).splitlines()[0]}") from None
+        raise Unsaveable(stored_reason("unsaved-connection-error", error=str(error).splitlines()[0])) from None
     instance = session.instance
     assert instance.saved is not None
     for database in instance.saved.databases:
         if database.kind not in ("duckdb", "sqlite"):
-            raise Unsaveable(f"database connection with the attached {database.kind} database {database.name}")
+            raise Unsaveable(stored_reason("unsaved-attached-database", kind=database.kind, name=database.name))
         if database.path is not None:
             native_files.require_reopenable(export.KIND, database.path, not database.is_read_only)
     if is_version_2(duckdb):
@@ -297,7 +298,7 @@ def new_type(text: str) -> Any:
 def reduce_relation(relation: Any) -> tuple[Any, ...]:
     """A relation is a query that has not run yet. Its sources get new names in the restored connection."""
     if not all(handle in _sources for handle in relation._handles):
-        raise Unsaveable("DuckDB relation over a result, function or open file")
+        raise Unsaveable(stored_reason("unsaved-relation"))
     sources = [(handle.name, _sources[handle]) for handle in relation._handles]
     fields = {**attributes.snapshot(relation), "_handles": (), "_version": -1}  # which rereads its columns
     return object.__new__, (type(relation),), (fields, sources), None, None, fill_relation
@@ -343,7 +344,7 @@ def new_cursor(parent: Any) -> Any:
 def fill_connection(connection: Any, state: tuple[Any, ...]) -> None:
     shared, private, frames, is_outdated, has_rows = state
     if has_rows and native_files.is_trial:  # after a crash, fetching them raises an error
-        raise Unsaveable("its result has rows left; call fetchall()")
+        raise Unsaveable(stored_reason("unsaved-rows-left"))
     omitted: list[str] = []
     if shared is not None:
         saved, functions, filesystems = shared

@@ -8,6 +8,7 @@ from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common.errors import restore_notes
 from reitos.state.objects import native_properties
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("faiss", tested="1.16")
 Reduced = tuple[Any, ...]
@@ -77,7 +78,7 @@ def set_attributes(v: object, attributes: dict[str, Any]) -> None:
 
 def reduce_search_parameters(parameters: Any) -> Reduced:
     if any(getattr(parameters, field, None) is not None for field in ("sel", "quantizer_params")):
-        raise Unsaveable("FAISS search parameters with a selector or nested parameters")
+        raise Unsaveable(stored_reason("unsaved-search-parameters"))
     return native_properties.reduce_record(parameters)
 
 

@@ -16,6 +16,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.common import native_files, native_writes
 from reitos.state.objects import substitutes
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("h5py", tested="3.16")
 adapter.needs("h5py._objects", "phil")
@@ -69,11 +70,13 @@ def number_of(path: str, handle: int) -> int:
 def location_of(identifier: Any) -> Location:
     import h5py
     if not identifier.valid:
-        raise Unsaveable("closed HDF5 file")
+        raise Unsaveable(stored_reason("unsaved-closed-hdf5"))
     file = h5py.File(identifier)
     if file.driver != "sec2" or file.swmr_mode:
-        raise Unsaveable(f"{KIND} {file.filename} " + ("in SWMR mode" if file.swmr_mode else
-                                                       f"with the driver {file.driver}"))
+        if file.swmr_mode:
+            raise Unsaveable(stored_reason("unsaved-hdf5-swmr", kind=KIND, path=file.filename))
+        raise Unsaveable(stored_reason("unsaved-hdf5-driver", kind=KIND, path=file.filename,
+                                       driver=file.driver))
     path = os.readlink(f"/proc/self/fd/{file.id.get_vfd_handle()}")
     native_files.require_reopenable(KIND, path, file.mode != "r")
     cache = file.id.get_access_plist().get_cache()[1:]
@@ -87,7 +90,7 @@ def name_of(identifier: Any, location: Location) -> bytes | None:
         return None
     name: bytes | None = h5py.h5i.get_name(identifier)
     if name is None:
-        raise Unsaveable(f"object without a name in the {KIND} {location[0]}")
+        raise Unsaveable(stored_reason("unsaved-unnamed-hdf5-object", kind=KIND, path=location[0]))
     return name
 
 
@@ -95,7 +98,9 @@ def name_of(identifier: Any, location: Location) -> bytes | None:
 def reduce_object(v: Any) -> tuple[Any, ...]:
     import h5py
     if type(v) not in (h5py.File, h5py.Group, h5py.Dataset, h5py.Datatype):
-        raise Unsaveable(f"{KIND} {v.file.filename}" if v else "closed HDF5 file")
+        if not v:
+            raise Unsaveable(stored_reason("unsaved-closed-hdf5"))
+        raise Unsaveable(stored_reason("unsaved-native-file", kind=KIND, path=v.file.filename))
     location = location_of(v.id)
     attributes = {name: x for name, x in vars(v).items() if not name.startswith("_")}
     return reopen, (location, name_of(v.id, location)), attributes or None

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from reitos.adapters import Adapter, Unsaveable
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("joblib", oldest="1.4", tested="1.6")
 adapter.needs("joblib.parallel", "Parallel._get_outputs", "Parallel._effective_n_jobs",
@@ -237,7 +238,7 @@ def _parallel_attributes(parallel: Any) -> dict[str, Any]:
     held = dict(vars(parallel))
     if held.get("return_generator") and (held.get("_running") or held.get("_calling")):
         if type(parallel._backend).__name__ != "SequentialBackend":
-            raise Unsaveable("its workers are running")
+            raise Unsaveable(stored_reason("unsaved-workers-running"))
         return held
     idle = {"_lock": threading.RLock(), "_jobs": collections.deque(), "_jobs_set": set(), "_pickle_cache": {},
             "_ready_batches": queue.Queue(), "_reducer_callback": None, "_call_ref": None, "_running": False,

@@ -10,6 +10,7 @@ from typing import Any
 from reitos.adapters import Unsaveable
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.column_memory import Call
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("keras", tested="3.16")
 adapter.needs("keras.src.ops.function", "make_node_key")
@@ -56,7 +57,7 @@ def with_finished_calls(callbacks: Any) -> dict[str, Any]:
     """Keras calls on_train_batch_end() in a pool of threads, if all callbacks allow it."""
     held = dict(vars(callbacks))
     if concurrent.futures.wait(held.get("_futures", ()), CALLBACKS_TIMEOUT_S).not_done:
-        raise Unsaveable(f"Keras's callbacks, which did not return within {CALLBACKS_TIMEOUT_S} s")
+        raise Unsaveable(stored_reason("unsaved-callbacks-running", seconds=CALLBACKS_TIMEOUT_S))
     if held.get("_executor") is not None:
         held["_executor"] = Call(concurrent.futures.ThreadPoolExecutor, ())
         held["_futures"] = [future for future in held["_futures"] if future.exception()]
@@ -66,7 +67,7 @@ def with_finished_calls(callbacks: Any) -> dict[str, Any]:
 @adapter.trimmed("keras.src.callbacks.tensorboard.TensorBoard")
 def unless_profiling(board: Any) -> dict[str, Any]:
     if vars(board).get("_is_tracing"):
-        raise Unsaveable("TensorBoard callback that is profiling")
+        raise Unsaveable(stored_reason("unsaved-profiling-callback"))
     return dict(vars(board))
 
 

@@ -24,6 +24,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.common import native_writes
 from reitos.state.objects import findings
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("lightgbm", oldest="4.5", tested="4.7")
 adapter.needs("lightgbm.basic", "_LIB", "_LOGGER", "_INFO_METHOD_NAME", "_WARNING_METHOD_NAME", "_c_str",
@@ -126,7 +127,7 @@ def restore_dataset(cls: type, exported: bytes | None, params: dict[str, Any], f
 @adapter.reducer("lightgbm.basic._InnerPredictor")
 def _reduce_predictor(predictor: Any) -> tuple[Any, ...]:
     """It may outlive the booster whose handle it has, so the handle cannot be read."""
-    raise Unsaveable("the predictor of an init_model")
+    raise Unsaveable(stored_reason("unsaved-init-model"))
 
 
 def _score_checksums(booster: Any) -> list[int]:
@@ -142,7 +143,7 @@ def _score_checksums(booster: Any) -> list[int]:
 def _check_settings(booster: Any, model: str) -> None:
     settings = dict(re.findall(r"^\[(\w+): (.*)\]$", model.rpartition("\nparameters:")[2], re.M))
     if settings["boosting"] == "rf" or booster._network:
-        raise Unsaveable("a random forest or distributed model in training")
+        raise Unsaveable(stored_reason("unsaved-model-in-training"))
     expected = STATELESS | (BAGGING if settings["bagging_freq"] != "0" else {})
     names = [name for name, value in expected.items() if settings.get(name, value) != value]
     names += ["rank_xendcg"] * (settings["objective"] == "rank_xendcg")
@@ -158,7 +159,7 @@ def _complete_booster(booster: Any, reduced: Any) -> Any:
     datasets = [booster.train_set, *booster.valid_sets]
     raw = [_raw.get(booster, {}).get(dataset, (None, None)) for dataset in datasets]
     if any(data is None for data, _ in raw):
-        raise Unsaveable("its raw data has been freed; create the Dataset with free_raw_data=False")
+        raise Unsaveable(stored_reason("unsaved-raw-data-freed"))
     attributes, model = dict(vars(booster)), reduced[2]["_handle"]
     del attributes["_handle"]
     _check_settings(booster, model)

@@ -14,6 +14,7 @@ from reitos import _state
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.objects import call_arguments, call_journal, substitutes
 from reitos.state.objects.column_memory import Call
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("lmdb", tested="3.0")
 HANDLES = adapter.patch("lmdb.Environment, its begin() and open_db(), cursors and their iterators",
@@ -32,7 +33,7 @@ def freeze(function: str, position: object, value: Any) -> Any:
     if position in (0, "path"):
         return call_arguments.freeze_input(value, _data_file)
     if position == "key" and value is not None:
-        raise Unsaveable("an encryption key")
+        raise Unsaveable(stored_reason("unsaved-encryption-key"))
     return call_arguments.freeze(value)
 
 
@@ -56,7 +57,7 @@ def reduce_environment(environment: Any) -> Reduced:
     if not _is_valid(environment.flags):
         return _closed(environment)
     if not environment.flags()["readonly"]:
-        raise Unsaveable("LMDB environment that was opened without readonly=True")
+        raise Unsaveable(stored_reason("unsaved-writable-lmdb"))
     [step] = call_journal.journal_of(environment).checked_steps("Environment")
     return reopen_environment, (step,)
 

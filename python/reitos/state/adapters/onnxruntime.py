@@ -8,6 +8,7 @@ from typing import Any
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.objects import call_arguments, call_journal
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("onnxruntime", tested="1.32")
 SESSIONS = adapter.patch("onnxruntime.InferenceSession and SessionOptions, with their setters",
@@ -25,7 +26,7 @@ def freeze(function: str, position: object, value: Any) -> Any:
         return call_arguments.freeze_input(value, _model_files)
     if class_name(type(value))[1] == "SessionOptions":
         if value.optimized_model_filepath or value.enable_profiling:
-            raise Unsaveable("options with which it writes a file")
+            raise Unsaveable(stored_reason("unsaved-writing-options"))
     return call_arguments.freeze(value)
 
 

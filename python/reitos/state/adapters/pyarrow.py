@@ -11,6 +11,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.objects import arrow_objects, call_arguments, call_journal, open_files, stream_readers
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -40,7 +41,7 @@ def buffer(save: Handlers, v: Any) -> How:
 @adapter.reducer(*map(".".join, LOCAL_FILES))
 def reduce_file(file: Any) -> tuple[Any, ...]:
     if file.closed or file.writable():
-        raise Unsaveable("open file")
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     path = open_files.path_of(file)
     is_mapped = class_name(type(file))[1] == "MemoryMappedFile"
     return reopen_file, (is_mapped, call_arguments.checked(call_arguments.freeze_input(path)), file.tell())
@@ -99,11 +100,11 @@ def record_ipc(ipc: Any) -> None:
 
 def dataset_and_files(dataset: Any) -> list[Any]:
     if type(dataset) is not sys.modules["pyarrow._dataset"].FileSystemDataset:
-        raise Unsaveable("its data set does not consist of files")
+        raise Unsaveable(stored_reason("unsaved-dataset-not-files"))
     if not _is_local(dataset.filesystem):
-        raise Unsaveable("its data set is not on the local file system")
+        raise Unsaveable(stored_reason("unsaved-dataset-remote"))
     if dataset._scan_options:  # its reducer omits them
-        raise Unsaveable("its data set comes from filter(); pass the filter to to_batches() instead")
+        raise Unsaveable(stored_reason("unsaved-dataset-filtered"))
     return [dataset, *map(call_arguments.freeze_input, dataset.files)]
 
 

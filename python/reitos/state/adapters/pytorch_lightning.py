@@ -9,6 +9,7 @@ from reitos.state.objects import findings
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.pytorch import launchers, lightning_signals
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("pytorch_lightning", oldest="2.4", tested="2.6")
 adapter.needs("pytorch_lightning.utilities.combined_loader", "_ModeIterator")
@@ -38,7 +39,7 @@ def with_experiment(logger: Any) -> dict[str, Any]:
 def unless_profiling(profiler: Any, reduced: Any) -> Any:
     """Its reducer drops the running profiles, and it raises when it is told to stop one."""
     if findings.are_wanted() and profiler.profiled_actions:
-        raise Unsaveable("AdvancedProfiler that is in use")
+        raise Unsaveable(stored_reason("unsaved-profiler"))
     return reduced
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from reitos.adapters import Unsaveable
 from reitos.state.objects import call_arguments, call_journal
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("rasterio", tested="1.4")
 WINDOWS = adapter.patch("rasterio.io.DatasetReader.block_windows",
@@ -19,7 +20,7 @@ adapter.process_state("rasterio._env._have_registered_drivers", "rasterio._err._
 @adapter.exact_reducer("rasterio.io.DatasetReader")
 def reduce_dataset(dataset: Any) -> tuple[Any, ...]:
     if dataset.closed:
-        raise Unsaveable("closed DatasetReader")  # substitutes.py replaces it
+        raise Unsaveable(stored_reason("unsaved-closed-raster"))  # substitutes.py replaces it
     if dataset.driver != "VRT":  # which is read once, and closed
         call_arguments.require_open(dataset.name)
     files = [os.path.abspath(file) for file in dataset.files]

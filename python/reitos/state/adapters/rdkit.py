@@ -18,6 +18,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.common.reflection import POINTER, class_name, is_a
 from reitos.state.objects import call_arguments, call_journal, native_properties, pickling_code
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("rdkit", tested="2026.9")
 TOOLS = adapter.patch("RDKit's standardizers, parameter objects, canvases and FindMCS()",
@@ -148,7 +149,7 @@ def _reduce_part(part: Any, method: str, places: Iterable[tuple[Any, ...]]) -> R
     for owner, *arguments in places:
         if owner is not None and _address(take_part(owner, method, *arguments)) == address:
             return take_part, (owner, method, *arguments), vars(part) or None, None, None, set_attributes
-    raise Unsaveable(f"RDKit {type(part).__name__} whose owner is unknown or no longer has it")
+    raise Unsaveable(stored_reason("unsaved-molecule-part", kind=type(part).__name__))
 
 
 def take_part(owner: Any, method: str, *arguments: int) -> Any:
@@ -196,7 +197,7 @@ def reduce_options(options: Any) -> Reduced:
 @adapter.reducer(*(f"{CHEM}rdFingerprintGenerator.FingerprintGenerator{bits}" for bits in (32, 64)))
 def reduce_generator(generator: Any) -> Reduced:
     if not hasattr(generator, "ToJSON"):
-        raise Unsaveable("fingerprint generator, which this version of RDKit cannot export")
+        raise Unsaveable(stored_reason("unsaved-fingerprint-generator"))
     return make_generator, (generator.ToJSON(),)
 
 
@@ -224,7 +225,7 @@ def record_filters(module: Any) -> None:
 
 def reduce_common_substructure(result: Any) -> Reduced:
     if result.canceled:
-        raise Unsaveable("MCSResult of a search that timed out")
+        raise Unsaveable(stored_reason("unsaved-search-timed-out"))
     return *call_journal.reduce(result)[:2], (result.smartsString,), None, None, check_substructure
 
 
@@ -246,7 +247,7 @@ def reduce_canvas(canvas: Any) -> Reduced:
     _, (module, steps, _), _ = call_journal.reduce(canvas)
     arguments = module, steps, native_properties.read(canvas.drawOptions())
     if draw_again(*call_arguments.evaluated(arguments)).GetDrawingText() != canvas.GetDrawingText():
-        raise Unsaveable(f"{type(canvas).__name__} whose drawing cannot be repeated")
+        raise Unsaveable(stored_reason("unsaved-drawing", kind=type(canvas).__name__))
     return draw_again, arguments
 
 
@@ -294,7 +295,7 @@ def _seek(supplier: Any, index: int = -1) -> None:
 
 def reduce_supplier(supplier: Any) -> Reduced:
     if is_closed(supplier):
-        raise Unsaveable("closed supplier")
+        raise Unsaveable(stored_reason("unsaved-closed-supplier"))
     if _original(supplier) is not supplier:
         return take_part, (_original(supplier), "__enter__")
     state = _positions.get(supplier, 0), hasattr(supplier, "atEnd") and supplier.atEnd()

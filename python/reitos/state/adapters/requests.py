@@ -6,6 +6,7 @@ from typing import Any
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("requests", tested="2.34")
 
@@ -14,5 +15,5 @@ adapter = BuiltIn("requests", tested="2.34")
 def reduce_response(v: Any) -> Any:
     """A reducer that reads from a connection would take what the notebook is going to read."""
     if v._content is False and not v._content_consumed:
-        raise Unsaveable("streaming response with unread content")
+        raise Unsaveable(stored_reason("unsaved-streaming-response"))
     return v.__reduce_ex__(4)

@@ -9,6 +9,7 @@ from reitos.adapters import Unsaveable
 from reitos.state.common.reflection import is_a
 from reitos.state.objects import call_arguments
 from reitos.state.objects.built_in import BuiltIn
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("soundfile", tested="0.14")
 EXACT_SEEKS = "PCM_", "FLOAT", "DOUBLE", "ULAW", "ALAW"  # prefixes of subtypes; FLAC's are among them
@@ -19,9 +20,9 @@ OWN_ATTRIBUTES = "_file", "_info"
 @adapter.exact_reducer("soundfile.SoundFile")
 def reduce_file(file: Any) -> tuple[Any, ...]:
     if file.closed or file.mode != "r" or not is_a(file.name, (str, bytes, os.PathLike)):
-        raise Unsaveable("open file")
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     if not file.seekable() or not file.subtype.startswith(EXACT_SEEKS):
-        raise Unsaveable(f"open sound file of the subtype {file.subtype}, in which seeking may be inexact")
+        raise Unsaveable(stored_reason("unsaved-sound-subtype", subtype=file.subtype))
     call_arguments.require_open(os.fsdecode(file.name))
     options = {}
     if file.format == "RAW":

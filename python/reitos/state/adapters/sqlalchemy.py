@@ -17,6 +17,7 @@ from reitos.state.common.reflection import class_name, find
 from reitos.state.objects import attributes, outside
 from reitos.state.objects.column_memory import Call
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("sqlalchemy", tested="2.1")
 adapter.needs("sqlalchemy.pool.base", "_ConnectionRecord")
@@ -51,7 +52,7 @@ def fill_object(v: object, fields: dict[str, object]) -> None:
 def reduce_dispatch(dispatch: Any) -> tuple[Any, ...]:
     """SQLAlchemy's own reducer drops the listeners, among them those that set up each connection."""
     if dispatch._instance_cls is None:
-        raise Unsaveable("SQLAlchemy's event listeners of a class")
+        raise Unsaveable(stored_reason("unsaved-class-listeners"))
     listeners = {}
     for name in dispatch._event_names:
         found = getattr(dispatch, name)
@@ -145,13 +146,13 @@ def connection_attributes(connection: Any) -> dict[str, Any]:
     fairy = connection._dbapi_connection
     if fairy is None or is_sqlite(fairy.dbapi_connection):
         if fairy is not None and fairy.dbapi_connection.in_transaction:
-            raise Unsaveable("database connection in a transaction: commit() first")
+            raise Unsaveable(stored_reason("unsaved-transaction"))
         return dict(vars(connection))
     if connection.in_transaction():
-        raise Unsaveable("database connection in a transaction: commit() first")
+        raise Unsaveable(stored_reason("unsaved-transaction"))
     has_own_isolation = "isolation_level" in connection._execution_options
     if has_own_isolation or not is_replaceable(fairy._pool, fairy.dbapi_connection):
-        raise Unsaveable("database connection")
+        raise Unsaveable(stored_reason("unsaved-connection"))
     return {**vars(connection), "_dbapi_connection": Call(reconnect_later, (connection.engine.url.database,))}
 
 
@@ -185,9 +186,9 @@ def reduce_result(result: Any) -> tuple[Any, ...]:
 def reduce_session(session: Any) -> tuple[Any, ...]:
     """A notebook's mapped classes are not saved, so neither are their instances in the identity map."""
     if session._new or session._deleted or session.identity_map._modified:
-        raise Unsaveable("database session with changes: commit() first")
+        raise Unsaveable(stored_reason("unsaved-session-changes"))
     if any(find(*class_name(state.class_)) is state.class_ for state in session.identity_map.all_states()):
-        raise Unsaveable("database session with loaded objects")
+        raise Unsaveable(stored_reason("unsaved-session-objects"))
     fields = by_fields(session, identity_map=Call(type(session.identity_map), ()))[2]
     del fields["hash_key"]
     return new_object, (type(session),), fields, None, None, fill_session

@@ -11,6 +11,7 @@ from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common import native_files
 from reitos.state.common.reflection import POINTER
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("sqlite3")
 
@@ -72,11 +73,11 @@ class UnreadCursor(sqlite3.Cursor):
 @adapter.reducer("sqlite3.Cursor")
 def reduce_cursor(cursor: sqlite3.Cursor) -> tuple[Any, ...]:
     if type(cursor) not in (sqlite3.Cursor, UnreadCursor):
-        raise Unsaveable("database cursor")
+        raise Unsaveable(stored_reason("unsaved-cursor"))
     try:
         cursor.connection.cursor()
     except sqlite3.ProgrammingError as error:
-        raise Unsaveable(f"database cursor: {error}") from None
+        raise Unsaveable(stored_reason("unsaved-cursor-error", error=error)) from None
     status = "open"
     if any(type(held).__name__ == "Statement" for held in gc.get_referents(cursor)):
         status = "unread"
@@ -106,7 +107,7 @@ def new_cursor(connection: sqlite3.Connection, status: str, members: dict[str, o
 @adapter.reducer("sqlite3.Row")
 def reduce_row(row: sqlite3.Row) -> tuple[Any, ...]:
     if type(row) is not sqlite3.Row:
-        raise Unsaveable("database row")
+        raise Unsaveable(stored_reason("unsaved-row"))
     return new_row, (tuple(row.keys()), tuple(row))
 
 

@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 
 from reitos import _state
 from reitos.adapters import Adapter, Unsaveable
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("ssl")
 CALLS = adapter.patch("ssl.SSLContext.__new__, load_*, set_*, _set_alpn_protocols",
@@ -151,7 +152,7 @@ def _get(context: Any, name: str) -> Any:
 def settings_of(context: Any) -> tuple[Any, ...]:
     """For configure()."""
     if not _has_identity(type(context)) or context not in _steps:
-        raise Unsaveable("TLS context whose certificates are unknown")
+        raise Unsaveable(stored_reason("unsaved-tls-context"))
     steps = list(_steps[context])
     for name, *arguments in steps:
         if name == OBSTACLE:

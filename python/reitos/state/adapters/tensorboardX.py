@@ -11,6 +11,7 @@ from typing import Any
 
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.common import departure
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("tensorboardX", tested="2.6")
 adapter.needs("tensorboardX.event_file_writer", "EventsWriter.write_event", "EventFileWriter.add_event")
@@ -74,7 +75,7 @@ def flush(writer: Any) -> None:
     progress = writer._ev_writer._progress
     with progress.changed:
         if not progress.changed.wait_for(lambda: progress.queued <= 0, FLUSH_TIMEOUT_S):
-            raise Unsaveable(f"its events were not written within {FLUSH_TIMEOUT_S} s")
+            raise Unsaveable(stored_reason("unsaved-events-pending", seconds=FLUSH_TIMEOUT_S))
     writer.flush()
 
 

@@ -22,6 +22,7 @@ from reitos.state.pytorch import (
     torch_options,
     worker_signals,
 )
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("torch", oldest="2.5", tested="2.16")
 adapter.needs("torch.serialization", "_open_zipfile_writer_file")
@@ -49,7 +50,7 @@ RANKS = adapter.patch("torch.multiprocessing.spawn, start_processes",
 adapter.on_import("torch.multiprocessing")(lambda package: launchers.follow_torch(RANKS, package))
 
 adapter.trimmed(f"{LOADERS}.DataLoader")(workers.loader_attributes)
-adapter.resource("DataLoader iterator", f"{LOADERS}._BaseDataLoaderIter")
+adapter.resource(stored_reason("unsaved-loader-iterator"), f"{LOADERS}._BaseDataLoaderIter")
 adapter.attributes(f"{LOADERS}._SingleProcessDataLoaderIter")(instance_dict)
 adapter.reducer(f"{LOADERS}._MultiProcessingDataLoaderIter")(loader_iterators.reduce_with_workers)
 adapter.trimmed("torch.utils.tensorboard.writer.SummaryWriter")(workers.summary_writer_attributes)

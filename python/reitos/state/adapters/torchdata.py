@@ -13,6 +13,7 @@ from typing import Any
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.objects.attributes import instance_dict
 from reitos.state.pytorch import loader_iterators, loader_passes, worker_random
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("torchdata", tested="0.11")
 adapter.needs("torchdata.stateful_dataloader.stateful_dataloader",
@@ -81,7 +82,7 @@ def _watch(module: Any) -> None:
 @adapter.reducer(f"{MODULE}.{WITH_WORKERS}")
 def _reduce(iterator: Any) -> tuple[Any, ...]:
     if not getattr(iterator, "_in_order", True):
-        raise Unsaveable("DataLoader iterator")
+        raise Unsaveable(stored_reason("unsaved-loader-iterator"))
     if iterator._shutdown:
         return RestoredIterator, (), {"_state": iterator.state_dict(), "_has_ended": True}
     attributes: Any = loader_iterators.reduce_with_workers(iterator)[2]

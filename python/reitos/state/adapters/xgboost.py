@@ -18,6 +18,7 @@ from reitos.state.common import native_writes
 from reitos.state.objects import findings
 from reitos.state.objects.built_in import BuiltIn
 from reitos.state.objects.call_arguments import ARRAY_PACKAGES, Checksum
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = BuiltIn("xgboost", oldest="2.1", tested="3.2")
 adapter.needs("xgboost.core", "QuantileDMatrix", "Booster.update")
@@ -134,12 +135,12 @@ def restore_matrix(exported: bytes, threads: int) -> Any:
 def _reduce_quantiles(matrix: Any) -> tuple[Any, ...]:
     source = _sources.get(matrix, "of unknown origin")
     if isinstance(source, str):
-        raise Unsaveable(f"QuantileDMatrix {source}")
+        raise Unsaveable(stored_reason("unsaved-quantile-matrix", source=source))
     data, options = source.data(), dict(source.options)
     if "ref" in options:
         options["ref"] = options["ref"]()
     if data is None or options.get("ref", matrix) is None or _checksum(data) != source.checksum:
-        raise Unsaveable("QuantileDMatrix whose source data has been changed or freed")
+        raise Unsaveable(stored_reason("unsaved-quantile-source-changed"))
     fields = {**_read_fields(matrix), "feature_names": matrix.feature_names}
     return restore_quantiles, (data, options, fields), _attributes(matrix)
 

@@ -8,6 +8,7 @@ from typing import Any
 from reitos import _state
 from reitos.adapters import Adapter, Unsaveable
 from reitos.state.objects import call_arguments, call_journal, stream_readers
+from reitos.wording.stored_reasons import stored_reason
 
 adapter = Adapter("zstandard", tested="0.26")
 READERS = adapter.patch("zstandard.ZstdDecompressor and its stream_reader()",
@@ -30,7 +31,7 @@ def record_reader(reader: Any, args: tuple[Any, ...], named: dict[str, Any], sec
 def reduce_reader(reader: Any) -> tuple[Any, ...]:
     """It gets a decompressor of its own, because opening another reader resets one."""
     if reader.closed:
-        raise Unsaveable("closed reader")  # substitutes.py replaces it
+        raise Unsaveable(stored_reason("unsaved-closed-reader"))  # substitutes.py replaces it
     journal, kind = call_journal.journal_of(reader), type(reader).__name__
     [step] = journal.checked_steps(kind)
     return reopen, (call_journal.remade(journal.extra, kind), step, reader.tell())

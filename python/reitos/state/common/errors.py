@@ -10,8 +10,6 @@ SECRET_VALUE = re.compile(
     r"://[^/@\s:]*:[^/@\s]+@|PRIVATE KEY|^eyJ"
     r"|\b(gh[pousr]_|github_pat_|sk-|xox[abprs]-|AKIA|ASIA|hf_|glpat-)\w{8}")
 
-OPEN_FILE = "open file"  # a reason for Unsaveable on which `reitos repeat` acts
-
 capture_errors = {}    # setting -> why its latest capture failed; saved, and reported by the restore
 restore_notes = set()  # notices about objects that were not restored exactly
 

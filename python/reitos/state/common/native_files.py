@@ -11,6 +11,7 @@ import fcntl
 import os
 
 from reitos.state.common.errors import Unsaveable, restore_notes
+from reitos.wording.stored_reasons import stored_reason
 
 is_trial = False  # set by the scratch process of a trial restore
 is_rewindable = False  # set while a running cell takes a savepoint
@@ -20,9 +21,9 @@ caches_cells = False  # set by reitos.repeat, whose skipped cells would not repe
 def require_reopenable(kind: str, path: str, is_writable: bool) -> None:
     """A continued cell would repeat its writes since the savepoint, which nothing can undo."""
     if caches_cells or (is_writable and is_rewindable):
-        raise Unsaveable(f"{kind} {path}")
+        raise Unsaveable(stored_reason("unsaved-native-file", kind=kind, path=path))
     if not os.path.exists(path):
-        raise Unsaveable(f"{kind} {path}, which was moved or deleted")
+        raise Unsaveable(stored_reason("unsaved-native-file-moved", kind=kind, path=path))
 
 
 def require_present(kind: str, path: str) -> None:

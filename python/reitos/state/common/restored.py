@@ -6,6 +6,7 @@ import time
 from reitos.wording import losses, stored_reasons
 from reitos.wording.catalogue import INTERNAL_VARIABLES, TEXTS
 from reitos.wording.messages import about_worker, coded, message
+from reitos.wording.stored_reasons import PART_PREFIX, UNCOPYABLE
 
 SHOWN_MAX = 5      # names in a sentence
 LOST_LINES = 20    # of a lost cell's source
@@ -17,7 +18,6 @@ RUNNING_CELL = "__reitos_running_cell__"  # the variable that holds the frames o
 FILE_MANIFEST, FILE_CONTENTS = "__reitos_files__", "__reitos_file_contents__"  # see reitos.carry
 CARRIED = FILE_MANIFEST, FILE_CONTENTS  # they are in versions, and never in the namespace
 EDITOR_VARIABLE = "__vsc_ipynb_file__"  # VS Code sets it in every kernel
-UNCOPYABLE = "object, which cannot be copied"  # follows a class's name; a cause may follow in parentheses
 PATH_MAX = 60      # characters of the path to a part of a variable
 
 
@@ -66,14 +66,14 @@ def shortened(reason):
 
 def variable_of(path):
     """Of a path such as `run['log']` or `part of run`; None if it starts with no variable."""
-    found = re.fullmatch(r"(?:part of )?(\w+)([.\[].*)?", path, re.S)
+    found = re.fullmatch(rf"(?:{PART_PREFIX})?(\w+)([.\[].*)?", path, re.S)
     return found and found[1]
 
 
 def shortened_path(path):
     name = variable_of(path)
     is_obscure = name and (len(path) > PATH_MAX or re.search(r"(\.|\[')_", path))
-    return f"part of {name}" if is_obscure else path
+    return f"{PART_PREFIX}{name}" if is_obscure else path
 
 
 def excerpt(source):
@@ -176,12 +176,12 @@ class Restored:
 
     def loading(self):
         left = sum(map(shown, self.left))
-        return f"Loading in the background or on first use: {plural(left, 'variable')}." if left else ""
+        return message("details-loading", variables=plural(left, "variable")) if left else ""
 
     def later(self, namespace):
         """What still counts when cells have been saved since."""
         missing = [f"{n} ({why})" for n, why in self.missing().items() if n not in namespace]
-        said = "Not restored: " + ", ".join(missing) if missing else ""
+        said = message("details-still-missing", names=", ".join(missing)) if missing else ""
         return [text for text in (self.loading(), said) if text]
 
     def headline(self):
@@ -251,10 +251,9 @@ class Restored:
             return ""
         lines, missing = [self.loading()], self.missing()
         if doubted := self.doubted():
-            lines.append("Not checked after the last cell, so a change by a thread or a library may be "
-                         f"missing: {abridged(doubted)}.")
+            lines.append(message("details-not-compared", names=abridged(doubted)))
         if self.native:
-            lines.append(f"Native types that are not known to be restored exactly: {abridged(self.native)}.")
+            lines.append(message("details-native-types", names=abridged(self.native)))
         if len(missing) > SHOWN_MAX or any(why != shortened(why) for why in missing.values()):
             lines += [message("part-not-restored", name=n, why=stored_reasons.describe_object(why))
                       for n, why in list(missing.items())[:MISSING_MAX]]
@@ -263,7 +262,8 @@ class Restored:
         if self.lost:
             _, last, source = self.lost
             if source and (self.offer or excerpt(source) != source.strip()):
-                lines += [f"Cell [{last}] was:", *("    " + line for line in source.splitlines()[:LOST_LINES])]
+                lines += [message("details-lost-cell",
+                                  count=last), *("    " + line for line in source.splitlines()[:LOST_LINES])]
             if source.count("\n") >= LOST_LINES:
                 lines.append("    ...")
         return "\n".join(filter(None, lines))

@@ -31,8 +31,8 @@ def describe_progress(status: dict[str, Any]) -> str:
         until = datetime.fromisoformat(status["mirrored_until"].replace("Z", "+00:00")).timestamp()
     if not until:
         return message("mirror-no-save-yet", folder=status["folder"])
-    return (f"{status['folder']} has what was saved before {describe_time(until)} "
-            f"({describe_age(time.time() - until)} ago).")
+    return message("status-mirrored-until", folder=status["folder"], time=describe_time(until),
+                   age=describe_age(time.time() - until))
 
 
 class MirrorStatus:

@@ -113,7 +113,7 @@ class Idle:
         else:
             reasons = list(self.gaps.saving_faults()) if restarts else self.reasons(wanted)
         if self.leaves_host and self.first_request.must_warn_of_older_values():
-            reasons.append("its saved state may be out of date; run any cell to see the warning")
+            reasons.append(message("awake-state-outdated"))
         if wanted and reasons and all(device_memory.LIMITS in why for why in reasons):
             reasons = self.empty_devices()
         if not reasons and self.context is not None:
@@ -147,7 +147,7 @@ class Idle:
     def reasons(self, wanted=False):
         """Sentences; none when the process can be dropped at any time. `wanted`: to release devices, which
         matters more than an autograd graph that may never be used, or native state that may not exist."""
-        kept = ["%reitos keep is on"] if ambient.kept else []
+        kept = [message("awake-kept")] if ambient.kept else []
         return [*kept, *self.gaps.unsaved(), *self.gaps.changed_code(), *self.check.failures(),
                 *(() if wanted else self.gaps.doubts()), *self.activity.losses(), *self.activity.peers()]
 
@@ -161,28 +161,28 @@ class StateGaps:
 
     def saving_faults(self):
         if self.saver.off:
-            yield "saving is off"
+            yield message("awake-saving-off")
         if not self.link.welcomed:
             yield "the daemon is unreachable"
         if self.mark.memory is None:
-            yield "the kernel's runtime directory is not writable"
+            yield message("awake-folder-unwritable")
         if self.queue.complaint:
-            yield f"the last save failed: {self.queue.complaint}"
+            yield message("awake-save-failed", why=self.queue.complaint)
 
     def unsaved(self):
         yield from self.saving_faults()
         yield from self.unseen_code()
         for name, why in self.missing_variables():
-            yield f"{name} is not saved: {why}"
+            yield message("awake-variable-unsaved", name=name, why=why)
         for name in self.excluded_variables():
-            yield f"{name} is not saved: excluded by %reitos exclude"
+            yield message("awake-variable-excluded", name=name)
         yield from self.unkept_secrets()
         yield from self.unkept_settings()
 
     def unseen_code(self):
         ran_unseen = self.cells.silent or None in self.saver.ran
         if self.saver.last is None and ran_unseen and not self.recovery.deferred:
-            yield "code ran outside a cell and is not saved yet; run any cell to save it"
+            yield message("awake-unseen-code")
 
     def missing_variables(self):
         return list(missing_of(self.changes.report).items())[:SHOWN_MAX]
@@ -196,20 +196,20 @@ class StateGaps:
 
     def unkept_settings(self):
         for name, cell in settings.said(settings.start.unkept):
-            yield f"library state set by {name} in cell [{cell}] is not saved"
+            yield message("awake-library-state", name=name, cell=cell)
 
     def changed_code(self):
         """A new process would import it."""
         imports = self.recovery.imports
         packages = imports.changed_packages()
         for change in packages[:SHOWN_MAX]:
-            yield f"a package changed after it was imported: {change}"
+            yield message("awake-package-changed", change=change)
         edited = modules.outdated() + ([] if packages else imports.changed_modules())
         for name in [name for name in dict.fromkeys(edited) if not modules.has_same_source(name)][:SHOWN_MAX]:
-            yield f"module {name} changed on disk after it was imported"
+            yield message("awake-module-changed", name=name)
 
     def doubts(self):
         for name in autograd.variables_with_live_graphs(self.shell.user_ns)[:SHOWN_MAX]:
-            yield f"{name} has an autograd graph that backward() can still use; detach or delete it"
+            yield message("awake-autograd-graph", name=name)
         for held in native_types.held_by(self.shell.user_ns)[:SHOWN_MAX]:
-            yield f"{held} has a native type that is not known to be restored exactly"
+            yield message("awake-native-type", held=held)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.objects.column_memory import ColumnMemory
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     import pyarrow
@@ -19,7 +20,7 @@ Reduced = tuple[object, ...]
 
 def reduce_buffer(buffer: pyarrow.Buffer, memory: ColumnMemory) -> Reduced:
     if not buffer.is_cpu:
-        raise Unsaveable("Arrow buffer on a device")
+        raise Unsaveable(stored_reason("unsaved-device-buffer"))
     return arrow_buffer, (memory.describe(buffer.address, buffer.size, buffer), buffer.is_mutable)
 
 

@@ -21,6 +21,7 @@ from reitos.state.common.reflection import MRO, class_name, is_a
 from reitos.state.objects import open_files
 from reitos.state.objects.column_memory import Call
 from reitos.state.objects.round_trip import SCALARS
+from reitos.wording.stored_reasons import stored_reason
 
 ARRAY_PACKAGES = "numpy", "pandas", "scipy"
 Reducer = Callable[[Any], tuple[Any, ...]]
@@ -94,7 +95,7 @@ def _copy(value: Any) -> Any:
         return value.__copy__() if _package(tp) == "numpy" else value.copy()
     rule = next(filter(None, map(adapters.rule_for, MRO(tp))), None)
     if rule is None or rule.kind != "reducer":
-        raise Unsaveable(f"an object of type {tp.__name__}")
+        raise Unsaveable(stored_reason("unsaved-argument-type", kind=tp.__name__))
     return Call(*rule.function(value)[:2])
 
 
@@ -122,7 +123,7 @@ def freeze_input(value: Any, files: Callable[[str], list[str]] = lambda path: [p
         stamps = {file: _stamp(file) for file in files(path)}
         if all(stamps.values()):
             return Input(value, path, stamps)
-    raise Unsaveable("a source that is not a file")
+    raise Unsaveable(stored_reason("unsaved-source-not-file"))
 
 
 def is_unchanged(value: Input) -> bool:
@@ -161,7 +162,7 @@ def require_open(path: str) -> None:
         for descriptor in os.listdir("/proc/self/fd"):
             if _stamp(f"/proc/self/fd/{descriptor}") == _stamp(path):
                 return
-    raise Unsaveable(f"reader of {path}, which was moved or replaced, or is not a file")
+    raise Unsaveable(stored_reason("unsaved-source-moved", path=path))
 
 
 # ---- called by images ----

@@ -35,6 +35,7 @@ from reitos.state.objects import call_arguments, native_properties, substitutes
 from reitos.state.objects.call_arguments import Reducer, checked, reducers
 from reitos.state.objects.column_memory import Call
 from reitos.state.objects.round_trip import SCALARS
+from reitos.wording.stored_reasons import stored_reason
 
 CALLS_MAX = 100
 SECONDS_MAX = 30  # spent in an object's recorded calls; a restore would wait as long
@@ -91,7 +92,7 @@ class Journal:
             self.seconds += seconds
         self.steps[key] = step
         if len(self.steps) > CALLS_MAX:
-            self.spoil(f"more than {CALLS_MAX} calls have changed it")
+            self.spoil(stored_reason("unsaved-too-many-calls", limit=CALLS_MAX))
 
     def checked_steps(self, kind: str, more_seconds: float = 0) -> list[Step]:
         """What a save writes. Raises Unsaveable with the reason why a `kind` cannot be made from them."""
@@ -115,7 +116,7 @@ def _key(name: str, args: Sequence[Any], named: dict[str, Any]) -> object:
 
 
 def refusal(kind: str, reason: str) -> Unsaveable:
-    return Unsaveable(f"{kind} cannot be made again: {reason}")
+    return Unsaveable(stored_reason("unsaved-not-repeatable", kind=kind, reason=reason))
 
 
 def entry_of(v: object) -> Any:
@@ -206,7 +207,7 @@ class Watched:
 
 
 def _on_spoiling(name: str, result: Any, args: tuple[Any, ...], *_: object) -> None:
-    journal_of(args[0]).spoil(f"{name}() has changed it")
+    journal_of(args[0]).spoil(stored_reason("unsaved-changed-by-call", name=name))
 
 
 def watch(patch: Patch, module: types.ModuleType, name: str | type, factories: Sequence[str] = (), *,
@@ -245,7 +246,8 @@ def watch(patch: Patch, module: types.ModuleType, name: str | type, factories: S
 
 def reduce(v: object) -> tuple[Any, ...]:
     if substitutes.is_closed(v):
-        raise Unsaveable(f"closed {type(v).__name__}")  # substitutes.py replaces it
+        raise Unsaveable(stored_reason("unsaved-closed-object",
+                                       kind=type(v).__name__))  # substitutes.py replaces it
     journal = journal_of(v)
     steps = journal.checked_steps(type(v).__name__)
     attributes = {name: x for name, x in getattr(v, "__dict__", {}).items() if name not in journal.attributes}
@@ -301,7 +303,7 @@ def watch_generator(patch: Patch, cls: type, method: str, owner_of: Callable[[An
 def _reduce_generator(generator: Any) -> tuple[Any, ...]:
     entry = _state.find_call_entry(generator)
     if entry is None:
-        raise Unsaveable("generator")
+        raise Unsaveable(stored_reason("unsaved-generator"))
     if entry.has_ended:
         return substitutes.finished_generator, ()
     journal: Journal = entry.journal
@@ -312,7 +314,7 @@ def _reduce_generator(generator: Any) -> tuple[Any, ...]:
     if type(journal.extra) is Journal:
         return replay_iterator, ([remade(journal.extra, "generator")], *steps, entry.items)
     if substitutes.is_closed(journal.extra[0]):
-        raise refusal("generator", f"its {type(journal.extra[0]).__name__} is closed")
+        raise refusal("generator", stored_reason("unsaved-source-closed", kind=type(journal.extra[0]).__name__))
     try:
         return replay_iterator, (list(map(checked, journal.extra)), *steps, entry.items)
     except ValueError as error:

@@ -26,6 +26,7 @@ from reitos.state.common.reflection import (
 from reitos.state.common.saved_as import AS_GLOBAL, AS_MAKE, AS_REDUCE, How, make
 from reitos.state.common.stored_names import to_stored
 from reitos.state.objects import class_search, numpy_objects, parts
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -62,7 +63,7 @@ def class_object(save: Handlers, c: Any) -> How:
         special = {type(None): None, type(...): ..., type(NotImplemented): NotImplemented}
         if c in special:
             return AS_REDUCE, (type, (special[c],))
-        raise Unsaveable(f"class {name} cannot be imported")
+        raise Unsaveable(stored_reason("unsaved-class-not-importable", name=name))
     if where := class_search.locate(c):
         return AS_GLOBAL, *where
     skip = {"__dict__", "__weakref__", "__module__", "__slots__", "_abc_impl"}
@@ -135,7 +136,7 @@ def derived(save: Handlers, v: Any, base: Any) -> How:
     notebook."""
     reduced = parts.DESCRIPTORS[base](v) if base in parts.DESCRIPTORS else base.__reduce_ex__(v, 4)
     if not isinstance(reduced, tuple) or len(reduced) < 2:
-        raise Unsaveable(f"object of {type(v).__qualname__}, whose base cannot be copied")
+        raise Unsaveable(stored_reason("unsaved-base-class", kind=type(v).__qualname__))
     function, args, state, items, pairs, *_ = (*reduced, None, None, None)
     if function is type(v):
         inner: How = state, list(items or ()), list(pairs or ())

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.objects import round_trip
+from reitos.wording.stored_reasons import stored_reason
 
 COPIED_BYTES = 1024  # a shorter buffer is copied wherever it lies
 PROBES_MAX = 100  # for more buffers, listing the mappings once is cheaper than probing each
@@ -109,7 +110,7 @@ class ColumnMemory:
             path, size, modified = mapping.file
             offset = mapping.offset + address - mapping.start
             if offset + length > size:  # reading it would kill the process
-                raise Unsaveable(f"memory map of {path}, which was truncated")
+                raise Unsaveable(stored_reason("unsaved-map-truncated", path=path))
             if mapping.writable:
                 return self.with_loss(self._span(address, length, owner, True),
                                       "a writable memory map is now a copy, not shared with its file")

@@ -15,8 +15,9 @@ from typing import Any
 from reitos.state.common import context_variables
 from reitos.state.common.errors import Unsaveable
 from reitos.state.objects import open_files, substitutes
+from reitos.wording.stored_reasons import stored_reason
 
-PENDING = "contextvars.Token that has yet to reset its variable"
+PENDING = stored_reason("unsaved-context-token")
 _AWAITED = object()  # a variable's value until restore_value()
 _probe: ContextVar[None] = ContextVar("probe")
 

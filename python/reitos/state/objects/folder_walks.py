@@ -18,6 +18,7 @@ from typing import Any
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.objects import open_files
+from reitos.wording.stored_reasons import stored_reason
 
 Reduced = tuple[Any, ...]
 
@@ -37,7 +38,7 @@ def _layout() -> tuple[int, int]:
         opened = _words(probe)
     cleared = [index for index, word in enumerate(_words(probe)) if opened[index] and not word]
     if opened.count(id(path)) != 1 or len(cleared) != 1:
-        raise Unsaveable("iterator of os.scandir(), which is not supported on this interpreter")
+        raise Unsaveable(stored_reason("unsaved-scandir-unsupported"))
     return opened.index(id(path)), cleared[0]
 
 
@@ -101,9 +102,9 @@ def reduce_scan(scan: Any) -> Reduced:
     stream = ctypes.c_void_p(stream_address)
     folder = f"/proc/self/fd/{ctypes.CDLL(None).dirfd(stream)}"
     if not isinstance(path, (str, bytes)) or not os.path.exists(path) or not os.path.samefile(path, folder):
-        raise Unsaveable("iterator of os.scandir() whose path does not lead to its folder")
+        raise Unsaveable(stored_reason("unsaved-scandir-moved"))
     if os.stat(folder).st_mtime >= unchanged_since:
-        raise Unsaveable("iterator of os.scandir() over a folder that has changed during the run")
+        raise Unsaveable(stored_reason("unsaved-scandir-changed"))
     names, left = os.listdir(folder), _names_left(stream, folder)
     return reopen_scan, (path, _digest(names), len(names) - len(left), b"/".join(map(os.fsencode, left)))
 
@@ -131,7 +132,7 @@ def reopen_scan(path: Any, digest: str, position: int, left: bytes | None = None
 def reduce_entry(entry: os.DirEntry[Any]) -> Reduced:
     folder = entry.path[:-len(entry.name)]
     if not folder or not os.path.lexists(entry.path):
-        raise Unsaveable("entry of os.scandir() whose path does not lead to it")
+        raise Unsaveable(stored_reason("unsaved-scandir-entry"))
     return reopen_entry, (folder, entry.name)
 
 

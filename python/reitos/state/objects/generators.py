@@ -22,6 +22,7 @@ from reitos.state.frames.code_map import slot_names
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.frames.syntax import BEFORE, Point
 from reitos.state.objects import spare_locals
+from reitos.wording.stored_reasons import stored_reason
 
 Place = tuple[types.CodeType, str, Point]  # a function, its text and a point in it
 
@@ -72,7 +73,7 @@ class Source:
 def read(generator: types.GeneratorType[object, object, object]) -> SavedFunction:
     frame = generator.gi_frame
     if frame is None or generator.gi_running:
-        raise Unsaveable("generator")  # substitutes.py replaces a finished one
+        raise Unsaveable(stored_reason("unsaved-generator"))  # substitutes.py replaces a finished one
     has_started = inspect.getgeneratorstate(generator) != inspect.GEN_CREATED
     try:
         frame_reader.require_supported_interpreter()
@@ -88,7 +89,7 @@ def read(generator: types.GeneratorType[object, object, object]) -> SavedFunctio
             saved["variables"] = dict(entry.variables)
         return saved
     except NotResumable as error:
-        raise Unsaveable("generator") from error
+        raise Unsaveable(stored_reason("unsaved-generator")) from error
 
 
 def _read_expression(frame: types.FrameType, has_started: bool) -> SavedFunction:
@@ -99,15 +100,15 @@ def _read_expression(frame: types.FrameType, has_started: bool) -> SavedFunction
     inlined = sum(item.opname in ("LIST_APPEND", "SET_ADD", "MAP_ADD") and (item.arg or 0) > 1
                   for item in instructions)  # comprehensions, from Python 3.12
     if sum(item.opname == "FOR_ITER" for item in instructions) - inlined > 1:
-        raise Unsaveable("generator")  # it has several `for` clauses
+        raise Unsaveable(stored_reason("unsaved-generator"))  # it has several `for` clauses
     if has_started and code.co_cellvars and any(inner.co_name == "<lambda>" for inner in codes(code)):
-        raise Unsaveable("generator")  # it shares its variable with a lambda
+        raise Unsaveable(stored_reason("unsaved-generator"))  # it shares its variable with a lambda
     if has_started or sys.version_info >= (3, 15):  # which makes the iterator inside the new frame
         iterator = frame_reader.read_iterator(frame, len(slot_names(code)))
     if type(iterator) is Source:
         iterator = iterator.iterator
     if not hasattr(type(iterator), "__next__"):
-        raise Unsaveable("generator")  # it has no iterator yet
+        raise Unsaveable(stored_reason("unsaved-generator"))  # it has no iterator yet
     cells = {name: variables[name] for name in code.co_freevars}
     function = types.FunctionType(code, frame.f_globals, None, None, tuple(cells.values()))
     return {"function": function, "text": "", "point": START, "cells": cells, "variables": {},

@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import ABSENT, class_name, lookup
 from reitos.state.objects import attributes, pickling_code
+from reitos.wording.stored_reasons import stored_reason
 
 Reduced = str | tuple[Any, ...]
 
@@ -28,7 +29,7 @@ class StreamGuard:
 
     def _refuse(self, *args: object) -> NoReturn:
         kind = type(self.guarded_stream).__name__
-        raise Unsaveable(f"{self.guarded_owner} whose {kind} a save would consume")
+        raise Unsaveable(stored_reason("unsaved-would-be-consumed", owner=self.guarded_owner, kind=kind))
 
     __iter__ = __next__ = _refuse
 

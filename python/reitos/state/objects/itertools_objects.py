@@ -15,6 +15,7 @@ from typing import Any
 
 from reitos.state.common.errors import Unsaveable
 from reitos.state.frames.reentry import Started
+from reitos.wording.stored_reasons import stored_reason
 
 Reduced = tuple[Callable[..., object], tuple[object, ...]]
 
@@ -44,7 +45,7 @@ def _fields(iterator: object) -> dict[str, Any]:
     kind = type(iterator)
     names = LAYOUTS[kind.__name__].split()
     referents = {0: None, **{id(value): value for value in gc.get_referents(iterator)}}
-    unknown = Unsaveable(f"itertools.{kind.__name__} object of this build of Python")
+    unknown = Unsaveable(stored_reason("unsaved-itertools", kind=kind.__name__))
     if kind.__basicsize__ < object.__basicsize__ + len(names) * tuple.__itemsize__:
         raise unknown
     fields: dict[str, Any] = {}

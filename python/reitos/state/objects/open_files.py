@@ -22,6 +22,7 @@ from reitos.state.common.reflection import MRO, class_name, own_modules
 from reitos.state.objects import outside, substitutes, text_files
 from reitos.state.process import moved_folder
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 Reduced = tuple[Any, ...]
 Content = tuple[str, int, str, int]  # path, size, file_prefix.digest(), modification time in ns
@@ -80,7 +81,7 @@ def path_of(file: Any) -> str:
 def path_of_descriptor(descriptor: int) -> str:
     path = os.readlink(f"/proc/self/fd/{descriptor}")
     if not os.path.isfile(path) and path != os.devnull:
-        raise Unsaveable("open file that is temporary, deleted or not a regular file")
+        raise Unsaveable(stored_reason("unsaved-temporary-file"))
     return path
 
 
@@ -92,7 +93,7 @@ def content_of(path: str) -> Content:
 def _note_writer(path: str, in_place: bool) -> None:
     assert saved is not None
     if in_place and os.path.getsize(path) > file_prefix.COPY_BYTES_MAX:
-        raise Unsaveable(f"file of over {file_prefix.COPY_BYTES_MAX >> 20} MiB that is written in place")
+        raise Unsaveable(stored_reason("unsaved-written-in-place", mib=file_prefix.COPY_BYTES_MAX >> 20))
     saved[path] = in_place or saved.get(path, False)
 
 
@@ -134,7 +135,7 @@ def reopen_binary(kind: str, name: str, mode: str, content: Content, position: i
     if mode == "rb":
         found = find_input(content)
     elif reopening is None:
-        return substitutes.restore_lost(path, "open file")
+        return substitutes.restore_lost(path, stored_reason("unsaved-open-file"))
     else:
         found = reopening.locate(content)
     destructive = os.O_CREAT | os.O_EXCL | os.O_TRUNC
@@ -193,7 +194,7 @@ def _csv_parts(owner: Any) -> tuple[Any, dict[str, Any]]:
     """A reader's iterator or a writer's write(), and the dialect."""
     held = [x for x in gc.get_referents(owner) if x is not owner.dialect and not isinstance(x, (type, list))]
     if len(held) != 1:
-        raise Unsaveable("CSV reader or writer whose file is unknown")
+        raise Unsaveable(stored_reason("unsaved-csv-file-unknown"))
     return held[0], {name: getattr(owner.dialect, name) for name in DIALECT}
 
 
@@ -229,13 +230,13 @@ def _chunked_reader(reader: Any) -> Reduced:
     if handles is not None and substitutes.is_closed(handles.handle):
         return substitutes.closed_handle(reader, "a CSV reader")
     if handles is None or len(handles.created_handles) <= int(handles.is_wrapped):
-        raise Unsaveable("chunked reader that was not given a path")
+        raise Unsaveable(stored_reason("unsaved-reader-without-path"))
     if options.get("converters") or any(isinstance(v, types.FunctionType) for v in options.values()):
-        raise Unsaveable("chunked reader with a function among its options")
+        raise Unsaveable(stored_reason("unsaved-reader-with-function"))
     try:
         path = path_of(handles.handle)
     except (OSError, AttributeError):
-        raise Unsaveable("chunked reader of an archive, URL or memory map") from None
+        raise Unsaveable(stored_reason("unsaved-reader-source")) from None
     options = {**options, "engine": reader.engine, "compression": handles.compression}
     return reopen_chunked_reader, (type(reader), content_of(path), options, reader._currow)
 

@@ -12,8 +12,9 @@ import sys
 import urllib.parse
 
 from reitos.state.common import native_files
-from reitos.state.common.errors import OPEN_FILE, Unsaveable
+from reitos.state.common.errors import Unsaveable
 from reitos.state.objects import sqlite_settings, text_files
+from reitos.wording.stored_reasons import stored_reason
 
 TEXT_MAX = 1 << 20  # of a text file that is looked through for its line ends
 SET_BY_PRAGMA = {("like", 2, 0), ("like", 3, 0)}  # the functions that case_sensitive_like replaces
@@ -41,7 +42,7 @@ def file_parts(v):
     if type(raw) in BUFFERS.values():
         buffer, raw = type(raw).__name__, raw.raw
     if type(raw) is not io.FileIO or (text and not buffer):
-        raise Unsaveable(OPEN_FILE)
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     name = raw.name if isinstance(raw.name, (str, bytes, int)) else str(raw.name)
     return name, raw.mode, buffer, text, None if raw.closed else reading(v, raw, text)
 
@@ -50,20 +51,20 @@ def reading(v, raw, text):
     """(path, device, inode, position) of a file that is only read."""
     found = os.fstat(raw.fileno())
     if raw.writable() or not stat.S_ISREG(found.st_mode) or isinstance(raw.name, int):
-        raise Unsaveable(OPEN_FILE)
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     path = os.path.abspath(os.fsdecode(raw.name))
     try:
         there = os.stat(path)
     except OSError:
         there = None
     if there is None or not os.path.samestat(there, found):
-        raise Unsaveable("open file that was moved or deleted")
+        raise Unsaveable(stored_reason("unsaved-file-moved"))
     if text and (found.st_size > TEXT_MAX or b"\r" in os.pread(raw.fileno(), TEXT_MAX, 0)):
-        raise Unsaveable("open text file with an unknown newline mode")
+        raise Unsaveable(stored_reason("unsaved-newline-mode"))
     try:
         return path, found.st_dev, found.st_ino, text_files.tell(v) if text else v.tell()
     except OSError:
-        raise Unsaveable("open file in the middle of a loop over its lines") from None
+        raise Unsaveable(stored_reason("unsaved-file-in-loop")) from None
 
 
 def make_file(name, mode, buffer, text, place):
@@ -94,7 +95,7 @@ def make_file(name, mode, buffer, text, place):
 def map_parts(v):
     """Arguments of make_map(), for an array of NumPy that shows a file. The system knows which, and where."""
     if v.mode != "r" or not v.filename or type(v).__module__ == "__main__":
-        raise Unsaveable("memory map")
+        raise Unsaveable(stored_reason("unsaved-memory-map"))
     at = v.__array_interface__["data"][0]
     with io.open("/proc/self/maps") as f:
         for line in f:
@@ -105,7 +106,7 @@ def map_parts(v):
     found, path = os.stat(v.filename), os.path.abspath(v.filename)
     major, minor = (int(x, 16) for x in device.split(":"))
     if (found.st_ino, found.st_dev) != (int(inode), os.makedev(major, minor)):
-        raise Unsaveable("memory map of a file that was moved or deleted")
+        raise Unsaveable(stored_reason("unsaved-map-moved"))
     place = at - low + int(begin, 16)
     return path, found.st_dev, found.st_ino, place, v.dtype, v.shape, v.strides, v.filename, v.offset
 
@@ -136,14 +137,14 @@ def database_parts(db):
     """(arguments of make_database(), the state for fill_database())"""
     import sqlite3
     if type(db) is not sqlite3.Connection or not hasattr(db, "serialize"):
-        raise Unsaveable("database connection")
+        raise Unsaveable(stored_reason("unsaved-connection"))
     factory, db.text_factory = db.text_factory, str
     try:
         with sqlite_settings.callbacks_suspended(db) as callbacks:
             with sqlite_settings.without_waiting(db) as timeout:
                 return read_database(db, timeout), (db.row_factory, factory, *callbacks)
     except sqlite3.Error as e:
-        raise Unsaveable(f"database connection: {e}") from None
+        raise Unsaveable(stored_reason("unsaved-connection-error", error=e)) from None
     finally:
         db.text_factory = factory
 
@@ -167,8 +168,8 @@ def database_file(path):
     modes = native_files.access_modes(path)
     native_files.require_reopenable("database connection to", path, modes != {os.O_RDONLY})
     if len(modes) != 1:
-        raise Unsaveable(f"database connection to {path}, which " +
-                         ("is open both read-only and for writing" if modes else "was replaced"))
+        code = "unsaved-database-modes" if modes else "unsaved-database-replaced"
+        raise Unsaveable(stored_reason(code, path=path))
     return path, "ro" if modes == {os.O_RDONLY} else "rw"
 
 
@@ -179,7 +180,7 @@ def function_setter(db, added):
         if added and added <= known and owns(db):
             return setter
     if added:
-        raise Unsaveable("database connection with custom functions")
+        raise Unsaveable(stored_reason("unsaved-custom-functions"))
     return None
 
 
@@ -188,12 +189,12 @@ def read_database(db, timeout):
     cursor = db.cursor()
     cursor.row_factory = None
     if db.in_transaction:
-        raise Unsaveable("database connection in a transaction: commit() first")
+        raise Unsaveable(stored_reason("unsaved-transaction"))
     if sqlite_settings.has_replaced_collation(db):
-        raise Unsaveable("database connection with a custom collation")
+        raise Unsaveable(stored_reason("unsaved-custom-collation"))
     (_, path), *others = databases_of(db)
     if others:
-        raise Unsaveable("database connection with attached or temporary tables")
+        raise Unsaveable(stored_reason("unsaved-temporary-tables"))
     with contextlib.closing(sqlite3.connect(":memory:")) as fresh:
         setter = function_setter(db, functions(db) - functions(fresh))
         settings = sqlite_settings.changed(db, fresh, timeout)

@@ -13,6 +13,7 @@ import types
 from reitos.analysis.names import codes, has_operation, instructions
 from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import cell_content
+from reitos.wording.stored_reasons import stored_reason
 
 # Of notebook classes that derive from these: what a reducer would give.
 DESCRIPTORS = {property: lambda v: (type(v), (v.fget, v.fset, v.fdel, v.__doc__)),
@@ -54,14 +55,14 @@ class Matches:
             found = getattr(m.re, how)(*place)
             if found is not None and self.looks(found) == wanted:
                 return m.re, *place, how, 0
-        raise Unsaveable("regular expression match that cannot be reproduced")
+        raise Unsaveable(stored_reason("unsaved-regex-match"))
 
 
 def compares(key):
     """The function that functools.cmp_to_key() was given."""
     found = [x for x in gc.get_referents(key) if x is not type(key)]
     if len(found) != 1:
-        raise Unsaveable("cmp_to_key() key bound to an object")
+        raise Unsaveable(stored_reason("unsaved-comparison-key"))
     return tuple(found)
 
 

@@ -26,19 +26,21 @@ from typing import Any
 from reitos import adapters
 from reitos.state.common.errors import SaveTooLarge, Unsaveable
 from reitos.state.common.reflection import DICT, MRO, class_name, find, is_a, own_modules, solid_base
-from reitos.state.common.restored import RUNNING_CELL, UNCOPYABLE, shown
+from reitos.state.common.restored import RUNNING_CELL, shown
 from reitos.state.common.saved_as import AS_REDUCE, How
 from reitos.state.objects import built_in, by_attributes, findings, pickling_code, reach, substitutes
 from reitos.wording import stored_reasons
+from reitos.wording.stored_reasons import LIBRARY_PREFIX, PART_PREFIX, UNCOPYABLE, stored_reason
 
-COMPLETE_OR_MISSING = "library ", "handlers of "  # a placeholder in these would break the library itself
+COMPLETE_OR_MISSING = LIBRARY_PREFIX, "handlers of "  # a placeholder in these would break the library itself
 PLACEHOLDERS_MAX = 2000  # in one variable; each costs a call of Python in every save
 PATHS_MAX = 5  # that are reported for one variable and reason
 REPEATS_MAX = 3  # a reducer may recreate the object to be cut each time
 # The variable is saved later or in another way, or is restored from an earlier version.
 NOT_A_LEAF_CODES = {"object-postponed", "object-cyclic", "object-left-out", "object-over-budget",
                     "object-destroyed-on-gpu"}
-ITERATORS = "generator", "DataLoader iterator"  # whoever holds one goes on reading it
+# Whoever holds one of these goes on reading it.
+ITERATORS = stored_reason("unsaved-generator"), stored_reason("unsaved-loader-iterator")
 LAYOUTS = (object, dict, list, tuple, set, frozenset, collections.OrderedDict, collections.defaultdict,
            collections.deque, types.SimpleNamespace)
 HOLDERS = types.CellType, types.MethodType, functools.partial, property, staticmethod, classmethod
@@ -74,7 +76,7 @@ def _is_barrier(v: object) -> bool:
 
 def find_hidden(hidden: Hidden, variables: Mapping[str, object]) -> Lost:
     """Those of `variables` that can use one of the `hidden` parts."""
-    return {name: {f"part of {name}": hidden[found[0]][2]}
+    return {name: {f"{PART_PREFIX}{name}": hidden[found[0]][2]}
             for name, found in reach.find(variables, hidden.keys(), _is_barrier).items()}
 
 

@@ -32,6 +32,7 @@ from reitos.state.objects import (
 )
 from reitos.state.process import credentials
 from reitos.state.process.caches import is_cache_name
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -41,8 +42,7 @@ def attributes_without_handles(layout: by_attributes.Layout, handles: frozenset[
     """For a notebook's class with pickling methods. They may replace a handle, but no restore runs them."""
     held = layout.snapshot(v)
     if held and not layout.is_whole_state(held, handles):
-        raise Unsaveable("it holds an address or descriptor of this process; move its class to a module, "
-                         "where its pickling methods are used")
+        raise Unsaveable(stored_reason("unsaved-process-address"))
     return AS_FIELDS, *layout.fields(v)
 
 
@@ -80,7 +80,7 @@ def attributes_or_reducer(save: Handlers, known: dict[int, tuple[str, str]],
 def encoder_parts(save: Handlers, v: Any, reduced: Any) -> tuple[Any, ...]:
     """What a reducer gave: (flags, items, pairs, (function, arguments), all that follows)."""
     if not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6 or not isinstance(reduced[1], tuple):
-        raise Unsaveable("__reduce__() did not return a callable and its arguments")
+        raise Unsaveable(stored_reason("unsaved-invalid-reduce"))
     may_call(save, reduced[0])
     if len(reduced) == 2 and not type(v).__dictoffset__ and id(type(v)) not in save.unverified:
         return 0, 0, 0, (reduced[0], reduced[1]), ()  # there is nothing to add
@@ -175,7 +175,7 @@ def require_importable(function: Any) -> None:
         own = isinstance(function, type) and bool(function.__flags__ & HEAP) and find(
             *class_name(function)) is not function
     if own:
-        raise Unsaveable(f"restoring it would run {function.__qualname__}()")
+        raise Unsaveable(stored_reason("unsaved-would-run-function", function=function.__qualname__))
 
 
 def dropped_labels(v: Any, args: Any, state: Any) -> dict[str, Any]:

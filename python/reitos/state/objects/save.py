@@ -30,7 +30,6 @@ from reitos.state.common.reflection import (
     slots_of,
     solid_base,
 )
-from reitos.state.common.restored import UNCOPYABLE
 from reitos.state.common.saved_as import (
     AS_AFTER,
     AS_FIELDS,
@@ -69,6 +68,7 @@ from reitos.state.objects.polars_objects import PolarsObjects
 from reitos.state.objects.standard_objects import EXACT, NAMED
 from reitos.state.process import baseline
 from reitos.state.pytorch import device_memory
+from reitos.wording.stored_reasons import LIBRARY_PREFIX, PART_PREFIX, UNCOPYABLE, stored_reason
 
 found_in = {}  # name of a global without a module, like a ufunc -> where the search of all modules ended
 
@@ -260,7 +260,7 @@ class Handlers:
     def library_object(self, v):
         """Asked for each object that an import creates. None: it is saved like any other."""
         where = baseline.reference(v, self.examination)
-        if where is None and str(self.variable).startswith("library "):
+        if where is None and str(self.variable).startswith(LIBRARY_PREFIX):
             where = baseline.constant_reference(v)
         return where and (AS_GLOBAL, *where)
 
@@ -289,7 +289,7 @@ class Handlers:
         findings.report_unsaveable(name, trail)
         self.refused = id(error), class_name(type(v))[1]
         why = self.reason(path, error).removeprefix(f"{path}: ")
-        path = f"part of {name}" if path == name else path
+        path = f"{PART_PREFIX}{name}" if path == name else path
         if any(id(x) in self.calls for x in trail):  # retry() drops the cached results instead
             lost = None
         how = self.placeholders.replace(error, owners, trail, name, path, why, lost, is_resource)
@@ -419,7 +419,7 @@ class Handlers:
             if isinstance(m, types.ModuleType) and vars(m).get(name) is v and find(module, name) is v:
                 found_in[name] = module
                 return AS_GLOBAL, module, name
-        raise Unsaveable(f"{name} cannot be imported")
+        raise Unsaveable(stored_reason("unsaved-not-importable", name=name))
 
     def libraries(self, modules):
         """[(top-level module, version)] of what is saved by reference, sorted."""
@@ -433,7 +433,7 @@ class Handlers:
         return found
 
     def reason(self, path, error):
-        if path.startswith("library "):  # positions in the entry's tuple mean nothing to the user
+        if path.startswith(LIBRARY_PREFIX):  # positions in the entry's tuple mean nothing to the user
             path = re.sub(r"(\[\d+\])+$", "", path)
         if isinstance(error, Unsaveable):
             return f"{path}: {error}"

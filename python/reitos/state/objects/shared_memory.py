@@ -10,6 +10,7 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import class_name, is_a
 from reitos.state.common.saved_as import Memory
 from reitos.state.objects import attributes, round_trip
+from reitos.wording.stored_reasons import stored_reason
 
 MAP_MARK = "reitos_shared_map"
 
@@ -47,7 +48,7 @@ def reduce(v: Any, variable: str) -> tuple[object, ...]:
         element, length = v._type_, len(v)
     is_number = getattr(element, "_type_", None) in tuple("cubBhHiIlLqQfd?")
     if not is_number or not is_from_multiprocessing(v):
-        raise Unsaveable("ctypes object")
+        raise Unsaveable(stored_reason("unsaved-ctypes-object"))
     return allocate, (element, length, content)
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from reitos.state.common.errors import Unsaveable
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     import sqlite3
@@ -97,7 +98,7 @@ def callbacks_suspended(db: sqlite3.Connection) -> Iterator[list[Setting]]:
                 if len(callbacks(db)) < len(before):
                     suspended.append((setter, before[position]))
         if callbacks(db):  # its interval cannot be read, so it could not be set again
-            raise Unsaveable("database connection with a progress handler")
+            raise Unsaveable(stored_reason("unsaved-progress-handler"))
         yield suspended
     finally:
         set_callbacks(db, suspended)
@@ -136,7 +137,7 @@ def position_of(option: str) -> int:
         db.close()
     found = [i for i, values in enumerate(zip(*samples)) if values == HIDDEN_OPTIONS[option]]
     if len(found) != 1:
-        raise Unsaveable(f"database connection whose {option} cannot be read in this version of Python")
+        raise Unsaveable(stored_reason("unsaved-connection-option", option=option))
     return found[0]
 
 

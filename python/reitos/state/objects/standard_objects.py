@@ -43,6 +43,7 @@ from reitos.state.objects import (
 from reitos.state.objects.column_memory import Call
 from reitos.state.objects.parts import ClassDict, Globals, PandasRefs
 from reitos.state.pytorch import dlpack_capsules
+from reitos.wording.stored_reasons import stored_reason
 
 if TYPE_CHECKING:
     from reitos.state.objects.save import Handlers
@@ -59,7 +60,7 @@ def capsule(save: Handlers, v: Any) -> How:
         for name, x in list(vars(m).items()) if isinstance(m, types.ModuleType) else ():
             if x is v and find(module, name) is v:
                 return AS_GLOBAL, module, name
-    raise Unsaveable("native pointer (PyCapsule)")
+    raise Unsaveable(stored_reason("unsaved-native-pointer"))
 
 
 def by_type(save: Handlers, v: Any) -> How:
@@ -68,13 +69,13 @@ def by_type(save: Handlers, v: Any) -> How:
 
 def lock(save: Handlers, v: Any) -> How:
     if v.locked():
-        raise Unsaveable("lock that is held")
+        raise Unsaveable(stored_reason("unsaved-held-lock"))
     return make("lock", ())
 
 
 def recursive_lock(save: Handlers, v: Any) -> How:
     if "count=0" not in repr(v):
-        raise Unsaveable("lock that is held")
+        raise Unsaveable(stored_reason("unsaved-held-lock"))
     return make("recursive_lock", ())
 
 
@@ -88,7 +89,7 @@ def proxy(save: Handlers, v: Any) -> How:
 def memory_view(save: Handlers, v: Any) -> How:
     owner = owner_of(v)
     if owner is None or not v.c_contiguous or not (whole := memoryview(owner)).c_contiguous:
-        raise Unsaveable("non-contiguous memoryview")
+        raise Unsaveable(stored_reason("unsaved-strided-memoryview"))
     if hasattr(type(owner), "memview"):  # Cython's array, which has no reducer
         owner = save.memories.setdefault(id(owner), Memory(address(whole), whole.nbytes, owner, True))
     return make("memoryview", (owner, address(v) - address(whole), v.nbytes, v.format.lstrip("<"),
@@ -115,14 +116,14 @@ def address(view: Any) -> int:
 
 def weak_reference(save: Handlers, r: Any) -> How:
     if r.__callback__ is not None:
-        raise Unsaveable("weak reference with a callback")
+        raise Unsaveable(stored_reason("unsaved-weak-callback"))
     target = r()
     return save.wrapping(r, target, make("weakref", () if target is None else (target,)))
 
 
 def weak_proxy(save: Handlers, v: Any) -> How:
     if gc.get_referents(v):
-        raise Unsaveable("weak reference with a callback")
+        raise Unsaveable(stored_reason("unsaved-weak-callback"))
     try:
         return make("weak_proxy", (v.__reduce_ex__.__self__,))
     except ReferenceError:
@@ -131,14 +132,14 @@ def weak_proxy(save: Handlers, v: Any) -> How:
 
 def weak_container(save: Handlers, v: Any) -> How:
     if type(v) not in (weakref.WeakValueDictionary, weakref.WeakKeyDictionary, weakref.WeakSet):
-        raise Unsaveable("container of weak references")
+        raise Unsaveable(stored_reason("unsaved-weak-container"))
     items = list(v) if isinstance(v, weakref.WeakSet) else dict(v.items())
     return make("weak_container", (type(v),), items)
 
 
 def weak_method(save: Handlers, r: Any) -> How:
     if r() is None:
-        raise Unsaveable("dead weak reference to a method")
+        raise Unsaveable(stored_reason("unsaved-dead-weak-method"))
     return save.wrapping(r, r().__self__, (AS_REDUCE, (weakref.WeakMethod, (r(),))))
 
 
@@ -215,7 +216,7 @@ def database(save: Handlers, v: Any) -> How:
 def loop(save: Handlers, v: Any) -> How:
     """The kernel's own, to which locks and queues of asyncio belong once somebody has waited for them."""
     if v is not asyncio._get_running_loop() or shell_of_process() is None:
-        raise Unsaveable("event loop")
+        raise Unsaveable(stored_reason("unsaved-event-loop"))
     return AS_REDUCE, (loop_of_process, ())
 
 

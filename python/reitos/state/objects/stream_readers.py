@@ -15,10 +15,11 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
-from reitos.state.common.errors import OPEN_FILE, Unsaveable
+from reitos.state.common.errors import Unsaveable
 from reitos.state.common.reflection import class_name
 from reitos.state.objects import open_files, text_files
 from reitos.state.objects.open_files import Content, Reduced
+from reitos.wording.stored_reasons import stored_reason
 
 SAMPLE_BYTES = 256
 MOVED_SOURCE = "the compressed data does not start at the beginning of its file, or has changed"
@@ -35,9 +36,9 @@ def require_source(source: Any) -> None:
         return
     raw = source.raw if type(source) is io.BufferedReader else source
     if type(raw) is not io.FileIO or raw.closed or raw.writable():
-        raise Unsaveable(OPEN_FILE)
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     if not stat.S_ISREG(os.fstat(raw.fileno()).st_mode):
-        raise Unsaveable(OPEN_FILE)
+        raise Unsaveable(stored_reason("unsaved-open-file"))
 
 
 def require_rewindable(source: Any) -> None:
@@ -47,7 +48,7 @@ def require_rewindable(source: Any) -> None:
     except AttributeError:  # a member of a tar file in stream mode
         is_seekable = False
     if not is_seekable:
-        raise Unsaveable("compressed data inside a stream that cannot be rewound")
+        raise Unsaveable(stored_reason("unsaved-unseekable-stream"))
 
 
 def _attributes(v: object, without: tuple[str, ...]) -> dict[str, Any]:
@@ -104,7 +105,7 @@ def reduce_tar_stream(stream: Any) -> Reduced | None:
     if stream.closed:
         return None
     if stream.mode != "r":
-        raise Unsaveable(OPEN_FILE)
+        raise Unsaveable(stored_reason("unsaved-open-file"))
     source, kind = stream.fileobj, stream.comptype
     if class_name(type(source)) == ("tarfile", "_StreamProxy"):
         source, kind = source.fileobj, "*"
@@ -164,7 +165,7 @@ def reopen_tar_member(cls: type[io.BufferedReader], raw: Any, ahead: bytes) -> A
 def _zip_member(member: Any) -> Reduced:
     require_rewindable(member._fileobj._file)
     if member._decrypter is not None:  # its password would be saved
-        raise Unsaveable("encrypted member of a zip file")
+        raise Unsaveable(stored_reason("unsaved-encrypted-member"))
     if member._decompressor is None:  # it is not compressed
         return reopen_zip_member, (type(member), dict(vars(member)), None)
     # It will seem to be past its end, so that seek() starts a new decompressor.

@@ -35,6 +35,7 @@ from reitos.state.objects import built_in, progress_bars, reach
 from reitos.state.objects.attributes import instance_dict
 from reitos.wording import losses
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import PART_PREFIX
 
 CLOSED_FLAGS = "closed", "is_closed", "_closed", "_shutdown", "_shutdown_thread"
 OPEN_FLAGS = ("is_open",)
@@ -136,7 +137,7 @@ def find_partial(variables: Mapping[str, object]) -> dict[str, list[Lost]]:
 
 def _describe_parts(reason: str, paths: set[str], reaching: set[str]) -> str:
     holders = {name for name in map(variable_of, paths) if name}
-    paths = paths or {f"part of {name}" for name in reaching}
+    paths = paths or {f"{PART_PREFIX}{name}" for name in reaching}
     text = message("restored-without-part", paths=abridged(sorted(paths)), why=reason)
     if others := reaching.difference(map(variable_of, paths)):
         text = losses.join([text, message("part-is-shared", names=abridged(sorted(others)))], " ")

@@ -15,6 +15,7 @@ import re
 from typing import Any
 
 from reitos.state.common.errors import Unsaveable
+from reitos.wording.stored_reasons import stored_reason
 
 LINE_END = "\r\n|\r|\n"
 BYTES_PER_CHARACTER = 4  # at most
@@ -38,7 +39,7 @@ def _layout() -> tuple[int, int]:
     probe = io.TextIOWrapper(io.BytesIO(text.encode()), "ascii", newline="\r\n")
     used, fields = len(next(probe)), _fields(probe)
     if "\r\n" not in fields or text not in fields or fields[fields.index(text) + 1] != used:
-        raise Unsaveable("open text file, which is not supported on this interpreter")
+        raise Unsaveable(stored_reason("unsaved-text-file-unsupported"))
     return fields.index("\r\n"), fields.index(text)
 
 
@@ -71,7 +72,7 @@ def position(file: io.TextIOWrapper) -> int:
         return tell(file)
     except OSError:
         if file.writable():
-            raise Unsaveable("writable file in the middle of a loop over its lines") from None
+            raise Unsaveable(stored_reason("unsaved-writable-file-in-loop")) from None
     return _next_line_offset(file)
 
 
@@ -133,4 +134,4 @@ def _next_line_offset(file: io.TextIOWrapper[Any]) -> int:
             text = io.IncrementalNewlineDecoder(None, mode is None).decode(text)
         if text == unread:
             return start + offset
-    raise Unsaveable(f"open file whose position in its {file.encoding} text is unknown")
+    raise Unsaveable(stored_reason("unsaved-text-position", encoding=file.encoding))

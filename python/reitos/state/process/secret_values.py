@@ -24,6 +24,7 @@ from reitos.state.common.restored import SECRET_MISSING, abridged, shown
 from reitos.state.process import credentials, secret_files, secret_stores, vault
 from reitos.state.process.vault import Secret
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 JSON_STRING = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
 ASSIGNED_ANSWER = re.compile(r"^\s*(\w+)\s*=.*\bgetpass\(", re.MULTILINE)
@@ -336,10 +337,10 @@ def _recall(name: str, is_variable: bool, key: str, variable: str, size: int) ->
     if "=" not in key and (current or not is_variable):
         return _recall_without_checksum(name, variable, size)
     if variable and not is_variable:  # unlike SECRET_MISSING, this reason keeps the variable for a later load
-        raise Unsaveable(f"it contains the secret {variable}, which is now unset or different")
+        raise Unsaveable(stored_reason("unsaved-secret-changed", variable=variable))
     if key.startswith(secret_stores.LABEL) and not is_variable:
-        raise Unsaveable("it contains a secret of the notebook service, which this kernel has not read yet")
-    raise Unsaveable(f"{SECRET_MISSING}; set it again")
+        raise Unsaveable(stored_reason("unsaved-secret-unread"))
+    raise Unsaveable(stored_reason("unsaved-secret-missing", why=SECRET_MISSING))
 
 
 def _recall_read_again(key: str, size: int) -> Secret | None:
@@ -355,7 +356,7 @@ def _recall_from_file(key: str, size: int) -> Secret:
     for value in secret_files.candidates(path, size):
         if _matches(key, value):
             return _by_value.setdefault(value, Secret(key, value, ""))
-    raise Unsaveable(f"it contains a secret that is no longer in {path}")
+    raise Unsaveable(stored_reason("unsaved-secret-removed", path=path))
 
 
 def _recall_without_checksum(name: str, variable: str, size: int) -> str:

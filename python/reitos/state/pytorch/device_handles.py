@@ -15,6 +15,7 @@ from reitos.resources import pool_cuda
 from reitos.state.common.errors import Unsaveable, restore_notes
 from reitos.state.pytorch import stream_pool
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 Reduced = tuple[Any, ...]
 
@@ -66,7 +67,7 @@ def _new(cls: type, **options: Any) -> Any:
 
 def reduce_stream(stream: Any) -> Reduced:
     if stream_pool.is_external(stream):
-        raise Unsaveable("GPU stream of another library")
+        raise Unsaveable(stored_reason("unsaved-foreign-stream"))
     return _reduced(stream, make_stream, str(stream.device), type(stream), stream.stream_id)
 
 
@@ -98,7 +99,7 @@ def reduce_properties(properties: Any) -> Reduced:
     for index in range(module.device_count()):
         if module.get_device_properties(index) is properties:
             return _reduced(properties, find_properties, f"{kind}:{index}", properties.name)
-    raise Unsaveable("properties of an unknown GPU")
+    raise Unsaveable(stored_reason("unsaved-unknown-gpu"))
 
 
 def find_properties(device: Any, name: str) -> Any:

@@ -37,16 +37,17 @@ from reitos.state.common import host_memory
 from reitos.state.common.errors import SaveTooLarge, Unsaveable
 from reitos.state.pytorch import device_barrier
 from reitos.state.pytorch.device_digest import SHORT, DigestBatch, address_of
+from reitos.wording.stored_reasons import stored_reason
 
 STEP = 64 << 20  # bytes copied between checks of the time limit
 BUFFER_MIN = 1 << 20  # as STATE_BUFFER_MIN
 WINDOW = 16 << 20  # as DEVICE_WINDOW_PIECES
 SAMPLE = 4096  # bytes at each end of a buffer that show whether it can be read
-LIMITS = "REITOS_DEVICE_"  # occurs in the reason for every variable that exceeds a limit
+LIMITS = "REITOS_DEVICE_"  # starts the limits' names, which their reasons must quote in any wording
 STRANDED = "its latest changes are waiting for the GPU"  # stored in images, as a reason
 DESTROYED = "a CUDA error destroyed its data on the GPU"  # likewise
-CAPTURING = "a GPU graph is being captured"
-NO_DATA = "its GPU memory is no longer valid; clone() the outputs of a CUDA graph to keep them"
+CAPTURING = stored_reason("unsaved-graph-capture")
+NO_DATA = stored_reason("unsaved-gpu-memory-invalid")
 
 
 class GpuReleased(SaveTooLarge):
@@ -72,7 +73,7 @@ def reading() -> Iterator[None]:
             raise
         device_barrier.note_failed_read()
         cause = str(error).partition("\n")[0]
-        raise ReadFailed(f"its GPU memory cannot be read ({cause})") from None
+        raise ReadFailed(stored_reason("unsaved-gpu-memory-unreadable", cause=cause)) from None
 
 
 @dataclass
@@ -255,7 +256,8 @@ def limit(name: str, unit: int = 1) -> float:
     try:
         return float(setting) * unit
     except ValueError:
-        raise Unsaveable(f"{name} is {setting[:20]!r}; set it to a number") from None
+        raise Unsaveable(stored_reason("unsaved-device-limit-invalid", name=name,
+                                       value=repr(setting[:20]))) from None
 
 
 def is_streamed(storage: Any) -> bool:
@@ -305,7 +307,7 @@ class Copier:
         if not self._may_read:
             raise Unsaveable(CAPTURING)
         if self.bytes_used + size > limit("REITOS_DEVICE_MIB", 1 << 20):
-            raise Unsaveable(f"{size >> 20} MiB on {device} exceed what is left of REITOS_DEVICE_MIB")
+            raise Unsaveable(stored_reason("unsaved-device-size-limit", mib=size >> 20, device=device))
         self.bytes_used += size
 
     def _admit(self, storage: Any, device: str) -> None:
@@ -360,7 +362,7 @@ class Copier:
         with reading():
             complete = self.copy_to_host(storage, mirror.copy)
         if not complete:
-            mirror.failure = f"copying it from {device} takes longer than REITOS_DEVICE_SECONDS"
+            mirror.failure = stored_reason("unsaved-device-time-limit", device=device)
             raise Unsaveable(mirror.failure)
         mirror.stamp = stamp
         return mirror.copy
@@ -369,7 +371,7 @@ class Copier:
         if self.host_bytes_left is None:
             self.host_bytes_left = host_memory.available() // 2
         if size > self.host_bytes_left:
-            raise Unsaveable(f"{size >> 20} MiB on {device} do not fit in free host memory")
+            raise Unsaveable(stored_reason("unsaved-host-memory", mib=size >> 20, device=device))
         self.host_bytes_left -= size
         return sys.modules["torch"].UntypedStorage(size)
 

@@ -17,6 +17,7 @@ from reitos.state.common.errors import Unsaveable
 from reitos.state.common.mark import import_module
 from reitos.state.pytorch import loader_passes, worker_random
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 
 class Tasks:
@@ -115,7 +116,7 @@ def is_repeatable(iterator: Any) -> bool:
 
 def reduce_with_workers(iterator: Any) -> tuple[object, ...]:
     if not is_repeatable(iterator):
-        raise Unsaveable("DataLoader iterator")
+        raise Unsaveable(stored_reason("unsaved-loader-iterator"))
     if iterator._shutdown:
         return iter, ((),)
     current = getattr(iterator, loader_passes.ATTRIBUTE)

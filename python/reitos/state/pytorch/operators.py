@@ -25,6 +25,7 @@ from reitos.adapters import Unsaveable
 from reitos.patches import patching
 from reitos.state.common.reflection import MAIN_MODULES
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 CUSTOM_OPS = "torch._library.custom_ops"
 FAKE_IMPL = "torch._library.fake_impl"
@@ -168,7 +169,7 @@ def reduce_library(library: Any) -> tuple[Any, ...]:
         return destroyed_library, (library.ns, library.kind, library.dispatch_key)
     record = _find_record(library)
     if module is not None or (record is None and (library._op_defs or library._op_impls)):
-        raise Unsaveable("torch.library.Library that an import has filled")
+        raise Unsaveable(stored_reason("unsaved-operator-library"))
     return take_library, (record or _new_record(library),)
 
 
@@ -253,7 +254,7 @@ def reduce_custom(operator: Any) -> tuple[Any, ...]:
     name = operator._qualname
     is_current = _custom_operators().get(name) is operator
     if not is_current:
-        raise Unsaveable(f"operator {name} that was defined again")
+        raise Unsaveable(stored_reason("unsaved-operator-redefined", name=name))
     if name not in _custom:
         return imported_custom, (_providers.get(name, "torch"), name)
     arguments = name, operator._schema, tuple(vars(operator).get("_tags") or ())

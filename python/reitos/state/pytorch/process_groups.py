@@ -12,6 +12,7 @@ import sys
 from typing import Any
 
 from reitos.state.common.errors import Unsaveable
+from reitos.wording.stored_reasons import stored_reason
 
 C10D = "torch.distributed.distributed_c10d"
 DESTROY = "destroy_process_group"
@@ -39,7 +40,7 @@ def _encode(value: Any) -> Any:
         return {"group": index_of(value)}
     if hasattr(value, "tolist"):
         return value.tolist()
-    raise Unsaveable(f"a process group was made with a {type(value).__name__}")
+    raise Unsaveable(stored_reason("unsaved-group-argument", kind=type(value).__name__))
 
 
 def _decode(value: Any) -> Any:
@@ -59,7 +60,7 @@ def note_made(function: str, group: Any, args: tuple[Any, ...], options: dict[st
     global _made, _first
     c10d = sys.modules[C10D]
     if options.get("use_local_synchronization"):
-        raise Unsaveable("a process group was made with use_local_synchronization")
+        raise Unsaveable(stored_reason("unsaved-group-local-sync"))
     if function == "init_process_group":
         group, _first = c10d._world.default_pg, _made
     _calls.append([function, _encode(args), {name: _encode(value) for name, value in options.items()}])
@@ -117,7 +118,7 @@ def index_of(group: Any) -> int:
     for number, known in _groups.items():
         if known is group:
             return number - _first
-    raise Unsaveable("process group that was destroyed")
+    raise Unsaveable(stored_reason("unsaved-group-destroyed"))
 
 
 def describe() -> list[list[Any]]:

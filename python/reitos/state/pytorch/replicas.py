@@ -20,6 +20,7 @@ from typing import Any
 from reitos.state.common.errors import Unsaveable
 from reitos.state.pytorch import process_groups
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import stored_reason
 
 DDP = "torch.nn.parallel.distributed"
 COPY = "copy"  # in place of a group's name: one rank may copy or unpickle a module without the others
@@ -100,7 +101,7 @@ def _read_layout(model: Any, wiring: Wiring) -> list[list[int]]:
 def reduce_model(model: Any) -> tuple[Any, ...]:
     wiring = _wirings.get(model)
     if wiring is None:
-        raise Unsaveable("DistributedDataParallel without a reducer")
+        raise Unsaveable(stored_reason("unsaved-ddp-without-reducer"))
     if wiring.layout is None and model._has_rebuilt_buckets and not wiring.is_copy:
         wiring.layout = _read_layout(model, wiring)
     attributes = {name: value for name, value in vars(model).items() if name not in ("reducer", "logger")}

@@ -19,6 +19,7 @@ from reitos.state.common.reflection import cell_content, slots_of
 from reitos.state.common.saved_as import AS_ALIAS, AS_GLOBAL, AS_REDUCE, Memory, make
 from reitos.state.pytorch import autograd, cuda_random, device_memory, displaced, pinned_memory, wrapper_tensors
 from reitos.state.pytorch.tensor_bytes import from_raw, raw
+from reitos.wording.stored_reasons import stored_reason
 
 FILE_MAP = re.compile(r"(\w+)-(\w+) ...s \S+ \S+ \d+ +(?!/dev/shm/torch_|/dev/zero)/")
 
@@ -61,9 +62,9 @@ class Tensors:
             if tp not in self.plain and wrapper_tensors.is_wrapper(v):
                 return self.wrapper(v, graph)
             if tp not in self.plain and slots_of(tp):
-                raise Unsaveable(f"tensor of {tp.__qualname__}, which has slots")
+                raise Unsaveable(stored_reason("unsaved-tensor-slots", kind=tp.__qualname__))
             if device_of(storage_of(v)) == "meta" and not v.is_meta:
-                raise Unsaveable(f"{tp.__name__} without data")
+                raise Unsaveable(stored_reason("unsaved-tensor-without-data", kind=tp.__name__))
             cls = tp if tp is not self.torch.Tensor else None
             return make("tensor", (*self.window(v, graph), cls), self.state(v, graph))
 
@@ -111,7 +112,7 @@ class Tensors:
     def unusual(self, v, graph):
         """Sparse, quantized, nested: made of others, as torch itself says."""
         if type(v) is not self.torch.Tensor:
-            raise Unsaveable(f"{type(v).__name__} with a sparse, quantized or nested layout")
+            raise Unsaveable(stored_reason("unsaved-tensor-layout", kind=type(v).__name__))
         function, args = (v.detach() if graph else v)._reduce_ex_internal(4)
         args = tuple(map(self.part, args))
         state = self.state(v, graph) or {}
@@ -180,7 +181,7 @@ class Tensors:
         if (hasattr(s, "resizable") and s.resizable()) or s.data_ptr() in restored:
             return False
         if any(low <= s.data_ptr() < high for low, high in self.file_maps):
-            raise Unsaveable("memory map")
+            raise Unsaveable(stored_reason("unsaved-memory-map"))
         return True
 
     @functools.cached_property

@@ -18,6 +18,7 @@ from reitos.state.common.reflection import DICT, MRO
 from reitos.state.objects import open_files, substitutes, temporary_folders
 from reitos.state.objects.load import Context, no_hook
 from reitos.state.objects.reach import Traversal
+from reitos.wording.stored_reasons import stored_reason
 
 
 class BorrowedFile:
@@ -33,7 +34,7 @@ class BorrowedFile:
 
 def _reopen_binary(kind: str, name: str, mode: str, content: open_files.Content, *position: Any) -> Any:
     if mode != "rb":
-        return substitutes.Lost(content[0], "open file")
+        return substitutes.Lost(content[0], stored_reason("unsaved-open-file"))
     return _reopen_input(open_files.reopen_binary, kind, name, mode, content, *position)
 
 

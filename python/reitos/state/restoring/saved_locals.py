@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from reitos.state.common.restored import abridged, shortened
 from reitos.state.objects.substitutes import IN_FRAMES, Lost, find_partial
 from reitos.wording.messages import message
+from reitos.wording.stored_reasons import PART_PREFIX
 
 
 class LeftOut(NamedTuple):
@@ -56,6 +57,6 @@ def describe_unsaved(values: dict[str, object]) -> list[str]:
     for path, value in values.items():
         reached = [value] if type(value) is Lost else partial.get(path, [])
         if reasons := [lost._lost_reason for lost in reached if lost._lost_path == IN_FRAMES]:
-            what = path if type(value) is Lost else f"part of {path}"
+            what = path if type(value) is Lost else f"{PART_PREFIX}{path}"
             unsaved.append(f"{what} ({shortened(reasons[0])})")
     return [message("locals-unsaved", names=abridged(unsaved))] if unsaved else []

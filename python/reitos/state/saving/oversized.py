@@ -24,6 +24,9 @@ WARNED_CELLS = 2  # as in src/saving/history/budget_watch.c
 SIZE_MIN = 64 << 10  # as in enc_sizes()
 REFUSALS_MAX = 4  # of a save that seems to fit: it may have run while the daemon was pruning
 
+# This spelling is stored, so it cannot change (wording/stored_reasons.py).
+OVER_BUDGET = "its {mib:.1f} MiB do not fit --space-budget"
+
 
 class Omitted:
     """Saved in place of a value. It is tried again once `needed` bytes are free.
@@ -36,7 +39,7 @@ class Omitted:
         self.identity, self.size, self.needed = _state.Identity(value), size, needed
 
     def __reduce__(self) -> NoReturn:
-        raise Unsaveable(f"its {self.size / (1 << 20):.1f} MiB do not fit --space-budget")
+        raise Unsaveable(OVER_BUDGET.format(mib=self.size / (1 << 20)))
 
 
 class Oversized:

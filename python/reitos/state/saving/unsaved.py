@@ -17,6 +17,7 @@ from reitos.state.process import secret_values
 from reitos.state.saving.changes import Changes
 from reitos.wording import stored_reasons
 from reitos.wording.messages import coded, message
+from reitos.wording.stored_reasons import PART_PREFIX
 
 # The object is saved in a moment, or the watchdog reports it.
 UNREPORTED_CODES = {"object-postponed", "object-stalled", "object-growing", "object-interrupted"}
@@ -25,7 +26,7 @@ GPU_FAILURE_CODES = {"object-destroyed-on-gpu"}  # on_gpu_failure() reports it
 
 def recurring_cause(name: str, why: str) -> str | None:
     """A library's internal obstacle recurs in every object that is built on it, so it is reported once."""
-    return shortened(why) if name.startswith("part of ") else internal_cause(why)
+    return shortened(why) if name.startswith(PART_PREFIX) else internal_cause(why)
 
 
 def describe(missing: dict[str, str]) -> str:

@@ -11,6 +11,7 @@
 #include "base/files/fs.h"
 #include "base/io/loop.h"
 #include "base/log.h"
+#include "base/messages.h"
 #include "base/process/stop_cause.h"
 #include "base/sys.h"
 #include "cli/core/cli.h"
@@ -326,10 +327,7 @@ static void start_daemon(struct proxy *p, const struct cli *c)
     if (p->has_daemon)
         return;
     log_warn("cannot start the daemon", "reason", e.msg, NULL);
-    p->warning = xasprintf(
-        "REITOS is not saving this kernel's state: %s\n"
-        "Options go in ~/.config/reitos/reitos.ini. Restart the kernel after fixing the cause.\n",
-        e.msg);
+    p->warning = xasprintf(MSG_SERVER_NOT_STARTED_TEXT "\n", e.msg);
 }
 
 static int start_kernel(struct proxy *p, const struct cli *c, const char *path, struct err *e)
