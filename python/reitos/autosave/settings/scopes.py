@@ -13,8 +13,8 @@ from typing import Any
 from reitos.analysis import source as sources
 from reitos.state.common import reflection
 from reitos.state.common.host import Host
-from reitos.state.frames import definitions
-from reitos.state.frames.syntax import Body
+from reitos.state.frames import definitions, frame_reader
+from reitos.state.frames.syntax import Body, Point
 from reitos.state.process import modules
 
 TOP_LEVEL = "<module>"
@@ -31,10 +31,15 @@ class Frame:
     stack: list[Any] = field(default_factory=list)
     path: tuple[ast.AST, ...] = ()  # of a saved frame: from its body to the node at which it stands
     code: types.CodeType | None = None  # None at the top level
+    live: set[str] = field(default_factory=set)  # of a saved frame: the variables that it may still read
 
     @property
     def is_library(self) -> bool:
         return self.code is not None and "-packages/" in self.code.co_filename
+
+    def stand_at(self, body: Body, point: Point) -> None:
+        self.path = body.paths[point[1]]
+        self.live = frame_reader.live_at(body, point)
 
     def read(self) -> dict[str, Any]:
         """Returns the variables that have a value, including those that closures share."""
@@ -64,6 +69,7 @@ class Scopes:
     namespace: dict[str, Any]
     frames: list[Frame]
     iterator: Any = None
+    needs: Sequence[str] = ()  # of a savepoint: the globals that the rest of the program may read
 
     def loop_frame(self) -> Frame | None:
         """Returns the saved frame that has the outermost running loop."""
@@ -72,8 +78,7 @@ class Scopes:
 
 def own_modules() -> dict[str, types.ModuleType]:
     """Returns the user's modules that this process has imported."""
-    if getattr(modules, "start", None) is not None:
-        list(modules.variables())  # finds those that were imported since the last save
+    list(modules.variables())  # finds those that were imported since the last save
     return {name: sys.modules[name] for name in sorted(reflection.own_modules) if name in sys.modules}
 
 
@@ -92,11 +97,15 @@ def from_frames(namespace: dict[str, Any], frames: Sequence[types.FrameType] = (
 def _top_levels(namespace: dict[str, Any], position: Mapping[str, Any], source: str,
                 host: Host | None) -> Iterator[Frame]:
     for saved in position["top_levels"]:
+        if "script" in saved:
+            source = saved["script"].get("text", "")
         tree = sources.parse(host.to_python(source) if host else source)
-        paths = Body(tree.body if tree else []).paths
-        number = saved["point"][1]
-        path = paths[number] if number < len(paths) and "script" not in saved else ()
-        yield Frame(TOP_LEVEL, namespace, namespace, stack=saved["stack"], path=path)
+        body = Body(tree.body if tree else [])
+        frame = Frame(TOP_LEVEL, namespace, namespace, stack=saved["stack"])
+        if saved["point"][1] < len(body.paths):
+            frame.stand_at(body, saved["point"])
+        yield frame
+        path = frame.path
         source = ""
         if path and isinstance(path[-1], ast.Call) and path[-1].args:  # a magic, whose body is the next level
             source = textwrap.dedent(str(getattr(path[-1].args[-1], "value", "")))
@@ -105,11 +114,12 @@ def _top_levels(namespace: dict[str, Any], position: Mapping[str, Any], source: 
 def from_function(saved: Mapping[str, Any]) -> Frame:
     """Describes the saved frame of a function or a generator."""
     function = saved["function"]
-    path: tuple[ast.AST, ...] = ()
+    code = function.__code__
+    frame = Frame(code.co_name, function.__globals__, saved["variables"], saved["cells"], saved["stack"],
+                  code=code)
     if saved["text"]:
-        path = definitions.from_text(function.__code__, saved["text"]).body.paths[saved["point"][1]]
-    return Frame(function.__code__.co_name, function.__globals__, saved["variables"], saved["cells"],
-                 saved["stack"], path, function.__code__)
+        frame.stand_at(definitions.from_text(code, saved["text"]).body, saved["point"])
+    return frame
 
 
 def from_position(namespace: dict[str, Any], position: Mapping[str, Any], source: str,
@@ -119,7 +129,7 @@ def from_position(namespace: dict[str, Any], position: Mapping[str, Any], source
     `host` translates a cell's magics.
     """
     frames = [*_top_levels(namespace, position, source, host), *map(from_function, position["functions"])]
-    scopes = Scopes(namespace, frames)
+    scopes = Scopes(namespace, frames, needs=position["needs"])
     frame = scopes.loop_frame()
     if frame is None or any(isinstance(loop, ast.While) for loop in frame.loops()[:1]):
         return scopes

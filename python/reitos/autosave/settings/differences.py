@@ -1,0 +1,205 @@
+"""Finds the fields in which the edited set-up differs from an outline.
+
+The two graphs are walked together, nearest objects first. Objects of one class in the same place are *paired*,
+and compared field by field. Each object has at most one partner, so a field that now refers to another of the
+program's objects is a difference of that field, and not of the object.
+"""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+from dataclasses import dataclass, field
+from typing import Any
+
+from reitos.autosave.settings import fields, kinds, outline, parcel
+from reitos.autosave.settings.outline import Form, Node, Outline
+from reitos.autosave.settings.scopes import Scopes
+
+CONTAINERS = list, dict, set  # their contents are replaced, so that all who hold them see the change
+DEFINITIONS = "builtins.function", "builtins.type", "builtins.staticmethod", "builtins.classmethod"
+
+
+@dataclass
+class Difference:
+    """A field of the outline's node `holder`. `old` is None if it was added, and `new` if it was removed."""
+
+    holder: int
+    key: fields.Key
+    old: Node | None
+    new: Node | None
+    number: int | None  # of the new value in the parcel
+    is_in_place: bool = False  # the value stays the same object, and gets other contents
+    changes_weights: bool = False  # it adds weights to the program, or removes some
+
+
+@dataclass
+class Differences:
+    """The effect of an edit. It holds none of the program's objects, so any process can unpickle it."""
+
+    reference: Outline
+    found: list[Difference] = field(default_factory=list)
+    unread: list[tuple[int, fields.Key]] = field(default_factory=list)  # fields that were not compared
+    parcel: bytes = b""
+    failures: dict[int, str] = field(default_factory=dict)  # why new values are not in the parcel
+
+
+def _items(node: Node) -> list[int]:
+    return [number for key, number in node.parts.items() if key[0] == fields.ITEM]
+
+
+def _has_unpaired_weight(nodes: list[Node], start: int | None, paired: dict[int, int]) -> bool:
+    todo = [] if start is None else [start]
+    seen = set(todo)
+    while todo:
+        number = todo.pop()
+        if nodes[number].form is Form.WEIGHT and nodes[number].shape != () and number not in paired:
+            return True
+        further = {part for part in nodes[number].parts.values() if part not in seen and part not in paired}
+        seen |= further
+        todo += further
+    return False
+
+
+class _Comparison:
+    def __init__(self, reference: Outline, scopes: Scopes) -> None:
+        self.old = reference.nodes
+        self.new, self.values = outline.walk(scopes)
+        self.result = Differences(reference)
+        self.new_of = {0: 0}
+        self.old_of = {0: 0}
+        self._queue = collections.deque([(0, 0)])
+        self._rearranged: list[tuple[int, int]] = []
+        self._tuples: set[tuple[int, int]] = set()
+
+    def run(self) -> None:
+        while self._queue or self._rearranged:
+            if not self._queue:  # last, since other paths tell best which item is which
+                self._pair_items(*self._rearranged.pop())
+                continue
+            old, new = self._queue.popleft()
+            before = self.old[old].parts
+            after = self.new[new].parts
+            for key in before | after:
+                self._compare(old, key, before.get(key), after.get(key))
+        for each in self.result.found:
+            is_lost = _has_unpaired_weight(self.old, self.old[each.holder].parts.get(each.key), self.new_of)
+            each.changes_weights = is_lost or _has_unpaired_weight(self.new, each.number, self.old_of)
+
+    def _note(self, holder: int, key: fields.Key, old: int | None, new: int | None,
+              is_in_place: bool = False) -> None:
+        before = None if old is None else self.old[old]
+        after = None if new is None else self.new[new]
+        self.result.found.append(Difference(holder, key, before, after, new, is_in_place))
+
+    def _is_rearranged(self, old: int, new: int) -> bool:
+        """Returns whether a list or tuple of objects has other items than before."""
+        if self.old[old].form is not Form.OBJECT:
+            return False
+        if self.old[old].shape != self.new[new].shape:
+            return True
+        if not isinstance(self.values[new], list):
+            return False
+        before = [self.old[item].kind for item in _items(self.old[old])]
+        return before != [self.new[item].kind for item in _items(self.new[new])]
+
+    def _pair(self, old: int, new: int) -> bool:
+        """Makes two nodes partners unless either has another. Returns whether they are partners."""
+        if old in self.new_of or new in self.old_of:
+            return self.new_of.get(old) == new
+        self.new_of[old] = new
+        self.old_of[new] = old
+        if self._is_rearranged(old, new):
+            self._rearranged.append((old, new))
+        elif self.old[old].form is self.new[new].form:
+            self._queue.append((old, new))
+        return True
+
+    def _pair_items(self, old: int, new: int) -> None:
+        """Pairs the items of a list that has gained or lost some: those with equal fields, then by class."""
+        def signature(nodes: list[Node], number: int, is_exact: bool) -> object:
+            node = nodes[number]
+            return node.kind, node.digest, tuple(nodes[part].digest for part in node.parts.values() if is_exact)
+
+        for is_exact in (True, False):
+            waiting = collections.defaultdict(list)
+            for item in reversed(_items(self.old[old])):
+                if item not in self.new_of and self.old[item].form is not Form.PLAIN:
+                    waiting[signature(self.old, item, is_exact)].append(item)
+            for item in _items(self.new[new]):
+                alike = waiting[signature(self.new, item, is_exact)]
+                if alike and item not in self.old_of and not isinstance(self.values[item], (tuple, list)):
+                    self._pair(alike.pop(), item)
+
+    def _compare(self, holder: int, key: fields.Key, old: int | None, new: int | None) -> None:
+        if old is None or new is None:
+            is_code = key[0] in (fields.SCOPE, fields.FIXED, fields.CELL, fields.DEFAULT)
+            if not is_code:
+                self._note(holder, key, old, new)
+            return
+        before = self.old[old]
+        after = self.new[new]
+        value = self.values[new]
+        is_equal = before.equals(after) and not self._is_rearranged(old, new)
+        if Form.UNREAD in (before.form, after.form):
+            self.result.unread.append((holder, key))
+        elif before.kind != after.kind:
+            self._note(holder, key, old, new)
+        elif after.form is Form.PLAIN or isinstance(value, tuple):
+            self._compare_immutable(holder, key, old, new, is_equal)
+        elif is_equal:
+            if not self._pair(old, new) and after.parts:
+                self._note(holder, key, old, new)
+        else:
+            is_in_place = isinstance(value, CONTAINERS) or before.form is after.form is Form.WEIGHT
+            self._note(holder, key, old, new, is_in_place and self._pair(old, new))
+
+    def _compare_immutable(self, holder: int, key: fields.Key, old: int, new: int, is_equal: bool) -> None:
+        if not is_equal:
+            self._note(holder, key, old, new)
+        if self.old[old].parts and (old, new) not in self._tuples:
+            self._tuples.add((old, new))
+            (self._queue if is_equal else self._rearranged).append((old, new))
+
+    def new_value(self, difference: Difference) -> Any:
+        """Returns the value to send. For a change in place it is the contents, since the object is shared."""
+        assert difference.number is not None
+        value = self.values[difference.number]
+        if not difference.is_in_place:
+            return value
+        if kinds.is_a(value, "keras.Variable"):
+            return value.numpy()
+        if kinds.is_weight(value):
+            return value.detach()
+        return next(kind(value) for kind in CONTAINERS if isinstance(value, kind))
+
+
+def find(reference: Outline, scopes: Scopes) -> Differences:
+    """Returns how a program that is about to start its loop differs from the outline."""
+    comparison = _Comparison(reference, scopes)
+    comparison.run()
+    result = comparison.result
+    if reference.is_savepoint:  # weights and additional fields are the loop's work
+        result.found = [each for each in result.found if each.new is not None and not _is_trained(each)]
+    if not result.found and not result.unread:
+        return Differences(Outline([]))
+    shared = {id(comparison.values[new]): old for new, old in comparison.old_of.items()
+              if not kinds.is_a(comparison.values[new], "builtins.module", "builtins.builtin_function_or_method")}
+    shared[id(scopes.namespace)] = parcel.GLOBALS
+    values = {}
+    for each in result.found:
+        if each.number is not None:
+            value = comparison.new_value(each)
+            if each.is_in_place:  # another field may get the object itself
+                each.number = -each.number
+            values[each.number] = value
+    result.parcel, result.failures = parcel.pack(values, shared)
+    nodes = [dataclasses.replace(node, rows=None) if node.rows else node for node in reference.nodes]
+    result.reference = Outline(nodes, reference.is_savepoint)
+    return result
+
+
+def _is_trained(difference: Difference) -> bool:
+    if difference.old is None or difference.new is None:
+        return False
+    return difference.new.form is Form.WEIGHT and difference.old.shape == difference.new.shape

@@ -1,0 +1,157 @@
+"""Turns a drafted edit into the lines of a plan: one for each thing that the user would recognize.
+
+Halving a batch size changes a variable, the loader, its sampler and a trainer's counters. The plan shows
+`train_loader.batch_size`, and reads all of them back.
+"""
+
+from __future__ import annotations
+
+import collections
+import functools
+import re
+
+from reitos.autosave.planning.changes import Change, Kind, Verdict
+from reitos.autosave.settings import fields, kinds, naming
+from reitos.autosave.settings.differences import DEFINITIONS
+from reitos.autosave.settings.edit import Edit, State, Write
+from reitos.autosave.settings.outline import Form
+from reitos.state.common.reflection import ABSENT
+from reitos.state.process import credentials
+from reitos.wording import losses
+from reitos.wording.messages import message
+
+WIDTH = 60  # characters of a value
+HIDDEN = "(hidden)"
+UNSET = "(not set)"
+QUOTED = re.compile(r"""['"]([^'"]+)""")
+URL_SECRET = re.compile(r"://[^/\s]*@|[?&]\w*(token|key|sig|secret)\w*=", re.I)
+
+
+def _shown(name: str, text: str) -> str:
+    words = re.findall(r"[A-Za-z_]\w*", name.upper())[-2:]
+    if any(credentials.is_withheld(word, part) for word in words for part in QUOTED.findall(text)):
+        return HIDDEN
+    if URL_SECRET.search(text):
+        return HIDDEN
+    if len(text) > WIDTH:
+        return f"{text[:WIDTH // 2]}...{text[-WIDTH // 2:]}"
+    return text or UNSET
+
+
+def _rank(write: Write) -> tuple[bool, bool, int]:
+    """Returns a key that sorts the best name for a change first."""
+    chain = write.place.chain()
+    is_obscure = naming.is_internal(write.place) or "._" in naming.name_of(write.place)
+    is_obscure |= chain[0].key[0] == fields.SOURCE
+    is_used = write.is_within(kinds.LOADER, "torch.Optimizer") and write.nodes[1].form is Form.PLAIN
+    is_used &= not getattr(chain[:2][-1].holder, "is_library", False)
+    is_used &= not write.is_within("transformers.Trainer")
+    return is_obscure, not is_used, len(chain)
+
+
+def _is_separate(write: Write, first: Write) -> bool:
+    """Returns whether two fields with the same old and new value are different settings."""
+    if _rank(write)[0] or write.nodes[1].form is not Form.PLAIN:
+        return False
+    if write.place.holder is first.place.holder:
+        return True
+    if kinds.is_a(write.place.holder, kinds.LOADER):
+        return kinds.is_a(first.place.holder, kinds.LOADER)
+    return type(write.value) is bool and write.field_name != first.field_name
+
+
+def _topic(write: Write) -> tuple[object, ...]:
+    old, new = write.nodes
+    if old.form is Form.WEIGHT and old.value is None:
+        return write.state, Form.WEIGHT
+    if write.state is State.REFUSE:
+        return write.state, *write.notes
+    if write.field_name == "requires_grad":
+        return write.state, write.field_name, new.text
+    if type(old.value) is range and type(new.value) is range:
+        return State.WRITE, repr(old.value.stop), repr(new.value.stop)
+    if new.form is Form.DATA:
+        return write.state, old.digest, new.digest
+    return State.WRITE if write.state is State.RULE else write.state, old.text, new.text
+
+
+def _groups(writes: list[Write]) -> list[list[Write]]:
+    """Returns the writes of each line, of which the first gives it its name."""
+    groups: list[list[Write]] = []
+    by_topic: dict[object, list[list[Write]]] = collections.defaultdict(list)
+    for write in sorted(writes, key=lambda each: (each.difference is None, _rank(each))):
+        alike = by_topic[_topic(write)]
+        is_implied = write.difference is None or naming.is_internal(write.place)
+        shown = next((group for group in groups if group[0].state in (State.WRITE, State.RULE)), None)
+        if alike and not _is_separate(write, alike[0][0]):
+            near = [group for group in alike if naming.root_of(group[0].place) == naming.root_of(write.place)]
+            (near or alike)[0].append(write)
+        elif is_implied and shown and write.state in (State.WRITE, State.RULE):
+            shown.append(write)
+        else:
+            groups.append([write])
+            alike.append(groups[-1])
+    return groups
+
+
+def _is_read(write: Write, edit: Edit) -> bool:
+    """Returns whether the rest of the program may read a variable."""
+    frame = write.place.holder
+    if frame.code is not None:
+        return write.field_name in frame.live or write.field_name in frame.cells
+    return write.field_name in edit.saved.needs or any(write.field_name in each.live for each in edit.saved.frames)
+
+
+def _is_certain(write: Write, edit: Edit) -> bool:
+    """Returns whether it is code, a new variable, or a plain value that the loop reads itself."""
+    if write.notes or write.state is not State.WRITE or write.difference is None:
+        return False
+    if write.saved is ABSENT and kinds.is_a(write.value, *DEFINITIONS):
+        return True
+    if write.place.key[0] == fields.DEFAULT or write.nodes[0].text == write.nodes[1].text == "<lambda>":
+        return True
+    if write.place.key[0] != fields.VARIABLE or write.place.holder.is_library:
+        return False
+    return write.saved is ABSENT or (kinds.is_plain(write.value) and _is_read(write, edit))
+
+
+def _is_in_effect(edit: Edit, group: list[Write]) -> bool:
+    return edit.is_in_effect() and all(write.is_in_effect() for write in group if write.state is State.WRITE)
+
+
+def _note_lack_of_effect(edit: Edit, writes: list[Write]) -> None:
+    """Says so if the edit changes only variables that nothing reads any more, such as a seed."""
+    written = [write for write in writes if write.state is not State.KEEP and write.saved is not ABSENT]
+    if all(write.place.key[0] == fields.VARIABLE and not _is_read(write, edit) for write in written):
+        for write in written:
+            if not write.notes and not write.is_in_place:
+                write.notes.append(message("setting-not-read"))
+
+
+def _change(edit: Edit, group: list[Write]) -> Change:
+    first = group[0]
+    verdict = Verdict.CONFIRM
+    if first.state is State.REFUSE:
+        verdict = Verdict.REFUSED
+    elif all(_is_certain(write, edit) for write in group):
+        verdict = Verdict.CERTAIN
+    name = naming.name_of(first.place)
+    old, new = (_shown(name, node.text) for node in first.nodes)
+    if any(_shown(naming.name_of(write.place), node.text) == HIDDEN for write in group for node in write.nodes):
+        old = new = HIDDEN
+    notes = list(dict.fromkeys(note for write in group for note in write.notes))
+    if old == new:
+        old = ""
+    return Change(Kind.SETTING, name, verdict, old, new, losses.join(notes, " ") if notes else "",
+                  edit.apply, functools.partial(_is_in_effect, edit, group))
+
+
+def changes(edit: Edit) -> list[Change]:
+    writes = edit.having(State.WRITE, State.RULE, State.KEEP, State.REFUSE)
+    _note_lack_of_effect(edit, writes)
+    found = [_change(edit, group) for group in _groups(writes)]
+    for remark in dict.fromkeys(edit.remarks):
+        verdict = Verdict.REFUSED if remark.is_refusal else Verdict.CONFIRM
+        found.append(Change(Kind.SETTING, remark.name, verdict, note=remark.note, apply=edit.apply,
+                            is_in_effect=edit.is_in_effect))
+    return found
