@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from reitos.autosave.command import Command
 from reitos.autosave.execution import Execution
+from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.planning.report import Preview
 from reitos.autosave.running_cell import RunningCell
 from reitos.autosave.savepoints import Autosave
@@ -199,6 +200,13 @@ class Keeper:
     def cell_began(self) -> tuple[float, float] | None:
         """time.time() and time.monotonic() at the start of the running or last cell."""
         return self.cells.began
+
+    @property
+    def file_activity(self) -> FileActivity:
+        """The process's record of the files that cells use."""
+        recorder = self.cells.watch.files
+        assert recorder is not None  # Autosaver has created it
+        return cast(FileActivity, recorder.activity)
 
     @property
     def audit_events(self) -> dict[Any, Any]:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from reitos.autosave import NotResumable, call_stack, savepoints
 from reitos.autosave.execution import key_of
+from reitos.autosave.files.activity import FileActivity
 from reitos.autosave.inputs import run_inputs
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
@@ -455,6 +456,10 @@ class Run:
                 runs.of_script.release(lambda name: True)
         except OSError as error:
             report(message("finished-ranks-not-released", why=error))
+
+    @property
+    def file_activity(self) -> FileActivity:
+        return self._keeper.file_activity
 
     def set_attempt_start(self, time_ns: int) -> None:
         """Before prepare(). What earlier steps have written since is not the work of the killed process."""
