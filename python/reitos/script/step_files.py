@@ -35,10 +35,6 @@ FILES_MAX = 50_000
 HASHED_FILE_MAX, HASHED_TOTAL_MAX = 64 << 20, 512 << 20  # bytes; other files are compared by size and time
 SETTINGS_MAX = 1 << 16  # bytes; so small a file is always read, because its variants may have one size and time
 LOG_NAME = re.compile(r"(?<![a-z])logs?(?![a-z])|\.(out|err|txt|pid)$", re.IGNORECASE)
-NOT_OWN_CODE = os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep
-SETTINGS_SUFFIXES = ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".gin"
-WORD = re.compile(r"""[^\s"'=,:\[\]{}]+""")
-VARIABLE_NAME = re.compile(r"[A-Za-z_]\w{0,99}", re.ASCII)
 
 # The kinds of facts. Each has a subject, and some have a state.
 READ, MENTIONED = "read", "mentioned"  # a file, and its State

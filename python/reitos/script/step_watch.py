@@ -1,10 +1,10 @@
 """Records, inside a step's run, the facts that step_files.py judges, and tells the job how the step has ended.
 
-A step gets the evidence of autosave/files/activity.py through a hook of its own, because it needs every input
-in the state in which it was opened, and needs the facts on disk before a crash.
+A step follows the process's FileActivity as each file is used, because it needs every input in the state in
+which it was opened, and needs the facts on disk before a crash.
 
-The audit hook runs in any thread and in forked workers, so each fact is one append. If recording fails, the
-record is deleted, and the step is not skipped. The program never sees the error.
+The reports arrive in any thread and in forked workers, so each fact is one append. If recording fails, the
+step is not skipped. The program never sees the error.
 """
 
 from __future__ import annotations
@@ -14,13 +14,10 @@ import json
 import os
 import re
 import sys
-import threading
 import time
-from collections.abc import Iterator
-from typing import Any
 
-from reitos.autosave.files import named_files
-from reitos.patches.patching import Patch
+from reitos.autosave.files import module_files, named_files
+from reitos.autosave.files.live_uses import LiveUses
 from reitos.script import report, step_files
 from reitos.script.job import FILES, PLACEMENT, Attempt, forget
 from reitos.script.run import Run, is_reading_input
@@ -36,19 +33,14 @@ from reitos.script.step_files import (
     MENTIONED,
     MISSING,
     NAMED,
-    NOT_OWN_CODE,
     OBSTACLE,
     READ,
     SEARCHED,
-    SETTINGS_MAX,
-    SETTINGS_SUFFIXES,
     STARTED,
     VARIABLE,
-    VARIABLE_NAME,
-    WORD,
     WRITTEN,
 )
-from reitos.state.common import audit_events, ignored_paths, native_writes
+from reitos.state.common import ignored_paths
 from reitos.state.common.audit_events import Use
 from reitos.wording.messages import message
 
@@ -56,7 +48,6 @@ LONG_S = 5  # a shorter step without a savepoint is a helper
 # Libraries start these to describe the machine or the checkout.
 PROBES = re.compile(r"git|uname|file|ldconfig|lscpu|nproc|hostname|which|nvidia-smi|nvcc|rocm-smi|fc-list"
                     r"|lsb_release|gcc|g\+\+|cc|c\+\+|ld|objdump|wandb-core|date|echo|sleep|true")
-EVENTS = {*audit_events.EVENTS, "builtins.input", "exec"}
 FACT_OF_USE = {
     Use.READ: READ,
     Use.WRITE: WRITTEN,
@@ -64,10 +55,6 @@ FACT_OF_USE = {
     Use.LIST: LISTED,
     Use.CONNECT: MENTIONED,  # an input, unless it turns out to have changed
 }
-IMPORT_SEARCHERS = "importlib", "pkg_resources", "pkgutil"  # they list the folders of sys.path
-
-AUDIT = Patch("sys.addaudithook",
-              "Records the files that a step of a command uses, to tell if it can be skipped.")
 
 
 class StepWatch:
@@ -83,8 +70,7 @@ class StepWatch:
         self._folder = os.getcwd()
         self._seen: set[tuple[str, str]] = set()  # the kind and subject of each recorded fact
         self._states = step_files.States()
-        self._thread = threading.local()
-        self._is_recording = not step.is_alone
+        self._uses: LiveUses | None = None  # from start() on, unless the step is the whole command
         self._data = self._attempt.settings["data"] + os.sep
         run.set_attempt_start(step_files.find_death_ns(step.path) or self._attempt.started_ns)
         self._rewritten = ""
@@ -98,12 +84,12 @@ class StepWatch:
         self._run.is_setup = self._is_setup
         if self._run.has_continued and self._step.number == 0:
             self._report_differences()
-        if not self._is_recording:
+        if self._step.is_alone:
             return
-        with self._recording():
+        self._uses = self._run.file_activity.live_uses(self)
+        with self._uses.as_listener():
             self._note_start()
-        AUDIT.install(sys.addaudithook, self._on_event)
-        native_writes.announced.subscribe(self._on_native_write)
+        self._uses.start()
 
     def _report_differences(self) -> None:
         is_forwarded = "SLURM_STEP_ID" in self._attempt.own_variables()  # by the command's srun
@@ -113,26 +99,35 @@ class StepWatch:
             start_over = message("start-run-over", path=step_files.shown(self._attempt.folder))
             report(message("step-input-rewritten", path=self._rewritten, start_over=start_over))
 
-    # ---- recording ----
+    # ---- the reports of FileActivity; see live_uses.Listener ----
 
-    @contextlib.contextmanager
-    def _recording(self) -> Iterator[None]:
-        """Hides our own use of files from the hook, and turns any error into an obstacle to skipping."""
-        self._thread.is_busy = True
-        try:
-            yield
-        except Exception as error:  # noqa: BLE001
-            self._give_up(message("step-files-unrecorded", why=error))
-        finally:
-            self._thread.is_busy = False
+    def on_file(self, use: Use, path: str) -> None:
+        self._note_path(FACT_OF_USE[use], path)
 
-    def _give_up(self, reason: str) -> None:
-        self._is_recording = False
+    def on_program(self, command: str, uses_shell: bool) -> None:
+        """Records that the step cannot be skipped, unless the program is known to be harmless."""
+        words = command.split() or [""]
+        program = os.path.basename(words[0])
+        may_do_more = uses_shell and len(words) > 1  # as in `echo done > log`
+        if may_do_more or not PROBES.fullmatch(program):
+            self._note(OBSTACLE, message("step-starts-program", program=program))
+
+    def on_module(self, path: str) -> None:
+        """Records a module in the state in which it runs, since a sweep may rewrite it."""
+        self._note_path(CODE, path)
+
+    def on_input(self) -> None:
+        self._note(OBSTACLE, message("step-reads-input"))
+
+    def on_failure(self, error: Exception) -> None:
+        """Records that the step cannot be skipped, or deletes the record if that fails too."""
         try:
-            self._append(OBSTACLE, reason, None)
+            self._append(OBSTACLE, message("step-files-unrecorded", why=error), None)
         except OSError:
             with contextlib.suppress(OSError):  # without a start, seal() writes no record
                 os.unlink(self._step.path + FILES)
+
+    # ---- recording ----
 
     def _append(self, kind: str, subject: str, state: object) -> None:
         """Writes one fact. Keeps no descriptor open, which the program could close or count."""
@@ -157,10 +152,8 @@ class StepWatch:
             state = step_files.list_names(subject)
         self._append(kind, subject, state)
 
-    def _note_path(self, kind: str, path: object) -> None:
-        if not isinstance(path, (str, bytes, os.PathLike)):  # a descriptor
-            return
-        whole = os.path.abspath(os.fsdecode(path))
+    def _note_path(self, kind: str, path: str) -> None:
+        whole = os.path.abspath(path)
         if (kind, whole) in self._seen or (whole + os.sep).startswith(self._data):
             return
         if ignored_paths.is_followed(whole):
@@ -194,61 +187,16 @@ class StepWatch:
                 self._note_mention(word)
         self._note_source(self._script.text)
 
-    def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event not in EVENTS or not self._is_recording or getattr(self._thread, "is_busy", False):
-            return
-        if event == "exec":
-            self._on_code(getattr(arguments[0], "co_filename", ""))
-            return
-        caller = sys._getframe().f_back
-        module = str(caller.f_globals.get("__name__")) if caller else ""
-        if module.startswith(("reitos.", "importlib._bootstrap", "_frozen_importlib", "linecache")):
-            return
-        with self._recording():
-            self._note_event(event, arguments, module)
-
-    def _on_code(self, path: str) -> None:
-        """Records a module of the user's as it runs. A sweep may rewrite it, and an import need not open it."""
-        if path.endswith(".py") and not path.startswith(NOT_OWN_CODE) and "-packages/" not in path:
-            with self._recording():
-                self._note_path(CODE, path)
-
-    def _on_native_write(self, path: object) -> None:
-        if self._is_recording:
-            with self._recording():
-                self._note_path(WRITTEN, path)
-
-    def _note_event(self, event: str, arguments: tuple[Any, ...], module: str) -> None:
-        """Records an audit event that code in `module` has raised."""
-        if event == "builtins.input":
-            self._note(OBSTACLE, message("step-reads-input"))
-            return
-        for use, path in audit_events.uses_of(event, arguments):
-            if use is Use.LIST and module.startswith(IMPORT_SEARCHERS):
-                continue
-            if use is Use.START:
-                self._note_program(os.fsdecode(path), uses_shell=event == "os.system")
-            else:
-                self._note_path(FACT_OF_USE[use], path)
-
-    def _note_program(self, command: str, uses_shell: bool) -> None:
-        """Records that the step cannot be skipped, unless the program is known to be harmless."""
-        words = command.split() or [""]
-        program = os.path.basename(words[0])
-        may_do_more = uses_shell and len(words) > 1  # as in `echo done > log`
-        if may_do_more or not PROBES.fullmatch(program):
-            self._note(OBSTACLE, message("step-starts-program", program=program))
-
     def _note_source(self, source: str) -> None:
         for text in set(named_files.strings_in(source)):
             self._note_word(text)
 
     def _note_word(self, text: str) -> None:
         """Records the environment variable or the path that a text may name."""
-        if VARIABLE_NAME.fullmatch(text) and not PLACEMENT.fullmatch(text):
+        if named_files.VARIABLE_NAME.fullmatch(text) and not PLACEMENT.fullmatch(text):
             self._note(VARIABLE, text, step_files.hash_variable(text))
             self._note_mention(os.environ.get(text, ""))
-        if text.strip("./~*"):
+        if named_files.has_name(text):
             self._note_mention(text)
 
     def _note_mention(self, text: str) -> None:
@@ -288,11 +236,8 @@ class StepWatch:
 
     def _note_modules(self) -> None:
         self._note_code(self._script.path)
-        for name, module in list(sys.modules.items()):
-            path = vars(module).get("__file__") if type(module) is type(sys) else None
-            if not isinstance(path, str) or name.partition(".")[0] in ("reitos", "__main__"):
-                continue
-            if name.partition(".")[0] in sys.stdlib_module_names or not os.path.isfile(path):
+        for package, path in module_files.imported():
+            if package in sys.stdlib_module_names or not os.path.isfile(path):
                 continue
             self._note(READ, os.path.abspath(path))
             if ignored_paths.is_output(path) and path.endswith(".py"):  # it is not installed
@@ -302,9 +247,9 @@ class StepWatch:
 
     def _note_settings(self) -> None:
         for kind, path in list(self._seen):
-            if kind == READ and path.endswith(SETTINGS_SUFFIXES) and os.path.isfile(path):
+            if kind == READ and path.endswith(named_files.SETTINGS_SUFFIXES) and os.path.isfile(path):
                 with open(path, errors="replace") as file:
-                    words = set(WORD.findall(file.read(SETTINGS_MAX)))
+                    words = named_files.words_in(file.read(named_files.SETTINGS_LENGTH_MAX))
                 for word in words:
                     self._note_word(word)
 
@@ -331,10 +276,11 @@ class StepWatch:
 
     def _on_end(self, has_succeeded: bool) -> None:
         is_complete = has_succeeded and not self._run.is_ending_early()
-        if is_complete and self._is_recording:
-            with self._recording():
-                self._note_end()
-        self._is_recording = False
+        if self._uses is not None:
+            if is_complete and not self._uses.has_stopped:
+                with self._uses.as_listener():
+                    self._note_end()
+            self._uses.stop()
         try:
             if is_complete and self._step.size == 1:
                 step_files.seal(self._step.path, self._attempt)

@@ -1,4 +1,4 @@
-"""The hook of cells (in C) and the hook of steps must agree with the one table of audit events."""
+"""The hook of cells (in C) and the reports that steps get must agree with the one table of audit events."""
 
 import json
 
@@ -8,15 +8,19 @@ PROGRAM = """
 import json, os, sqlite3, sys
 from reitos import _state
 from reitos.autosave.files.activity import FileActivity
-from reitos.state.common import audit_events
 
 uses = []
-def hook(event, arguments):
-    if event in audit_events.EVENTS:
-        uses.extend(f"{use.name} {path}" for use, path in audit_events.uses_of(event, arguments))
+class Listener:
+    def on_file(self, use, path):
+        os.listdir()  # its own uses are not reported
+        uses.append(f"{use.name} {path}")
+    def on_program(self, command, uses_shell):
+        uses.append(f"START {command}")
+    def on_failure(self, error):
+        uses.append(repr(error))
 
 activity = FileActivity(count_writes=lambda: 0)
-sys.addaudithook(hook)
+activity.live_uses(Listener()).start()
 results = {}
 for statement in sys.argv[1:]:
     uses = []
@@ -45,7 +49,7 @@ EXPECTED = {
     "os.rmdir('c')": [["WRITE c"], ["c"], [], True],
     "os.listdir()": [["LIST ."], [], [], False],
     "sqlite3.connect('d').close()": [["CONNECT d"], ["d"], [], True],
-    "os.system('true')": [["START b'true'"], [], [], True],
+    "os.system('true')": [["START true"], [], [], True],
 }
 
 

@@ -12,6 +12,8 @@ autosave_files = files(
   'kept_copies.py',
   'large_files.py',
   'later_files.py',
+  'live_uses.py',
+  'module_files.py',
   'named_files.py',
   'nodes.py',
   'other_writers.py',

@@ -6,6 +6,8 @@
 | Any text, such as a command      | paths_in()           | Paths outside the working directory         |
 | A cell, which need not be Python | patterns_in()        | The same, with wildcards for format fields  |
 | Python source                    | strings_in()         | All its strings, for Mention.of()           |
+| Code, which need not be Python   | words_in_code()      | Its quoted texts and the words of commands  |
+| A settings file or command line  | words_in()           | Its words, for resolve() or Mention.of()    |
 | A namespace                      | paths_in_variables() | The absolute paths that its variables hold  |
 | Code objects and values          | find()               | Existing files, also from parts of a path   |
 
@@ -44,6 +46,13 @@ FILE_NAME = re.compile(r"""["'](?:\*?/)?([\w-][\w*./-]*)["']""")
 USES_TEMPORARY_FOLDER = re.compile(r"""gettempdir|TMPDIR|["']/tmp/?["']""")
 FILE_ENDING = re.compile(r"[\w-]*(\.[A-Za-z]\w{0,11})+$")  # also of f"model_{n}.onnx" and "*.nc"
 EMBEDDED = re.compile(r"""['"]([^'"\n]+\.\w+)['"]|^\w+:(?:///)?(?!//)([^?\s]+)""")  # in SQL or a file's URL
+WORD = re.compile(r"""[^\s"'=,:\[\]{}]+""")
+QUOTED = re.compile(r"""(?<=["'])[^"'\n]{1,1000}(?=["'])""")
+MAGIC_LINE = re.compile(r"^[ \t]*[!%].*", re.MULTILINE)
+WORD_FIELD = re.compile(r"\{[^{}]*\}|%\d*[sd]")  # unlike FIELD, it need not stop at the end of a string
+VARIABLE_NAME = re.compile(r"[A-Za-z_]\w{0,99}", re.ASCII)  # of the environment; its value may be a path
+SETTINGS_SUFFIXES = ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".gin"
+SETTINGS_LENGTH_MAX = 1 << 16  # characters of a settings file that are searched for words
 
 
 def paths_in(text: str) -> list[str]:
@@ -85,6 +94,35 @@ def strings_in(source: str) -> Iterator[str]:
                 yield "".join(parts)
 
 
+def words_in(text: str) -> set[str]:
+    """Returns the words of a settings file or a command line, without quotes and separators."""
+    return set(WORD.findall(text))
+
+
+def words_in_code(code: str) -> set[str]:
+    """Returns the texts between quotes, and the words of magics and shell commands."""
+    commands = " ".join(MAGIC_LINE.findall(code)).replace("$", " ")
+    return {*QUOTED.findall(code), *words_in(commands)}
+
+
+def has_name(text: str) -> bool:
+    """Returns whether the text is more specific than "..", "~" or "./*", which stand for unrelated files."""
+    return bool(text.strip("./~*"))
+
+
+def pattern_of(word: str) -> str | None:
+    """Returns the word with a wildcard for each format field, or None if it cannot name particular files."""
+    pattern = WORD_FIELD.sub("*", word)
+    if has_name(pattern) and pattern.isprintable():
+        return pattern
+    return None
+
+
+def resolve(text: str, folder: str) -> str:
+    """Returns the absolute path that the text names from within `folder`. Links are not followed."""
+    return os.path.normpath(os.path.join(folder, os.path.expanduser(text)))
+
+
 class Mention(NamedTuple):
     """A whole string, taken as a path or a pattern."""
 
@@ -98,7 +136,7 @@ class Mention(NamedTuple):
             return None
         if "\0" in text or "\n" in text:
             return None
-        path = os.path.normpath(os.path.join(folder, os.path.expanduser(text)))
+        path = resolve(text, folder)
         start, wildcard, _ = text.partition("*")
         return cls(path, is_pattern=bool(wildcard and start.strip("./")))  # "./*" would match everything
 

@@ -13,29 +13,26 @@ import fnmatch
 import itertools
 import os
 import re
-import sys
 import time
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from reitos.autosave.files import module_files, named_files
+from reitos.autosave.files.named_files import SETTINGS_LENGTH_MAX, SETTINGS_SUFFIXES, VARIABLE_NAME
 from reitos.carry.contents import opened_unseen
 from reitos.carry.path_rules import PathRules
 from reitos.script.job import PLACEMENT
 from reitos.script.results import fingerprints
 from reitos.script.results.fingerprints import SAMPLED, UNKNOWN, WHOLE
-from reitos.script.step_files import NOT_OWN_CODE, SETTINGS_MAX, SETTINGS_SUFFIXES, VARIABLE_NAME, WORD, shown
-from reitos.state.common import ignored_paths
+from reitos.script.step_files import shown
+from reitos.state.common import audit_events, ignored_paths
 from reitos.state.process import secret_values
-from reitos.state.saving import effects
 from reitos.wording.messages import message
 
 FOLDER_ENTRIES_MAX, NAMED_FILES_MAX = 2000, 10_000
 HASHED_BYTES_MAX = 512 << 20  # in all; further files are sampled
 CODE_BYTES_MAX = 1 << 20
-QUOTED = re.compile(r"""(?<=["'])[^"'\n]{1,1000}(?=["'])""")
-MAGIC_LINE = re.compile(r"^[ \t]*[!%].*", re.MULTILINE)
-FIELD = re.compile(r"\{[^{}]*\}|%\d*[sd]")  # of a format string
 LOG = re.compile(r"\.(log|out|err|pid)$")
 OF_THE_LOGIN = {"HOME", "USER", "LOGNAME", "SHELL", "TERM", "LANG", "DISPLAY", *ignored_paths.CACHE_VARIABLES}
 
@@ -68,11 +65,6 @@ def _is_source(path: str) -> bool:
     return path.endswith((".py", *SETTINGS_SUFFIXES))
 
 
-def _words_of_code(code: str) -> set[str]:
-    commands = " ".join(MAGIC_LINE.findall(code)).replace("$", " ")
-    return {*QUOTED.findall(code), *WORD.findall(commands)}
-
-
 def _words_of_file(path: str) -> set[str]:
     try:
         with opened_unseen(os.path.realpath(path)) as fd:
@@ -80,8 +72,8 @@ def _words_of_file(path: str) -> set[str]:
     except OSError:  # its fingerprint reflects that
         return set()
     if path.endswith(".py"):
-        return _words_of_code(text)
-    return set(WORD.findall(text[:SETTINGS_MAX]))
+        return named_files.words_in_code(text)
+    return named_files.words_in(text[:SETTINGS_LENGTH_MAX])
 
 
 def _list(folder: str) -> list[str]:
@@ -92,11 +84,8 @@ def _list(folder: str) -> list[str]:
 
 
 def _own_modules() -> Iterator[str]:
-    for name, module in list(sys.modules.items()):
-        if type(module) is not type(sys) or name.partition(".")[0] in ("reitos", "__main__", "__mp_main__"):
-            continue
-        path = vars(module).get("__file__")
-        if isinstance(path, str) and "-packages/" not in path and not path.startswith(NOT_OWN_CODE):
+    for package, path in module_files.imported():
+        if package != "__mp_main__" and module_files.is_users_code(path):
             yield path
 
 
@@ -114,12 +103,12 @@ class InputWatch:
         self._words: set[str] = set()
         self._opened: set[str] = set()
         self._searched: set[str] = set()
-        self._add_words({*arguments, *WORD.findall(" ".join(arguments))})
-        self._add_words(_words_of_code(code))
+        self._add_words({*arguments, *named_files.words_in(" ".join(arguments))})
+        self._add_words(named_files.words_in_code(code))
 
     def update(self, notes: Iterable[tuple[str, Any]]) -> dict[str, Any]:
         """Adds what the run has imported, and the reads among the audit hook's notes. Returns all inputs."""
-        opened = {os.fsdecode(path) for event, path in list(notes) if event == effects.READ}
+        opened = {os.fsdecode(path) for event, path in list(notes) if event == audit_events.READ_NOTE}
         for name in sorted({*opened, *_own_modules()} - self._opened):
             self._opened.add(name)
             for path in self._resolve(name):
@@ -144,10 +133,10 @@ class InputWatch:
         folders = {self._folder}
         with contextlib.suppress(FileNotFoundError):  # the run has removed it
             folders.add(os.getcwd())
-        return {os.path.normpath(os.path.join(folder, os.path.expanduser(name))) for folder in folders}
+        return {named_files.resolve(name, folder) for folder in folders}
 
     def _add_read(self, path: str) -> None:
-        if path.startswith(NOT_OWN_CODE) or not self._add_file(path):
+        if path.startswith(module_files.NOT_USERS_CODE) or not self._add_file(path):
             return
         self.found.read.add(path)
         if _is_source(path):
@@ -190,8 +179,8 @@ class InputWatch:
 
     def _add_named(self, word: str) -> None:
         """Adds the files that a path, a pattern or a format string may stand for."""
-        pattern = FIELD.sub("*", word)
-        if not pattern.strip("./~*") or not pattern.isprintable():
+        pattern = named_files.pattern_of(word)
+        if pattern is None:
             return
         for path in sorted(self._resolve(pattern)):
             for found in itertools.islice(self._expand(path), FOLDER_ENTRIES_MAX):
