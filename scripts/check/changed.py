@@ -113,7 +113,7 @@ def main() -> int:
         return 0
     selection = select(names)
     stages = stages_of(selection)
-    variables = {"CHECK_ADAPTERS": " ".join(sorted(selection.adapters))}
+    variables = {"CHECK_SHARE": "all", "CHECK_ADAPTERS": " ".join(sorted(selection.adapters))}
     print("check: stages:", *stages)
     if EVERYTHING not in selection.stages:
         variables["CHECK_TESTS"] = " ".join(outermost(selection.tests))

@@ -17,6 +17,21 @@ results=build/check
 history=${XDG_CACHE_HOME:-$HOME/.cache}/reitos/test-durations
 # Most tests spend about half of their time waiting.
 workers=${CHECK_WORKERS:-$(($(nproc) < 4 ? 2 * $(nproc) : 8))}
+# CI draws one of these browser tests, and runs all that are not listed.
+settled_e2e="dashboard demo idle lab widgets"
+case ${CHECK_SHARE:-drawn} in
+drawn) share=--ci-share ;;
+all) share= ;;
+*) echo "check: CHECK_SHARE must be drawn or all" >&2 && exit 2 ;;
+esac
+
+# Prints the files of the browser tests that CI leaves to the stage extended-e2e.
+undrawn_e2e() {
+    [ -n "$share" ] || return 0
+    for name in $settled_e2e; do
+        echo "$(echo "${CHECK_SEED:-1} $name" | sha256sum | cut -c 1-8) $name.test.mjs"
+    done | LC_ALL=C sort | tail -n +2 | cut -d ' ' -f 2
+}
 
 # run_pytest REPORT ARGUMENT...
 run_pytest() {
@@ -117,6 +132,8 @@ stage_setup() {
     scripts/testenv.sh hub tests/envs/hub-requirements.txt
     scripts/testenv.sh dask tests/envs/dask-requirements.txt
     scripts/testenv.sh tuning tests/envs/tuning-requirements.txt
+    scripts/testenv.sh launchers tests/envs/launchers-requirements.txt
+    scripts/testenv.sh tensorflow tests/envs/tensorflow-requirements.txt
     tests/lib/doubles/build.sh
     scripts/demo.sh --setup
     scripts/promtool.sh >/dev/null
@@ -152,10 +169,11 @@ stage_light_integration() {
 
 stage_integration() {
     prebuild_sanitizer_tree
-    run_parallel "$stage" -m "not light and not serial and not linux and not extended"
+    run_parallel "$stage" $share -m "not light and not serial and not linux and not extended"
 }
 
 stage_linux() {
+    prebuild_sanitizer_tree
     run_pytest "$stage" -m "not extended" tests/system/linux
 }
 
@@ -177,16 +195,16 @@ stage_fuzz() {
 stage_serial() {
     status=0
     workers=$(((workers + 1) / 2)) # one per core, so that no node waits long for the CPU
-    run_parallel "$stage-multinode" -m "multinode and not extended" || status=1
-    run_pytest "$stage" -m "serial and not multinode and not extended" || status=1
+    run_parallel "$stage-multinode" $share -m "multinode and not extended" || status=1
+    run_pytest "$stage" $share -m "serial and not multinode and not extended" || status=1
     return "$status"
 }
 
 stage_e2e() {
     cd tests/system/e2e
     node --test cluster.test.mjs # alone, like the other cluster tests
-    # shellcheck disable=SC2046
-    node --test --test-concurrency=2 $(printf '%s\n' ./*.test.mjs | grep -v /cluster)
+    files=$(printf '%s\n' *.test.mjs | grep -vxF -e cluster.test.mjs -e "$(undrawn_e2e)")
+    node --test --test-concurrency=2 $files
 }
 
 stage_extended_setup() {
@@ -195,9 +213,7 @@ stage_extended_setup() {
     scripts/testenv.sh stock tests/envs/stock-requirements.txt
     scripts/testenv.sh jax tests/envs/jax-requirements.txt
     scripts/testenv.sh trainers tests/envs/trainers-requirements.txt
-    scripts/testenv.sh launchers tests/envs/launchers-requirements.txt
     scripts/testenv.sh transformers4 tests/envs/transformers4-requirements.txt
-    scripts/testenv.sh tensorflow tests/envs/tensorflow-requirements.txt
     scripts/testenv.sh libraries tests/envs/libraries-requirements.txt
     scripts/testenv.sh aiobotocore tests/envs/aiobotocore-requirements.txt
     scripts/testenv.sh readers tests/envs/readers-requirements.txt
@@ -228,11 +244,11 @@ stage_extended_fuzz() {
 }
 
 stage_extended_integration() {
-    run_parallel "$stage" -m "extended and not serial and not kubernetes and not linux"
+    run_parallel "$stage" $share -m "extended and not serial and not kubernetes and not linux"
 }
 
 stage_extended_serial() {
-    run_pytest "$stage" -m "extended and serial"
+    run_pytest "$stage" $share -m "extended and serial"
 }
 
 stage_extended_shuffled() {
@@ -254,10 +270,10 @@ stage_extended_thirdparty() {
 
 stage_extended_e2e() {
     status=0
-    for file in tests/system/e2e/extended/*.test.mjs; do
+    for file in $(undrawn_e2e | sed 's|^|tests/system/e2e/|') tests/system/e2e/extended/*.test.mjs; do
         if ledger_has "$stage" "$file"; then
             continue
-        elif (cd tests/system/e2e && node --test "extended/${file##*/}"); then
+        elif (cd tests/system/e2e && node --test "${file#tests/system/e2e/}"); then
             ledger_add "$stage" "$file"
         else
             status=1

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from ci_share import CiShare
 from cluster import Cluster
 from daemon import Daemon
 from failure_report import FailureReport
@@ -14,6 +15,7 @@ from longest_first import LongestFirst
 from s3_server import Bucket, S3Server
 from shuffled import Shuffled, shares_a_fixture
 from time_profile import TimeProfile
+from variations import SEED
 from waiting import TIME_SCALE, scaled
 
 sys.dont_write_bytecode = False  # each worker of each stage would otherwise compile every test file again
@@ -34,6 +36,7 @@ def pytest_addoption(parser):
     parser.addoption("--ledger", help="skip the test files that this file lists, and add those that pass")
     parser.addoption("--ledger-stage", default="pytest", help="the stage whose lines of the ledger apply")
     parser.addoption("--ledger-commit", default="unknown", help="the commit to record in the ledger")
+    parser.addoption("--ci-share", action="store_true", help="mark the tests that CI does not draw as extended")
     parser.addoption("--require-tests", action="store_true", help="fail if every test is skipped")
 
 
@@ -61,7 +64,7 @@ def pytest_sessionfinish(session):
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects by marker
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     """Cluster tests are serial: a node that is starved of CPU looks like a failed one."""
     for item in items:
         if CLUSTER_TESTS in item.path.parents:
@@ -77,6 +80,8 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.sharing)
         if TIME_SCALE != 1:
             scale_time_limit(item)
+    if config.getoption("--ci-share"):
+        CiShare(Path(__file__).parents[1], SEED).mark(items)
 
 
 def scale_time_limit(item):

@@ -5,9 +5,11 @@ import signal
 
 import pytest
 from child_jobs import TRAIN, ChildJob
-from cli import code
 from cuda_double import ML_PYTHON
 from long_cells import LongCellNotebook, start_daemon
+from variations import one_quick
+
+from cli import code
 
 FORK = '''
 shutil.rmtree("out", ignore_errors=True)
@@ -185,8 +187,8 @@ def test_a_handler_of_the_program_runs_together_with_that_of_lightning(job):
     assert "own handler" in done.out and "Received SIGTERM" in done.err
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("words", [["train.py"], ["-m", "train"]], ids=["script", "module"])
+@pytest.mark.parametrize("words", one_quick([pytest.param(["train.py"], id="script"),
+                                             pytest.param(["-m", "train"], id="module")]))
 def test_spawned_ranks_continue_without_importing_the_script_again(job, words):
     job.write(SPAWN)
     command = "--resume", "--", job.python, *words
@@ -196,9 +198,16 @@ def test_spawned_ranks_continue_without_importing_the_script_again(job, words):
     assert (job.work / "imported").read_text() == (job.plain / "imported").read_text()
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("strategy", ["ddp", "ddp_spawn", "ddp_fork"])
-@pytest.mark.parametrize("script", [LIGHTNING, FABRIC], ids=["trainer", "fabric"])
+def lightning_cases(*strategies):
+    """Returns a case for Trainer and for Fabric with each strategy. CI gets one of them."""
+    scripts = {"trainer": LIGHTNING, "fabric": FABRIC}
+    return one_quick([pytest.param(script, strategy, id=f"{name}-{strategy}")
+                      for name, script in scripts.items() for strategy in strategies])
+
+
+# Lightning has two launchers: one runs the script again, and the other uses multiprocessing.
+@pytest.mark.parametrize(("script", "strategy"),
+                         [*lightning_cases("ddp"), *lightning_cases("ddp_spawn", "ddp_fork")])
 def test_the_processes_of_lightning_continue(job, script, strategy):
     job.write(script.replace("STRATEGY", repr(strategy)))
     assert job.launch("4 SIGKILL rank").returncode != 0
@@ -206,9 +215,12 @@ def test_the_processes_of_lightning_continue(job, script, strategy):
     assert job.count_steps(0) == 1
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("cell", [FORK, NOTEBOOK_LAUNCHER, LIGHTNING.replace("STRATEGY", '"ddp_notebook"')],
-                         ids=["start_processes", "notebook_launcher", "ddp_notebook"])
+@pytest.mark.parametrize("cell", [
+    pytest.param(FORK, id="start_processes", marks=pytest.mark.extended),
+    pytest.param(NOTEBOOK_LAUNCHER, id="notebook_launcher"),
+    pytest.param(LIGHTNING.replace("STRATEGY", '"ddp_notebook"'), id="ddp_notebook",
+                 marks=pytest.mark.extended),
+])
 def test_the_ranks_of_a_cell_continue(job, cell):
     job.write(cell)
     job.notebook("train.ipynb", code(TRAIN), code(cell))

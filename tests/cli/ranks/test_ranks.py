@@ -207,7 +207,6 @@ def test_fsdp2_continues_and_equals_plain_torchrun(job):
     assert_continued_once(done)
 
 
-@pytest.mark.extended
 @pytest.mark.timeout(1800)
 def test_accelerate_continues(job):
     """Only --multi_gpu makes it start several ranks without MPI; they run on the CPU."""

@@ -102,7 +102,6 @@ def test_attributes_that_start_with_two_underscores_are_state(cli):
     assert continued_lines(cli, FLAGS) == ["step 3", "step 4", "step 5", "('rate', True)"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("text, arguments, results", [
     (ABSL, ["--rate=2", "x"], ["2.0 ['a', 'b'] ['x']"]),
     (GIN, [], ["4 3 ['a']"]),

@@ -1,8 +1,6 @@
 """Every stock callback, logger and data source of Keras, Lightning and Trainer continues as in plain Python."""
 
 import collections
-import os
-import random
 import re
 
 import pytest
@@ -10,20 +8,18 @@ from keras_runs import KERAS
 from lightning_runs import LIGHTNING
 from matrix import Bench, stock_names
 from trainer_runs import TRAINER
+from variations import draw_one
 
 FRAMEWORKS = KERAS, LIGHTNING, TRAINER
-SEED = os.environ.get("REITOS_FRAMEWORK_SEED", "1")
-QUICK_PER_FRAMEWORK = 1
 
 
 def cases():
-    """CI runs a seeded few of those that need no overlay."""
+    """Yields each run with each of its kill points. CI gets a seeded one for each framework."""
     for framework in FRAMEWORKS:
         pairs = [(run, point) for run in framework.runs for point in run.points]
-        light = [(run, point) for run, point in pairs if not (framework.overlay or run.overlay or run.refusal)]
-        quick = random.Random(SEED).sample(light, min(len(light), QUICK_PER_FRAMEWORK))
+        quick = draw_one([(run, point) for run, point in pairs if not (run.overlay or run.refusal)])
         for run, point in pairs:
-            marks = [] if (run, point) in quick else [pytest.mark.extended]
+            marks = [] if (run, point) == quick else [pytest.mark.extended]
             yield pytest.param(framework, run, point, id=f"{framework.name}-{run.name}-{point}", marks=marks)
 
 

@@ -1,0 +1,75 @@
+"""Draws CI's share of the costly tests, and marks the others extended.
+
+tests/costs.tsv lists the costly tests with their CPU seconds, and tests/shares.txt says how much of each file's
+listed time CI spends. A test that either table lacks stays in CI, so a new or renamed test is never left out.
+
+The draw depends only on the tables, the seed and the tests of one file. All workers and stages that collect
+that file therefore agree, and each test runs either in CI or in an extended stage.
+"""
+
+import collections
+import random
+from fnmatch import fnmatchcase
+
+import pytest
+from ledger import file_of
+
+
+def read_rows(path):
+    """Returns the number that starts each line of a table, keyed by the rest of the line."""
+    lines = [line for line in path.read_text().splitlines() if line and not line.startswith("#")]
+    rows = [line.split(maxsplit=1) for line in lines]
+    return {name: float(number) for number, name in rows}
+
+
+class CiShare:
+    def __init__(self, folder, seed):
+        self.costs = read_rows(folder / "costs.tsv")
+        self.shares = read_rows(folder / "shares.txt")
+        self.seed = seed
+
+    def percent_of(self, test):
+        """Returns the share that applies to a test ID."""
+        if test not in self.costs:
+            return 100
+        for pattern, percent in self.shares.items():
+            if fnmatchcase(test, pattern + "*"):
+                return percent
+        return 100
+
+    def in_drawing_order(self, tests):
+        """Returns the IDs in a seeded order that favours cheap tests, with further variations last."""
+        def weight(test):
+            return random.Random(f"{self.seed} {test}").random() * self.costs[test]
+
+        variations = collections.Counter()
+        ranks = {}
+        for test in sorted(tests, key=weight):
+            function = test.partition("[")[0]
+            ranks[test] = variations[function]
+            variations[function] += 1
+        return sorted(ranks, key=ranks.get)
+
+    def left_out(self, tests):
+        """Returns those test IDs of one file that CI does not run. At least one test stays."""
+        candidates = [test for test in tests if self.percent_of(test) < 100]
+        seconds = sum(self.costs[test] * self.percent_of(test) / 100 for test in candidates)
+        left_out = []
+        for test in self.in_drawing_order(candidates):
+            if self.costs[test] <= seconds:
+                seconds -= self.costs[test]
+            else:
+                left_out.append(test)
+        if len(left_out) == len(tests):
+            return left_out[1:]
+        return left_out
+
+    def mark(self, items):
+        """Marks the pytest items that are not drawn as extended. The tests of `make check` all stay."""
+        files = collections.defaultdict(dict)
+        for item in items:
+            if not (item.get_closest_marker("extended") or item.get_closest_marker("light")):
+                files[file_of(item.nodeid)][item.nodeid] = item
+        for tests in files.values():
+            for test in self.left_out(list(tests)):
+                tests[test].add_marker(pytest.mark.extended)

@@ -1,0 +1,77 @@
+"""CI's share of the tests follows its tables and its seed, and covers every framework and launcher."""
+
+import os
+import re
+import subprocess
+import sys
+from fnmatch import fnmatchcase
+
+import pytest
+from ci_share import CiShare, read_rows
+from daemon import REPO
+from waiting import DEADLINE
+
+FILES = ["tests/system/frameworks", "tests/cli/ranks", "tests/cli/runner/test_script_launchers.py"]
+LAUNCHERS = {
+    "torchrun": r"test_ddp_continues_after_a_rank_is_killed",
+    "accelerate launch": r"test_accelerate_continues",
+    "spawn()": r"test_spawned_ranks_continue",
+    "start_processes()": r"test_forked_ranks_continue",
+    "notebook_launcher()": r"test_the_ranks_of_a_cell_continue\[notebook_launcher",
+    "Lightning's subprocesses": r"test_the_processes_of_lightning_continue\[\w+-ddp\]",
+    "Lightning's multiprocessing": r"test_the_processes_of_lightning_continue\[\w+-ddp_",
+    **{name: rf"test_main_under_a_library\[{name}" for name in ("absl", "gin", "hydra")},
+}
+VARIATIONS = [f"a.py::test_many[{number}]" for number in range(19)]
+SINGLE = "a.py::test_single"
+
+
+def collect(seed, *options):
+    """Returns the IDs of the tests in FILES that pytest selects."""
+    env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    listing = subprocess.check_output([sys.executable, "-m", "pytest", "--collect-only", "-q", *options, *FILES],
+                                      cwd=REPO, env=env | {"CHECK_SEED": seed}, text=True, timeout=DEADLINE)
+    return {line for line in listing.splitlines() if "::" in line}
+
+
+def frameworks_of(tests):
+    return set(re.findall(r"test_frameworks.py::test_continues\[(\w+)-", "\n".join(tests)))
+
+
+def make_share(folder, table, seed="1"):
+    (folder / "costs.tsv").write_text("".join(f"2.0\t{test}\n" for test in [*VARIATIONS, SINGLE]))
+    (folder / "shares.txt").write_text(table)
+    return CiShare(folder, seed)
+
+
+@pytest.mark.parametrize("seed", ["1", pytest.param("2", marks=pytest.mark.extended)])
+def test_ci_covers_every_framework_and_launcher_and_leaves_the_rest_to_the_extended_stages(seed):
+    everything = collect(seed)
+    drawn = collect(seed, "--ci-share", "-m", "not extended")
+    assert collect(seed, "--ci-share", "-m", "extended") == everything - drawn
+    assert frameworks_of(drawn) == frameworks_of(everything) >= {"keras", "lightning", "trainer"}
+    for launcher, pattern in LAUNCHERS.items():
+        assert any(re.search(pattern, test) for test in drawn), launcher
+
+
+def test_the_seed_decides_which_variations_fill_the_share(tmp_path):
+    tests = [*VARIATIONS, SINGLE]
+    left_out = make_share(tmp_path, "25 a.py").left_out(tests)
+    assert len(left_out) == 15
+    assert SINGLE not in left_out
+    assert make_share(tmp_path, "25 a.py").left_out(tests[::-1]) == left_out
+    assert set(make_share(tmp_path, "25 a.py", seed="2").left_out(tests)) != set(left_out)
+
+
+def test_new_tests_protected_tests_and_one_of_each_file_stay(tmp_path):
+    share = make_share(tmp_path, "100 *single\n0 a.py")
+    assert set(share.left_out([*VARIATIONS, SINGLE, "a.py::test_new"])) == set(VARIATIONS)
+    assert len(share.left_out(VARIATIONS)) == len(VARIATIONS) - 1
+
+
+def test_every_row_of_the_shares_names_a_test_file():
+    files = subprocess.check_output(["git", "ls-files", "*/test_*.py"], cwd=REPO, text=True, timeout=DEADLINE)
+    names = [*files.splitlines(), *read_rows(REPO / "tests/costs.tsv")]
+    for pattern, percent in read_rows(REPO / "tests/shares.txt").items():
+        assert 0 <= percent <= 100
+        assert any(fnmatchcase(name, pattern + "*") for name in names), pattern
