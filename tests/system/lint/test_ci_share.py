@@ -29,8 +29,9 @@ SINGLE = "a.py::test_single"
 def collect(seed, *options):
     """Returns the IDs of the tests in FILES that pytest selects."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    listing = subprocess.check_output([sys.executable, "-m", "pytest", "--collect-only", "-q", *options, *FILES],
-                                      cwd=REPO, env=env | {"CHECK_SEED": seed}, text=True, timeout=DEADLINE)
+    env["CHECK_SEED"] = seed
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *options, *FILES]
+    listing = subprocess.check_output(command, cwd=REPO, env=env, text=True, timeout=DEADLINE)
     return {line for line in listing.splitlines() if "::" in line}
 
 
