@@ -16,6 +16,7 @@ autosave_files = files(
   'going_back.py',
   'lightning_display.py',
   'long_interval.py',
+  'module_texts.py',
   'needs.py',
   'obstacle_log.py',
   'obstacles.py',

@@ -9,7 +9,7 @@ import types
 from typing import Any, TypedDict
 
 from reitos import _state
-from reitos.autosave import NotResumable, redirection, run_magic
+from reitos.autosave import NotResumable, module_texts, redirection, run_magic
 from reitos.autosave.call_stack import Level, is_library
 from reitos.autosave.cell_code import shape_of
 from reitos.autosave.constants import Constants
@@ -30,7 +30,11 @@ class SavedTopLevel(TypedDict, total=False):
     script: run_magic.SavedScript  # only under %run
 
 
-class Position(TypedDict):
+class ModuleTexts(TypedDict, total=False):
+    module_texts: dict[str, bytes]  # for running the set-up again; older savepoints lack it
+
+
+class Position(ModuleTexts):
     top_levels: list[SavedTopLevel]  # the cell, and the body of each magic that it is in
     functions: list[SavedFunction]
     needs: list[str]  # the notebook's variables that the rest of the cell may read
@@ -136,7 +140,7 @@ def capture(levels: list[Level], namespace: dict[str, object], callee: object = 
     """callee: if the last level is in a call, what it calls instead on continuing, without arguments."""
     list(modules.variables())  # finds those that the cell has imported
     position: Position = {"top_levels": [], "functions": [], "needs": [], "modules": modules.sums(),
-                          "output": redirection.capture()}
+                          "output": redirection.capture(), "module_texts": module_texts.capture()}
     reached = Walk(namespace)
     for level in levels:
         own: set[str] = set()

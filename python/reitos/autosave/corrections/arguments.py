@@ -3,7 +3,7 @@
 That is possible for a constant which the function has not used yet, other than in the loops that are running.
 
 The call is not made again. Instead, pass_on() assigns the new value to the parameter in the function's saved
-frame. If that is not possible, the user is told that the edit has no effect.
+frame. If that is not possible, the edit stays late, and only the set-up can give it an effect.
 """
 
 from __future__ import annotations
@@ -108,5 +108,4 @@ def pass_on(call: EditedCall, frames: list[SavedFunction], plan: Plan) -> None:
         assert target is not None
         target.frame["variables"][target.name] = argument.new
         plan.changed.append(f"{target.name} of {target.frame['function'].__name__}()")
-    if call.text in plan.ineffective:
-        plan.ineffective.remove(call.text)
+    plan.late.pop(call.text, None)

@@ -3,7 +3,8 @@
 Once the savepoint is loaded, resume() compares its code with the present one: the cell, redefined functions and
 classes, and the user's modules. It moves each saved frame into the new code, and drafts the changes to existing
 functions and classes. If anything does not fit, it raises NotResumable, and no object has changed; only edited
-imports and definitions may have run. apply() then makes the changes, and cannot fail.
+imports and definitions may have run. If `needs_setup` is set, the caller runs the set-up again. draft() then
+adds the corrections to the plan for continuing, which applies them.
 
 For example, a user edits `evaluate()` after it has raised an error in the third epoch. The loop continues from
 its savepoint, and its next call runs the new `evaluate()`.
@@ -16,10 +17,13 @@ A *position* has the saved frames: its "top_levels" are those of the cell, its m
 from __future__ import annotations
 
 import ast
+import contextlib
+import dataclasses
 import enum
 import gc
 import inspect
 import linecache
+import os
 import re
 import sys
 import types
@@ -34,18 +38,22 @@ from reitos.autosave.corrections import (
     frames,
     functions,
     history,
+    library_settings,
     own_modules,
     review,
     running_code,
+    running_loops,
     suspended,
+    verdicts,
 )
-from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.plan import NEVER, Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions, unify_classes
 from reitos.autosave.corrections.revision import differs
+from reitos.autosave.planning.changes import ChangePlan, Verdict
 from reitos.autosave.position import Position, Resumption
 from reitos.resources import resource_requests
 from reitos.state.common import continue_options, generated_code, names
-from reitos.state.common.continue_options import CHANGED_CODE, CHANGED_MODULES
+from reitos.state.common.continue_options import AS_SAVED, CHANGED_CODE, CHANGED_MODULES
 from reitos.state.common.host import Host
 from reitos.state.common.reflection import MAIN_MODULES
 from reitos.state.common.restored import abridged
@@ -53,6 +61,7 @@ from reitos.state.frames import NotResumable
 from reitos.state.frames.definitions import LAMBDA
 from reitos.state.frames.frame_reader import SavedFunction
 from reitos.state.process import modules
+from reitos.wording.losses import code_of
 from reitos.wording.messages import message
 
 
@@ -110,11 +119,13 @@ class Corrections:
         self._is_second_load = False
         self._ineffective_in_generators: list[str] = []  # found by the first load
         self.earlier_cells: Sequence[earlier_cells.EarlierCell] = ()  # of a batch run
-        self.saved_position: Position  # resume() sets it, and the next two
+        self.saved_position: Position  # resume() sets it, and the next three
         self.position: Position  # in the corrected code
         self.needs_setup = False  # an edit may change what the code before the loop builds
+        self.saved_modules: dict[str, bytes | None] = {}  # the texts of the edited ones, by path
+        self.set_up: verdicts.SetUpResult | None = None  # whoever runs the set-up sets it
         self.has_refused = False  # because of an edit
-        self.applied: list[str] = []  # the names of what apply() has changed
+        self.applied: list[str] = []  # the names of what has changed
 
     def require_unedited(self) -> None:
         """Raises NotResumable if the cell was edited. It replaces resume() for a savepoint without frames."""
@@ -131,6 +142,8 @@ class Corrections:
         """
         self._plan = Plan(takes_constants=self._policy is Policy.NOT_RUN)
         self.saved_position = position
+        self.needs_setup = False
+        self.set_up = None
         position = {**position, "functions": list(map(self._with_aliases, position["functions"]))}
         self.has_refused = True
         with self._plan.drafting():
@@ -138,13 +151,13 @@ class Corrections:
             self._adopt(redefined)
             parse = running_code.RunningCode(self._host, self._transform, self._plan).parse_cell
             earlier_cells.correct(self.earlier_cells, self._count, parse, self._host.namespace, self._plan)
-            is_in_loop = self._correct_top_levels(position, bool(self._plan.revisions))
-            preambles = self._correct_frames(position, is_in_loop)
+            self._correct_top_levels(position, bool(self._plan.revisions))
+            preambles = self._correct_frames(position)
             if self._plan.revisions or self._plan.classes:
+                self._find_library_settings()
                 self._correct_objects(position)
         self.has_refused = False
         self.position = position
-        self.needs_setup = bool(self._plan.ineffective)
         return Resumption(position, self._constants, preambles)
 
     def _accepts(self, *words: str) -> bool:
@@ -158,23 +171,21 @@ class Corrections:
         known = {name: namespace[alias] for name, alias in aliases.items() if alias in namespace}
         return {**saved, "variables": known | saved["variables"]}
 
-    def _correct_top_levels(self, position: Position, has_others: bool) -> bool:
-        """Replaces the top-level frames of `position`, and returns whether one of them is in a loop.
+    def _correct_top_levels(self, position: Position, has_others: bool) -> None:
+        """Replaces the top-level frames of `position`.
 
-        `has_others` says that there are corrections to the code that they call. With nothing to correct, the
-        result is False.
+        `has_others` says that there are corrections to the code that they call.
         """
         scripts = running_code.edited_scripts(position["top_levels"])
         if scripts and self._policy is Policy.NONE:
             raise NotResumable(message("script-changed", path=scripts[0]["path"]))
         is_edited = bool(scripts) or self.source != self.saved_source
         if not is_edited and not has_others:
-            return False
+            return
         if resource_requests.request_line(self.source) != resource_requests.request_line(self.saved_source):
             raise NotResumable(message("request-edited"))
         code = running_code.RunningCode(self._host, self._transform, self._plan)
         position["top_levels"] = code.correct(position["top_levels"], self.saved_source, self.source)
-        return code.is_in_loop
 
     def _adopt(self, redefined: dict[str, object]) -> None:
         """Plans to update the savepoint's functions and classes from those that later cells defined."""
@@ -195,18 +206,27 @@ class Corrections:
     def _correct_modules(self, position: Position) -> None:
         """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
         imported_anew = modules.others(position["modules"])
-        if imported_anew and not self._accepts(CHANGED_MODULES, CHANGED_CODE):
-            raise NotResumable(message("code-changed", what=sys.modules[imported_anew[0]].__file__))
+        if not self._accepts(CHANGED_MODULES, CHANGED_CODE):
+            for name in imported_anew:
+                path = str(sys.modules[name].__file__)
+                self._ask_for_consent(os.path.basename(path), path)
         edited = modules.edited() if self._policy is Policy.ALL else {}
         for name in dict.fromkeys([*edited, *imported_anew]):
+            self.saved_modules[str(sys.modules[name].__file__)] = own_modules.saved_text(name, position)
             own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
                                 self._host.namespace)
 
-    def _correct_frames(self, position: Position, is_in_loop: bool) -> dict[int, tuple[int, ...]]:
+    def _ask_for_consent(self, label: str, what: str) -> None:
+        """Makes an edit to a module doubtful. Raises NotResumable if the run is to continue as it was saved."""
+        if self._policy is Policy.NONE or AS_SAVED in continue_options.chosen():
+            raise NotResumable(message("code-changed", what=what))
+        self._plan.unaccepted.append(label)
+
+    def _correct_frames(self, position: Position) -> dict[int, tuple[int, ...]]:
         """Replaces the function frames of `position` with frames in the corrected code.
 
         Returns each frame's *preamble* by the frame's index: the numbers of the statements that run before it
-        continues. `is_in_loop` says whether the top-level code is in a loop.
+        continues.
         """
         corrected: list[SavedFunction] = []
         preambles = {}
@@ -215,13 +235,11 @@ class Corrections:
             if code is None:
                 _require_same_source(saved)
                 corrected.append(saved)
-                if not is_in_loop:
-                    is_in_loop = frames.is_in_loop(saved)
+                self._plan.depth += frames.count_loops(saved)
                 continue
             self._require_accepted(saved["function"], code)
-            frame = frames.CorrectedFrame(saved, code, corrected, self._plan, is_in_loop)
+            frame = frames.CorrectedFrame(saved, code, corrected, self._plan)
             preambles[len(corrected)] = frame.preamble
-            is_in_loop |= frame.is_in_loop
             corrected.append(frame.saved)
         position["functions"] = corrected
         for call in self._plan.calls:
@@ -231,17 +249,22 @@ class Corrections:
         return preambles
 
     def _require_accepted(self, function: types.FunctionType, code: types.CodeType) -> None:
-        """Raises NotResumable if `code` changes a module's running function without the user's consent."""
+        """Asks for the user's consent if `code` changes a module's running function."""
         if function.__module__ in MAIN_MODULES:
             return
         if differs(function.__code__, code) and not self._accepts(CHANGED_CODE):
-            raise NotResumable(message("code-changed", what=f"{code.co_name}() in {code.co_filename}"))
+            self._ask_for_consent(f"{code.co_name}()", f"{code.co_name}() in {code.co_filename}")
 
     def _review(self, position: Position) -> None:
-        """Raises NotResumable if edited code may have run already, unless the user has accepted that."""
+        """Asks for the user's consent if edited code may have run already."""
         edit = review.find_edit_that_ran(self._plan, _running(position))
         if edit and not self._accepts(CHANGED_CODE):
-            raise NotResumable(message("edit-may-have-run", what=edit))
+            self._plan.unaccepted.append(edit)
+
+    def _find_library_settings(self) -> None:
+        for line in self._plan.skipped:
+            if setting := library_settings.find(line.statement, line.namespace):
+                self._plan.library_settings[line.text] = setting
 
     def _correct_objects(self, position: Position) -> None:
         """Drafts the changes to existing functions, generators, instances and caches."""
@@ -256,7 +279,9 @@ class Corrections:
         self._correct_generators(suspended.find_edited(objects, plan, roots))
         if plan.classes:
             plan.defer(unify_classes, plan.classes, objects)
-        self._name_functions(position, own, {type(value).__qualname__ for value in objects})
+        callers = self._find_callers(position, objects)
+        self._name_functions(position, callers, {type(value).__qualname__ for value in objects})
+        self.needs_setup = self._policy is not Policy.NONE and self._may_change_set_up(position, callers)
         if plan.changed:
             compiled.refresh(plan, list(namespaces.values()), objects)
 
@@ -265,46 +290,109 @@ class Corrections:
         plan = self._plan
         if generators and not self._is_second_load:
             self._is_second_load = True
-            plan.ineffective.clear()
+            plan.late.clear()
+            plan.unbound.clear()
             places = suspended.translate(generators, plan)
-            self._ineffective_in_generators = plan.ineffective
+            self._ineffective_in_generators = list(plan.late)
+            for name, text in plan.unbound.items():
+                raise NotResumable(message("new-line-passed", statement=text, name=name))
             raise suspended.LoadAgain(places)
-        plan.ineffective += self._ineffective_in_generators
+        plan.late |= dict.fromkeys(self._ineffective_in_generators, NEVER)
         plan.notes += [message("generator-keeps-code", function=each.__name__)
                        for each in generators]
 
-    def _name_functions(self, position: Position, own: list[types.FunctionType], kinds: set[str]) -> None:
-        """Lists the edited functions in the plan, and those whose edits come too late to have an effect.
+    def _find_callers(self, position: Position, objects: list[Any]) -> review.Callers:
+        running = _running(position)
+        own = {*MAIN_MODULES, *modules.sums()}
+        others = [value.__code__ for value in objects if type(value) is types.FunctionType
+                  and value.__globals__.get("__name__") in own and value.__code__.co_name not in running]
+        earlier = names.cell_sources(self._host.namespace)[:self._count]
+        return review.Callers(running_loops.frames_of(position, self.source, self._host), earlier, others)
 
-        `own` has the existing functions of the corrected namespaces, and `kinds` the names of the classes that
-        have instances.
+    def _name_functions(self, position: Position, callers: review.Callers, kinds: set[str]) -> None:
+        """Lists the edited functions in the plan, and those whose edits are late.
+
+        `kinds` has the names of the classes that have instances.
         """
         plan = self._plan
         running = _running(position)
-        others = [function.__code__ for function in own if function.__name__ not in running]
         for revision in plan.revisions:
             for name, code in revision.edited_functions():
                 label = f"{'.'.join(name)}()"
                 if name[-1] == "__init__" and ".".join(name[:-1]) in kinds:
-                    plan.ineffective.append(f"{label} for existing objects")
+                    plan.late[label] = 0
                 elif len(name) == 1 and name[0] not in running:
-                    has_finished = review.has_finished(code, plan, others)
-                    if has_finished and not revision.edits_only_inner_functions(code):
-                        plan.ineffective.append(label)
+                    if callers.has_finished(code) and not revision.edits_only_inner_functions(code):
+                        plan.late[label] = 0
                 if revision.namespace.get("__name__") in MAIN_MODULES:
                     plan.changed.append(label)
 
-    def apply(self) -> list[str]:
-        """Makes the drafted changes, and returns notices. Call it when nothing can be refused any more."""
+    def _may_change_set_up(self, position: Position, callers: review.Callers) -> bool:
+        """Returns whether any edit may change what the program builds before its loop."""
+        def is_in_set_up(name: str) -> bool:
+            return name not in running and callers.is_in_set_up(name)  # a running one is compared by line
+
         plan = self._plan
-        self._plan = Plan()
+        running = _running(position)
+        if plan.constants or any(0 <= depth <= callers.set_up_depth for depth in plan.late.values()):
+            return True
+        edited = [name[-1] for revision in plan.revisions for name, _ in revision.edited_functions()]
+        if any(map(is_in_set_up, edited)) or any(map(callers.is_in_set_up, plan.edited_names)):
+            return True
+        return any(text is not None and own_modules.may_change_set_up(path, text, is_in_set_up)
+                   for path, text in self.saved_modules.items())
+
+    # ---- after resume() ----
+
+    def previewing(self) -> contextlib.AbstractContextManager[None]:
+        """Returns a context in which the corrected code's new functions, classes and imports exist."""
+        return self._plan.previewing()
+
+    def is_accepted_by_option(self) -> bool:
+        """Returns whether `changed-code` or `changed-modules` stands for the user's consent to all edits."""
+        chosen = continue_options.chosen()
+        if CHANGED_CODE in chosen:
+            return True
+        return CHANGED_MODULES in chosen and self.source == self.saved_source and not self._plan.unaccepted
+
+    def draft(self, changes: ChangePlan) -> None:
+        """Adds the corrections to the plan for continuing, as its last lines. Raises NotResumable."""
+        plan = self._plan
+        for name, text in plan.unbound.items():
+            is_built = self.set_up is not None and plan.late.get(text, 0) <= self.set_up.depth
+            if not is_built and not changes.has(Verdict.REFUSED):
+                self.has_refused = True
+                raise NotResumable(message("new-line-passed", statement=text, name=name))
+        doubtful = Verdict.CERTAIN if self.is_accepted_by_option() else Verdict.CONFIRM
+        lines = verdicts.lines(plan, self.set_up, doubtful)
+        if futile := [line.name for line in lines if code_of(line.note) == "edit-without-effect"]:
+            plan.changed = [name for name in plan.changed if name not in futile]
+            plan.notes.append(message("edits-without-effect", edits=", ".join(futile)))
+        if futile and self._policy is Policy.ALL and self.set_up is None:
+            plan.notes.append(message("how-to-change-value"))
+        for line in lines:
+            if line.name in plan.changed and line.name not in plan.late:
+                line = dataclasses.replace(line, apply=plan.apply, is_in_effect=self._has_new_code)
+            changes.add(line)
+
+    def _has_new_code(self) -> bool:
+        return not any(differs(function.__code__, code) for function, code in self._plan.new_code.items())
+
+    def finish(self) -> list[str]:
+        """Returns notices, once the plan for continuing was applied. Raises NotResumable.
+
+        It also makes the changes that had no line in that plan, such as new line numbers.
+        """
+        plan = self._plan
         plan.apply()
+        for name, text in plan.unbound.items():
+            scopes = [frame.namespace for frame in running_loops.frames_of(self.position, self.source, self._host)]
+            scopes += map(frames.values_of, self.position["functions"])
+            if not any(name in scope for scope in scopes):
+                raise NotResumable(message("new-line-passed", statement=text, name=name))
+        self._plan = Plan()
         self.applied = list(dict.fromkeys(plan.changed))
         lines = []
         if self.applied:
             lines.append(message("edits-applied", names=abridged(self.applied)))
-        if plan.ineffective:
-            lines.append(message("edits-without-effect", edits=", ".join(dict.fromkeys(plan.ineffective))))
-        if plan.ineffective and self._policy is Policy.ALL:
-            lines.append(message("how-to-change-value"))
         return lines + list(dict.fromkeys(plan.notes))

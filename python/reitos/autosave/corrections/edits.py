@@ -117,6 +117,8 @@ class Line:
     parts: list[ast.AST]  # those that are evaluated when it runs
     key: str  # equal for unedited lines
     is_certain: bool  # it precedes the saved place in a block that leads there, so it would have run
+    is_behind: bool = False  # the running iteration, or else the running call, will not come to it any more
+    loops: int = 0  # the frame's running loops around it
 
     @property
     def header(self) -> ast.AST:
@@ -191,9 +193,10 @@ class Regions:
         kind, number = point
         path = body.paths[number]
         current = [node for node in path if isinstance(node, Clause)][-1]
-        loop = _outermost_running_loop(path, point)
-        self.is_in_loop = loop is not None
-        repeated = _repeated_by(loop)
+        loops = running_loops(path, point)
+        self.loops = len(loops)
+        bodies = list(map(_repeated_by, loops))
+        repeated = set().union(*bodies)
         is_ahead = False
         for clause in _clauses(body.root, ""):
             node = clause.node
@@ -207,6 +210,10 @@ class Regions:
                     self.ahead.append(replace(line, key=line.key.replace(ast.dump(path[-1]), "")))
                 if node not in repeated:
                     line = _evaluated_part(path[path.index(current):], clause.context, repeats_call)
+            line.loops = sum(node in clauses for clauses in bodies)
+            is_test = isinstance(node, ast.While) and node in loops
+            is_waiting = node is current and kind == INSIDE and node in repeated  # see FrameEdit.report_call()
+            line.is_behind = not (is_ahead or is_test or is_waiting)
             if is_text(node) or isinstance(node, ast.Try):
                 pass  # the line itself does nothing
             elif node in repeated:
@@ -219,17 +226,14 @@ class Regions:
                 is_ahead = True
 
 
-def _outermost_running_loop(path: Path, point: Point) -> ast.For | ast.While | None:
-    for node, inner in zip(path, (*path[1:], None), strict=True):
-        if isinstance(node, (ast.For, ast.While)) and _is_iterating(node, inner, point):
-            return node
-    return None
+def running_loops(path: Path, point: Point) -> list[ast.For | ast.While]:
+    """Returns the loops on the point's path that are running, from the outermost."""
+    return [node for node, inner in zip(path, (*path[1:], None), strict=True)
+            if isinstance(node, (ast.For, ast.While)) and _is_iterating(node, inner, point)]
 
 
-def _repeated_by(loop: ast.For | ast.While | None) -> set[ast.AST]:
+def _repeated_by(loop: ast.For | ast.While) -> set[ast.AST]:
     """Returns the clauses that each iteration may run: the loop's body, and the test of a `while`."""
-    if loop is None:
-        return set()
     repeated: set[ast.AST] = set(loop.body)
     for clause in _clauses(loop, ""):
         if clause.parent in repeated:

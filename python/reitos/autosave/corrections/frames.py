@@ -67,10 +67,10 @@ def running_call(saved: SavedFunction) -> functions.RunningCall:
     return functions.RunningCall(saved["function"], values_of(saved))
 
 
-def is_in_loop(saved: SavedFunction) -> bool:
-    """Returns whether the frame was saved at or within a loop."""
+def count_loops(saved: SavedFunction) -> int:
+    """Returns the number of the frame's running loops."""
     body = definitions.from_text(saved["function"].__code__, saved["text"]).body
-    return any(isinstance(node, (ast.For, ast.While)) for node in body.paths[saved["point"][1]])
+    return len(edits.running_loops(body.paths[saved["point"][1]], saved["point"]))
 
 
 def successor(saved: SavedFunction, plan: Plan) -> types.CodeType | None:
@@ -99,11 +99,11 @@ class CorrectedFrame:
 
     `saved` is the new frame, and `preamble` has the numbers of the statements that run before it continues.
 
-    callers: the corrected frames around it. is_called_again: one of them is in a loop.
+    callers: the corrected frames around it.
     """
 
-    def __init__(self, old: SavedFunction, code: types.CodeType, callers: list[SavedFunction], plan: Plan,
-                 is_called_again: bool) -> None:
+    def __init__(self, old: SavedFunction, code: types.CodeType, callers: list[SavedFunction],
+                 plan: Plan) -> None:
         self._old = old
         self._plan = plan
         self._where = f" of {code.co_name}()"
@@ -115,12 +115,11 @@ class CorrectedFrame:
         self._live = frame_reader.live_at(body, point)
         self._values = values_of(old)
         edit = FrameEdit(self._was.body, old["point"], body, point, self._where)
-        self.is_in_loop = edit.new.is_in_loop
-        self._compare_signatures(callers, is_called_again)
+        self._compare_signatures(callers)
 
         lost = self._find_lost()
         bound = self._values.keys() | lost
-        statements = edit.select(plan, bound.__contains__, is_called_again)
+        statements = edit.select(plan, bound.__contains__, old["function"].__globals__)
         edit.report_call(plan, len(callers) + 1)
         for definition in edit.definitions():
             if definition.new not in statements and self._is_rebuilt(definition.new):
@@ -154,7 +153,7 @@ class CorrectedFrame:
         live = frame_reader.live_at(self._was.body, self._old["point"])
         return set(self._was.variables) - live - self._values.keys()
 
-    def _compare_signatures(self, callers: list[SavedFunction], is_called_again: bool) -> None:
+    def _compare_signatures(self, callers: list[SavedFunction]) -> None:
         """Reports an edited signature to the plan, and gives each new parameter its default.
 
         The running call has its other arguments already. Raises NotResumable if it needs a new parameter that
@@ -173,9 +172,8 @@ class CorrectedFrame:
             if name in old_names:
                 if name not in defaults or name not in old_defaults:
                     continue
-                is_edited = ast.dump(defaults[name]) != ast.dump(old_defaults[name])
-                if is_edited and not is_called_again:
-                    self._plan.ineffective.append(f"the default of {name} for the running call{self._where}")
+                if ast.dump(defaults[name]) != ast.dump(old_defaults[name]):
+                    self._plan.late[f"the default of {name}{self._where}"] = self._plan.depth
             elif name in self._values:
                 continue  # a local variable has become a parameter, and keeps its value
             elif name in defaults:

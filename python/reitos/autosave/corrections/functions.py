@@ -250,6 +250,7 @@ def update(plan: Plan, functions: list[types.FunctionType], running: Running, ro
             plan.changed.append(f"{function.__qualname__}()")
         if differs(old, new):
             plan.edited_functions.add(id(function))
+            plan.new_code[function] = new
         plan.defer(_replace_code, function, new, defaults.values)
     doubtful = [*stuck, *from_loops]
     if doubtful:

@@ -11,6 +11,7 @@ corrections_files = files(
   'functions.py',
   'history.py',
   'importers.py',
+  'library_settings.py',
   'own_modules.py',
   'passed_lines.py',
   'places.py',
@@ -19,8 +20,10 @@ corrections_files = files(
   'review.py',
   'revision.py',
   'running_code.py',
+  'running_loops.py',
   'suspended.py',
   'units.py',
+  'verdicts.py',
 )
 foreach f : corrections_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -13,14 +13,35 @@ import linecache
 import os
 import sys
 import zlib
+from collections.abc import Callable
 from typing import Any
 
-from reitos.autosave.corrections import importers
+from reitos.autosave.corrections import edits, importers
 from reitos.autosave.corrections.plan import Plan
 from reitos.autosave.corrections.revision import Revision
 from reitos.autosave.corrections.units import Correction, Unit
+from reitos.autosave.position import Position
 from reitos.state.common import names
 from reitos.state.process import modules
+
+
+def saved_text(name: str, position: Position) -> bytes | None:
+    """Returns the module's text at the savepoint, or None if neither it nor this process has kept that."""
+    for text in modules.known_texts(name):
+        if zlib.crc32(text) == position["modules"].get(name):
+            return text
+    return position.get("module_texts", {}).get(name)
+
+
+def may_change_set_up(path: str, saved: bytes, is_in_set_up: Callable[[str], bool]) -> bool:
+    """Returns whether the file has edits other than to functions that the set-up does not call."""
+    where = f" of {os.path.basename(path)}"
+    old = Unit.parse(saved, path, where)
+    with open(path, "rb") as file:
+        new = Unit.parse(file.read(), path, where)
+    if edits.outline(old.tree) != edits.outline(new.tree):
+        return True
+    return any(is_in_set_up(name[-1]) for name, _ in Revision({}, old.source, new.source).edited_functions())
 
 
 def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None,

@@ -1,12 +1,11 @@
 """Decides what becomes of edits above the saved place of a frame.
 
 Imports and definitions there still run, and so does the assignment of a new variable whose value does not
-depend on when it is computed. Other edits have no effect, and are named, except that a script takes edited
-constants. If the rest of the code reads a variable that only such an edit would assign, the frame cannot
-continue.
+depend on when it is computed. Other edits are *late*, except that a script takes edited constants. Only running
+the set-up again (autosave/setup) can give a late edit an effect before the next iteration.
 
     best = float("inf")     # new: runs before the frame continues
-    model = build(depth=4)  # edited: has no effect
+    model = build(depth=4)  # edited: late
     for batch in batches:   # the frame was saved in this loop
 
 A line has *passed* if it will not run again, *repeats* if it is in a running loop, and otherwise is *ahead*
@@ -18,10 +17,11 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 from reitos.autosave.corrections import edits, functions
 from reitos.autosave.corrections.edits import Definition, Line, Regions
-from reitos.autosave.corrections.plan import EditedCall, Plan
+from reitos.autosave.corrections.plan import EditedCall, Plan, SkippedLine
 from reitos.state.frames import NotResumable, frame_reader
 from reitos.state.frames.syntax import Body, Point
 from reitos.wording.messages import message
@@ -82,7 +82,10 @@ class FrameEdit:
         return bool(edits.compare(self.old.ahead, self.new.ahead).lines)
 
     def report_call(self, plan: Plan, callee: int) -> None:
-        """Adds the running call to `plan` if it was edited. `callee` is the index of the called frame."""
+        """Adds the running call to `plan` if it was edited. Call it after select().
+
+        `callee` is the index of the called frame.
+        """
         path = self._body.paths[self._point[1]]
         old = self._old_node
         new = path[-1]
@@ -90,7 +93,10 @@ class FrameEdit:
             return
         if ast.dump(old) != ast.dump(new):
             statement = [node for node in path if isinstance(node, ast.stmt)][-1]
-            plan.calls.append(EditedCall(old, new, callee, edits.quote(statement) + self.where))
+            text = edits.quote(statement) + self.where
+            plan.calls.append(EditedCall(old, new, callee, text))
+            if edits.without_lambdas(old) != edits.without_lambdas(new):
+                plan.late[text] = plan.depth
 
     def definitions(self) -> list[DefinitionPair]:
         """Returns the definitions above the saved place whose variables still hold them."""
@@ -155,11 +161,10 @@ class FrameEdit:
             name = min(abandoned)
             raise NotResumable(message("variable-renamed", statement=text, name=name))
 
-    def select(self, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> list[ast.stmt]:
+    def select(self, plan: Plan, is_bound: Callable[[str], bool], namespace: dict[str, Any]) -> list[ast.stmt]:
         """Returns the edited statements to run before continuing, and reports the others to `plan`.
 
-        is_bound(name) returns whether the frame had that variable. `is_called_again` says that a caller is in a
-        loop, so that an edit to a passed line may still take effect in the next call.
+        is_bound(name) returns whether the frame had that variable. `namespace` has its globals.
         """
         definitions = [pair.new for pair in self.definitions()]
         old_origins = _origins(self.old.passed + self.old.repeating)
@@ -184,42 +189,44 @@ class FrameEdit:
                 assert isinstance(node, ast.stmt)
                 selected.append(node)
                 plan.edits_that_ran.append(text)
-                plan.notes.append(message("value-applies-from-savepoint", statement=text))
+                plan.constants.append(text)
             else:
-                self._skip(line, plan, is_bound, is_called_again)
-        self._report_removed(plan, is_called_again)
+                self._skip(line, plan, is_bound)
+                if line.is_certain and not plan.depth + line.loops:
+                    plan.skipped.append(SkippedLine(text, node, namespace))
+        self._report_removed(plan)
+        plan.depth += self.new.loops
         plan.lines_that_ran += self.old.passed + self.old.repeating
-        plan.lines_to_run += self.new.repeating + self.new.ahead
         return selected
 
-    def _report_removed(self, plan: Plan, is_called_again: bool) -> None:
+    def _report_removed(self, plan: Plan) -> None:
         """Reports the removed lines that may have run, other than imports and definitions."""
         for line in self._passed.removed + self._repeating.removed:
             if isinstance(line.node, Import | Definition):
                 continue
             text = f"the removed {edits.quote(line.node)}{self.where}"
             plan.edits_that_ran.append(text)
-            if line in self.old.passed and not is_called_again:
-                plan.ineffective.append(text)
+            if line.is_behind:
+                plan.late[text] = plan.depth + line.loops
 
     def _old_forms(self) -> set[str]:
         """Returns a dump of each old passed line that has lambdas, without the bodies of those."""
         return {edits.without_lambdas(line.node) for line in self.old.passed
                 if any(isinstance(node, ast.Lambda) for node in ast.walk(line.header))}
 
-    def _skip(self, line: Line, plan: Plan, is_bound: Callable[[str], bool], is_called_again: bool) -> None:
-        """Reports an edited line that does not run now. Raises NotResumable if its variable is needed."""
+    def _skip(self, line: Line, plan: Plan, is_bound: Callable[[str], bool]) -> None:
+        """Reports an edited line that does not run now, and those of its variables that are needed."""
         text = edits.quote(line.node) + self.where
         has_passed = line in self.new.passed
         plan.edits_that_ran.append(text)
         is_in_lambda = edits.without_lambdas(line.node) in self._old_forms()
         if is_in_lambda:
             plan.changed.append(f"the lambda on {text}")
-        elif has_passed and not is_called_again:
-            plan.ineffective.append(text)
+        elif line.is_behind:
+            plan.late[text] = plan.depth + line.loops
         if not has_passed and not line.is_certain:
             return
         needed = frame_reader.live_at(self._body, self._point) - self._old_variables()
         for name in edits.bindings(line.header):
             if name in needed and not is_bound(name):
-                raise NotResumable(message("new-line-passed", statement=text, name=name))
+                plan.unbound[name] = text

@@ -19,12 +19,14 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from reitos.autosave.corrections import edits
+from reitos.autosave.corrections.library_settings import LibrarySetting
 from reitos.autosave.corrections.revision import Revision
 from reitos.state.common.record import text_of
 from reitos.state.frames import NotResumable, definitions
 from reitos.wording.messages import message
 
 ABSENT = object()  # stands for a variable or value that does not exist
+NEVER = -1  # the depth of an edit that neither the set-up nor a later iteration runs
 
 
 class Binding(NamedTuple):
@@ -41,7 +43,15 @@ class EditedCall(NamedTuple):
     old: ast.Call
     new: ast.Call
     callee: int  # the index of the function that it has called, among the saved ones
-    text: str  # of its line, as in Plan.ineffective
+    text: str  # of its line, as in Plan.late
+
+
+class SkippedLine(NamedTuple):
+    """An edited statement that would certainly have run before the outermost loop."""
+
+    text: str
+    statement: ast.AST
+    namespace: dict[str, Any]  # its globals
 
 
 class Plan:
@@ -54,19 +64,26 @@ class Plan:
         self.takes_constants = takes_constants
         self.revisions: list[Revision] = []  # the first that covers a function decides
         self.changed: list[str] = []  # what to name as changed, such as "train()"
-        self.ineffective: list[str] = []  # edits to lines that will not run again
+        self.depth = 0  # the running loops of the frames that were corrected so far
+        self.late: dict[str, int] = {}  # edits to lines that are behind, each with its depth or NEVER
+        self.constants: list[str] = []  # edits that `takes_constants` has taken
+        self.unaccepted: list[str] = []  # edits that the policy takes only with consent
+        self.unbound: dict[str, str] = {}  # needed variables that only a late edit assigns, with that edit
+        self.skipped: list[SkippedLine] = []
+        self.library_settings: dict[str, LibrarySetting] = {}  # by edit
+        self.new_code: dict[types.FunctionType, types.CodeType] = {}  # what apply() gives each function
         self.calls: list[EditedCall] = []
         self.notes: list[str] = []
         self.edits_that_ran: list[str] = []  # to lines of the running frames
         self.edited_names: dict[str, str] = {}  # definitions and imports that run again, with their lines
         self.lines_that_ran: list[edits.Line] = []
-        self.lines_to_run: list[edits.Line] = []
         self.superseded: set[int] = set()  # id() of functions that get replaced, and of their closure cells
         self.present: dict[int, types.FunctionType] = {}  # by id() of an old function: a later cell's version
         self.edited_functions: set[int] = set()  # id() of those that get other code
         self.classes: dict[type, type] = {}  # the savepoint's class for each of a later cell
         self._actions: list[Callable[[], object]] = []
         self._bindings: list[Binding] = []
+        self._drafted: list[tuple[dict[str, Any], str, object]] = []  # the arguments of _assign()
 
     def defer(self, action: Callable[..., object], *arguments: object) -> None:
         """Queues action(*arguments) for apply(). The action must not fail."""
@@ -114,18 +131,34 @@ class Plan:
         try:
             yield
         finally:
-            for namespace, name, _ in self._bindings:
-                self.defer(_assign, namespace, name, namespace.get(name, ABSENT))
-            while self._bindings:
-                binding = self._bindings.pop()
-                _assign(binding.namespace, binding.name, binding.earlier)
+            self._drafted += [(namespace, name, namespace.get(name, ABSENT))
+                              for namespace, name, _ in self._bindings]
+            self._undo_bindings()
+
+    @contextlib.contextmanager
+    def previewing(self) -> Iterator[None]:
+        """Shows the variables that drafting() has added, such as new classes, until the block ends."""
+        try:
+            for namespace, name, value in self._drafted:
+                if name not in namespace and value is not ABSENT:
+                    self.bind(namespace, name, value)
+            yield
+        finally:
+            self._undo_bindings()
+
+    def _undo_bindings(self) -> None:
+        while self._bindings:
+            binding = self._bindings.pop()
+            _assign(binding.namespace, binding.name, binding.earlier)
 
     def apply(self) -> None:
-        """Runs the queued actions once, in order."""
+        """Runs the queued actions once, in order, and then assigns the variables."""
         actions = self._actions
         self._actions = []
         for action in actions:
             action()
+        while self._drafted:
+            _assign(*self._drafted.pop())
 
 
 def _assign(namespace: dict[str, Any], name: str, value: object) -> None:

@@ -6,18 +6,26 @@
     report()
 
 Here load() and step() may have run, so find_edit_that_ran() reports an edit to either, but none to report().
-Only load() has *finished*: nothing will call it again, so an edit to it has no effect.
+Only load() has *finished*: nothing will call it again, so only the set-up can give its edit an effect.
 """
 
 from __future__ import annotations
 
 import ast
+import re
 import types
+from collections.abc import Sequence
 
 from reitos.analysis.names import codes
+from reitos.analysis.source import parse_cell
 from reitos.autosave.call_stack import SUSPENDS
-from reitos.autosave.corrections import edits
+from reitos.autosave.corrections import edits, running_loops
 from reitos.autosave.corrections.plan import Plan
+from reitos.autosave.corrections.running_loops import SavedFrame
+
+# Methods that Python, Lightning, Trainer or Keras call in a set-up, although no line of the user names them.
+BUILDERS = re.compile(r"__(init|post_init|new|len)__|setup|prepare_data|build|configure_\w+|\w+_dataloader"
+                      r"|create_(optimizer|scheduler)\w*|on_(fit|train)_(start|begin)")
 
 
 def _names_of(code: types.CodeType) -> set[str]:
@@ -69,21 +77,60 @@ def find_edit_that_ran(plan: Plan, running: set[str]) -> str | None:
     return next(iter(found), None)
 
 
-def has_finished(function: types.CodeType, plan: Plan, others: list[types.CodeType]) -> bool:
-    """Returns whether only lines that will not run again call the function.
+def _ran_in_earlier_cells(sources: Sequence[str]) -> list[ast.AST]:
+    return [node for source in sources for node in parse_cell(source).body
+            if not isinstance(node, edits.Definition)]
 
-    `others` has the code of the user's functions that are not running.
+
+class Callers:
+    """Knows which code calls the user's functions.
+
+    `earlier` has the sources of the cells before the running one, and `others` the code of the user's functions
+    that are not running.
     """
-    if function.co_flags & SUSPENDS:
-        return False
-    name = function.co_name
-    nodes = [node for line in plan.lines_that_ran for part in line.parts for node in ast.walk(part)]
-    uses = sum(isinstance(node, ast.Name) and node.id == name for node in nodes)
-    calls = sum(isinstance(node, ast.Call) and getattr(node.func, "id", "") == name for node in nodes)
-    if not calls:
-        return False
-    if calls != uses:
-        return False  # it was also passed on or stored, so anything may call it
-    if name in edits.names_in(line.node for line in plan.lines_to_run):
-        return False
-    return not any(name in _names_of(code) for code in others)
+
+    def __init__(self, frames: list[SavedFrame], earlier: Sequence[str], others: list[types.CodeType]) -> None:
+        self._others = [(code.co_name, _names_of(code)) for code in others]
+        self.set_up_depth = len(running_loops.outer_progress(frames))
+        self._finished = _ran_in_earlier_cells(earlier)
+        set_up = list(self._finished)
+        to_run: list[ast.AST] = []
+        for line, depth in running_loops.lines_behind(frames):
+            if depth <= self.set_up_depth:
+                set_up += line.parts
+            if depth:
+                to_run += line.parts
+            else:
+                self._finished += line.parts
+        for frame in frames:
+            if not frame.is_library:
+                regions = edits.Regions(frame.body, frame.point)
+                to_run += [line.node for line in regions.repeating + regions.ahead]
+        self._names_to_run = edits.names_in(to_run)
+        self._set_up_names = self._with_callees(edits.names_in(set_up))
+
+    def _with_callees(self, names: set[str]) -> set[str]:
+        names = names | {name for name, _ in self._others if BUILDERS.fullmatch(name)}
+        while new := {each for name, used in self._others if name in names for each in used} - names:
+            names |= new
+        return names
+
+    def is_in_set_up(self, name: str) -> bool:
+        """Returns whether the set-up may call the functions or classes of this name."""
+        return name in self._set_up_names or bool(BUILDERS.fullmatch(name))
+
+    def has_finished(self, function: types.CodeType) -> bool:
+        """Returns whether only lines that will not run again call the function."""
+        if function.co_flags & SUSPENDS:
+            return False
+        name = function.co_name
+        nodes = [node for part in self._finished for node in ast.walk(part)]
+        uses = sum(isinstance(node, ast.Name) and node.id == name for node in nodes)
+        calls = sum(isinstance(node, ast.Call) and getattr(node.func, "id", "") == name for node in nodes)
+        if not calls:
+            return False
+        if calls != uses:
+            return False  # it was also passed on or stored, so anything may call it
+        if name in self._names_to_run:
+            return False
+        return not any(name in used for _, used in self._others)

@@ -65,7 +65,7 @@ def _magic_name(unit: Unit, point: Point) -> object:
 
 
 class RunningCode:
-    """Parses and corrects top-level code. After correct(), `is_in_loop` says whether a level is in a loop.
+    """Parses and corrects top-level code.
 
     transform(tree) applies the host's own transformers of syntax trees.
     """
@@ -74,7 +74,6 @@ class RunningCode:
         self._host = host
         self._transform = transform
         self._plan = plan
-        self.is_in_loop = False
 
     def parse_cell(self, source: str, is_about_to_run: bool = False) -> Unit:
         """Parses and compiles a cell as the host would. Raises NotResumable for invalid code.
@@ -136,9 +135,7 @@ class RunningCode:
                 raise NotResumable(message("compiled-differently"))
             is_magic = index + 1 < len(top_levels)  # every level but the last waits for a magic
             correction = Correction(old, new, namespace, where, self._plan)
-            place = correction.continue_at(level["point"], label, is_magic, self.is_in_loop)
-            self.is_in_loop |= place.is_in_loop
-            point = place.point
+            point = correction.continue_at(level["point"], label, is_magic)
             result["point"] = point
             result["shape"] = shape_of(Body(new.tree.body))
             corrected.append(result)

@@ -92,7 +92,7 @@ def translate(edited: list[Any], plan: Plan) -> dict[Place, Place]:
         assert code is not None
         point = old["point"]
         if point != generators.START:
-            new = frames.CorrectedFrame(old, code, [], plan, is_called_again=False)
+            new = frames.CorrectedFrame(old, code, [], plan)
             point = new.saved["point"]
             is_unchanged = _needs_nothing_new(old, new)
         else:

@@ -53,14 +53,6 @@ class Unit:
         return Source(self.code, self.tree)
 
 
-@dataclass
-class NewPlace:
-    """Where running code continues in its new version."""
-
-    point: Point
-    is_in_loop: bool
-
-
 def _is_derived_from(statement: ast.stmt, variables: set[str]) -> bool:
     """Returns whether the statement is an assignment that mentions one of the variables."""
     if not isinstance(statement, (ast.Assign, ast.AnnAssign, ast.AugAssign)):
@@ -120,17 +112,17 @@ class Correction:
             adopter = Redefinitions(self._plan, self._namespace, is_later)
             adopter.adopt(name, old, self._namespace[name], old_statement, statement)
 
-    def continue_at(self, point: Point, label: str, repeats_call: bool, is_called_again: bool) -> NewPlace:
+    def continue_at(self, point: Point, label: str, repeats_call: bool) -> Point:
         """Corrects running code that was saved at `point`, and returns where it continues.
 
         `label` names the code in the notice. `repeats_call` says that the point is the call of a magic, whose
-        body is corrected separately. `is_called_again` says that the code around this code is in a loop.
+        body is corrected separately.
         """
         old = Body(self._old.tree.body)
         new = Body(self._new.tree.body)
         new_point = frames.relocate(old, point, new, self._where)
         edit = FrameEdit(old, point, new, new_point, self._where, repeats_call)
-        selected = edit.select(self._plan, self._namespace.__contains__, is_called_again)
+        selected = edit.select(self._plan, self._namespace.__contains__, self._namespace)
         if selected or edit.changes_the_rest():
             self._plan.changed.append(label)
         if not repeats_call:
@@ -141,7 +133,7 @@ class Correction:
                 to_run[definition.new] = definition.old
         for statement in sorted(to_run, key=lambda node: node.lineno):
             self._run(statement, to_run[statement])
-        return NewPlace(new_point, edit.new.is_in_loop)
+        return new_point
 
     def reload(self) -> None:
         """Corrects code that has finished, such as a module.

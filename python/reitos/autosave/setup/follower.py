@@ -17,7 +17,8 @@ from collections.abc import Callable
 from typing import Any
 
 from reitos.autosave.cell_code import CellCode
-from reitos.autosave.setup.route import TOP_LEVEL, Route, Step
+from reitos.autosave.corrections.running_loops import TOP_LEVEL, progress_of
+from reitos.autosave.setup.route import Route, Step
 from reitos.patches.patching import Patch
 from reitos.state.frames import NotResumable, definitions, frame_reader
 from reitos.state.frames.code_map import CodeMap
@@ -25,6 +26,15 @@ from reitos.state.frames.syntax import NEXT_ITEM, Body
 
 TRACING = Patch("sys.settrace, importlib._bootstrap._find_and_load",
                 "Only while a set-up runs again: stops it at its loop.")
+
+
+def _skip_finished(iterator: Any, saved: int) -> None:
+    """Advances an outer loop to its saved item, or to its end if it no longer has one in that place."""
+    progress = progress_of(iterator)
+    count = sys.maxsize
+    if progress is not None and progress < saved:
+        count = saved - progress - 1
+    next(itertools.islice(iterator, count, count), None)
 
 
 class Visit:
@@ -126,8 +136,7 @@ class Follower:
             iterator = frame_reader.Stack(frame, visit.map.body, (NEXT_ITEM, number)).values[-1]
             if number not in visit.step.skips:
                 self._stop(iterator)
-            count = visit.step.skips[number]
-            next(itertools.islice(iterator, count, count), None)
+            _skip_finished(iterator, visit.step.skips[number])
             visit.loops.pop(0)
         elif not frame.f_trace_opcodes:
             frame.f_trace_opcodes = True

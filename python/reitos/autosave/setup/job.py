@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.autosave.inputs.changed import ChangedInputs
+from reitos.autosave.setup.devices import Gpu
+from reitos.autosave.setup.noise import Readings
 from reitos.autosave.setup.program import Program
 from reitos.autosave.setup.route import Route
 
@@ -31,14 +33,30 @@ class Job:
     control: Side
     edited: Side
     path: list[str]  # sys.path at the program's start
+    preload: list[str]  # libraries to import once for both sides
+    gpus: list[Gpu]
+    outputs: list[str]  # files that the saved run has written
+    reference: bytes = b""  # the savepoint's pickled outline, in case the control lacks a saved file
 
 
 @dataclass
 class Outcome:
     """How a side has ended."""
 
-    failure: Any = None  # the record of a message
-    result: bytes = b""  # the control's pickled outline, or the edited side's pickled differences
+    failure: Any = None  # the record of a message, if it has not reached the loop
+    outline: bytes = b""  # of the control, pickled
+    differences: list[bytes] = field(default_factory=list)  # of the edited side from each outline, pickled
+    lacks_input: bool = False  # the control may have read a file without its saved contents
+    read: set[str] = field(default_factory=set)  # files and folders
+    unread: list[str] = field(default_factory=list)  # the changed files and variables that it has not read
+    folders: set[str] = field(default_factory=set)  # that it has created
+    environment: dict[str, str] = field(default_factory=dict)  # the variables that it has set
+    sent: bytes = b""  # see lone_rank.py
+    readings: Readings = field(default_factory=dict)
+
+    def is_usable(self) -> bool:
+        """Returns whether this control has an outline, or has failed in a way that the savepoint's makes up for."""
+        return self.failure is None or self.lacks_input
 
 
 def write(folder: str, name: str, value: object) -> None:

@@ -17,8 +17,6 @@ from reitos.autosave.setup.program import CellProgram, ScriptProgram
 from reitos.patches.patching import Patch
 from reitos.state.common import names
 from reitos.state.frames import definitions
-from reitos.state.idling import scratch
-from reitos.state.process import ambient
 from reitos.state.restoring import image_loader
 
 # They install packages, start programs, or talk to a server or the user.
@@ -42,7 +40,6 @@ def run_script(program: ScriptProgram, follower: Follower) -> None:
     namespace.update(__file__=program.path, __builtins__=builtins)
     sys.argv[:] = program.argv
     names.script_sources[:] = "", program.text
-    ambient.begin()
     if not program.module:
         sys.path.insert(0, os.path.dirname(os.path.realpath(program.path)))
     else:
@@ -57,21 +54,17 @@ def run_script(program: ScriptProgram, follower: Follower) -> None:
 
 
 class CellRunner:
-    """Starts a kernel that serves no requests, and loads `image` into it. It may write to `folder`."""
+    """Loads `image` into the shell of a kernel that serves no requests, and runs cells there."""
 
-    def __init__(self, image: list[int], folder: str, follower: Follower) -> None:
-        from reitos.launch.spawned import make_trial_kernel
-        path = list(sys.path)
+    def __init__(self, shell: Any, image: list[int], follower: Follower) -> None:
         self._follower = follower
-        self._shell = shell = make_trial_kernel(scratch.kernel_arguments(folder)).shell
+        self._shell = shell
         self._run_line_magic = shell.run_line_magic
         self._run_cell_magic = shell.run_cell_magic
-        sys.path[:] = path
         SHELL.replace(shell, "system", lambda command: None)
         SHELL.replace(shell, "run_line_magic", self._on_line_magic)
         SHELL.replace(shell, "run_cell_magic", self._on_cell_magic)
         SHELL.replace(shell, "safe_execfile", self._on_file)
-        ambient.begin()
         if image:
             image_loader.load(image[0], shell.user_ns, shell, [], packs=image[1:])
 

@@ -1,74 +1,130 @@
-"""The scratch processes of pair.py."""
+"""The supervisor, which pair.py starts in a session of its own.
+
+It isolates itself, imports the large libraries, and forks first the control and then the edited side. So the
+sides share the imports and the hash seed, and only one set-up is in memory at a time. Both find the same scratch
+files under the same paths. The workers of a side are killed when it ends.
+
+A control that fails may object to the saved run's outputs, as in "the folder exists already". It then gets a
+second try without them. If the supervisor's parent dies, SIGTERM makes it kill the side and empty the folder.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
+import gc
+import importlib
 import os
-import pickle
-import sys
-import types
-from typing import NoReturn
+import shutil
+import signal
+from collections.abc import Callable
+from typing import Any, NoReturn
 
-from reitos import random_generators
-from reitos.autosave.settings import differences, outline, scopes
-from reitos.autosave.setup import job, runners
-from reitos.autosave.setup.follower import Follower
-from reitos.autosave.setup.job import Job, Outcome, Side
-from reitos.autosave.setup.program import ScriptProgram
-from reitos.patches import import_hooks
+from reitos.autosave.setup import devices, job, offline, session
+from reitos.autosave.setup.file_calls import FileCalls
+from reitos.autosave.setup.job import Outcome
+from reitos.autosave.setup.limits import Limits
+from reitos.autosave.setup.lone_rank import LoneRank
+from reitos.autosave.setup.noise import Noise
+from reitos.autosave.setup.overlay import Overlay
+from reitos.autosave.setup.side_run import SideRun, Surroundings
+from reitos.patches.patching import Patch
 from reitos.state.common import native_files
 from reitos.state.common.record import text_of
-from reitos.state.idling.sandbox import Sandbox
-from reitos.state.idling.scratch import yield_to_the_kernel
+from reitos.state.idling import sandbox
+from reitos.state.idling.scratch import PR_SET_PDEATHSIG, yield_to_the_kernel
 from reitos.state.process import secret_values
-from reitos.wording.messages import message, to_record
+from reitos.wording.losses import code_of
+from reitos.wording.messages import from_record, message, to_record
+
+ORPHANED = Patch("The handler of SIGTERM", "Only while a set-up runs again: cleans up if its parent dies.")
 
 
-def _run(folder: str, name: str, side: Side, control: Outcome | None) -> NoReturn:
-    def end(outcome: Outcome) -> NoReturn:
-        job.write(folder, name, outcome)
-        os._exit(0)
+class Supervisor:
+    def __init__(self, folder: str, start_kernel: Callable[[list[str]], Any]) -> None:
+        self._files = os.path.join(folder, "files")  # all that a side writes
+        self._first_files = os.path.join(folder, "first")  # a copy from before the control
+        overlay = Overlay(folder, os.path.join(self._files, "upper"))
+        self._around = Surroundings(folder, job.read(folder, job.JOB), FileCalls(overlay), Noise(), LoneRank(),
+                                    start_kernel)
+        self._side: SideRun | None = None
 
-    def arrive(frames: list[types.FrameType], iterator: object) -> None:
-        found = scopes.from_frames(frames[0].f_globals, frames, iterator)
-        result = differences.find(pickle.loads(control.result), found) if control else outline.record(found)
-        end(Outcome(result=pickle.dumps(result)))
+    def isolate(self) -> None:
+        around = self._around
+        secret_values.begin()  # the sandbox cannot reach the shim's files
+        native_files.is_trial = True
+        os.environ["TMPDIR"] = self._files
+        devices.hide()
+        offline.install(self._files, sandbox.apply_landlock(around.folder, sandbox.CONNECT_TCP))
+        around.files.install()
+        around.noise.install()
+        around.rank.install()
+        Limits(self._stop_at_limit).install()
 
-    try:
-        yield_to_the_kernel()
-        Sandbox(folder).enter()
-        for path, contents in side.inputs.files.items():
-            if contents is not None:
-                with open(path, "wb") as file:
-                    file.write(contents)
-        for variable, value in side.inputs.environment.items():
-            os.environ.pop(variable, None)
-            if value is not None:
-                os.environ[variable] = value
-        for generator in random_generators.PYTHON, random_generators.NUMPY, random_generators.TORCH:
-            import_hooks.when_imported(generator.module, lambda _, generator=generator: generator.seed(1))
-        follower = Follower(side.route, arrive)
-        if isinstance(side.program, ScriptProgram):
-            runners.run_script(side.program, follower)
-        else:
-            runners.CellRunner(side.image, folder, follower).run(side.program)
-    except BaseException as error:
-        import traceback
-        end(Outcome(to_record(message("set-up-raised", error=text_of(error), place=traceback.format_exc()))))
-    end(Outcome(to_record(message("set-up-missed-loop"))))
+    def _stop_at_limit(self, code: str) -> NoReturn:
+        assert self._side is not None
+        self._side.stop_at_limit(code)
 
+    def preload(self) -> None:
+        gc.disable()  # imports create little garbage
+        for name in self._around.work.preload:
+            with contextlib.suppress(ImportError):  # the program may yet extend sys.path, or else reports it
+                importlib.import_module(name)
+        gc.freeze()
+        gc.enable()
+        with self._around.files.plainly():
+            shutil.copytree(self._files, self._first_files, symlinks=True)
 
-def main(folder: str) -> NoReturn:
-    yield_to_the_kernel()
-    work: Job = job.read(folder, job.JOB)
-    secret_values.begin()
-    native_files.is_trial = True
-    sys.path[:] = work.path
-    for name, side in (job.CONTROL, work.control), (job.EDITED, work.edited):
+    def _run_side(self, control: Outcome | None) -> None:
+        self._side = SideRun(self._around, control)
         pid = os.fork()
         if not pid:
-            _run(folder, name, side, job.read(folder, job.CONTROL))
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            yield_to_the_kernel()
+            self._side.run()
         os.waitpid(pid, 0)
-        for entry in os.scandir(folder):
-            if entry.name.startswith("redirected-") and entry.is_file():
-                os.unlink(entry)
+        session.kill(os.getsid(0))
+        with self._around.files.plainly():
+            shutil.rmtree(self._files, ignore_errors=True)  # a killed worker may still be writing
+            shutil.copytree(self._first_files, self._files, symlinks=True, dirs_exist_ok=True)
+
+    def _run_control(self) -> Outcome | None:
+        around = self._around
+        self._run_side(None)
+        first: Outcome | None = job.read(around.folder, job.CONTROL)
+        if first is None or first.is_usable() or not around.work.outputs:
+            return first
+        if code_of(from_record(first.failure)) == "set-up-trains":
+            return first
+        around.hides_outputs = True
+        self._run_side(None)
+        second: Outcome = job.read(around.folder, job.CONTROL)
+        if not second.is_usable():
+            job.write(around.folder, job.CONTROL, first)
+        return second
+
+    def run(self) -> None:
+        control = self._run_control()
+        if control and control.is_usable():
+            self._run_side(control)
+
+    def abandon(self, *arguments: object) -> NoReturn:
+        session.kill(os.getsid(0))
+        shutil.rmtree(self._around.folder, ignore_errors=True)
+        os._exit(1)
+
+
+def main(folder: str, start_kernel: Callable[[list[str]], Any]) -> NoReturn:
+    """Runs the job in `folder`, and writes the outcomes there."""
+    assert os.getsid(0) == os.getpid(), "it kills the other processes of its session"
+    try:
+        supervisor = Supervisor(folder, start_kernel)
+        ORPHANED.install(signal.signal, signal.SIGTERM, supervisor.abandon)
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGTERM))
+        supervisor.isolate()
+        supervisor.preload()
+        supervisor.run()
+    except Exception as error:  # noqa: BLE001 - a library's import may raise anything
+        failure = message("set-up-raised", error=text_of(error), place="its start")
+        job.write(folder, job.CONTROL, Outcome(to_record(failure)))
     os._exit(0)

@@ -25,7 +25,7 @@ from reitos.patches.patching import Patch
 CREATE_RULESET, ADD_RULE, RESTRICT_SELF = 444, 445, 446  # system calls, on all architectures
 RULE_PATH_BENEATH, QUERY_VERSION, PR_SET_NO_NEW_PRIVS = 1, 1, 38
 WRITE_FILE, REMOVE_AND_MAKE, REFER, TRUNCATE = 1 << 1, 0x1FF0, 1 << 13, 1 << 14
-BIND_AND_CONNECT_TCP = 3
+BIND_TCP, CONNECT_TCP = 1, 2
 SHARED_MEMORY = "/dev/shm"  # for semaphores and shared tensors
 COPY_BYTES_MAX = 16 << 20
 WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
@@ -40,14 +40,14 @@ WRITES = Patch("open, os.open, mkdir, remove, unlink, rename, replace; an audit 
                "Only in the process of a trial restore: keeps it from changing files.")
 
 
-def apply_landlock(folder: str) -> bool:
+def apply_landlock(folder: str, denied_tcp: int = BIND_TCP | CONNECT_TCP) -> bool:
     """For this thread and those that it starts. False if Linux or the container does not offer it."""
     libc = ctypes.CDLL(None, use_errno=True)
     version = libc.syscall(CREATE_RULESET, None, ctypes.c_size_t(0), QUERY_VERSION)
     if version < 1:
         return False
     access = WRITE_FILE | REMOVE_AND_MAKE | REFER * (version >= 2) | TRUNCATE * (version >= 3)
-    handled = struct.pack("QQ", access, BIND_AND_CONNECT_TCP * (version >= 4))
+    handled = struct.pack("QQ", access, denied_tcp * (version >= 4))
     rules = libc.syscall(CREATE_RULESET, handled, ctypes.c_size_t(len(handled)), 0)
     if rules < 0:
         return False

@@ -1,0 +1,58 @@
+"""The lines of a plan for what an edited set-up changes outside the variables, and for what it cannot reach."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import os
+import re
+from collections.abc import Iterator
+
+from reitos.autosave.checks.outputs import is_result
+from reitos.autosave.corrections import edits, running_loops
+from reitos.autosave.corrections.running_loops import SavedFrame
+from reitos.autosave.files.rewind import shown
+from reitos.autosave.planning.changes import Change, Kind, Verdict
+from reitos.autosave.setup.job import Outcome
+from reitos.state.common.restored import abridged
+from reitos.wording.messages import message
+
+
+def new_folders(control: Outcome, edited: Outcome) -> Iterator[Change]:
+    """Yields a line for the folders that only the edited set-up creates, because the loop may write there."""
+    paths = sorted(path for path in edited.folders - control.folders if is_result(path) and not os.path.isdir(path))
+    # One inside a folder that is new for the control too, such as a time stamp, is not the saved run's.
+    fresh = tuple(path + os.sep for path in control.folders if not os.path.isdir(path))
+    for path in paths:
+        if not path.startswith(fresh):
+            yield Change(Kind.SETTING, shown(path) + os.sep, Verdict.CONFIRM, note=message("set-up-makes-folder"),
+                         apply=functools.partial(os.makedirs, path, exist_ok=True),
+                         is_in_effect=functools.partial(os.path.isdir, path))
+
+
+def new_environment(control: Outcome, edited: Outcome) -> Iterator[Change]:
+    """Yields a line for each variable that the edited set-up sets differently. Its value may be a secret."""
+    for name, value in sorted(edited.environment.items() - control.environment.items()):
+        if os.environ.get(name) != value:
+            yield Change(Kind.ENVIRONMENT, f"${name}", Verdict.CONFIRM, note=message("set-up-sets-variable"),
+                         apply=functools.partial(os.environ.__setitem__, name, value),
+                         is_in_effect=functools.partial(os.environ.items().__contains__, (name, value)))
+
+
+def unread_inputs(names: list[str]) -> Iterator[Change]:
+    """Yields a line for the changed files and variables that only the loop has read."""
+    if names:
+        listed = abridged([name if name.startswith("$") else shown(name) for name in names])
+        yield Change(Kind.SETTING, listed, Verdict.CONFIRM, note=message("input-read-by-loop"))
+
+
+def stale_lines(frames: list[SavedFrame], depth: int, changes: list[Change]) -> Iterator[Change]:
+    """Yields a line for each assignment in which the running iteration has used a changed setting already."""
+    changed = {word for change in changes for word in re.findall(r"[^\W\d]\w*", change.name)[-1:]}
+    for line, line_depth in running_loops.lines_behind(frames):
+        if line_depth <= depth or not isinstance(line.node, (ast.Assign, ast.AnnAssign)):
+            continue
+        keys = {node.value for node in ast.walk(line.node) if isinstance(node, ast.Constant)}
+        if used := changed & (edits.names_in(line.parts) | keys):
+            yield Change(Kind.CODE, edits.quote(line.node), Verdict.CONFIRM,
+                         note=message("line-has-used-old-value", name=min(used)))

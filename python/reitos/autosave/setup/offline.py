@@ -1,0 +1,92 @@
+"""Keeps a scratch process from contacting servers, trackers and other processes.
+
+Libraries are put into their offline modes, so that they succeed from their caches. Any other connection fails
+as without a network, and a datagram is dropped. A program whose output nobody reads, such as `wget`, is not
+started, and appears to succeed. Others run only under Landlock, which keeps them from writing and connecting.
+"""
+
+from __future__ import annotations
+
+import errno
+import functools
+import inspect
+import os
+import socket
+import subprocess
+import sys
+from typing import Any
+
+from reitos.patches import import_hooks
+from reitos.patches.patching import Patch
+
+VARIABLES = {"HF_HUB_OFFLINE": "1", "HF_DATASETS_OFFLINE": "1", "HF_EVALUATE_OFFLINE": "1",
+             "TRANSFORMERS_OFFLINE": "1", "WANDB_MODE": "disabled", "WANDB_ERROR_REPORTING": "false",
+             "COMET_START_ONLINE": "0", "NEPTUNE_MODE": "debug", "CLEARML_OFFLINE_MODE": "1",
+             "MLFLOW_ALLOW_FILE_STORE": "true", "MLFLOW_DISABLE_TELEMETRY": "true", "MPLBACKEND": "agg"}
+LOGINS = {"wandb": ["login"], "huggingface_hub._login": ["login", "notebook_login", "interpreter_login"]}
+
+OFFLINE = Patch("subprocess.Popen, os.system, socket.sendto, trackers' logins and stores; an audit hook",
+                "Only while a set-up runs again: keeps it from contacting anything.")
+
+
+def _disable_wandb(wandb: Any) -> None:
+    """An argument of init() would override the environment."""
+    if init := getattr(wandb, "init", None):  # its folder of logs can be imported too
+        OFFLINE.replace(wandb, "init", lambda *args, **named: init(*args, **{**named, "mode": "disabled"}))
+
+
+def _skip_logins(module: Any) -> None:
+    for name in LOGINS[module.__name__]:
+        OFFLINE.replace(module, name, lambda *args, **named: True)
+
+
+def _keep_mlflow_local(folder: str, utils: Any) -> None:
+    def open_store(**options: object) -> object:
+        return utils._get_file_store(os.path.join(folder, "mlruns"))
+
+    for scheme in "http", "https", "databricks", "postgresql", "mysql":
+        OFFLINE.install(utils._tracking_store_registry.register, scheme, open_store)
+
+
+def _skip_programs(has_landlock: bool) -> None:
+    start = subprocess.Popen.__init__
+    signature = inspect.signature(start)
+
+    @functools.wraps(start)
+    def start_if_read(*args: Any, **named: Any) -> None:
+        call = signature.bind(*args, **named)
+        if call.arguments.get("stdout") != subprocess.PIPE:
+            call.arguments.update(args="exit 0", shell=True, executable=None, cwd=None)
+        elif not has_landlock:
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(call.arguments["args"]))
+        call.arguments["start_new_session"] = False  # it must end with the others
+        start(*call.args, **call.kwargs)
+
+    OFFLINE.replace(subprocess.Popen, "__init__", start_if_read)
+    OFFLINE.replace(os, "system", lambda command: 0)
+
+
+def _audit(folder: str, event: str, args: tuple[Any, ...]) -> None:
+    """The workers of a loader or pool have their sockets in `folder`, and belong to this session."""
+    if event in ("socket.connect", "socket.sendto", "socket.sendmsg"):
+        if args[1] is not None and not str(args[1]).startswith((folder, "\0listener-")):
+            raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+    elif event in ("socket.getaddrinfo", "socket.gethostbyname"):
+        if args[0] not in (None, "", "localhost", "127.0.0.1", os.uname().nodename):
+            raise socket.gaierror(socket.EAI_NONAME, os.strerror(errno.ENETUNREACH))
+    elif event in ("os.kill", "os.killpg", "os.exec"):
+        if event != "os.kill" or (args[1] and os.getsid(args[0]) != os.getsid(0)):
+            raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+
+def install(folder: str, has_landlock: bool) -> None:
+    """Cuts this process off for good. `folder` is its temporary folder."""
+    os.environ.update(VARIABLES)
+    import_hooks.when_imported("wandb", _disable_wandb)
+    for module in LOGINS:
+        import_hooks.when_imported(module, _skip_logins)
+    import_hooks.when_imported("mlflow.tracking._tracking_service.utils",
+                               functools.partial(_keep_mlflow_local, folder))
+    _skip_programs(has_landlock)
+    OFFLINE.replace(socket.socket, "sendto", lambda self, data, *rest: len(data))
+    OFFLINE.install(sys.addaudithook, functools.partial(_audit, folder))

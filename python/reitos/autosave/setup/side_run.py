@@ -1,0 +1,156 @@
+"""One run of a set-up, in a process that scratch.py has forked.
+
+The process ends as soon as its Outcome is written: at the loop, at an error, or at a limit. It never unwinds from
+the loop, so the program's `finally` blocks and exit handlers do not run.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+import traceback
+import types
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+from reitos.autosave.settings import differences, outline, scopes
+from reitos.autosave.setup import devices, job, offline, runners
+from reitos.autosave.setup.file_calls import FileCalls
+from reitos.autosave.setup.follower import Follower
+from reitos.autosave.setup.job import Job, Outcome
+from reitos.autosave.setup.lone_rank import LoneRank
+from reitos.autosave.setup.noise import Noise
+from reitos.autosave.setup.program import ScriptProgram
+from reitos.patches.patching import Patch
+from reitos.state.common.record import text_of
+from reitos.state.idling.scratch import kernel_arguments
+from reitos.state.process import ambient
+from reitos.wording.messages import message, to_record
+
+LINE_WIDTH = 60
+
+VARIABLES = Patch("os.environ.__getitem__", "Only while a set-up runs again: notes the variables that it reads.")
+
+
+@dataclass
+class Surroundings:
+    """What the sides of a job inherit."""
+
+    folder: str
+    work: Job
+    files: FileCalls
+    noise: Noise
+    rank: LoneRank
+    start_kernel: Callable[[list[str]], Any]
+    hides_outputs: bool = False
+
+
+def _place_in(stack: Iterable[tuple[types.FrameType, int]]) -> str:
+    """Returns the first of the user's lines in a stack."""
+    for frame, number in stack:
+        path = frame.f_code.co_filename
+        if "/lib/python" in path or str(frame.f_globals.get("__name__")).startswith("reitos."):
+            continue
+        if line := traceback.FrameSummary(path, number, "").line:
+            return f"line {number} (`{line[:LINE_WIDTH]}`)"
+    return "its start"
+
+
+class SideRun:
+    """Runs the control, or the edited side if `control` is given."""
+
+    def __init__(self, around: Surroundings, control: Outcome | None) -> None:
+        self._around = around
+        self._control = control
+        self._side = around.work.edited if control else around.work.control
+        self._variables_read: set[str] = set()
+        self._environment: dict[str, str] = {}  # at the program's start
+
+    def run(self) -> NoReturn:
+        try:
+            self._run_program()
+        except BaseException as error:  # noqa: BLE001 - the program may raise anything
+            self._fail_with(error)
+        self._end(Outcome(to_record(message("set-up-missed-loop"))))
+
+    def stop_at_limit(self, code: str) -> NoReturn:
+        self._end(Outcome(to_record(message(code, place=_place_in(traceback.walk_stack(sys._getframe()))))))
+
+    def _fail_with(self, error: BaseException) -> NoReturn:
+        place = _place_in(reversed(list(traceback.walk_tb(error.__traceback__))))
+        self._end(Outcome(to_record(message("set-up-raised", error=text_of(error), place=place))))
+
+    def _run_program(self) -> None:
+        around = self._around
+        side = self._side
+        with around.files.plainly():
+            if around.hides_outputs:
+                around.files.overlay.hide_outputs(around.work.outputs)
+            around.files.overlay.show_saved(side.inputs)
+        for name, value in side.inputs.environment.items():
+            os.environ.pop(name, None)
+            if value is not None:
+                os.environ[name] = value
+        VARIABLES.observe(type(os.environ), "__getitem__", before=lambda _, key: self._variables_read.add(key))
+        follower = Follower(side.route, self._arrive)
+        if isinstance(side.program, ScriptProgram):
+            self._begin_process()
+            self._begin_program()
+            runners.run_script(side.program, follower)
+            return
+        shell = around.start_kernel(kernel_arguments(os.environ["TMPDIR"])).shell
+        self._begin_process()
+        runner = runners.CellRunner(shell, side.image, follower)
+        self._begin_program()
+        runner.run(side.program)
+
+    def _begin_process(self) -> None:
+        sys.path[:] = self._around.work.path
+        ambient.begin()
+        self._around.noise.begin(self._control.readings if self._control else None)
+
+    def _begin_program(self) -> None:
+        os.environ.update(offline.VARIABLES)  # a stored version has its own
+        devices.simulate(self._around.work.gpus)
+        self._environment = dict(os.environ)
+        self._variables_read.clear()
+
+    def _arrive(self, frames: list[types.FrameType], iterator: object) -> NoReturn:
+        try:
+            top_levels = [frame for frame in frames if frame.f_locals is frame.f_globals]
+            self._end(self._describe(scopes.from_frames(top_levels[-1].f_globals, frames, iterator)))
+        except BaseException as error:  # noqa: BLE001 - the program must not catch it, and go on
+            self._fail_with(error)
+
+    def _describe(self, state: scopes.Scopes) -> Outcome:
+        inputs = self._around.work.control.inputs
+        read = self._around.files.overlay.read
+        outcome = Outcome(unread=[path for path in inputs.files if os.path.realpath(path) not in read])
+        # Native code may have read such a file, and then got its present contents.
+        outcome.lacks_input = any(map(os.path.getsize, filter(os.path.isfile, outcome.unread)))
+        outcome.unread += [f"${name}" for name in inputs.environment if name not in self._variables_read]
+        outcome.environment = dict(os.environ.items() - self._environment.items())
+        if self._control is None:
+            outcome.outline = pickle.dumps(outline.record(state))
+            return outcome
+        references = [self._control.outline]
+        if self._control.lacks_input:
+            references.insert(0, self._around.work.reference)
+        for reference in filter(None, references):
+            outcome.differences.append(pickle.dumps(differences.find(pickle.loads(reference), state)))  # noqa: S301
+        return outcome
+
+    def _end(self, outcome: Outcome) -> NoReturn:
+        around = self._around
+        overlay = around.files.overlay
+        try:
+            outcome.lacks_input |= not overlay.unknown.isdisjoint(overlay.read)
+            outcome.read = set(overlay.read)
+            outcome.folders = set(filter(os.path.isdir, overlay.made))
+            outcome.sent = around.rank.sent.digest()
+            outcome.readings = around.noise.readings
+            job.write(around.folder, job.EDITED if self._control else job.CONTROL, outcome)
+        finally:
+            os._exit(0)
