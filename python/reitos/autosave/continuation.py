@@ -235,7 +235,8 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             cell.resumption = corrections.resume(running["frames"], later.redefined)
             if checkout.host.is_script and (changed_inputs or corrections.needs_setup):
                 from reitos.autosave.setup.rerun import SetUp
-                SetUp(checkout, corrections, changed_inputs, plan).draft_script()
+                SetUp(checkout, corrections, changed_inputs, plan, running.get("written")).draft_script()
+            corrections.draft(plan)
         else:
             from reitos.autosave.legacy.positions import LegacyResumption
             corrections.require_unedited()
@@ -243,10 +244,11 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
             cell.resumption = LegacyResumption(running, autosave.where, constants, cell.namespace)
         _require_consent(plan, autosave, cell, command)
         plan.apply()
+        corrected = corrections.finish()
         notes[:0] = report.describe_applied(plan)
         notes += cell.execution.rewind_files(running.get("written"), has_waited)
         notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
-    notes = corrections.apply() + later.notes + notes
+    notes = corrected + later.notes + notes
     cell.applied_changes = list(dict.fromkeys([*corrections.applied, *later.applied]))
     if isinstance(cell.resumption, Resumption):
         notes += downtime.skip(cell.resumption.position, is_edited=cell.source != autosave.source)

@@ -38,7 +38,7 @@ from reitos.script.ranks import launch
 from reitos.script.run_file import PYTHON, RunFile
 from reitos.script.signals import HandledSignals
 from reitos.script.step import Step
-from reitos.state.common import mark, names
+from reitos.state.common import continue_options, mark, names
 from reitos.state.common.event import Event
 from reitos.state.common.notices import Notice
 from reitos.state.daemon.channel import Closed
@@ -277,6 +277,9 @@ class Run:
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
                                   start_over=self._file.start_over)) from error
+        if found and continue_options.AS_SAVED in continue_options.chosen():
+            script.text = names.script_sources[1] = found.source
+            script.remember_lines()
         if dry_run.is_requested():
             self._show_plan(found)
         keeper.check_store()
