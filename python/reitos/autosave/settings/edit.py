@@ -40,6 +40,7 @@ class Write:
     difference: Difference | None = None
     state: State = State.WRITE
     is_in_place: bool = False
+    is_doubtful: bool = False  # it needs consent, however plain it is
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -143,6 +144,8 @@ class Edit:
         self.rebuilder = iterators.Rebuilder()
         # By a data set's old and new length: the indices of the deleted samples, or None if they are unknown.
         self.deleted: dict[tuple[int, int], list[int] | None] = {}
+        self.deleted_from: dict[int, list[int]] = {}  # the same by the id() of a subset
+        self.drained: set[int] = set()  # the id() of the iterators inside the passes that get a new order
         self.before_writes: list[Callable[[], object]] = []
         self.after_writes: list[Callable[[], object]] = []
         self.checks: list[Callable[[], bool]] = []
@@ -199,7 +202,8 @@ class Edit:
         """Gives existing fields their new values for a moment, for example to ask a loader for its length."""
         with contextlib.ExitStack() as undo:
             for write in self.having(State.WRITE):
-                if write.value is not ABSENT and not kinds.is_weight(write.saved):
+                is_writable = write.is_in_place or write.place.is_writable()
+                if is_writable and write.value is not ABSENT and not kinds.is_weight(write.saved):
                     undo.callback(write.perform())
             yield
 

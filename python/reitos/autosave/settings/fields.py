@@ -58,7 +58,7 @@ def _is_special(name: object) -> bool:
 
 
 def _of_scopes(program: Scopes) -> dict[Key, Any]:
-    found: dict[Key, Any] = {(SCOPE, ""): Frame(scopes.TOP_LEVEL, program.namespace, program.namespace)}
+    found: dict[Key, Any] = {(SCOPE, ""): program.top_level}
     counts: collections.Counter[str] = collections.Counter()
     for frame in program.frames:
         if frame.code is not None:
@@ -214,7 +214,13 @@ class Place:
 
     def get(self) -> Any:
         """Returns the field's value, or ABSENT."""
-        return read(self._present_holder()).get(self.key, ABSENT)
+        how, name = self.key
+        holder = self._present_holder()
+        if how == VARIABLE and name not in holder.cells:
+            return holder.variables.get(name, ABSENT)
+        if how == ITEM and reflection.is_a(holder, dict):
+            return dict.get(holder, name, ABSENT)
+        return read(holder).get(self.key, ABSENT)
 
     def is_writable(self) -> bool:
         if reflection.is_a(self.holder, tuple):

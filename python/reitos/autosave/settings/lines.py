@@ -44,7 +44,7 @@ def _rank(write: Write) -> tuple[bool, bool, int]:
     is_obscure = naming.is_internal(write.place) or "._" in naming.name_of(write.place)
     is_obscure |= chain[0].key[0] == fields.SOURCE
     is_used = write.is_within(kinds.LOADER, "torch.Optimizer") and write.nodes[1].form is Form.PLAIN
-    is_used &= not getattr(chain[:2][-1].holder, "is_library", False)
+    is_used &= not naming.is_library_frame(chain[:2][-1].holder)
     is_used &= not write.is_within("transformers.Trainer")
     return is_obscure, not is_used, len(chain)
 
@@ -82,6 +82,8 @@ def _groups(writes: list[Write]) -> list[list[Write]]:
     for write in sorted(writes, key=lambda each: (each.difference is None, _rank(each))):
         alike = by_topic[_topic(write)]
         is_implied = write.difference is None or naming.is_internal(write.place)
+        is_implied |= write.place.key[0] == fields.SOURCE and write.state is State.RULE and any(
+            type(group[0].value) is int for group in groups)
         shown = next((group for group in groups if group[0].state in (State.WRITE, State.RULE)), None)
         if alike and not _is_separate(write, alike[0][0]):
             near = [group for group in alike if naming.root_of(group[0].place) == naming.root_of(write.place)]
@@ -104,7 +106,7 @@ def _is_read(write: Write, edit: Edit) -> bool:
 
 def _is_certain(write: Write, edit: Edit) -> bool:
     """Returns whether it is code, a new variable, or a plain value that the loop reads itself."""
-    if write.notes or write.state is not State.WRITE or write.difference is None:
+    if write.notes or write.is_doubtful or write.state is not State.WRITE or write.difference is None:
         return False
     if write.saved is ABSENT and kinds.is_a(write.value, *DEFINITIONS):
         return True

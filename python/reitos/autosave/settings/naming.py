@@ -36,11 +36,14 @@ def root_of(place: Place) -> str:
     return name_of(place.chain()[:2][-1])
 
 
+def is_library_frame(holder: object) -> bool:
+    return type(holder) is Frame and holder.is_library
+
+
 def is_internal(place: Place) -> bool:
     """Returns whether the field is part of a library's bookkeeping."""
     frame = place.holder
-    if type(frame) is Frame and frame.is_library:
-        assert frame.code is not None
+    if is_library_frame(frame):
         return frame.name.startswith("_") or place.key[1] not in frame.code.co_varnames[:frame.code.co_argcount]
     for each in reversed(place.chain()):
         name = str(each.key[1])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import sys
 import textwrap
 import types
@@ -32,6 +33,7 @@ class Frame:
     path: tuple[ast.AST, ...] = ()  # of a saved frame: from its body to the node at which it stands
     code: types.CodeType | None = None  # None at the top level
     live: set[str] = field(default_factory=set)  # of a saved frame: the variables that it may still read
+    recomputed: dict[str, Any] = field(default_factory=dict)  # variables that the savepoint has left out
 
     @property
     def is_library(self) -> bool:
@@ -70,6 +72,12 @@ class Scopes:
     frames: list[Frame]
     iterator: Any = None
     needs: Sequence[str] = ()  # of a savepoint: the globals that the rest of the program may read
+
+    @functools.cached_property
+    def top_level(self) -> Frame:
+        """The innermost frame whose variables are the globals."""
+        found = [frame for frame in self.frames if frame.code is None]
+        return found[-1] if found else Frame(TOP_LEVEL, self.namespace, self.namespace)
 
     def loop_frame(self) -> Frame | None:
         """Returns the saved frame that has the outermost running loop."""

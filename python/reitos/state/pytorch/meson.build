@@ -13,6 +13,7 @@ state_files = files(
   'launchers.py', 'lightning_signals.py',
   'loader_iterators.py',
   'loader_passes.py',
+  'loader_remainder.py',
   'operators.py',
   'page_locks.py',
   'pinned_memory.py',

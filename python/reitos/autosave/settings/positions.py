@@ -1,0 +1,145 @@
+"""Finds the position at which a loop over changed data goes on, or finds that there is none.
+
+`for start in range(0, n, size)` goes on at the same sample. So does `for batch in range(n // size)` with
+`batch * size` in its body, if a batch of the new size starts there. `for item in items` goes on at the same item.
+"""
+
+from __future__ import annotations
+
+import ast
+import bisect
+import functools
+from typing import Any
+
+from reitos.autosave.settings import expressions, iterators, kinds, samples
+from reitos.autosave.settings.derived import Derivation
+from reitos.autosave.settings.edit import Edit, State
+from reitos.state.common.reflection import ABSENT
+from reitos.wording.messages import message
+
+
+def _deleted_places(edit: Edit, value: object) -> list[int] | None:
+    """Returns the places that a sequence loses, or None if they are unknown or its items are rearranged."""
+    write = next((each for each in edit.having(State.WRITE) if each.saved is value), None)
+    if write is None or not hasattr(write.value, "__len__") or not hasattr(value, "__len__"):
+        return []
+    if len(write.saved) == len(write.value):
+        return None if not write.notes and samples.is_reordered(write) else []
+    deleted = edit.deleted.get((len(write.saved), len(write.value)))
+    if deleted and samples.is_numbering(write.saved) and samples.is_numbering(write.value):
+        gone = set(deleted)
+        return [place for place, index in enumerate(samples.as_indices(value)) if index in gone]
+    own = samples.find_deleted(samples.rows_of(write.saved), samples.rows_of(write.value))
+    return own or deleted
+
+
+class CountingLoop:
+    """A running loop over a range, whose variable may be a position in the data."""
+
+    def __init__(self, derivation: Derivation, loop: ast.For) -> None:
+        self._derivation = derivation
+        self._nodes = [node for statement in loop.body for node in ast.walk(statement)]
+        self._counters = {node.id for node in ast.walk(loop.target) if isinstance(node, ast.Name)}
+        self._positions = set(self._counters)  # and what is computed from them, such as `start`
+        for node in self._nodes:
+            is_sum = isinstance(node, ast.Assign) and not any(
+                isinstance(each, ast.Subscript) for each in ast.walk(node.value))
+            if isinstance(node, ast.Assign) and is_sum and self._is_position(node.value):
+                self._positions.update(each.id for each in ast.walk(node.targets[0]) if isinstance(each, ast.Name))
+
+    def _is_position(self, node: ast.AST) -> bool:
+        if isinstance(node, ast.Name):
+            return node.id in self._positions
+        if isinstance(node, ast.Subscript) or isinstance(getattr(node, "op", None), ast.Mod):
+            return False
+        return any(map(self._is_position, ast.iter_child_nodes(node)))
+
+    def subscripts(self) -> list[ast.Subscript]:
+        return [node for node in self._nodes if isinstance(node, ast.Subscript) and self._is_position(node.slice)]
+
+    def _batch_sizes(self) -> tuple[int, int]:
+        """Returns the old and the new number by which the body multiplies the counter to slice its data."""
+        if not any(isinstance(each, ast.Slice) for node in self.subscripts() for each in ast.walk(node.slice)):
+            return 1, 1
+        found = (1, 1)
+        for node in self._nodes:
+            if not (isinstance(node, ast.BinOp) and isinstance(node.op, ast.Mult)):
+                continue
+            for counter, factor in ((node.left, node.right), (node.right, node.left)):
+                if getattr(counter, "id", None) in self._counters:
+                    old, new = self._derivation.values(factor)
+                    if type(old) is int and type(new) is int and new > 0 and (old != new or found == (1, 1)):
+                        found = old, new
+        return found
+
+    def next_value(self, value: int) -> int | None:
+        """Returns the counter's value that stands for the same sample after the edit, if there is one."""
+        derivation = self._derivation
+        old_size, new_size = self._batch_sizes()
+        shifts = set()
+        for node in self.subscripts():
+            data = node.value
+            if isinstance(data, ast.Attribute) and data.attr == "iloc":
+                data = data.value
+            if derivation.reads_stale(data) and any(derivation.edit.deleted.values()):
+                return None
+            deleted = self._deleted_from(expressions.evaluate(data, derivation.frame))
+            if deleted is None:
+                return None
+            if deleted:
+                shifts.add(bisect.bisect_left(deleted, value * old_size))
+        position, rest = divmod(value * old_size - sum(shifts), new_size)
+        return None if rest or len(shifts) > 1 else position
+
+    def _deleted_from(self, data: Any) -> list[int] | None:
+        edit = self._derivation.edit
+        if not kinds.is_own(type(data)) or not hasattr(type(data), "__len__"):
+            return _deleted_places(edit, data)
+        with edit.trial():
+            length = len(data)
+        return [] if length == len(data) else edit.deleted.get((len(data), length))
+
+
+def iterator_at(whole: range, start: int) -> Any:
+    """Returns an iterator that goes on at `start`, and that still tells how many items came before."""
+    taken = max(0, (start - whole.start) // whole.step)
+    iterator: Any = iter(range(start - taken * whole.step, whole.stop, whole.step))
+    iterator.__setstate__(taken)
+    return iterator
+
+
+def follow_sequence(edit: Edit, iterator: Any) -> None:
+    """Moves the iterator of a changed list, tuple or array to the same item."""
+    sequence, index = iterators.position_of(iterator)
+    writes = [write for write in edit.having(State.WRITE) if write.saved is sequence]
+    if not writes:
+        return
+    write = writes[0]
+    done = samples.rows_of(sequence)[:index]
+    is_ahead = len(done) == index and done == samples.rows_of(write.value)[:index]
+    deleted = _deleted_places(edit, sequence)
+    if deleted is None and is_ahead and len(set(samples.rows_of(sequence))) == len(sequence):
+        deleted = []
+    is_movable = write.is_in_place or (id(iterator) in edit.replaceable and type(write.value) is type(sequence))
+    if deleted is None or not is_movable:
+        write.decide(State.REFUSE, message("setting-position-unknown"))
+        return
+    index -= bisect.bisect_left(deleted, index)
+    write.notes.append(message("setting-items-go-on", count=f"{index:,}"))
+    if not write.is_in_place:
+        edit.rebuilder.replace(iterator, iter(write.value))
+    edit.after_writes.append(functools.partial(edit.rebuilder.rebuilt(iterator).__setstate__, index))
+    for each in writes:
+        if not each.is_in_place and not each.place.is_writable():
+            each.state = State.RULE
+
+
+def guard_mappings(edit: Edit) -> None:
+    """Refuses to add or remove the keys of a dictionary or set while a loop runs over it."""
+    running = edit.instances("builtins.dict_keyiterator", "builtins.dict_valueiterator",
+                             "builtins.dict_itemiterator", "builtins.set_iterator")
+    held = {id(source) for iterator in running for source in iterators.sources(iterator)}
+    for write in edit.having(State.WRITE):
+        is_resized = id(write.place.holder) in held and (write.saved is ABSENT or write.value is ABSENT)
+        if is_resized or id(write.saved) in held:
+            write.decide(State.REFUSE, message("setting-in-iterator"))

@@ -1,0 +1,142 @@
+"""Keeps samples from moving between the parts of a split, where training would leak into validation.
+
+Deleting one file reshuffles even a seeded split. If the deleted samples are known, each part keeps its saved
+members without them. Any other move is refused.
+"""
+
+from __future__ import annotations
+
+import collections
+from typing import Any
+
+from reitos.autosave.settings import digests, kinds, outline, samples
+from reitos.autosave.settings.edit import Edit, State, Write
+from reitos.wording.messages import message
+
+Rows = dict[Write, tuple[list[bytes], list[bytes]]]  # as the old and the new set-up have built them
+
+
+def _selections(edit: Edit) -> list[tuple[Any, Any]]:
+    """Returns each object that selects samples by their `indices`, with its data set. Inner ones come first."""
+    def depth(dataset: Any) -> int:
+        return 1 + depth(dataset.dataset) if kinds.is_a(dataset, "torch.Subset") else 0
+
+    found = {id(subset): (subset, subset.dataset) for subset in sorted(edit.instances("torch.Subset"), key=depth)}
+    for loader in edit.instances(kinds.LOADER):
+        if kinds.is_a(loader.sampler, "torch.SubsetRandomSampler"):
+            found[id(loader.sampler)] = loader.sampler, loader.dataset
+    return list(found.values())
+
+
+def _keep_selection(edit: Edit, selection: Any, dataset: Any) -> list[Write]:
+    """Renumbers a selection whose data set has lost samples. Returns the writes that do so."""
+    exchanged = edit.find(selection, "dataset")
+    changes = [exchanged] if exchanged else edit.within(dataset)
+    if not changes:
+        return []
+    with edit.trial():
+        length = len(getattr(selection, "dataset", dataset))
+    deleted = [] if length == len(dataset) else edit.deleted.get((len(dataset), length))
+    if deleted is None or any(samples.is_reordered(write) for write in changes if not write.notes):
+        changes[0].decide(State.REFUSE, message("setting-moves-split"))
+        return []
+    if not deleted:
+        return []
+    indices = selection.indices
+    kept = samples.like(indices, samples.renumbered(indices, deleted))
+    writes = [write for write in edit.writes if write.saved is indices]
+    if any(abs(len(write.value) - len(kept)) > len(deleted) for write in writes):  # its share was edited too
+        return []
+    writes.append(edit.put(selection, "indices", kept))
+    for write in writes:
+        write.value = kept
+        write.is_in_place = type(indices) is list
+        write.difference = None
+        write.decide(State.WRITE, message("setting-keeps-split"))
+    gone = set(deleted)
+    places = [place for place, index in enumerate(indices) if int(index) in gone]
+    edit.deleted[len(indices), len(kept)] = places
+    edit.deleted_from[id(selection)] = places
+    return writes
+
+
+def _rows(write: Write) -> tuple[list[bytes], list[bytes]]:
+    old, new = (node.value for node in write.nodes)
+    if write.field_name == "indices" and type(old) is range and type(new) is range:
+        return digests.split(digests.of_samples(old)), digests.split(digests.of_samples(new))
+    return samples.set_up_rows(write)
+
+
+def _find_moves(rows: Rows) -> list[Write]:
+    """Returns the data that gains a sample which other data loses, and that other data."""
+    losers = collections.defaultdict(list)
+    for write, (old, new) in rows.items():
+        for row in set(old).difference(new):
+            losers[row].append(write)
+    moved = set()
+    for write, (old, new) in rows.items():
+        for row in losers.keys() & set(new).difference(old):
+            moved.update([write, *losers[row]])
+    return [write for write in rows if write in moved]
+
+
+def _is_parallel(part: tuple[list[bytes], ...], other: tuple[list[bytes], ...]) -> bool:
+    """Returns whether `other` has a row, such as a label, for each sample of `part` in both set-ups."""
+    if list(map(len, part)) != list(map(len, other)):
+        return False
+    labels = dict(zip(part[0], other[0], strict=True))
+    shared = [(row, label) for row, label in zip(part[1], other[1], strict=True) if row in labels]
+    return all(labels[row] == label for row, label in shared)
+
+
+def _keep_parts(edit: Edit, parts: list[Write], rows: Rows) -> bool:
+    """Gives the parts their saved members without the deleted ones. Returns False if that is not certain."""
+    before = {row for part in parts for row in rows[part][0]}
+    after = {row for part in parts for row in rows[part][1]}
+    gone = before - after
+    if not gone or after - before or any(samples.as_indices(part.saved) for part in parts):
+        return False  # integers may be indices, which now mean other samples
+    masks: dict[Write, list[int]] = {}
+    for part in parts:
+        kept = [index for index, row in enumerate(samples.rows_of(part.saved)) if row not in gone]
+        if len(kept) != len(rows[part][1]):
+            return False  # the set-up may have derived other values from the new sizes
+        for write in rows:
+            is_member = write is part or (write not in parts and _is_parallel(rows[part], rows[write]))
+            if is_member and masks.setdefault(write, kept) != kept:
+                return False
+    for write, (old, new) in rows.items():
+        if write not in masks and collections.Counter(new) - collections.Counter(old):
+            return False  # it was computed from the new split
+    values = {id(write.saved): samples.take(write.saved, kept) for write, kept in masks.items()}
+    if any(value is None for value in values.values()):
+        return False
+    for write, kept in masks.items():
+        write.value = values[id(write.saved)]
+        write.decide(State.WRITE, message("setting-keeps-split"))
+        samples.note_deleted(edit, len(write.saved), len(kept), sorted(set(range(len(write.saved))) - set(kept)))
+    return True
+
+
+def _note_untraced(edit: Edit, writes: list[Write]) -> None:
+    """Warns if data of several sizes has changed, and some has lost or gained samples that cannot be traced."""
+    sizes = {write: tuple((node.shape or (0,))[0] for node in write.nodes) for write in writes}
+    if len({old for old, _ in sizes.values() if old > outline.SHORT_LIST}) < 2:
+        return
+    for write, (old, new) in sizes.items():
+        if old > outline.SHORT_LIST and old != new and edit.deleted.get((old, new)) is None:
+            write.notes.append(message("setting-split-unknown"))
+
+
+def guard(edit: Edit) -> None:
+    settled = [write for selection, dataset in _selections(edit)
+               for write in _keep_selection(edit, selection, dataset)]
+    writes = [write for write in edit.having(State.WRITE, State.CONFLICT) if write not in settled]
+    rows = {write: found for write in writes if all(found := _rows(write))}
+    parts = _find_moves(rows)
+    is_setting = all(len(rows[part][0]) <= 2 for part in parts)  # such as two rates that were exchanged
+    if is_setting:
+        _note_untraced(edit, writes)
+    elif not _keep_parts(edit, parts, rows):
+        for part in parts:
+            part.decide(State.REFUSE, message("setting-moves-split"))

@@ -1,0 +1,130 @@
+"""Restricts an edit whose reference is the savepoint itself, since the old set-up cannot be run again.
+
+Such differences include all that the loop has learned. Only those in loaders, data sets and variables that no
+running code writes are taken for the edit's. The others stay as saved, and one line names them.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+from collections.abc import Iterator
+
+from reitos.autosave.settings import fields, kinds, naming
+from reitos.autosave.settings.edit import Edit, Remark, State, Write
+from reitos.state.common.reflection import ABSENT
+from reitos.state.common.restored import abridged
+from reitos.state.frames import NotResumable, definitions
+from reitos.wording.messages import message
+
+DATA_HOLDERS = kinds.LOADER, "torch.Dataset", "keras.DataAdapter", "transformers.TrainingArguments"
+MUTATORS = {"append", "appendleft", "extend", "insert", "pop", "popleft", "popitem", "remove", "clear", "sort",
+            "reverse", "add", "discard", "update", "setdefault", "fill", "put", "subtract", "rotate"}
+MUTATING_FUNCTIONS = {"shuffle", "heappush", "heappop", "heapreplace", "heappushpop", "insort", "copyto", "at",
+                      "setattr", "next"}
+# Trainers count these from the data.
+LENGTHS = {"max_batches", "_max_batches", "val_check_batch", "_limits", "limits", "length", "_num_batches",
+           "steps_in_epoch", "num_update_steps_per_epoch", "max_steps", "num_training_steps", "total_steps"}
+
+
+def _names_in(target: ast.AST) -> set[str]:
+    """Returns the variable or attribute whose value a target such as `self.rows[3]` changes."""
+    while isinstance(target, ast.Subscript):
+        target = target.value
+    if isinstance(target, ast.Attribute):
+        return {target.attr, *(_names_in(target.value) if target.attr in ("data", "loc", "iloc", "at") else ())}
+    return {target.id} if isinstance(target, ast.Name) else set()
+
+
+def _mutated(node: ast.AST) -> Iterator[ast.AST]:
+    """Yields the expressions whose values the node changes in place."""
+    if isinstance(node, ast.AugAssign):
+        yield node.target
+    elif isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
+        yield node
+    elif isinstance(node, ast.keyword) and node.arg == "out":
+        yield node.value
+    elif isinstance(node, ast.Call):
+        name = str(getattr(node.func, "attr", getattr(node.func, "id", "")))
+        if name in MUTATING_FUNCTIONS:
+            yield from node.args[:1]
+        elif isinstance(node.func, ast.Attribute) and (name in MUTATORS or name.endswith("_")):
+            yield node.func.value
+
+
+def _aliases(node: ast.AST, functions: dict[str, ast.AST]) -> Iterator[tuple[set[str], ast.AST]]:
+    """Yields names, and an expression whose objects the node makes them refer to."""
+    if isinstance(node, ast.For):
+        yield {each.id for each in ast.walk(node.target) if isinstance(each, ast.Name)}, node.iter
+    elif isinstance(node, ast.Assign) and isinstance(node.value, (ast.Name, ast.Attribute, ast.Subscript)):
+        yield {name for each in ast.walk(node.targets[0]) for name in _names_in(each)}, node.value
+    elif isinstance(node, ast.Call):
+        called = functions.get(min(_names_in(node.func), default=""))
+        if isinstance(called, ast.FunctionDef):
+            names = [each.arg for each in called.args.args if each.arg != "self"]
+            yield from (({name}, value) for name, value in zip(names, node.args, strict=False))
+            yield from (({str(keyword.arg)}, keyword.value) for keyword in node.keywords)
+
+
+def _written_names(edit: Edit) -> set[str]:
+    """Returns the variables and attributes that the loop, or any of the user's functions in it, may write."""
+    trees = []
+    for function in edit.instances("builtins.function"):
+        if kinds.is_own(function) and function.__name__ not in ("__init__", "<lambda>"):
+            with contextlib.suppress(NotResumable):  # generated code has no source
+                trees.append((function, definitions.find(function.__code__).node))
+    first = edit.saved.loop_frame()
+    loops = first.loops()[:1] if first else []
+    nodes = [node for loop in loops for node in ast.walk(loop)]
+    assigned = {node.id for node in nodes if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load)}
+    is_called_back = first is None or first.is_library
+    waiting = list(trees)
+    while True:
+        used = {name for node in nodes for name in _names_in(node)}
+        called = [(function, tree) for function, tree in waiting
+                  if is_called_back or function.__name__ in used or "." in function.__qualname__]
+        if not called:
+            break
+        waiting = [each for each in waiting if each not in called]
+        nodes += [node for _, tree in called for node in ast.walk(tree)]
+    assigned.update(*(node.names for node in nodes if isinstance(node, (ast.Global, ast.Nonlocal))))
+    mutated = {name for node in nodes for target in _mutated(node) for name in _names_in(target)}
+    functions: dict[str, ast.AST] = {function.__name__: tree for function, tree in trees}
+    aliases = [alias for node in nodes for alias in _aliases(node, functions)]
+    while more := {name for names, value in aliases if names & mutated
+                   for each in ast.walk(value) for name in _names_in(each)} - mutated - {"self"}:
+        mutated |= more
+    return assigned | mutated
+
+
+def _is_edited(write: Write, written: set[str]) -> bool:
+    chain = write.place.chain()
+    if chain[0].key[0] == fields.SOURCE and len(chain) == 1:
+        return True
+    if write.field_name in LENGTHS and naming.is_internal(write.place):
+        return True
+    if any(place.key[1] in written for place in chain if place.key[0] != fields.ITEM):
+        return False
+    if kinds.is_a(write.saved, "random.Random", "numpy.Generator", "numpy.RandomState", "torch.Generator"):
+        return False
+    for place in reversed(chain):
+        if kinds.is_a(place.holder, *DATA_HOLDERS):
+            return write.field_name not in ("epoch", "_epoch", "generator")
+        if kinds.is_a(place.holder, *kinds.MODELS, *kinds.SCHEDULERS, "torch.Optimizer", "builtins.generator"):
+            return False
+    return not any(kinds.is_from_library(place.holder) or naming.is_library_frame(place.holder) for place in chain)
+
+
+def restrict(edit: Edit) -> None:
+    written = _written_names(edit)
+    learned = [write for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE)
+               if not kinds.is_weight(write.saved) and not _is_edited(write, written)]
+    changed = {id(write.saved) for write in learned if not kinds.is_plain(write.saved)} - {id(ABSENT)}
+    learned += [write for write in edit.writes if id(write.saved) in changed and not write.is_within(*DATA_HOLDERS)]
+    for write in learned:
+        write.decide(State.DROP)
+    for write in edit.having(State.WRITE):
+        write.is_doubtful = True
+    names = sorted({naming.root_of(write.place) for write in learned})
+    if names:
+        edit.remarks.append(Remark(abridged(names), message("setting-undecided")))
