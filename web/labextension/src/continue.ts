@@ -13,6 +13,7 @@ import { message } from '../../common/messages';
 import { NOTICE_MS } from './actions';
 import type { Autosave } from './api';
 import { noticeCodeOf, removeContinueHints } from './outdated-output';
+import { type Plan, planOf } from './plan';
 
 const MAX_SOURCE_CHARACTERS = 2000; // as in python/reitos/kernel/status_file.py
 
@@ -20,7 +21,17 @@ const MAX_SOURCE_CHARACTERS = 2000; // as in python/reitos/kernel/status_file.py
 export const submitted = new WeakSet<CodeCell>();
 
 /** The kernel has not continued the cell, and has changed nothing. */
-export class Refusal extends Error {}
+export class Refusal extends Error {
+  constructor(text: string, readonly plan?: Plan) {
+    super(text);
+  }
+}
+
+/** With `planId`, the kernel applies that plan and no other. */
+export interface Answer {
+  option: '--apply' | '--as-saved';
+  planId?: string;
+}
 
 export function codeCells({ content }: NotebookPanel): CodeCell[] {
   return content.widgets.filter(cell => cell instanceof CodeCell);
@@ -41,7 +52,25 @@ function announcesContinuing(received: KernelMessage.IIOPubMessage): boolean {
   return KernelMessage.isDisplayDataMsg(received) && noticeCodeOf(received.content).startsWith('continuing');
 }
 
-export async function continueCell(panel: NotebookPanel, autosave: Autosave): Promise<void> {
+/** Returns the metadata with which the kernel sees the user's edits, saved or not. */
+function describeEdits(panel: NotebookPanel, cell: CodeCell | undefined) {
+  const cells = codeCells(panel).map(({ model }) => ({ id: model.id, source: model.sharedModel.getSource() }));
+  return { reitos_source: cell?.model.sharedModel.getSource() ?? null, reitos_cells: cells };
+}
+
+/** Returns the plan without continuing. That needs none of the resources that the command's first line may request. */
+export async function requestPlan(panel: NotebookPanel, autosave: Autosave): Promise<Plan> {
+  const kernel = panel.sessionContext.session?.kernel;
+  if (!kernel) throw new Error('The notebook has no kernel.');
+  const code = `${autosave.command.split('\n').pop()} --dry-run`;
+  const edits = describeEdits(panel, findCell(panel, autosave));
+  const reply = await kernel.requestExecute({ code, store_history: false, stop_on_error: false }, true, edits).done;
+  const plan = planOf(reply);
+  if (plan) return plan;
+  throw new Error(reply.content.status === 'error' ? reply.content.evalue : 'The kernel has not made a plan.');
+}
+
+export async function continueCell(panel: NotebookPanel, autosave: Autosave, answer?: Answer): Promise<void> {
   const kernel = panel.sessionContext.session?.kernel;
   if (!kernel) throw new Error('The notebook has no kernel.');
   const cell = findCell(panel, autosave);
@@ -51,11 +80,13 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
   const source = model.sharedModel.getSource();
   const before = { outputs: model.outputs.toJSON(), count: model.executionCount, trusted: model.trusted };
   const earlier = before.outputs.filter(({ output_type }) => output_type !== 'error');
-  const future = kernel.requestExecute({ code: autosave.command, stop_on_error: true }, false, {
+  const code = answer ? `${autosave.command} ${answer.option}` : autosave.command;
+  const future = kernel.requestExecute({ code, stop_on_error: true }, false, {
     ...model.metadata,
     cellId: model.id,
     reitos_in_place: true,
-    reitos_source: source
+    reitos_shown_plan: answer?.planId ?? '',
+    ...describeEdits(panel, cell)
   });
   submitted.add(cell);
   outputArea.future = future; // clears the output
@@ -69,7 +100,7 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
       model.trusted = true;
     } else if (announcesContinuing(received)) {
       hasBegun = true;
-      (model as CodeCellModel).isDirty = model.sharedModel.getSource() !== source;
+      if (answer?.option !== '--as-saved') (model as CodeCellModel).isDirty = model.sharedModel.getSource() !== source;
       delete cell.node.dataset.reitosStale; // of the run that failed; see stale.ts
       removeContinueHints(codeCells(panel).filter(other => other !== cell));
     }
@@ -79,15 +110,17 @@ export async function continueCell(panel: NotebookPanel, autosave: Autosave): Pr
   model.executionCount = null;
   cell.setPrompt('*');
   try {
-    const { content } = await future.done;
-    if (hasBegun || content.status === 'ok') {
+    const reply = await future.done;
+    const { content } = reply;
+    const plan = planOf(reply); // that of a `!python` program comes after the cell has begun
+    if ((hasBegun && !plan) || content.status === 'ok') {
       model.executionCount = content.execution_count;
       return;
     }
     model.trusted = before.trusted;
     model.outputs.fromJSON(before.outputs);
     model.executionCount = before.count;
-    if (content.status === 'error') throw new Refusal(content.evalue || content.ename);
+    if (content.status === 'error') throw new Refusal(content.evalue || content.ename, plan);
   } catch (error) {
     // Otherwise the user has restarted the kernel or rerun the cell.
     if (error instanceof Refusal || !future.isDisposed) throw error;

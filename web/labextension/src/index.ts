@@ -22,7 +22,7 @@ import { ResumeBar } from './resume-bar';
 import { StaleCells } from './stale';
 import { StatusItem } from './status';
 import { chooseAutoContinue, continueWithQueue, dismissUnfinished, markUnfinishedCell, unfinishedOf } from './unfinished';
-import { guardLaterCells } from './unfinished-guard';
+import { guardUnfinishedCell } from './unfinished-guard';
 
 interface Target {
   panel: NotebookPanel;
@@ -137,7 +137,7 @@ function activateInterface(
     void panel.context.ready.then(() => codeCells(panel).filter(hasCrashed).forEach(removeLostBars));
   });
   markUnfinishedCell(monitor);
-  guardLaterCells(monitor);
+  guardUnfinishedCell(monitor);
   void app.restored.then(announceDisabledExtensions);
 
   const history = new HistoryPanel(monitor);

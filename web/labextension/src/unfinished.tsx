@@ -1,7 +1,7 @@
 /** Shows an unfinished cell with its buttons until it is continued, run again or dismissed. */
 import { Dialog, showDialog } from '@jupyterlab/apputils';
 import type { CodeCell } from '@jupyterlab/cells';
-import { NotebookActions, type NotebookPanel } from '@jupyterlab/notebook';
+import type { NotebookPanel } from '@jupyterlab/notebook';
 import { type Kernel, KernelMessage } from '@jupyterlab/services';
 import { ReactWidget } from '@jupyterlab/ui-components';
 import type { PanelLayout } from '@lumino/widgets';
@@ -11,9 +11,11 @@ import { plural } from '../../common/format';
 import { message } from '../../common/messages';
 import { reportFailure } from './actions';
 import { type KernelStatus, request, type Unfinished } from './api';
-import { codeCells, continueCell, findCell, Refusal } from './continue';
+import { beforeRestart, continueAndRun, setStop, showPlan, stopChanged, stopOf } from './attempts';
+import { codeCells, findCell } from './continue';
 import type { StatusMonitor } from './monitor';
 import { removeLostBars, shortenCrash } from './outdated-output';
+import { PlanView } from './plan';
 import { withCode } from './quoted-code';
 
 const TEXTS = { error: 'offer-after-error', interrupt: 'offer-after-interrupt', pause: 'offer-after-pause' } as const;
@@ -40,13 +42,8 @@ function queuedCells(panel: NotebookPanel, { queued, resumable, cell_id }: Unfin
   return [...new Set(queued)].flatMap(id => cells.filter(({ model }) => model.id === id));
 }
 
-/** Submits all of them at once, so that they need no open tab. */
-export async function continueWithQueue(panel: NotebookPanel, unfinished: Unfinished): Promise<void> {
-  const queued = findCell(panel, unfinished) ? queuedCells(panel, unfinished) : [];
-  await Promise.all([
-    continueCell(panel, unfinished),
-    queued.length && NotebookActions.runCells(panel.content, queued, panel.sessionContext)
-  ]);
+export function continueWithQueue(panel: NotebookPanel, unfinished: Unfinished): Promise<void> {
+  return continueAndRun(panel, unfinished, queuedCells(panel, unfinished));
 }
 
 export async function dismissUnfinished(kernel: Kernel.IKernelConnection): Promise<void> {
@@ -79,38 +76,54 @@ export async function chooseAutoContinue(): Promise<void> {
 function Offer({ panel, unfinished }: { panel: NotebookPanel; unfinished: Unfinished }): JSX.Element {
   const [isAutomatic, setAutomatic] = useState(true);
   const [isActing, setActing] = useState(false);
-  const [refusal, setRefusal] = useState('');
+  const [stop, showStop] = useState(stopOf(panel));
   useEffect(() => {
     autoContinue().then(setAutomatic, error => console.warn('REITOS: cannot read auto-continue', error));
-  }, []);
+    const update = () => showStop(stopOf(panel));
+    update();
+    stopChanged.connect(update);
+    return () => void stopChanged.disconnect(update);
+  }, [panel]);
   const kernel = panel.sessionContext.session?.kernel;
   const button = (label: string, action: () => Promise<unknown>, title?: string) => {
     const onClick = () => {
       setActing(true);
-      setRefusal('');
-      const attempt = action().catch(error => {
-        if (!(error instanceof Refusal)) throw error;
-        setRefusal(error.message); // a dialog would hide the line that it names
-      });
-      void reportFailure(`${label} failed`, attempt).then(() => setActing(false));
+      void reportFailure(`${label} failed`, action()).then(() => setActing(false));
     };
     return <button disabled={isActing} title={title} onClick={onClick}>{label}</button>;
   };
   const { cause, resumable, inexact } = unfinished;
-  const queued = queuedCells(panel, unfinished).length;
+  const queued = queuedCells(panel, unfinished);
+  const followers = stop?.followers ?? queued;
+  const plan = stop?.plan;
+  const hasChanges = !!plan?.changes.length && plan.outcome !== 'blocked';
+  const canApply = hasChanges && plan.outcome !== 'refused';
   const all = () => continueWithQueue(panel, unfinished);
   const offersAutomatic = !cause && resumable && !inexact && !isAutomatic;
-  const single = queued ? 'Continue Only This Cell' : 'Continue';
+  const single = queued.length ? 'Continue Only This Cell' : 'Continue';
+  const answers = <>
+    {followers.length > 0 && <p>{plural(followers.length, 'queued cell')} will run afterwards.</p>}
+    {canApply && button('Apply and Continue', () => continueAndRun(panel, unfinished, followers, { option: '--apply', planId: plan.id }))}
+    {button('Continue as Saved', () => continueAndRun(panel, unfinished, followers, { option: '--as-saved' }),
+      'Continues without these changes')}
+  </>;
+  const waysToContinue = <>
+    {queued.length > 0 && button(`Continue and Run ${plural(queued.length, 'Queued Cell')}`, all)}
+    {button(resumable ? single : 'Restore Its Variables', () => continueAndRun(panel, unfinished, []))}
+    {offersAutomatic && button('Always Continue Automatically', () => autoContinue(true).then(all),
+      'Continues now, and after later crashes of any notebook without asking')}
+  </>;
   return (
-    <div className="reitos-Unfinished" role="status">
+    <div className="reitos-Unfinished" role="status" aria-busy={isActing}>
       <p>{describeUnfinished(panel, unfinished)}</p>
-      {refusal && <p role="alert"><b>Not continued:</b> {withCode(refusal)}</p>}
+      {stop?.refusal && <p role="alert"><b>Not continued:</b> {withCode(stop.refusal)}</p>}
+      {stop?.isOutdated && <p role="alert"><b>Not continued:</b> {message('plan-outdated')}</p>}
       {inexact && <p><b>{message('cell-continues-inexactly', { why: inexact })}</b></p>}
-      {queued > 0 && button(`Continue and Run ${plural(queued, 'Queued Cell')}`, all)}
-      {button(resumable ? single : 'Restore Its Variables', () => continueCell(panel, unfinished))}
-      {offersAutomatic && button('Always Continue Automatically', () => autoContinue(true).then(all),
-        'Continues now, and after later crashes of any notebook without asking')}
-      {kernel && button('Dismiss', () => dismissUnfinished(kernel), 'Its progress stays in the history')}
+      {plan && <PlanView plan={plan} />}
+      {hasChanges ? answers : waysToContinue}
+      {resumable && button(plan ? 'Refresh Plan' : 'Show Plan', () => showPlan(panel, unfinished, followers),
+        'Lists what has changed since the savepoint, without continuing')}
+      {kernel && button('Dismiss', () => dismissUnfinished(kernel).then(() => setStop(panel, undefined)), 'Its progress stays in the history')}
     </div>
   );
 }
@@ -121,12 +134,19 @@ export function UnfinishedOffer({ monitor: { panel, status } }: { monitor: Statu
   return panel && unfinished ? <Offer key={unfinished.version} panel={panel} unfinished={unfinished} /> : <></>;
 }
 
+/** A restarted kernel does not offer the cell, but Run All may have tried to continue it. */
+function offerAfterRestart(panel: NotebookPanel): Unfinished | undefined {
+  const unfinished = stopOf(panel)?.unfinished;
+  return unfinished === beforeRestart.get(panel) ? unfinished : undefined;
+}
+
 /** Keeps the offer below the cell's output. */
 export function markUnfinishedCell(monitor: StatusMonitor): void {
   let mark: ReactWidget | undefined;
   let shown = '';
-  monitor.changed.connect(({ panel, status }) => {
-    const unfinished = unfinishedOf(status);
+  const update = () => {
+    const { panel, status } = monitor;
+    const unfinished = unfinishedOf(status) ?? (panel ? offerAfterRestart(panel) : undefined);
     const cell = panel && unfinished && findCell(panel, unfinished);
     if (cell && mark?.parent === cell && shown === JSON.stringify(unfinished)) return;
     mark?.dispose();
@@ -137,5 +157,7 @@ export function markUnfinishedCell(monitor: StatusMonitor): void {
     }
     [mark, shown] = [ReactWidget.create(<Offer panel={panel} unfinished={unfinished} />), JSON.stringify(unfinished)];
     (cell.layout as PanelLayout).addWidget(mark);
-  });
+  };
+  monitor.changed.connect(update);
+  stopChanged.connect(update);
 }
