@@ -7,6 +7,7 @@ export const TEXTS = {
   'cell-pausing': "The cell will pause after its current iteration.",
   'cell-unfinished': "Cell [{count}] did not finish. Its progress until {saved} is saved.",
   'cell-uses-unfinished': "This cell uses {names}, but cell [{count}] did not finish, so it would run without that cell's results.",
+  'cell-would-start-over': "Cell [{count}] can continue {place} (saved at {saved}). If a setting has changed, you see the plan first.",
   'copy-offer': "This notebook shares its cells with {notebook}, whose variables from {time} are saved.",
   'ended-administrator': "An administrator stopped the kernel",
   'ended-client-closed': "The kernel's client was closed",
@@ -27,6 +28,9 @@ export const TEXTS = {
   'offer-after-error': "Cell [{count}] raised an exception. Its progress until {saved} is saved. Correct the code or change a variable, then continue.",
   'offer-after-interrupt': "Cell [{count}] was interrupted. Its progress until {saved} is saved.",
   'offer-after-pause': "Cell [{count}] was paused at {saved}. You can change its code or variables before you continue.",
+  'plan': "To continue {place}, with these changes:",
+  'plan-empty': "The run would continue {place}, without changes.",
+  'plan-outdated': "The plan has changed since it was shown.",
   'resume-offer': "{cause}. Your variables from {time} are saved.",
   'shared-kernel-offer': "This notebook last used the kernel of {notebook}, whose variables from {time} are saved.",
 } as const;

@@ -58,6 +58,7 @@ POLLS_PER_INTERVAL = 20
 BATCH = "reitos_batch"  # in a request's metadata; see src/cli/runner
 SUSPENDED = "reitos_suspended"  # likewise; see reitos.demand.suspension
 SHOWN_PLAN = "reitos_shown_plan"  # likewise: the ID of the only plan that `--apply` accepts
+CELLS = "reitos_cells"  # likewise: the code cells of the open notebook, whose edits may be unsaved
 STEP_HOOK = "reitos autosave"  # our key among PyTorch's global optimizer hooks
 
 MAY_START_PYTHON = re.compile(r"python|\.py\b|torchrun|accelerate")
@@ -408,6 +409,8 @@ class Autosaver:
             request = dataclasses.replace(request, is_automatic=True)
         elif continue_options.AS_SAVED in continue_options.chosen() and not request.apply:
             request = dataclasses.replace(request, as_saved=True)
+        if entries := _read_client_cells(metadata):
+            self._notebook.on_client_cells(entries)
         if request.dry_run:
             content["code"] = command.without_source(code)
         with contextlib.suppress(Refusal, Closed):
@@ -537,6 +540,17 @@ class Autosaver:
             self._notices.log_error("cannot load an autosave")
             refusal = message("savepoint-not-loaded", why=text_of(error))
             self.failure = losses.join([refusal, autosave.previous_hint()], ". ")
+
+
+def _read_client_cells(metadata: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the cells that a request has brought. If they are malformed, the notebook's file is used."""
+    entries = metadata.get(CELLS)
+    if not isinstance(entries, list):
+        return []
+    for entry in entries:
+        if not isinstance(entry, dict) or not all(isinstance(entry.get(key), str) for key in ("id", "source")):
+            return []
+    return entries
 
 
 def same_request(code: str, source: str) -> bool:

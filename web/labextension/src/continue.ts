@@ -54,7 +54,7 @@ function announcesContinuing(received: KernelMessage.IIOPubMessage): boolean {
 
 /** Returns the metadata with which the kernel sees the user's edits, saved or not. */
 function describeEdits(panel: NotebookPanel, cell: CodeCell | undefined) {
-  const cells = codeCells(panel).map(({ model }) => ({ id: model.id, source: model.sharedModel.getSource() }));
+  const cells = codeCells(panel).map(({ model }) => ({ id: model.id, source: model.sharedModel.getSource(), execution_count: model.executionCount }));
   return { reitos_source: cell?.model.sharedModel.getSource() ?? null, reitos_cells: cells };
 }
 

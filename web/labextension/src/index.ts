@@ -9,12 +9,13 @@ import { type LabIcon, pauseIcon } from '@jupyterlab/ui-components';
 
 import { recompute, releaseResources, reportFailure, restartWithVariables, showStatus, tagVersion, undoCell } from './actions';
 import type { KernelStatus } from './api';
-import { codeCells, continueCell, pauseCell } from './continue';
+import { codeCells, pauseCell } from './continue';
 import { showHelp } from './help';
 import { HistoryPanel } from './history';
 import { followMissedOutput } from './missed';
 import { StatusMonitor } from './monitor';
 import { announceDisabledExtensions, announceMirrorDamage, announceRecovery } from './notifications';
+import { continueAsking } from './plan-dialog';
 import { hasCrashed, removeLostBars } from './outdated-output';
 import { OutputReattacher } from './reattach';
 import { pickResources } from './resources';
@@ -57,7 +58,7 @@ const KERNEL_COMMANDS: Record<string, KernelCommand> = {
   'reitos:continue': {
     label: 'Continue Interrupted Cell',
     run: async ({ panel, status: { report } }) =>
-      report?.unfinished ? continueWithQueue(panel, report.unfinished) : report?.autosave && continueCell(panel, report.autosave),
+      report?.unfinished ? continueWithQueue(panel, report.unfinished) : report?.autosave && continueAsking(panel, report.autosave),
     isEnabled: ({ status }) => unfinishedOf(status) ?? (status.report?.autosave && !status.report.autosave.earlier_run)
   },
   'reitos:pause': {

@@ -5,9 +5,9 @@ import React from 'react';
 import { formatTime } from '../../common/format';
 import { reportFailure, runMagic, showText } from './actions';
 import { requestKernel, type SavepointDetails, type Version } from './api';
-import { continueCell } from './continue';
 import type { StatusMonitor } from './monitor';
 import { Note } from './note';
+import { continueAsking } from './plan-dialog';
 
 const MAX_SOURCE_CHARACTERS = 2000; // as in continue.ts
 /** As in resources/resource_requests.py: the first line that is not blank or a comment. */
@@ -26,7 +26,7 @@ async function continueFrom(monitor: StatusMonitor, version: number, details: Sa
     kernel.id, `versions?what=show&version=${version}`
   );
   const lines = [REQUEST.exec(cell.source)?.[1], `%reitos continue ${version}${details.inexact ? ' --inexact' : ''}`];
-  await continueCell(panel, {
+  await continueAsking(panel, {
     command: lines.filter(Boolean).join('\n'),
     source: [...cell.source].slice(0, MAX_SOURCE_CHARACTERS).join(''),
     where: details.where,

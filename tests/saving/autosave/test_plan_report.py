@@ -1,0 +1,37 @@
+"""How a plan is worded and decided, without a kernel."""
+
+import json
+
+import pytest
+
+from reitos.autosave.planning import consent, report
+from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
+from reitos.state.frames import NotResumable
+from reitos.wording.messages import has_code, reason_of
+
+SIZE = Change(Kind.SETTING, "size", Verdict.CONFIRM, "64", "32")
+
+
+def test_long_plan_shows_people_its_doubts_and_programs_everything():
+    certain = [Change(Kind.VARIABLE, f"v{n}", Verdict.CERTAIN, new="a\n\x1b[2J") for n in range(500)]
+    plan = ChangePlan(1, "here", [*certain, SIZE])
+    text = report.as_text(plan)
+    assert "64 -> 32" in text and "\x1b" not in text and has_code(text, {"plan-abridged"})
+    assert len(text.splitlines()) == report.LINES_MAX + 2
+    assert len(report.as_record(plan)["changes"]) == 501
+
+
+def test_rank_without_a_change_stops_with_the_plan_of_the_others():
+    def gather(topic, values):
+        return values + [json.dumps(report.record_change(SIZE))] * 2 * (topic == "plan")
+
+    with pytest.raises(consent.PlanStopped) as stop:
+        consent.require(ChangePlan(1, "here"), consent.Answer(), gather, str)
+    assert [change["name"] for change in stop.value.record["changes"]] == ["size"]
+
+
+def test_change_that_fails_is_named():
+    plan = ChangePlan(1, "here", [Change(Kind.SETTING, "rate", Verdict.CONFIRM, apply=lambda: 1 / 0)])
+    with pytest.raises(NotResumable) as failure:
+        plan.apply()
+    assert reason_of(failure.value).fields["name"] == "rate"
