@@ -23,7 +23,10 @@ static bool has_word(const char *words, const char *word)
 struct resume_rules resume_rules_parse(const char *words)
 {
     words = words ? words : "";
-    return (struct resume_rules){.accepts_changed_code = has_word(words, "changed-code"),
+    bool is_as_saved = has_word(words, "as-saved");
+    return (struct resume_rules){.accepts_any_edit = is_as_saved || has_word(words, "apply"),
+                                 .is_as_saved = is_as_saved,
+                                 .accepts_changed_code = has_word(words, "changed-code"),
                                  .starts_edited_again = has_word(words, "start-again")};
 }
 
@@ -96,8 +99,8 @@ static json_t *find_corrections(const json_t *cells, const json_t *old, struct r
                 json_array_append_new(found, json_deep_copy(recorded));
             continue;
         }
-        if (!rules.accepts_changed_code || !resume_plan_only_defines(source) ||
-            !resume_plan_only_defines(was))
+        bool only_defines = resume_plan_only_defines(source) && resume_plan_only_defines(was);
+        if (!rules.accepts_any_edit && !(rules.accepts_changed_code && only_defines))
             break;
         json_t *sources = recorded ? json_copy(json_object_get(recorded, "was")) : json_array();
         json_array_append_new(sources, json_string(was));
@@ -188,6 +191,27 @@ struct resume_plan resume_plan_make(const json_t *notebook, const json_t *old,
             plan.pending, json_pack("[I,O,s]", cell, json_object_get(correction, "was"), source));
     }
     return plan;
+}
+
+void resume_plan_drop_edits(struct resume_plan *plan, json_t *notebook, const json_t *versions)
+{
+    autojson json_t *cells = counted_cells(notebook);
+    assert(plan->autosave);
+    for (size_t i = json_array_size(plan->corrections); i-- > 0;) {
+        const json_t *correction = json_array_get(plan->corrections, i);
+        if (is_applied(correction, plan))
+            continue;
+        json_t *cell = json_array_get(cells, (size_t)json_get_int(correction, "cell", 0) - 1);
+        json_object_set(cell, "source", json_array_get(json_object_get(correction, "was"), 0));
+        json_array_remove(plan->corrections, i);
+    }
+    json_array_clear(plan->pending);
+    for (size_t i = 0; i < json_array_size(versions); i++) {
+        const json_t *version = json_array_get(versions, i);
+        if (json_get_int(version, "version", 0) == (int64_t)plan->autosave)
+            json_object_set(json_array_get(cells, plan->done), "source",
+                            json_object_get(version, "source"));
+    }
 }
 
 char *resume_plan_next_source(const struct resume_plan *plan, const json_t *notebook)

@@ -17,6 +17,8 @@
 struct resume_rules {
     bool allow_errors;
     bool accepts_changed_code;
+    bool accepts_any_edit;    /* of an earlier cell, about which the kernel's plan then decides */
+    bool is_as_saved;         /* the caller is to use resume_plan_drop_edits() */
     bool starts_edited_again; /* no edit reaches a savepoint */
 };
 
@@ -34,6 +36,8 @@ struct resume_rules resume_rules_parse(const char *words);
 struct resume_plan resume_plan_make(const json_t *notebook, const json_t *old,
                                     const json_t *versions, struct resume_rules rules);
 void resume_plan_free(struct resume_plan *plan);
+/* Gives the cells up to the plan's autosave the text with which they ran. */
+void resume_plan_drop_edits(struct resume_plan *plan, json_t *notebook, const json_t *versions);
 /* Returns the text of the cell that continues at the plan's autosave. Heap. */
 char *resume_plan_next_source(const struct resume_plan *plan, const json_t *notebook);
 

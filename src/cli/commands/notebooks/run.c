@@ -323,6 +323,8 @@ static int find_start(struct run *r, struct nbrun_conf *nc, char **restore, stru
     rules.allow_errors = nc->allow_errors;
     rules.starts_edited_again |= r->has_lost_place;
     struct resume_plan plan = resume_plan_make(r->notebook, old, versions, rules);
+    if (rules.is_as_saved && plan.autosave)
+        resume_plan_drop_edits(&plan, r->notebook, versions);
     rc = follow_plan(r, &plan, old, nc, restore, e);
     resume_plan_free(&plan);
     return rc;
