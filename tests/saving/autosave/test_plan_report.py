@@ -1,9 +1,14 @@
 """How a plan is worded and decided, without a kernel."""
 
 import json
+import sys
 
 import pytest
+from cli import BUILD
 
+sys.path.insert(0, str(BUILD / "python"))
+
+import reitos.script  # noqa: F401 - the engine then loads without IPython, which this interpreter lacks
 from reitos.autosave.planning import consent, report
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.state.frames import NotResumable

@@ -29,7 +29,7 @@ export interface Plan {
 }
 
 export function planOf(reply: KernelMessage.IExecuteReplyMsg): Plan | undefined {
-  return reply.metadata.reitos_plan as Plan | undefined;
+  return reply.metadata.reitos_plan as unknown as Plan | undefined;
 }
 
 function Row({ change }: { change: Change }): JSX.Element {
