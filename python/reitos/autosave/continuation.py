@@ -23,7 +23,7 @@ from reitos.autosave.merge.later_changes import LaterChanges
 from reitos.autosave.needs import Needs
 from reitos.autosave.planning import consent, report
 from reitos.autosave.planning.changes import ChangePlan
-from reitos.autosave.position import Resumption, waits_for_command
+from reitos.autosave.position import Resumption, repeats_command, waits_for_command
 from reitos.autosave.running_cell import VARIABLE, RunningCell
 from reitos.autosave.savepoints import Autosave, quote_command
 from reitos.state.common import continue_options
@@ -220,7 +220,8 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         if running.get("where", autosave.where) != autosave.where:
             raise NotResumable(message("position-differs", where=running["where"]))
         has_waited = "frames" in running and waits_for_command(running["frames"])
-        plan.has_programs = has_waited
+        if "frames" in running:
+            plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(cell)
         notes += file_guard.check_outputs(plan, cell, running.get("written"), has_waited)
         changed_inputs = cell.inputs.draft(running, plan, command.as_saved)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))

@@ -50,6 +50,11 @@ def check_newer_work(plan: ChangePlan, execution: Execution, autosave: Autosave)
         _block(plan, "newer files", newer.describe(autosave.time))
 
 
+def has_started_ranks(cell: RunningCell) -> bool:
+    """Returns whether the loaded savepoint is that of a parent whose ranks have savepoints of their own."""
+    return cell.files.ranks is not None and cell.execution.gather is evidence.alone
+
+
 def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] | None,
                   has_waited: bool) -> list[str]:
     """Blocks the plan if earlier outputs were replaced or erased. Returns a notice if that is accepted.
@@ -65,8 +70,7 @@ def check_outputs(plan: ChangePlan, cell: RunningCell, written: dict[str, Any] |
         return []
     # The shim records when a kernel has died. For a script, only its last heartbeat is known.
     knows_end = not cell.host.is_script
-    has_started_ranks = files.ranks is not None and gather is evidence.alone
-    trusts_times = knows_end or has_waited or has_started_ranks
+    trusts_times = knows_end or has_waited or has_started_ranks(cell)
     assert open_files.reopening is not None
     found = replaced_outputs.find(written, files, open_files.reopening, trusts_times, gather)
     if found is None:

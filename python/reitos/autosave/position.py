@@ -102,6 +102,13 @@ class RepeatedCommand:
     """The base of the object that stands for a `!command` on a saved stack."""
 
     ended_ns: int  # 0 while the command runs
+    exit_code: int | None  # None until it has finished
+
+
+def repeats_command(position: Position) -> bool:
+    """Returns whether continuing starts an unfinished `!command` again."""
+    stack = _stacks(position)[-1]
+    return any(issubclass(type(value), RepeatedCommand) and value.exit_code is None for value in stack)
 
 
 def waits_for_command(position: Position) -> bool:

@@ -131,7 +131,7 @@ def test_offer_of_run_all_outlasts_the_savepoints_and_files_of_the_new_start(nb,
 def test_dry_run_of_a_program_runs_none_of_it(machine, program):
     def plan():
         before = tree(machine.work)
-        found = json.loads(machine("run", "--resume", "--dry-run", "--json", *program).stdout)
+        found = json.loads(machine("run", "--resume", "--dry-run", "--json", *program).out)
         assert tree(machine.work) == before
         return found
 
@@ -142,20 +142,20 @@ def test_dry_run_of_a_program_runs_none_of_it(machine, program):
     assert plan()["changes"] == []
     (machine.work / "size.ini").write_text("32")
     assert settings_in(plan()) == [("loader.size", "64", "32")]
-    assert APPLIED in machine("run", "--resume", "--apply", *program).stdout
+    assert APPLIED in machine("run", "--resume", "--apply", *program).out
 
 
 def test_script_stops_and_continues_as_saved_but_not_over_erased_outputs(machine):
     machine(*RUN, rc=1)
     (machine.work / "train.py").write_text(SCRIPT.replace("print(loader.sizes)", "print('edited')"))
     (machine.work / "size.ini").write_text("32")
-    assert "add --apply" in machine(*RUN, rc=2).stderr
+    assert "add --apply" in machine(*RUN, rc=2).err
     (machine.work / "rows").unlink()
-    assert json.loads(machine(*RUN, "--dry-run", "--json").stdout)["outcome"] == "blocked"
-    assert "changed-outputs" in machine(*RUN, "--apply", rc=2).stderr
+    assert json.loads(machine(*RUN, "--dry-run", "--json").out)["outcome"] == "blocked"
+    assert "changed-outputs" in machine(*RUN, "--apply", rc=2).err
     (machine.work / "cue-fixed").touch()
     machine.env["REITOS_CONTINUE"] = "changed-outputs apply"
-    assert AS_SAVED in machine(*RUN, "--as-saved").stdout
+    assert AS_SAVED in machine(*RUN, "--as-saved").out
 
 
 @pytest.mark.parametrize(("edit", "option", "expected"), [
@@ -165,16 +165,16 @@ def test_script_stops_and_continues_as_saved_but_not_over_erased_outputs(machine
 def test_batch_notebook(machine, edit, option, expected):
     run = "run", "a.ipynb", "--resume"
     machine.notebook("a.ipynb", code(CUES), code(READING_SETUP), code(LOOP))
-    assert json.loads(machine(*run, "--dry-run", "--json").stdout)["outcome"] == "no-savepoint"
+    assert json.loads(machine(*run, "--dry-run", "--json").out)["outcome"] == "no-savepoint"
     assert not (machine.work / "a.out.ipynb").exists()
     machine(*run, rc=1)
     if edit == "file":
         (machine.work / "size.ini").write_text("32")
-        assert "add --apply" in machine(*run, rc=2).stderr
+        assert "add --apply" in machine(*run, rc=2).err
     else:
         machine.notebook("a.ipynb", code(CUES), code(SETUP.replace("64", "32")), code(LOOP + "print('edited')"))
     before = tree(machine.work)
-    plan = json.loads(machine(*run, "--dry-run", "--json", "--apply").stdout)
+    plan = json.loads(machine(*run, "--dry-run", "--json", "--apply").out)
     assert settings_in(plan) == [("loader.size", "64", "32")]
     assert tree(machine.work) == before
     (machine.work / "cue-fixed").touch()
