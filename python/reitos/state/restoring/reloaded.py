@@ -27,6 +27,7 @@ from pathlib import PurePath
 from types import FunctionType, ModuleType
 from typing import Any
 
+from reitos.state.common import continue_options, mark
 from reitos.state.common.mark import import_module
 from reitos.state.common.reflection import DICT, class_name, is_a
 from reitos.state.common.restored import abridged
@@ -286,6 +287,8 @@ def added_by_edits(state: dict[str, Any]) -> set[str]:
 def keep_new_values(state: dict[str, Any], restored: dict[str, Any]) -> list[str]:
     """In a new process, before saved module variables are assigned: removes those from `restored` that an
     edited file defines differently. `state` is the ambient state. Returns sentences for the user."""
+    if mark.script_folder and continue_options.AS_SAVED in continue_options.chosen():
+        return []  # the modules get their saved code back too; see corrections/own_modules.py
     sums, before = state.get("own_modules", {}), json.loads(state.get("module_summaries", "{}"))
     saved: dict[str, list[str]] = {name: [] for name in sums}
     for variable in restored:
