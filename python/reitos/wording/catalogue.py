@@ -558,6 +558,7 @@ TEXTS = {
     "set-up-died": "the process of the set-up crashed or was killed",
     "set-up-failed": "The effect of the changes is unknown, because {why}.",
     "set-up-in-parent": "the set-up of this rank begins in the program that has spawned it",
+    "set-up-input-not-kept": "The savepoint lacks the earlier {files}, so only data and the values listed here follow the change.",
     "set-up-lacks-memory": "there is not enough free memory to run the set-up again",
     "set-up-makes-folder": "The folder is created, without the files that the set-up puts there.",
     "set-up-missed-loop": "the set-up ended without reaching the saved loop",

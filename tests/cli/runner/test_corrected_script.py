@@ -66,23 +66,23 @@ def test_other_edits_need_the_option(cli):
     for old, new, named in ("i * h", "-i * h", "step()"), ('"step", i', "i", "line 14 (`print(i)`) of main()"):
         script.write_text(TRAIN.replace(old, new))
         said = cli(*RUN, rc=2).err
-        assert f"{named} has changed" in said and "set REITOS_CONTINUE=changed-code" in said
+        assert f"{named} has changed" in said and "--apply" in said
     script.write_text(TRAIN.replace("i * h", "-i * h").replace("donne", "done, helper.calls"))
     edit(cli.work / "helper.py", "SCALE = 1", "SCALE = 10")
     done = cli(*RUN, env={**cli.env, "REITOS_CONTINUE": "changed-code"})
     assert done.out.endswith("result [0, 1, 2, -30, -40, -50, -60, -70] 8\n")
 
 
-def test_edited_constant_applies_unless_it_was_used(cli):
+def test_edited_constant_applies_with_the_released_option(cli):
     (cli.work / "train.resume").unlink()
     script = cli.work / "train.py"
     script.write_text(f"{CUES}\nSIZE = 0\nEPOCHS = 4\nfor i in range(EPOCHS):\n    save_if(i == 1, 'third')\n"
                       "print(i / SIZE, EPOCHS)")
     cli(*RUN, rc=1)
     edit(script, "SIZE = 0\nEPOCHS = 4", "SIZE = 2\nEPOCHS = 9")
-    assert "line 2 (`SIZE = 2`) has changed" in cli(*RUN, rc=2).err
+    assert "line 2 (`SIZE = 2`)" in cli(*RUN, rc=2).err
     done = cli(*RUN, env={**cli.env, "REITOS_CONTINUE": "changed-code"})
-    assert done.out == "1.5 4\n" and "have already run: line 3 (`EPOCHS = 9`)." in done.err
+    assert done.out == "4.0 9\n"
 
 
 def test_another_script_does_not_take_over_the_run(cli):

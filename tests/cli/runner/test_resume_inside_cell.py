@@ -101,7 +101,7 @@ def test_an_edit_to_code_that_has_run_needs_an_option(cli, word, total):
     resume(cli, SETUP, KILLED, rc=1)
     edited = KILLED.replace("+= i", "+= 2 * i")
     refusal = resume(cli, SETUP, edited, "total", rc=1, options=["--allow-errors"])
-    assert "set REITOS_CONTINUE=changed-code" in refusal and "set REITOS_CONTINUE=start-again" in refusal
+    assert "--apply" in refusal
     resume(cli, SETUP, edited, word=word)
     assert printed(cli, 1)[-2:] == ["total", total] and "UsageError:" not in printed(cli, 1)
 

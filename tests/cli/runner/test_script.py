@@ -202,7 +202,7 @@ def test_changes_are_refused(cli):
         text = (cli.work / name).read_text()
         (cli.work / name).write_text(text.replace("def main():", "def main():\n    print()") + "# edited\n")
         said = cli(*RUN, rc=2).err
-        assert f"{place} has changed" in said and "set REITOS_CONTINUE=changed-code" in said
+        assert place in said and "--apply" in said
         (cli.work / name).write_text(text)
     assert_continues(cli)
 

@@ -170,7 +170,7 @@ def test_edited_script_is_refused_before_the_next_line_runs(nb):
     (nb.folder / "train.py").write_text(TRAIN.replace("0.9", "0.5"))
     refused = nb.run("%reitos continue", status="error")
     assert "To start over, run the cell again" in refused.reply["evalue"] and "next" not in refused.text
-    assert "%env REITOS_CONTINUE=changed-code" in refused.reply["evalue"]
+    assert "%reitos continue --apply" in refused.reply["evalue"]
     refusal = refused.of("execute_reply")[0]["metadata"]["reitos_refusal"]
     assert (refusal["code"], refusal["fields"]["program"]) == ("command-cannot-continue", "train.py")
     assert refusal["fields"]["why"]["code"] == "run-refused"

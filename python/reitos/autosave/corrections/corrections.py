@@ -112,6 +112,8 @@ class Corrections:
         self._transform = transform
         self._constants = constants
         self._policy = policy
+        if host.is_script and AS_SAVED in continue_options.chosen():
+            self._policy = Policy.NONE
         self._count = count
         self.saved_source = saved_source
         self.source = source
@@ -206,6 +208,8 @@ class Corrections:
     def _correct_modules(self, position: Position) -> None:
         """Drafts the corrections to the user's modules, or raises NotResumable if the policy forbids them."""
         imported_anew = modules.others(position["modules"])
+        if self._host.is_script and self._policy is Policy.NONE:
+            imported_anew = [name for name in imported_anew if not self._revert_module(name, position)]
         if not self._accepts(CHANGED_MODULES, CHANGED_CODE):
             for name in imported_anew:
                 path = str(sys.modules[name].__file__)
@@ -215,6 +219,13 @@ class Corrections:
             self.saved_modules[str(sys.modules[name].__file__)] = own_modules.saved_text(name, position)
             own_modules.correct(self._plan, name, position["modules"].get(name), edited.get(name),
                                 self._host.namespace)
+
+    def _revert_module(self, name: str, position: Position) -> bool:
+        """Drafts the return of a module to its saved code. Returns False if that was not kept."""
+        text = own_modules.saved_text(name, position)
+        if text is not None:
+            own_modules.revert(self._plan, name, text)
+        return text is not None
 
     def _ask_for_consent(self, label: str, what: str) -> None:
         """Makes an edit to a module doubtful. Raises NotResumable if the run is to continue as it was saved."""
@@ -358,6 +369,9 @@ class Corrections:
     def draft(self, changes: ChangePlan) -> None:
         """Adds the corrections to the plan for continuing, as its last lines. Raises NotResumable."""
         plan = self._plan
+        if self._policy is Policy.NONE and not self.saved_modules:
+            plan.changed.clear()  # what differs has only returned to its saved code
+            return
         for name, text in plan.unbound.items():
             is_built = self.set_up is not None and plan.late.get(text, 0) <= self.set_up.depth
             if not is_built and not changes.has(Verdict.REFUSED):

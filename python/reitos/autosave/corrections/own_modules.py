@@ -9,6 +9,8 @@ run the new code.
 
 from __future__ import annotations
 
+import importlib.util
+import io
 import linecache
 import os
 import sys
@@ -42,6 +44,18 @@ def may_change_set_up(path: str, saved: bytes, is_in_set_up: Callable[[str], boo
     if edits.outline(old.tree) != edits.outline(new.tree):
         return True
     return any(is_in_set_up(name[-1]) for name, _ in Revision({}, old.source, new.source).edited_functions())
+
+
+def revert(plan: Plan, name: str, saved: bytes) -> None:
+    """Drafts the return of a module's code to its `saved` text. Its variables are the savepoint's already."""
+    namespace = vars(sys.modules[name])
+    path = namespace["__file__"]
+    where = f" of {os.path.basename(path)}"
+    lines = io.StringIO(importlib.util.decode_source(saved)).readlines()
+    linecache.cache[path] = len(saved), None, lines, path  # without a time, the file does not replace it
+    present = Unit.parse(modules.known_texts(name)[-1], path, where)
+    Correction(present, Unit.parse(saved, path, where), namespace, where, plan).reload_code()
+    plan.defer(modules.note_updated, name, saved)
 
 
 def correct(plan: Plan, name: str, saved_sum: int | None, edited: bytes | None,

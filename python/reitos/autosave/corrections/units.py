@@ -135,6 +135,17 @@ class Correction:
             self._run(statement, to_run[statement])
         return new_point
 
+    def reload_code(self) -> None:
+        """Corrects only the imports and definitions of code that has finished."""
+        definitions = {node.name: node for node in self._old.tree.body if isinstance(node, edits.Definition)}
+        known = set(map(ast.dump, self._old.tree.body))
+        for statement in self._new.tree.body:
+            if isinstance(statement, edits.Definition):
+                if self._must_run(definitions.get(statement.name), statement):
+                    self._run(statement, definitions.get(statement.name))
+            elif isinstance(statement, (ast.Import, ast.ImportFrom)) and ast.dump(statement) not in known:
+                self._run(statement, None)
+
     def reload(self) -> None:
         """Corrects code that has finished, such as a module.
 

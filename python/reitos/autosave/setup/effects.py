@@ -15,7 +15,9 @@ from reitos.autosave.files.rewind import shown
 from reitos.autosave.planning.changes import Change, Kind, Verdict
 from reitos.autosave.setup.job import Outcome
 from reitos.state.common.restored import abridged
-from reitos.wording.messages import message
+from reitos.wording.messages import from_record, message
+
+NAME = "the set-up"  # in the plan
 
 
 def new_folders(control: Outcome, edited: Outcome) -> Iterator[Change]:
@@ -44,6 +46,16 @@ def unread_inputs(names: list[str]) -> Iterator[Change]:
     if names:
         listed = abridged([name if name.startswith("$") else shown(name) for name in names])
         yield Change(Kind.SETTING, listed, Verdict.CONFIRM, note=message("input-read-by-loop"))
+
+
+def unknown_inputs(control: Outcome) -> Iterator[Change]:
+    """Yields a line if the control has lacked a saved file, so that only data could be compared."""
+    if control.failure:
+        note = message("set-up-only-data", why=from_record(control.failure))
+        yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)
+    elif control.unknown:
+        note = message("set-up-input-not-kept", files=abridged(list(map(shown, control.unknown))))
+        yield Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note)
 
 
 def stale_lines(frames: list[SavedFrame], depth: int, changes: list[Change]) -> Iterator[Change]:

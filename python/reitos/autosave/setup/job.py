@@ -48,6 +48,7 @@ class Outcome:
     differences: list[bytes] = field(default_factory=list)  # of the edited side from each outline, pickled
     lacks_input: bool = False  # the control may have read a file without its saved contents
     read: set[str] = field(default_factory=set)  # files and folders
+    unknown: list[str] = field(default_factory=list)  # those of them whose saved contents it lacked
     unread: list[str] = field(default_factory=list)  # the changed files and variables that it has not read
     folders: set[str] = field(default_factory=set)  # that it has created
     environment: dict[str, str] = field(default_factory=dict)  # the variables that it has set

@@ -22,16 +22,17 @@ from reitos.autosave.inputs.changed import ChangedInputs
 from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.settings import outline, scopes, transplant
 from reitos.autosave.setup import devices, effects, last_result, pair, route
+from reitos.autosave.setup.effects import NAME
 from reitos.autosave.setup.job import Job, Outcome, Side
 from reitos.autosave.setup.program import CellProgram, Program, ScriptProgram, SetUpFailed
 from reitos.state.common import continue_options, mark
 from reitos.state.common.notices import Notice
+from reitos.state.common.record import text_of
 from reitos.state.daemon.channel import close_all
 from reitos.state.process import environment, patches
 from reitos.state.restoring.checkout import Checkout
-from reitos.wording.messages import from_record, message
+from reitos.wording.messages import message
 
-NAME = "the set-up"  # in the plan
 READ_BY_PYTHON = ".yaml", ".yml", ".toml", ".ini", ".cfg", ".py"
 
 
@@ -112,9 +113,7 @@ class SetUp:
         corrections.set_up = SetUpResult(len(outer), has_changes=bool(changes))
         unread = [name for name in before.unread if name in after.unread and name not in corrections.saved_modules]
         changes += effects.unread_inputs(unread)
-        if before.failure:
-            note = message("set-up-only-data", why=from_record(before.failure))
-            changes.append(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=note))
+        changes += effects.unknown_inputs(before)
         if self._inputs and not changes:
             changes.append(Change(Kind.SETTING, NAME, Verdict.CONFIRM, note=message("set-up-unchanged")))
         self._add(changes)
@@ -145,7 +144,10 @@ class SetUp:
                 if isinstance(side.program, CellProgram) and side.program.version:
                     side.image = self._checkout.saver.ask("checkout", version=side.program.version)[1]
                     cleanup.callback(close_all, side.image)
-            outcomes = pair.run(work, mark.script_folder or os.getcwd())
+            try:
+                outcomes = pair.run(work, mark.script_folder or os.getcwd())
+            except OSError as error:
+                raise SetUpFailed(message("set-up-raised", error=text_of(error), place="its start")) from error
         if not is_applying and not self._checkout.host.is_script:
             last_result.keep(work, *outcomes, started_ns)
         return outcomes

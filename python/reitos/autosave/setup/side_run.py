@@ -146,7 +146,8 @@ class SideRun:
         around = self._around
         overlay = around.files.overlay
         try:
-            outcome.lacks_input |= not overlay.unknown.isdisjoint(overlay.read)
+            outcome.unknown = sorted(overlay.unknown & overlay.read)
+            outcome.lacks_input |= bool(outcome.unknown)
             outcome.read = set(overlay.read)
             outcome.folders = set(filter(os.path.isdir, overlay.made))
             outcome.sent = around.rank.sent.digest()

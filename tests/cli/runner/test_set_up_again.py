@@ -1,0 +1,204 @@
+"""A script takes new settings by running its set-up again, which changes nothing else."""
+
+import json
+import os
+import signal
+import socket
+
+import pytest
+from cli import Cli
+from long_cells import CUES, install_cues
+from waiting import DEADLINE, wait_until
+
+RUN = "run", "train.py", "--resume"
+CLASSES = f"""{CUES}
+class Batches:
+    def __init__(self, size):
+        self.size = size
+"""
+LOOP = """
+sizes = []
+for epoch in range(4):
+    sizes.append(batches.size)
+    save_if(epoch == 1); kill_if(epoch == 2)
+print(sizes)
+"""
+
+
+class Project:
+    def __init__(self):
+        self.cli = Cli()
+        self.work = self.cli.work
+        self.cli.env.update(PYTHONPATH=install_cues(self.cli.home), REITOS_STATE_AUTOSAVE="1000000",
+                            PYTHONDONTWRITEBYTECODE="1")
+
+    def start(self, script, *arguments):
+        (self.work / "train.py").write_text(script)
+        self.cli(*RUN, "--", *arguments, rc=-signal.SIGKILL)
+
+    def edit(self, old, new, name="train.py"):
+        text = (self.work / name).read_text()
+        assert old in text
+        (self.work / name).write_text(text.replace(old, new))
+
+    def plan(self, *arguments):
+        """Returns the verdict and the note's codes of each line, by name."""
+        shown = self.cli(*RUN, "--dry-run", "--json", "--", *arguments)
+        return {line["name"]: f"{line['verdict']} {json.dumps(line['note'])}"
+                for line in json.loads(shown.out)["changes"]}
+
+    def finish(self, word, *arguments, rc=0):
+        return self.cli(*RUN, "--", *arguments, env={**self.cli.env, "REITOS_CONTINUE": word}, rc=rc)
+
+    def files(self):
+        return {path: path.is_file() and path.read_bytes() for path in self.work.rglob("*")}
+
+
+@pytest.fixture
+def project():
+    made = Project()
+    yield made
+    made.cli.close()
+
+
+BUSY = """
+import datetime, glob, os, pathlib, random, shutil, socket, sqlite3, subprocess, sys, tempfile, time, uuid
+print("setting up")
+shutil.rmtree("old", ignore_errors=True)
+assert not os.path.exists("old")
+os.makedirs("old/inner")
+os.mkdir("once")
+with open("log.txt", "a") as log:
+    log.write("started")
+folder = pathlib.Path("runs", datetime.datetime.now().strftime("%M%S%f"))
+(folder / "part").mkdir(parents=True)
+(folder / "part/a.txt").write_text("a")
+os.rename(folder / "part", folder / "whole")
+shutil.copy2(folder / "whole/a.txt", folder / "b.txt")
+assert sorted(path.name for path in folder.rglob("*")) == ["a.txt", "b.txt", "whole"]
+home = os.getcwd()
+os.chdir(folder)
+assert os.getcwd() == f"{home}/{folder}" and glob.glob("*/*") == ["whole/a.txt"]
+os.remove("b.txt")
+assert os.listdir() == ["whole"]
+os.chdir(home)
+sqlite3.connect("runs.db").execute(f"create table t{folder.name} (a)").connection.close()
+os.system("echo a >> commands.txt")
+subprocess.run("echo b >> commands.txt", shell=True, check=True)
+with socket.socket(type=socket.SOCK_DGRAM) as line:
+    line.sendto(b"started", ("127.0.0.1", int(sys.argv[1])))
+del line, log
+noise = [time.time(), time.perf_counter(), uuid.uuid4().hex, random.random(), random.Random().random(),
+         os.getpid(), tempfile.mktemp(), list({"a", "b", "c", "d"})]
+batches = Batches(64)
+"""
+
+
+def test_set_up_has_no_side_effects_and_no_noise(project):
+    with socket.socket(type=socket.SOCK_DGRAM) as tracker:
+        tracker.bind(("127.0.0.1", 0))
+        port = str(tracker.getsockname()[1])
+        project.start(CLASSES + BUSY + LOOP + "len(noise)", port)
+        assert tracker.recv(99, socket.MSG_DONTWAIT) == b"started"
+        project.edit("Batches(64)", "Batches(32)")
+        before = project.files()
+        assert [name for name in project.plan(port) if not name.startswith("line ")] == ["batches.size"]
+        assert project.files() == before
+        assert project.finish("apply", port).out == "[64, 64, 32, 32]\n"
+        with pytest.raises(BlockingIOError):
+            tracker.recv(99, socket.MSG_DONTWAIT)
+
+
+def test_edited_module_new_lines_and_library_settings(project):
+    (project.work / "config.py").write_text("import types\nSIZE = 64\nshared = types.SimpleNamespace(size=SIZE)")
+    project.start(CLASSES + "import config, os, sys\nbatches = Batches(config.SIZE // 2)\n"
+                  "held = [config.shared]" + LOOP)
+    project.edit("64", "8", "config.py")
+    project.edit("sizes = []", "sizes = []\nos.makedirs('out')\nsys.setrecursionlimit(1234)\nlast = Batches(7)")
+    project.edit("print(sizes)", "print(sizes, last.size, held[0].size, config.SIZE, "
+                                 "os.listdir('out'), sys.getrecursionlimit())")
+    assert project.finish("apply").out == "[32, 32, 4, 4] 7 8 8 [] 1234\n"
+
+
+def test_failing_set_up_is_refused_and_the_saved_code_still_continues(project):
+    (project.work / "config.py").write_text("SIZE = 64\ndef name():\n    return 'old'")
+    project.start(CLASSES + "import config\nbatches = Batches(64)" + LOOP + "print(config.SIZE, config.name())")
+    project.edit("Batches(64)", "Batches(1 / 0)")
+    project.edit("print(sizes)", "print('edited')")
+    project.edit("64", "1", "config.py")
+    project.edit("old", "new", "config.py")
+    line = project.plan()["the set-up"]
+    assert line.startswith("refused") and "set-up-raised" in line and "ZeroDivisionError" in line
+    assert project.finish("as-saved").out == "[64, 64, 64, 64]\n64 old\n"
+
+
+FOLDS = """
+import functools, sys
+def logged(function):
+    @functools.wraps(function)
+    def call(*arguments):
+        return function(*arguments)
+    return call
+
+@logged
+def train(size, count):
+    batches = Batches(size)
+    for epoch in range(count):
+        sizes.append(batches.size)
+        save_if(len(sizes) == 5); kill_if(len(sizes) == 6)
+
+sizes = []
+train(1, 1)
+base = int(sys.argv[1])
+for fold in FOLDS:
+    size = base + fold
+    train(size, 3)
+print(sizes)
+"""
+
+
+@pytest.mark.parametrize("folds", ["range(3)", pytest.param("[0, 1, 2]", marks=pytest.mark.extended)])
+def test_running_fold_takes_the_setting(project, folds):
+    project.start(CLASSES + FOLDS.replace("FOLDS", folds), "60")
+    assert project.finish("apply", "30").out == "[1, 60, 60, 60, 61, 31, 31, 32, 32, 32]\n"
+
+
+@pytest.mark.extended
+def test_plan_names_what_the_running_iteration_keeps(project):
+    project.start(CLASSES + FOLDS.replace("FOLDS", "map(int, '012')"), "60")
+    project.edit("Batches(size)", "Batches(-size)")
+    plan = project.plan("30")
+    assert "line-has-used-old-value" in plan["line 24 (`size = base + fold`)"]
+    assert "edit-from-next-iteration" in plan["line 15 (`batches = Batches(-size)`) of train()"]
+
+
+@pytest.mark.extended
+def test_set_up_that_objects_to_its_own_output(project):
+    project.start(CLASSES + "import os\nassert not os.path.exists('out')\nos.mkdir('out')\n"
+                  "open('out/log', 'w').close()\nbatches = Batches(64)" + LOOP)
+    project.edit("Batches(64)", "Batches(32)")
+    assert project.finish("apply").out == "[64, 64, 32, 32]\n"
+
+
+@pytest.mark.extended
+def test_endless_wait_is_ended(project):
+    project.start(CLASSES + "import time\nbatches = Batches(64)" + LOOP)
+    project.edit("sizes = []", "sizes = []\nwhile batches:\n    time.sleep(600)")
+    assert "set-up-waits" in project.plan()["the set-up"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_interrupted_set_up_leaves_no_process_or_file(project, number):
+    scratch = project.cli.home / "scratch"
+    scratch.mkdir()
+    project.cli.env["TMPDIR"] = str(scratch)
+    project.start(CLASSES + "import os, signal\nbatches = Batches(64)" + LOOP)
+    project.edit("sizes = []", "sizes = []\nos.fork(); open('waits', 'w').close(); signal.pause()")
+    process = project.cli.start(*RUN)
+    wait_until(lambda: any("waits" in names for _, _, names in os.walk(scratch)), "the edited set-up")
+    process.send_signal(number)
+    process.communicate(timeout=DEADLINE)
+    wait_until(lambda: not project.cli.processes(), "the scratch processes to end")
+    assert not list(scratch.glob("*/*"))
+    assert project.finish("as-saved").out == "[64, 64, 64, 64]\n"
