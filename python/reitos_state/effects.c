@@ -13,6 +13,7 @@ static PyObject *notes;         /* dict, or NULL while nothing is noted */
 static Py_ssize_t read_count;   /* how many of them are reads */
 static PyObject *gate;          /* function, or NULL */
 static PyObject *write_watcher; /* function, or NULL */
+static PyObject *read_watcher;  /* function, or NULL */
 static PyObject *code_watcher;  /* function, or NULL */
 
 /* Events of which one argument tells what was done, and which. */
@@ -76,6 +77,12 @@ static void add(const char *event, PyObject *what)
     PyErr_Restore(type, value, trace); /* also drops an error of ours */
 }
 
+static bool is_import_or_proc(const char *path)
+{
+    return strstr(path, "/__pycache__/") || strstr(path, "-packages/") ||
+           !strncmp(path, "/proc/", 6);
+}
+
 static void note_read(PyObject *args)
 {
     if (read_count >= READS_MAX || PyTuple_GET_SIZE(args) != 3 ||
@@ -87,7 +94,7 @@ static void note_read(PyObject *args)
         return;
     }
     /* One import would use up the limit. */
-    if (strstr(path, "/__pycache__/") || strstr(path, "-packages/") || !strncmp(path, "/proc/", 6))
+    if (is_import_or_proc(path))
         return;
     Py_ssize_t before = PyDict_GET_SIZE(notes);
     add("read", PyTuple_GET_ITEM(args, 0));
@@ -126,6 +133,29 @@ static int report_write(const char *event, PyObject *args)
     if (!concerns_files(event, args))
         return 0;
     PyObject *called = Py_NewRef(write_watcher); /* another thread may replace it */
+    PyObject *result = PyObject_CallFunction(called, "sO", event, args);
+    Py_DECREF(called);
+    Py_XDECREF(result);
+    return result ? 0 : -1;
+}
+
+static bool may_concern_input(const char *event, PyObject *args)
+{
+    if (strcmp(event, "open") != 0)
+        return concerns_files(event, args);
+    if (PyTuple_GET_SIZE(args) != 3 || PyLong_Check(PyTuple_GET_ITEM(args, 0)))
+        return false;
+    PyObject *path = PyTuple_GET_ITEM(args, 0);
+    if (!PyUnicode_CheckExact(path) || !PyUnicode_IS_COMPACT_ASCII(path))
+        return true;
+    return !is_import_or_proc(PyUnicode_DATA(path));
+}
+
+static int report_read(const char *event, PyObject *args)
+{
+    if (!may_concern_input(event, args))
+        return 0;
+    PyObject *called = Py_NewRef(read_watcher); /* another thread may replace it */
     PyObject *result = PyObject_CallFunction(called, "sO", event, args);
     Py_DECREF(called);
     Py_XDECREF(result);
@@ -200,9 +230,10 @@ static int hook(const char *event, PyObject *args, void *arg)
         return 0; /* sys.* */
     if (write_watcher && report_write(event, args) < 0)
         return -1;
-    if (notes && !removes_entry(event, args))
-        note(event, args);
-    return 0;
+    if (!notes || removes_entry(event, args))
+        return 0;
+    note(event, args);
+    return read_watcher ? report_read(event, args) : 0;
 }
 
 /* The first one that is not None puts the hook in. */
@@ -233,6 +264,12 @@ PyObject *state_watch_writes(PyObject *self, PyObject *function)
 {
     (void)self;
     return put(&write_watcher, function) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+PyObject *state_watch_reads(PyObject *self, PyObject *function)
+{
+    (void)self;
+    return put(&read_watcher, function) < 0 ? NULL : Py_NewRef(Py_None);
 }
 
 PyObject *state_watch_compilations(PyObject *self, PyObject *function)

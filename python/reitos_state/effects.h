@@ -16,6 +16,10 @@ PyObject *state_effects(PyObject *self, PyObject *into);
  * What it raises fails that call. None: no longer. */
 PyObject *state_watch_writes(PyObject *self, PyObject *function);
 
+/* _state.watch_reads(function): as watch_writes(), but only while notes are taken, and also before
+ * a file is opened for reading. Most files of installed packages are left out. */
+PyObject *state_watch_reads(PyObject *self, PyObject *function);
+
 /* _state.watch_compilations(function): function(calling frame, subject, file name or None) is
  * called on the acting thread before a text (bytes) or tree is compiled, and before exec() or
  * eval() runs a code object, if that may define a function. It also gets a function whose __code__

@@ -673,6 +673,7 @@ static PyMethodDef methods[] = {
     {"effects", state_effects, METH_O,
      "effects(dict or None): notes what is done outside the process as keys (event, what)."},
     {"watch_writes", state_watch_writes, METH_O, "watch_writes(function): see effects.h"},
+    {"watch_reads", state_watch_reads, METH_O, "watch_reads(function): see effects.h"},
     {"watch_compilations", state_watch_compilations, METH_O,
      "watch_compilations(function): see effects.h"},
     {"catch_termination", state_catch_termination, METH_VARARGS,

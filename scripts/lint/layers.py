@@ -154,7 +154,7 @@ PYTHON_ALLOWED = {
     "autosave/clocks": f"modules analysis {STATE_BASE}",
     "autosave/planning": f"modules {STATE_BASE}",
     "autosave/settings": f"modules analysis {STATE_BASE} autosave/planning",
-    "autosave/inputs": f"modules {STATE_BASE} state/saving autosave/files autosave/planning",
+    "autosave/inputs": f"modules {STATE_BASE} autosave/files autosave/checks autosave/planning",
     "autosave/merge": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/planning",
     "autosave": f"modules analysis {STATE_BASE} state/saving state/restoring autosave/files autosave/merge "
                 "autosave/checks autosave/clocks autosave/inputs autosave/planning",

@@ -223,7 +223,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         if "frames" in running:
             plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(cell)
         notes += file_guard.check_outputs(plan, cell, running.get("written"), has_waited)
-        changed_inputs = cell.inputs.draft(running, plan, command.as_saved)
+        changed_inputs = cell.inputs.draft(running, plan, command.as_saved, cell.execution.gather)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])
@@ -248,7 +248,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         corrected = corrections.finish()
         notes[:0] = report.describe_applied(plan)
         notes += cell.execution.rewind_files(running.get("written"), has_waited)
-        notes += cell.configuration.resume(running.get("configuration"), checkout.saver.ask, autosave.parent)
+        notes += cell.inputs.commit(running, checkout.saver.ask, autosave.parent)
     notes = corrected + later.notes + notes
     cell.applied_changes = list(dict.fromkeys([*corrections.applied, *later.applied]))
     if isinstance(cell.resumption, Resumption):

@@ -5,7 +5,6 @@ autosave_files = files(
   'call_stack.py',
   'cell_code.py',
   'command.py',
-  'configuration_files.py',
   'constants.py',
   'continuation.py',
   'continued_output.py',

@@ -50,7 +50,6 @@ from reitos.autosave.boundaries import Boundaries, site_of
 from reitos.autosave.call_stack import Level
 from reitos.autosave.cell_code import CellCode, is_transparent_magic
 from reitos.autosave.clocks import moments
-from reitos.autosave.configuration_files import ConfigurationFiles
 from reitos.autosave.execution import AutosaveRecord, Execution
 from reitos.autosave.inputs.run_inputs import RunInputs
 from reitos.autosave.interrupts import Interrupts
@@ -134,8 +133,7 @@ class RunningCell:
         self.count = cells.count
         self.namespace = host.namespace
         self.code = CellCode()
-        self.configuration = ConfigurationFiles(cells.watch)
-        self.inputs = RunInputs(self.configuration)
+        self.inputs = RunInputs(self.source, self.files)
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
         self.resumption: Resumes | None = None  # set while a continuing cell has code left to rewrite
         self.applied_changes: list[str] = []  # what the user has changed since the savepoint that was loaded
@@ -454,6 +452,7 @@ class RunningCell:
         if self.ranks and not self.ranks.meet():
             self._stop_tracing_unless_due()
             return
+        self.inputs.note_loops((level.frame.f_code, level.path) for level in levels)
         is_resumable = self._save(frames, where, functools.partial(self._find_obstacle, frames, levels))
         self.pause.after_save(where, is_resumable)
         self._saver.status_changed.emit()  # the status includes the cost of the save
@@ -642,7 +641,6 @@ class RunningCell:
             "where": str(where),
             "clocks": moments.now(),
             "includes": list(self._saver.coalescer.cells),
-            "configuration": self.configuration.capture(),
             "inputs": self.inputs.capture(),
             "transcript": self.execution.capture_output(),
             "work": self.execution.work.capture(),

@@ -25,6 +25,7 @@ from reitos.autosave.corrections.frames import PlaceGone
 from reitos.autosave.corrections.suspended import LoadAgain
 from reitos.autosave.files.cell_record import FileRecorder
 from reitos.autosave.files.written_files import WrittenFiles
+from reitos.autosave.inputs.recorder import Recorder
 from reitos.autosave.planning.consent import PlanStopped
 from reitos.autosave.planning.report import Preview
 from reitos.autosave.position import Resumption
@@ -130,6 +131,7 @@ class Autosaver:
         self.interval = 0.0  # seconds; 0: no autosaves
         files = WrittenFiles(link.path, host.timer, notices, host.namespace)
         self._file_recorder = cells.watch.files = FileRecorder(host.ipython, files.data)
+        Recorder(self._file_recorder.activity, files.data).install()
         cells.watch.data = os.path.join(files.data, "")
         self.savepoints = Savepoints(link, cells, saver, files)
         self.info: CellInfo | None = None  # of the running cell

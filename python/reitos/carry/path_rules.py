@@ -15,14 +15,8 @@ from reitos.state.common.ignored_paths import (
     is_cached_data,
     is_followed,
 )
+from reitos.state.process.secret_files import CREDENTIAL, named_by_environment
 
-CREDENTIAL = re.compile(
-    r"/\.(aws|ssh|gnupg|kube|docker|azure|kaggle|huggingface|config|secrets?)/|/secrets/"
-    r"|/(\.env[^/]*|[^/]*\.env|[._]netrc|\.(pgpass|pypirc|npmrc|s3cfg|boto|modal\.toml)|rclone\.conf"
-    r"|kaggle\.json|kubeconfig|stored_tokens|id_(rsa|dsa|ecdsa|ed25519)|[^/]*\.(pem|key|p12|pfx|jks|keytab))$"
-    r"|[/._-](token|secrets?|credentials?|passwords?|api[_-]?keys?|service[_-]account|client_secret[^/]*)"
-    r"(\.(txt|json|ya?ml|toml|ini|cfg|conf|pickle))?$", re.I)
-NAMES_CREDENTIAL = re.compile(r"CREDENTIAL|TOKEN(?!I)|SECRET|KEY_?(FILE|PATH)|NETRC|KUBECONFIG|AWS_CONFIG_FILE")
 # A run file, an unfinished copy of file_transfer.py, and SQLite's shared memory.
 OF_ONE_PROCESS = re.compile(r"\.resume$|/\.reitos-[0-9a-f]{16}$|\.\w+-shm$")
 
@@ -46,8 +40,7 @@ class PathRules:
     def read_environment(self) -> None:
         """A cell may have set a variable, or mounted a drive."""
         self._mounts = mounts.read_own()
-        self._named_credentials = {os.path.realpath(value) for name, value in os.environ.items()
-                                   if value and NAMES_CREDENTIAL.search(name)}
+        self._named_credentials = named_by_environment()
 
     def is_credential(self, path: str) -> bool:
         """Of a file."""

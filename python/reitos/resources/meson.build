@@ -1,5 +1,6 @@
 resources_files = files(
   '__init__.py',
+  'job_values.py',
   'broker_request.py',
   'cgroup.py',
   'gate.py',

@@ -18,6 +18,7 @@ import sys
 
 from reitos import programs
 from reitos.patches.patching import Patch
+from reitos.resources.job_values import PLACEMENT
 from reitos.script import dry_run, in_cell, invocation, job, job_end, report
 from reitos.script.invocation import Invocation
 from reitos.script.job import Attempt, Member
@@ -173,7 +174,7 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
         programs.provide_extension()
     except ImportError as error:
         raise Unprotected(message("python-unsupported", python=sys.executable, why=error)) from error
-    variables = [name for name in attempt.own_variables() if not job.PLACEMENT.fullmatch(name)]
+    variables = [name for name in attempt.own_variables() if not PLACEMENT.fullmatch(name)]
     title = shlex.join([called.target, *called.arguments])
     member.python = sys.executable
     with attempt.locked():

@@ -21,7 +21,6 @@ import contextlib
 import fcntl
 import json
 import os
-import re
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -31,13 +30,7 @@ from reitos.script import report
 VARIABLE = "REITOS_JOB"  # the attempt's folder
 LAUNCHER_VARIABLE = "REITOS_LAUNCHER"  # the name of the nearest launcher's Member
 FILES, DONE = ".files", ".done"
-# They say where and how a step runs, and may differ when a job is requeued.
-PLACEMENT = re.compile(
-    r"_|PWD|OLDPWD|SHLVL|PS1|TMPDIR|LC_CTYPE|HOSTNAME|(LD_LIBRARY_|PYTHON|MAN|MODULE)?PATH|OMP_NUM_THREADS"
-    r"|((LOCAL|GROUP|ROLE|NODE)_)?(RANK|WORLD_SIZE)|ROLE_NAME|(\w+_)?(VISIBLE_DEVICES|PORT|ADDR|JOB_?ID)"
-    r"|GPU_DEVICE_ORDINAL|ZE_AFFINITY_MASK"
-    r"|(REITOS|TORCHELASTIC|TORCH_NCCL|NCCL|GLOO|PET|SLURMD?|SRUN|PMIX?|OMPI|UV|CONDA|_CE|PYENV|_*LMOD)_\w+"
-    r"|UV|VIRTUAL_ENV\w*|LOADEDMODULES|_LMFILES_|_ModuleTable\w+")
+NAMED_RUNS = "/reitos-runs/"  # in the path of each run with --name; see run_name.c
 
 
 @dataclass(frozen=True)
@@ -105,6 +98,11 @@ def read_json(path: str) -> dict[str, Any] | None:
     except (OSError, ValueError, RecursionError):
         return None
     return value if isinstance(value, dict) else None
+
+
+def is_named(path: str) -> bool:
+    """Returns whether a run file or a job's folder is that of a run with --name."""
+    return NAMED_RUNS in path
 
 
 def forget(step: str) -> None:

@@ -24,12 +24,11 @@ from typing import TYPE_CHECKING, NoReturn
 from reitos.autosave import NotResumable, call_stack, savepoints
 from reitos.autosave.execution import key_of
 from reitos.autosave.files.activity import FileActivity
-from reitos.autosave.inputs import run_inputs
 from reitos.autosave.savepoints import Autosave
 from reitos.kernel import kernel
 from reitos.kernel.keeper import Keeper
 from reitos.patches.patching import Patch
-from reitos.script import Refused, child_programs, dry_run, report, source, stale_savepoint
+from reitos.script import Refused, child_programs, dry_run, report, run_identity, source, stale_savepoint
 from reitos.script.children import runs
 from reitos.script.ending import Ending, has_durable_savepoint, savepoint_names
 from reitos.script.host import ScriptHost
@@ -114,7 +113,7 @@ class Run:
         keeper.files.ignored = {os.path.realpath(path) for path in (
             file.path, "/proc/self/fd/1", "/proc/self/fd/2")}
         child_programs.install()
-        run_inputs.arguments[:] = script.arguments
+        run_identity.announce(script, file)
         names.script_sources[:], mark.script_folder = ("", script.text), os.getcwd()
         PROCESS.install(atexit.register, self._at_exit)  # it runs after the script's handlers
         PROCESS.install(os.register_at_fork, after_in_child=self._detach_child)
@@ -212,6 +211,7 @@ class Run:
     def _find_with_own_ranks(self) -> Autosave | None:
         from reitos.script.children import same_script
         self._file.require_same(self._script)
+        run_identity.require_same_arguments(self._script, self._file)
         ranks, found = self._become_rank(same_script.start_again(self._file.key)), None
         self._has_own_ranks = True
         try:
@@ -274,6 +274,7 @@ class Run:
             self._file.pattern = f"{os.path.relpath(self.rank.step)}.rank*.resume"
         try:
             found = self._find_savepoint()
+            run_identity.note_earlier(self._file, bool(found))
         except (Refusal, Closed) as error:
             raise Refused(message("savepoints-unreadable", why=error,
                                   start_over=self._file.start_over)) from error
@@ -359,6 +360,7 @@ class Run:
             self._host.timer.call_later(OVERDUE_INTERVALS * interval, self._check_progress, self._savepoints)
 
     def _on_savepoint(self) -> None:
+        run_identity.note_savepoint(self._file, self._keeper.running_cell)
         self._savepoints += 1
         self._signals.on_savepoint()
         cell = self._keeper.running_cell

@@ -13,7 +13,8 @@ import os
 import sys
 from typing import Any
 
-from reitos.script import Refused
+from reitos.resources import job_values
+from reitos.script import Refused, job
 from reitos.script.source import Script
 from reitos.wording.messages import message
 
@@ -93,12 +94,13 @@ class RunFile:
         is_same_file = os.path.realpath(record["script"]) == os.path.realpath(script.name)
         if record["sha256"] != script.digest() and not is_same_file and record["folder"] == folder:
             raise Refused(message("run-has-other-script", script=record["script"], start_over=separate))
-        if record["folder"] != folder:
+        if record["folder"] != folder and not job.is_named(self.path):
             raise Refused(message("run-has-other-folder", folder=record["folder"], start_over=separate))
 
     def begin(self, script: Script) -> None:
         self._record = {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),
-                        "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON}
+                        "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON,
+                        "job": job_values.present()}
         if self._next_reserve:
             self._record["reserve"] = self._next_reserve
         self._write()
@@ -117,6 +119,12 @@ class RunFile:
         """A host that cannot find it will then refuse to start over."""
         if not self._record["saved_on"]:
             self._record["saved_on"] = os.uname().nodename
+            self._write()
+
+    def update(self, **fields: object) -> None:
+        """Stores these fields, if they differ. Raises OSError."""
+        if self._record | fields != self._record:
+            self._record.update(fields)
             self._write()
 
     def _write(self) -> None:

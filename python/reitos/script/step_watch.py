@@ -18,8 +18,9 @@ import time
 
 from reitos.autosave.files import module_files, named_files
 from reitos.autosave.files.live_uses import LiveUses
+from reitos.resources.job_values import PLACEMENT
 from reitos.script import report, step_files
-from reitos.script.job import FILES, PLACEMENT, Attempt, forget
+from reitos.script.job import FILES, Attempt, forget
 from reitos.script.run import Run, is_reading_input
 from reitos.script.source import Script
 from reitos.script.step import Step

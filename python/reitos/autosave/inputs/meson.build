@@ -1,7 +1,18 @@
 inputs_files = files(
   '__init__.py',
+  'arguments.py',
   'changed.py',
+  'completion.py',
+  'file_changes.py',
+  'file_states.py',
+  'fingerprints.py',
+  'lines.py',
+  'older_savepoints.py',
+  'record.py',
+  'recorder.py',
   'run_inputs.py',
+  'sites.py',
+  'variable_reads.py',
 )
 foreach f : inputs_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -20,11 +20,11 @@ from typing import Any
 
 from reitos.autosave.files import module_files, named_files
 from reitos.autosave.files.named_files import SETTINGS_LENGTH_MAX, SETTINGS_SUFFIXES, VARIABLE_NAME
+from reitos.autosave.inputs import fingerprints
+from reitos.autosave.inputs.fingerprints import SAMPLED, UNKNOWN, WHOLE
 from reitos.carry.contents import opened_unseen
 from reitos.carry.path_rules import PathRules
-from reitos.script.job import PLACEMENT
-from reitos.script.results import fingerprints
-from reitos.script.results.fingerprints import SAMPLED, UNKNOWN, WHOLE
+from reitos.resources.job_values import PLACEMENT
 from reitos.script.step_files import shown
 from reitos.state.common import audit_events, ignored_paths
 from reitos.state.process import secret_values

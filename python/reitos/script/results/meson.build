@@ -1,6 +1,5 @@
 results_files = files(
   '__init__.py',
-  'fingerprints.py',
   'inputs.py',
   'label.py',
   'lookup.py',

@@ -205,7 +205,7 @@ STREAMS = {generator.image_key: generator for generator in GENERATORS.values()}
 PARTS = ("failures",  # captured last
          "modules", "lazy_submodules", "own_modules", "running", "warnings", "logging", "decimal",
          "interpreter", "process", *STREAMS, "cuda_random", "cuda_seeds", "xpu_random",
-         "nested_loops", "settings", "excluded", "included", "kept")
+         "nested_loops", "settings", "excluded", "included", "kept", "inputs_read")
 # The library whose adapter has the part's functions.
 IN_ADAPTERS = {"backend": "matplotlib", "figures": "matplotlib", "matplotlib": "matplotlib",
                "numpy_options": "numpy", "pandas_options": "pandas", "sklearn": "sklearn",

@@ -20,6 +20,7 @@ OURS = re.compile("(REITOS|JPY)_.*")  # the next process has its own
 SERVICE_ADDRESSES = {"WANDB_SERVICE"}  # dropped by a restore as well, because earlier releases saved them
 
 start: dict[str, Any] = {}  # `environ` and `path` at begin()
+inputs_read: str | None = None  # a summary of what the cells have read; see autosave/inputs/recorder.py
 
 
 def begin() -> None:
@@ -89,6 +90,15 @@ def restore_environment(state: dict[str, Any]) -> str | None:
     if gone:
         return message("secret-environment-lost", names=", ".join(gone))
     return None
+
+
+def capture_inputs_read() -> str | None:
+    return inputs_read
+
+
+def restore_inputs_read(summary: str) -> None:
+    global inputs_read
+    inputs_read = summary
 
 
 def capture_path() -> list[str] | None:

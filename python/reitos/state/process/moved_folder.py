@@ -13,6 +13,7 @@ from reitos.wording.messages import message
 ENTRIES_MAX = 50_000  # of the search
 
 carried: tuple[str, str] | None = None  # the old and new folder of the files that a mirror has brought
+relocated: dict[str, str] = {}  # from each earlier checkout of a run with --name to the present one
 
 
 def start_folder() -> str:
@@ -37,6 +38,24 @@ def after_arrival(path: str) -> str:
     if carried is None or not is_below(path, carried[0]):
         return path
     return carried[1].rstrip(os.sep) + path.removeprefix(carried[0].rstrip(os.sep))
+
+
+def after_move(path: str) -> str:
+    """Returns where an input or a module is now. Unlike an output, it is in a named run's present checkout."""
+    for old in sorted(relocated, key=len, reverse=True):
+        if is_below(path, old):
+            return relocated[old] + path.removeprefix(old)
+    return after_arrival(path)
+
+
+def _relocate(state: dict[str, Any]) -> None:
+    """Takes the code from the present checkout. The run stays in its working directory if that still exists."""
+    if "path" in state:
+        state["path"] = [after_move(path) for path in state["path"]]
+    if "elsewhere" in state:
+        state["elsewhere"] = {name: after_move(file) for name, file in state["elsewhere"].items()}
+    if not os.path.isdir(state["folder"]):
+        state["folder"] = after_move(state["folder"])
 
 
 def inode_of(path: str) -> int | None:
@@ -77,6 +96,9 @@ def follow(state: dict[str, Any]) -> list[str]:
     old, wanted = state.get("folder"), state.get("folder_identity")
     if not old or not wanted:
         return []
+    if relocated:
+        _relocate(state)
+        return [message("named-run-moved", folder=state["folder"])]
     device, inode = wanted[:2]
     old_start = wanted[2] if len(wanted) > 2 else ""  # older images have no start folder
     if inode_of(old) == inode:

@@ -24,6 +24,7 @@ METADATA_FOLDER = re.compile(r"([^-]+)-([^-]+)(-.*)?\.(dist|egg)-info")
 LISTINGS = "RECORD", "top_level.txt"
 
 reported: set[str] = set()  # distributions that a notice on another machine's packages has named
+_watch: ImportWatch | None = None  # of this process
 
 
 class Distribution(NamedTuple):
@@ -87,6 +88,8 @@ class ImportWatch:
     """Follows imports from its creation on. Any thread may import."""
 
     def __init__(self) -> None:
+        global _watch
+        _watch = self
         self._own = {name.partition(".")[0] for name in sys.modules}  # of the kernel itself
         self._stamp = site_stamp()
         self._installed = list_distributions(self._stamp)
@@ -153,17 +156,32 @@ class ImportWatch:
         return self._captured[1]
 
 
-def changes_since(saved: tuple[str, str] | None) -> list[str]:
-    """For a restore: a sentence about imported packages that differ from ImportWatch.capture()."""
+def capture_imported() -> tuple[str, str] | None:
+    """Returns ImportWatch.capture() for this process."""
+    return _watch.capture() if _watch else None
+
+
+def find_changes(saved: tuple[str, str] | None) -> list[tuple[str, str, str]]:
+    """Returns the name, old version and new version of each imported package that differs from `saved`.
+
+    `saved` is a result of ImportWatch.capture(). The new version is empty for a package that was removed.
+    """
     if saved is None:
         return []
-    installed, imported, changes = list_distributions(site_stamp()), set(saved[1].split()), []
+    installed = list_distributions(site_stamp())
+    imported = set(saved[1].split())
+    changes = []
     for name, _, version in (entry.partition("==") for entry in saved[0].split()):
         now = installed.get(name)
-        if name in reported:
-            continue
         if (now is None or now.version != version) and imported & top_level_names(name, now):
-            changes.append(describe(name, version, installed))
+            changes.append((name, version, now.version if now else ""))
+    return changes
+
+
+def changes_since(saved: tuple[str, str] | None) -> list[str]:
+    """For a restore: a sentence about imported packages that differ from ImportWatch.capture()."""
+    changes = [(name, old) for name, old, _ in find_changes(saved) if name not in reported]
     if not changes:
         return []
-    return [message("packages-changed", packages=", ".join(changes))]
+    installed = list_distributions(site_stamp())
+    return [message("packages-changed", packages=", ".join(describe(*each, installed) for each in changes))]

@@ -8,6 +8,19 @@ import urllib.parse
 
 LABEL = "file "  # prefix of the keys of such secrets (secret_values.py)
 LENGTH_MAX = 1 << 20  # characters
+CREDENTIAL = re.compile(
+    r"/\.(aws|ssh|gnupg|kube|docker|azure|kaggle|huggingface|config|secrets?)/|/secrets/"
+    r"|/(\.env[^/]*|[^/]*\.env|[._]netrc|\.(pgpass|pypirc|npmrc|s3cfg|boto|modal\.toml)|rclone\.conf"
+    r"|kaggle\.json|kubeconfig|stored_tokens|id_(rsa|dsa|ecdsa|ed25519)|[^/]*\.(pem|key|p12|pfx|jks|keytab))$"
+    r"|[/._-](token|secrets?|credentials?|passwords?|api[_-]?keys?|service[_-]account|client_secret[^/]*)"
+    r"(\.(txt|json|ya?ml|toml|ini|cfg|conf|pickle))?$", re.I)
+NAMES_CREDENTIAL = re.compile(r"CREDENTIAL|TOKEN(?!I)|SECRET|KEY_?(FILE|PATH)|NETRC|KUBECONFIG|AWS_CONFIG_FILE")
+
+
+def named_by_environment() -> set[str]:
+    """Returns the paths in variables such as GOOGLE_APPLICATION_CREDENTIALS."""
+    return {os.path.realpath(value) for name, value in os.environ.items()
+            if value and NAMES_CREDENTIAL.search(name)}
 
 
 def portable(path: str | os.PathLike[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 
-from reitos.carry.contents import opened_unseen
+from reitos.autosave.checks.outputs import read
 
 UNKNOWN = ""  # matches no file
 WHOLE, SAMPLED = "whole", "sampled"
@@ -22,14 +22,14 @@ def of_file(path: str, method: str) -> str:
     """Returns "METHOD SIZE DIGEST", or UNKNOWN if the file cannot be read."""
     digest = hashlib.sha256()
     try:
-        with opened_unseen(os.path.realpath(path)) as fd:
-            size = os.fstat(fd).st_size
-            if method == WHOLE or size <= SAMPLES * SAMPLE_BYTES:
-                for offset in range(0, size, BLOCK_BYTES):
-                    digest.update(os.pread(fd, BLOCK_BYTES, offset))
-            else:
-                for index in range(SAMPLES):
-                    digest.update(os.pread(fd, SAMPLE_BYTES, (size - SAMPLE_BYTES) * index // (SAMPLES - 1)))
+        size = os.path.getsize(path)
+        if method == WHOLE or size <= SAMPLES * SAMPLE_BYTES:
+            for offset in range(0, size, BLOCK_BYTES):
+                digest.update(read(path, offset, min(size, offset + BLOCK_BYTES)))
+        else:
+            for index in range(SAMPLES):
+                offset = (size - SAMPLE_BYTES) * index // (SAMPLES - 1)
+                digest.update(read(path, offset, offset + SAMPLE_BYTES))
     except OSError:
         return UNKNOWN
     return f"{method} {size} {digest.hexdigest()[:DIGITS]}"

@@ -1,0 +1,275 @@
+"""Records the inputs of this process while its cells or its script run.
+
+The audit hook (reitos_state/effects.c) and variable_reads.py report each read in the thread that makes it. A new
+file costs one stat(), and the first small ones are copied. Digests and listings wait for a savepoint
+(completion.py), which also ends the recording of the loop's samples. A file that the cell writes is no input.
+
+Within a cell the first read of an input counts, and a later cell's read replaces it. Each version of a notebook
+has a summary of the record, so that it outlasts the kernel.
+
+An error here never fails the program's call, and causes one notice. Beyond ENTRIES_MAX files, the record counts
+as incomplete unless the loop has read the rest. Forked workers record nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import types
+from collections.abc import Iterable
+from typing import Any
+
+from reitos import _state
+from reitos.autosave.files import named_files
+from reitos.autosave.files.activity import FileActivity
+from reitos.autosave.inputs import file_states, variable_reads
+from reitos.autosave.inputs.file_states import MISSING, SETTINGS_NAME, SMALL_BYTES, FileState, FolderState
+from reitos.autosave.inputs.record import Record, Variable
+from reitos.autosave.inputs.sites import MANY_READS, SET_UP, Site, Sites
+from reitos.patches.patching import Patch
+from reitos.resources import job_values
+from reitos.state.common import audit_events, native_writes
+from reitos.state.common.audit_events import Use
+from reitos.state.process import environment
+
+ENTRIES_MAX = 250_000
+SITES_PER_INPUT_MAX = 8
+VARIABLE_READS_MAX = 1000  # of one variable in a cell; further reads cost almost nothing
+COPIED_BYTES_MAX = 1 << 20  # for settings files, and again for other files
+COPY_BYTES_MIN = 8 << 10  # each copy counts as at least this, which limits their number
+# These read code or their own files.
+UNRECORDED = {"reitos", "importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache",
+              "tokenize", "pkgutil", "pkg_resources", "importlib_metadata", "IPython", "tempfile", "shutil",
+              "wandb", "mlflow", "git"}
+MEDIATORS = {"os", "glob", "pathlib", "codecs", "contextlib"}
+NATIVE_SUFFIXES = ".h5", ".hdf5", ".nc", ".parquet", ".feather", ".arrow", ".tfrecord", ".tfrecords"
+READS_TABLES_NATIVELY = re.compile(r"\b(polars|pyarrow|duckdb|pl\.(read|scan)_csv)\b")
+
+READS = Patch("An audit hook for reads", "Records which files and folders your code reads, to compare them "
+              "before it continues.")
+
+current: Recorder | None = None
+
+
+def inherited() -> dict[str, str]:
+    """Returns the environment as the process got it."""
+    values: dict[str, str] = environment.start["environ"]
+    return values
+
+
+def _is_recorded(frame: types.FrameType | None) -> bool:
+    while frame is not None and variable_reads.package_of(frame) in MEDIATORS:
+        frame = frame.f_back
+    return frame is not None and variable_reads.package_of(frame) not in UNRECORDED
+
+
+class Recorder:
+    """Follows the cells of `activity`. `data` is the data folder."""
+
+    def __init__(self, activity: FileActivity, data: str) -> None:
+        self.record = Record()
+        self.sites = Sites()
+        self.overflowed: set[Site] = set()  # some of their inputs are not recorded
+        self.revision = 0  # grows whenever the record changes
+        self.is_active = False
+        self._pid = os.getpid()
+        self._data = os.path.join(data, "")
+        self._seen: set[str] = set()  # the paths that this cell has read
+        self._written: set[str] = set()  # by this cell
+        self._variable_reads: dict[str, int] = {}  # by this cell
+        self._input_folders: dict[str, bool] = {}
+        self._copied_bytes = {True: 0, False: 0}  # by whether they are settings
+        self._summarized = 0  # the revision of the summary
+        self._summary: str | None = None
+        activity.began.subscribe(self._begin)
+        activity.ended.subscribe(self._end)
+
+    def install(self) -> None:
+        """Makes this the process's recorder."""
+        global current
+        current = self
+        READS.install(_state.watch_reads, self._on_event)
+        native_writes.announced.subscribe(self._on_native_write)
+
+    def _begin(self, started_ns: int) -> None:
+        variable_reads.install().listener = self
+        self.is_active = True
+
+    def _end(self) -> None:
+        self.is_active = False
+        self.sites.close()
+        self.sites = Sites()
+        self._seen = set()
+        self._written = set()
+        self._variable_reads = {}
+        if self._summarized != self.revision:
+            with READS.recording():
+                self.adopt_summary()
+                self._summary = environment.inputs_read = self.record.encode(is_summary=True)
+                self._summarized = self.revision
+
+    def adopt_summary(self) -> None:
+        """Adds what the cells of a restored version have read in earlier processes."""
+        if environment.inputs_read in (None, self._summary):
+            return
+        self._summary = environment.inputs_read
+        assert self._summary is not None
+        earlier = Record.decode(self._summary, {})
+        for path in self._written.intersection(earlier.files):
+            del earlier.files[path]
+        earlier.update(self.record)
+        self.record = earlier
+        self.revision += 1
+
+    def resume(self, saved: Record) -> None:
+        """Takes the inputs of a savepoint as those that the running cell has read."""
+        self.record.update(saved)
+        self._seen.update(saved.files, saved.folders)
+        self._variable_reads.update(dict.fromkeys(saved.variables, 1))
+        self.overflowed.clear()
+        self.revision += 1
+
+    def _add_site(self, entry: Variable | FileState | FolderState, site: Site) -> None:
+        if site in entry.sites:
+            site.has_repeated = site is not SET_UP
+        elif len(entry.sites) < SITES_PER_INPUT_MAX:
+            entry.sites += (site,)
+            self.revision += 1
+
+    # ---- environment variables ----
+
+    def on_variable(self, name: str, caller: types.FrameType) -> None:
+        count = self._variable_reads.get(name, 0)
+        if count >= VARIABLE_READS_MAX:
+            return
+        self._variable_reads[name] = count + 1
+        value = inherited().get(name)
+        if not job_values.is_setting(name) or os.environ.get(name) != value:  # the program has set it
+            return
+        site = self.sites.current(caller)
+        if count and name in self.record.variables:
+            self._add_site(self.record.variables[name], site)
+            return
+        self.record.variables[name] = Variable(value, (site,))
+        self.revision += 1
+
+    def on_prefix(self, prefix: str) -> None:
+        self.record.prefixes.add(prefix)
+        for name, value in inherited().items():
+            if name.startswith(prefix) and job_values.is_setting(name):
+                self.record.variables.setdefault(name, Variable(value))
+        self.revision += 1
+
+    # ---- files and folders ----
+
+    def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if os.getpid() != self._pid:
+            _state.watch_reads(None)
+            return
+        if not self.is_active or event not in audit_events.EVENTS:
+            return
+        with READS.recording():
+            caller = sys._getframe().f_back
+            for use, path in audit_events.uses_of(event, arguments):
+                if use in (Use.WRITE, Use.APPEND, Use.CONNECT):
+                    if event != "os.mkdir" and (event != "os.link" or _is_recorded(caller)):
+                        self._note_write(path)
+                elif use is not Use.START and caller and _is_recorded(caller):
+                    self._on_read(use, path, caller)
+
+    def _on_native_write(self, path: object) -> None:
+        with READS.recording():
+            self._note_write(path)
+
+    def _locate(self, given: object) -> str | None:
+        """Returns the absolute path, or None for a descriptor and for a place that holds no inputs."""
+        if not isinstance(given, (str, bytes, os.PathLike)):
+            return None
+        try:
+            path = os.path.abspath(os.fsdecode(given))
+            folder = path.rpartition(os.sep)[0] or path
+            if folder not in self._input_folders:
+                if len(self._input_folders) >= ENTRIES_MAX:
+                    self._input_folders = {}
+                self._input_folders[folder] = file_states.is_input_folder(folder)
+        except (OSError, ValueError):  # the working directory is gone, or the call will refuse the path
+            return None
+        if path.startswith(self._data) or not self._input_folders.get(folder):
+            return None
+        return path
+
+    def _note_write(self, given: object) -> None:
+        path = self._locate(given)
+        if path is None:
+            return
+        if len(self._written) < ENTRIES_MAX:
+            self._written.add(path)
+        if self.record.files.pop(path, None):
+            self.revision += 1
+
+    def _on_read(self, use: Use, given: object, caller: types.FrameType) -> None:
+        site = self.sites.current(caller)
+        site.reads += 1
+        if site.is_in_loop and site.reads > MANY_READS:
+            return
+        path = self._locate(given)
+        if path is None:
+            return
+        if path in self._seen:
+            if known := self.record.files.get(path) or self.record.folders.get(path):
+                self._add_site(known, site)
+        elif len(self.record.files) + len(self.record.folders) >= ENTRIES_MAX:
+            self.overflowed.add(site)
+        elif use is Use.LIST:
+            self._note_folder(path, site)
+        else:
+            self._note_file(path, site)
+
+    def _note_folder(self, path: str, site: Site) -> None:
+        mtime_ns = file_states.folder_time(path)
+        if mtime_ns is not None and file_states.is_input_folder(path):
+            self._seen.add(path)
+            self.record.folders[path] = FolderState(mtime_ns, sites=(site,))
+            self.revision += 1
+
+    def _note_file(self, path: str, site: Site) -> None:
+        if path in self._written or not file_states.is_input_name(path):
+            return
+        state = file_states.examine(path)
+        if state is None or (state.size == MISSING and not SETTINGS_NAME.search(path)):
+            return
+        state.sites = (site,)
+        self.copy_if_small(path, state)
+        self._seen.add(path)
+        self.record.files[path] = state
+        self.revision += 1
+
+    def copy_if_small(self, path: str, state: FileState) -> None:
+        """Keeps the file's contents in `state`, while the bound allows it."""
+        if not 0 <= state.size <= SMALL_BYTES:
+            return
+        known = self.record.files.get(path)
+        if known is None or known.contents is None:
+            is_settings = bool(SETTINGS_NAME.search(path))
+            total = self._copied_bytes[is_settings] + max(state.size, COPY_BYTES_MIN)
+            if total > COPIED_BYTES_MAX:
+                return
+            self._copied_bytes[is_settings] = total
+        state.contents = file_states.read_small(path)
+
+    def note_named(self, words: Iterable[str]) -> None:
+        """Records the existing files among the words as inputs of the set-up."""
+        for word in words:
+            path = self._locate(word)
+            if path is not None and path not in self.record.files and os.path.isfile(path):
+                self._note_file(path, SET_UP)
+
+    def note_native_inputs(self, source: str, arguments: list[str]) -> None:
+        """Records the data files that the code or its arguments name, and that native code opens unseen."""
+        suffixes: tuple[str, ...] = NATIVE_SUFFIXES
+        if READS_TABLES_NATIVELY.search(source):
+            suffixes += (".csv",)
+        with READS.recording():
+            words = named_files.words_in_code(source) | named_files.words_in(" ".join(arguments))
+            self.note_named(word for word in words if word.endswith(suffixes))
