@@ -102,13 +102,20 @@ class RepeatedCommand:
     """The base of the object that stands for a `!command` on a saved stack."""
 
     ended_ns: int  # 0 while the command runs
-    exit_code: int | None  # None until it has finished
+    exit_code: int | None  # None unless it has finished
+    edited: str | None = None  # the line as the cell now has it, before its variables are expanded
+
+
+def find_unfinished_command(position: Position) -> RepeatedCommand | None:
+    """Returns the `!command` that continuing runs again, if there is one."""
+    commands: list[RepeatedCommand] = [value for value in _stacks(position)[-1]
+                                       if issubclass(type(value), RepeatedCommand)]
+    return next((command for command in commands if command.exit_code is None), None)
 
 
 def repeats_command(position: Position) -> bool:
     """Returns whether continuing starts an unfinished `!command` again."""
-    stack = _stacks(position)[-1]
-    return any(issubclass(type(value), RepeatedCommand) and value.exit_code is None for value in stack)
+    return find_unfinished_command(position) is not None
 
 
 def waits_for_command(position: Position) -> bool:

@@ -77,7 +77,7 @@ def main() -> None:
         if step and not step.is_discarded:
             launch.require_same_size(step.path, step.size, file)
         _provide_extension()
-        from reitos.script import step_files
+        from reitos.script import run_identity, step_files
         from reitos.script.run import Run
         from reitos.script.step_watch import StepWatch
         run = Run(script, file, data, kernel, int(control), interval, step.rank if step else None)
@@ -102,6 +102,8 @@ def main() -> None:
             return
         script.extend_path(at_start)
         code = run.prepare()
+        if step:
+            run_identity.note_command(file, step, run.has_continued)
         if watch:
             watch.start()
         if step:

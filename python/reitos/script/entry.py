@@ -1,8 +1,7 @@
 """Decides, as Python starts, what a process of a job is: a helper, a launcher, a finished step or a run.
 
-A step is identified by its program, arguments and working directory, by the environment variables that the
-command has set for it, and by its place among equal steps (step_choice.py). Whatever fails here, the program
-still runs, without savepoints and with a notice.
+step_identity.py finds the step that a command stands for, and step_choice.py its place among equal steps.
+Whatever fails here, the program still runs, without savepoints and with a notice.
 """
 
 from __future__ import annotations
@@ -10,24 +9,21 @@ from __future__ import annotations
 import atexit
 import glob
 import hashlib
-import json
 import os
-import re
 import shlex
 import sys
 
 from reitos import programs
 from reitos.patches.patching import Patch
-from reitos.resources.job_values import PLACEMENT
 from reitos.script import dry_run, in_cell, invocation, job, job_end, report
 from reitos.script.invocation import Invocation
 from reitos.script.job import Attempt, Member
 from reitos.script.ranks import launch
 from reitos.script.step import FALLBACK, Step
 from reitos.script.step_choice import Choice
+from reitos.script.step_identity import Identity, follow_earlier_outputs
 from reitos.wording.messages import message
 
-RANK_ARGUMENT = re.compile(r"--local[-_]rank=\d+")
 OTHER_SIZES = "OMPI_COMM_WORLD_SIZE", "PMI_SIZE", "SLURM_STEP_NUM_TASKS"
 
 LAUNCHER = Patch("Exit handlers of torchrun and other launchers",
@@ -138,14 +134,6 @@ def _find_source(called: Invocation) -> tuple[str, str] | None:
     return module, path
 
 
-def _name_step(called: Invocation, variables: list[str]) -> str:
-    arguments = [word for word in called.arguments if not RANK_ARGUMENT.fullmatch(word)]
-    identity = [called.kind, called.target, arguments, os.getcwd(),
-                {name: os.environ[name] for name in variables}]
-    stem = re.sub(r"[^\w.]", "_", called.name.removesuffix(".py"), flags=re.ASCII)[:60]
-    return f"{stem}-{hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:10]}"
-
-
 def _is_skipped(attempt: Attempt, member: Member, title: str) -> bool:
     """The first rank decides for all."""
     mark = f"{attempt.path}/{os.path.basename(member.step)}.skipped"
@@ -174,17 +162,18 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
         programs.provide_extension()
     except ImportError as error:
         raise Unprotected(message("python-unsupported", python=sys.executable, why=error)) from error
-    variables = [name for name in attempt.own_variables() if not PLACEMENT.fullmatch(name)]
     title = shlex.join([called.target, *called.arguments])
     member.python = sys.executable
     with attempt.locked():
-        choice = Choice(attempt, _name_step(called, variables), f".rank{number}" if member.size > 1 else "")
+        identity = Identity(attempt, called, source[1])
+        choice = Choice(attempt, identity.choose_name(), f".rank{number}" if member.size > 1 else "")
         choice.claim(member)
-        if _is_skipped(attempt, member, title):
+        if identity.has_finished_as(member.step) and _is_skipped(attempt, member, title):
             member.outcome = "finished"
             attempt.record(member)
             os._exit(0)
         choice.report_other_runs(member, title)
+        identity.report_passed_run(title)
         if not glob.glob(f"{glob.escape(member.step)}.*resume") and attempt.is_first(
                 f"{os.path.basename(member.step)}.started"):
             job.forget(member.step)
@@ -193,7 +182,8 @@ def _enter_step(attempt: Attempt, called: Invocation, member: Member) -> None:
         step = Step(attempt.path, member.name, member.step, source[0], sys.orig_argv, number, member.size,
                     is_alone)
         python = [sys.executable, *called.options]
-        words, environment = step.command(member.run_file, python, [source[1], *called.arguments])
+        arguments = follow_earlier_outputs(attempt, member.step, called.arguments)
+        words, environment = step.command(member.run_file, python, [source[1], *arguments])
     if "cell" in attempt.settings and member.size == 1 and not os.path.exists(member.run_file):
         environment[FALLBACK] = sys.executable  # nobody has asked for savepoints
     os.execve(words[0], words, environment)

@@ -4,7 +4,7 @@ script_files += files('entry.py', 'invocation.py', 'job.py', 'job_end.py', 'noti
 script_files += files('command_line.py', 'in_cell.py', 'other_machine.py')
 script_files += files('dry_run.py', 'ending.py', 'mirror_wait.py')
 script_files += files('child_programs.py', 'shell_command.py')
-script_files += files('run_identity.py')
+script_files += files('run_identity.py', 'step_command.py', 'step_identity.py')
 foreach f : script_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)
 endforeach

@@ -39,6 +39,7 @@ def _owner(file: RunFile) -> str:
 def describe(file: RunFile, carrier: Carrier) -> dict[str, str]:
     """For the record of a savepoint. The fields are JSON text, because a name need not be UTF-8."""
     record = {**file.record, "arguments": masked(file.record["arguments"]), "saved_on": os.uname().nodename}
+    record.pop("command", None)  # its arguments may hold secrets, and the next attempt writes it again
     ranks = job.read_json(runs.of_script.script_record(file.key)) if runs.of_script else None
     return {"file": json.dumps(record), "origin": json.dumps(astuple(carrier.origin)), "owner": _owner(file),
             "ranks": secret_values.masked_json(ranks, {})}

@@ -211,7 +211,8 @@ class Run:
     def _find_with_own_ranks(self) -> Autosave | None:
         from reitos.script.children import same_script
         self._file.require_same(self._script)
-        run_identity.require_same_arguments(self._script, self._file)
+        if not same_script.takes_new_arguments(self._file.key):
+            run_identity.require_same_arguments(self._script, self._file)
         ranks, found = self._become_rank(same_script.start_again(self._file.key)), None
         self._has_own_ranks = True
         try:
@@ -325,6 +326,7 @@ class Run:
         except BaseException as error:
             if not isinstance(error, KeyboardInterrupt):
                 self.error = traceback.format_exception_only(error)[-1].strip()
+                run_identity.withdraw_offer(self._file)
             self._script.hide_our_frames()
             raise
         finally:

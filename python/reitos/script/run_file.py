@@ -11,6 +11,7 @@ import fcntl
 import json
 import os
 import sys
+import time
 from typing import Any
 
 from reitos.resources import job_values
@@ -100,7 +101,7 @@ class RunFile:
     def begin(self, script: Script) -> None:
         self._record = {"reitos_run": os.urandom(8).hex(), "script": script.name, "sha256": script.digest(),
                         "arguments": script.arguments, "folder": os.getcwd(), "saved_on": "", "python": PYTHON,
-                        "job": job_values.present()}
+                        "job": job_values.present(), "started_ns": time.time_ns()}
         if self._next_reserve:
             self._record["reserve"] = self._next_reserve
         self._write()

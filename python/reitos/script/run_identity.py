@@ -9,20 +9,23 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import time
 
 from reitos.autosave.inputs import arguments, recorder, variable_reads
 from reitos.autosave.inputs.arguments import CommandLine
 from reitos.autosave.running_cell import RunningCell
 from reitos.resources import job_values
-from reitos.script import Refused, job, report
+from reitos.script import Refused, job, report, step_command
 from reitos.script.run_file import RunFile
 from reitos.script.source import Script
+from reitos.script.step import Step
 from reitos.state.common import continue_options, mark
 from reitos.state.process import moved_folder
 from reitos.wording.messages import message
 
 ENTRY_POINT = re.compile(r"^from (\w+)[\w.]* import \w+$", re.MULTILINE)  # in an installed command
 FOLDERS_MAX = 100
+OFFER_NS = 600 * 10 ** 9  # after so long, a step's own run is worth more than the one that --apply would take
 
 
 def announce(script: Script, file: RunFile) -> None:
@@ -67,14 +70,36 @@ def note_savepoint(file: RunFile, cell: RunningCell | None) -> None:
         fields["checkouts"] = list(moved_folder.relocated)[-FOLDERS_MAX:]
         if not os.path.isdir(file.record.get("working_folder", file.record["folder"])):
             fields["working_folder"] = mark.script_folder
+    _update(file, **fields)
+    if time.time_ns() - file.record.get("started_ns", 0) > OFFER_NS:
+        withdraw_offer(file)
+
+
+def _update(file: RunFile, **fields: object) -> None:
     try:
         file.update(**fields)
     except OSError as error:
         report(message("run-file-not-updated", path=file.name, why=error))
 
 
+def note_command(file: RunFile, step: Step, has_continued: bool) -> None:
+    """Records the command of a step that is about to run, unless the user has declined its changes."""
+    if has_continued and continue_options.AS_SAVED in continue_options.chosen():
+        return
+    command = job.read_json(step_command.path_of(step.attempt, step.path))
+    if command is None:  # its parent has started it, or the job has ended
+        return
+    _update(file, command=command)
+
+
+def withdraw_offer(file: RunFile) -> None:
+    """Makes --apply refer to this run, and no longer to the one in whose place it has started."""
+    if command := file.record.get("command"):
+        _update(file, command=command | {"instead_of": ""})
+
+
 def require_same_arguments(script: Script, file: RunFile) -> None:
-    """Raises Refused for other arguments. The ranks that a script has started get their saved commands."""
+    """Raises Refused for other arguments. It is for a script that cannot pass them on to its ranks."""
     if continue_options.AS_SAVED in continue_options.chosen():
         return
     saved = CommandLine(file.record["arguments"], file.record.get("job", {}))

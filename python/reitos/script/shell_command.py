@@ -37,6 +37,8 @@ from reitos.script import command_line, in_cell, job
 from reitos.script.children import runs
 from reitos.script.command_line import Plan
 from reitos.script.job import Attempt
+from reitos.script.step_command import digest
+from reitos.state.common import continue_options
 from reitos.state.daemon.channel import Closed
 from reitos.state.daemon.link import Refusal
 from reitos.state.process import ambient, secret_values
@@ -44,6 +46,7 @@ from reitos.wording.losses import code_of
 from reitos.wording.messages import message
 
 HOOK = os.path.join(os.path.dirname(os.path.abspath(job.__file__)), "hook")
+FIELD = re.compile(r"\{[^}]*|\$\w+")  # what IPython expands in a command
 POLL_S = 0.2
 STOP_S = 900  # the kernel's own deadline comes first
 
@@ -71,25 +74,63 @@ class Repeat(RepeatedCommand):
     token: str
     ended_ns: int = 0  # if it has ended, so that the cell may have run on and changed files
     exit_code: int | None = None  # if it has also finished
+    template: str = ""  # the line before its expansion; older savepoints lack it
+    values: str = ""  # a digest of the plain variables that the template names
+
+    def _updated(self, caller: types.FrameType) -> Repeat:
+        """Returns a copy with the user's changes to the line and its variables. Raises UsageError.
+
+        A call in the line, as in `{time.time()}`, is not made again unless something has changed.
+        """
+        template = self.edited or self.template
+        if not template or continue_options.AS_SAVED in continue_options.chosen():
+            return replace(self)
+        values = _digest_values(template, caller)
+        has_calls = any("(" in field for field in FIELD.findall(template))
+        if has_calls and (template, values) == (self.template, self.values):
+            return replace(self)
+        formatter = sys.modules["IPython.utils.text"].DollarFormatter()
+        try:
+            line = formatter.vformat(template, args=[], kwargs=_variables(caller))
+        except Exception:  # noqa: BLE001 - IPython leaves such a line as it is, for the shell
+            line = template if self.edited else self.line
+        plan = command_line.plan(line)
+        obstacle = plan.obstacle if plan else message("not-own-program")
+        if line != self.line and (why := obstacle or _find_private(template, line)):
+            raise UsageError(message("command-cannot-continue", program=self.title, why=why))
+        return replace(self, line=line, template=template, values=values)
 
     def __call__(self) -> None:
         autosaver = service.installed
         assert autosaver is not None and autosaver.running is not None
         cell, code = autosaver.running, self.exit_code
         if code is None:
-            command = Command(cell, sys._getframe(), replace(self), True)
+            command = Command(cell, sys._getframe(), self._updated(sys._getframe(1)), True)
             code = command.run(autosaver.run_plainly)
         cell.host.namespace["_exit_code"] = code
         if getattr(cell.host.ipython, "system_raise_on_error", False) and code != 0:
             raise subprocess.CalledProcessError(code, self.line)
 
 
-def _find_private(call: types.FrameType, line: str) -> str:
+def _names_in(template: str) -> set[str]:
+    return set(re.findall(r"\w+", " ".join(FIELD.findall(template))))
+
+
+def _variables(caller: types.FrameType) -> dict[str, object]:
+    return {**caller.f_globals, **caller.f_locals}
+
+
+def _digest_values(template: str, caller: types.FrameType) -> str:
+    variables = _variables(caller)
+    values = [variables.get(name) for name in sorted(_names_in(template))]
+    return digest([value for value in values if type(value) in (bool, int, float, str)])
+
+
+def _find_private(template: str, line: str) -> str:
     """A secret or an excluded variable must not reach the disk as part of a command."""
     if secret_values.contains_secret(os.path.expandvars(line)):
         return message("command-has-secret")
-    fields = re.findall(r"\{[^}]*|\$\w+", str(call.f_locals.get("cmd")))
-    names = set(re.findall(r"\w+", " ".join(fields))) & set(ambient.excluded)
+    names = _names_in(template) & set(ambient.excluded)
     return message("variable-excluded", name=min(names)) if names else ""
 
 
@@ -100,10 +141,13 @@ def run(cell: RunningCell, call: types.FrameType, line: str, plainly: Callable[[
         return plainly(line)
     if plan.script and command_line.is_loop_free(plan.script):
         plan.obstacle = message("program-has-no-loop", program=plan.title)
-    if obstacle := plan.obstacle or _find_private(call, line):
+    template = str(call.f_locals.get("cmd", ""))
+    if obstacle := plan.obstacle or _find_private(template, line):
         with cell.waiting(obstacle):
             return plainly(line)
-    return Command(cell, call, Repeat(plan.title, line, "", ""), False).run(plainly)
+    repeat = Repeat(plan.title, line, "", "", template=template,
+                    values=_digest_values(template, call.f_back or call))
+    return Command(cell, call, repeat, False).run(plainly)
 
 
 def sweep(cell: RunningCell, needed: runs.Keys) -> None:

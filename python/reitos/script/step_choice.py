@@ -109,6 +109,9 @@ class Choice:
             since_ns = os.stat(f"{self._attempt.path}/{earlier.name}.process").st_mtime_ns
         elif continue_options.CHANGED_INPUTS in continue_options.chosen():
             return ""
+        elif continue_options.chosen() & {continue_options.APPLY, continue_options.AS_SAVED}:
+            if not glob.glob(f"{glob.escape(self._first)}*{DONE}") and step == self._first:  # it is no sweep
+                return ""
         for rewrite in step_files.find_rewrites(step, since_ns, self._first):
             if earlier and earlier.error:
                 return rewrite.name
@@ -118,7 +121,7 @@ class Choice:
 
     def report_other_runs(self, member: Member, title: str) -> None:
         """Says why a program starts from the beginning, although it has an unfinished run."""
-        attempt, stem = self._attempt, self._name.partition("-")[0]
+        attempt = self._attempt
         if _run_files(member.step):
             return
         for step, changed in self._passed.items():
@@ -129,10 +132,3 @@ class Choice:
                     text = losses.join([text, message("accept-changed-inputs")], " ")
                 attempt.report_once(f"{os.path.basename(step)}.passed", text)
                 return
-        ours = {each.run_file for each in attempt.members()}
-        others = [path for path in glob.glob(f"{glob.escape(attempt.folder)}/{stem}-*.resume")
-                  if path not in ours and not path.startswith(self._first)
-                  and os.stat(path).st_mtime_ns < attempt.started_ns]
-        if others:
-            text = message("step-arguments-differ", program=title, path=os.path.relpath(min(others)))
-            attempt.report_once(f"{stem}.others", text)

@@ -26,6 +26,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
+from reitos.resources import job_values
+from reitos.script import step_command
 from reitos.script.job import DONE, FILES, Attempt, forget, read_json, write_json
 from reitos.state.common import ignored_paths
 from reitos.state.common.disk_walk import DiskWalk
@@ -44,10 +46,11 @@ LISTED, SEARCHED = "listed", "searched"  # a folder; for the first, its names
 CACHE = "cache"  # a folder in a cache, to be searched for outputs
 MISSING, HOLDS = "missing", "holds"  # a mentioned path; for the second, the names in that folder
 VARIABLE, STARTED, LONG, OBSTACLE = "variable", "started", "long", "obstacle"
+PREFIX = "prefix"  # of environment variables, and the names of those that were set
 DEAD = "dead"  # as the last fact: no process of the step has run since it was appended
 INPUTS = READ, MENTIONED, CODE
 KINDS = (*INPUTS, NAMED, WRITTEN, APPENDED, LISTED, SEARCHED, CACHE, MISSING, HOLDS, VARIABLE, STARTED, LONG,
-         OBSTACLE, DEAD)
+         OBSTACLE, DEAD, PREFIX)
 
 DEATH = json.dumps([DEAD, "", None]).encode() + b"\n"
 
@@ -106,8 +109,18 @@ def list_names(folder: str) -> list[str]:
     return sorted(name for name in names if not ignored_paths.is_incidental(os.path.join(folder, name)))
 
 
+def hash_value(value: str | None) -> str:
+    encoded = None if value is None else os.fsencode(value)
+    return hashlib.sha256(repr(encoded).encode()).hexdigest()[:16]
+
+
 def hash_variable(name: str) -> str:
-    return hashlib.sha256(repr(os.environb.get(os.fsencode(name))).encode()).hexdigest()[:16]
+    return hash_value(os.environ.get(name))
+
+
+def variables_with(prefix: str, names: Iterable[str]) -> list[str]:
+    """Returns the settings among the names of environment variables that start with the prefix."""
+    return sorted(name for name in names if name.startswith(prefix) and job_values.is_setting(name))
 
 
 def walk(tops: Iterable[str],
@@ -258,6 +271,7 @@ def seal(step: str, attempt: Attempt) -> None:
     inputs = {**facts[MENTIONED], **facts[READ]}
     made, touched = {os.path.dirname(path) for path in outputs}, _with_parents(outputs)
     write_json(step + DONE, {
+        "command": read_json(step_command.path_of(attempt.path, step)), "prefixes": facts[PREFIX],
         "obstacles": list(facts[OBSTACLE]), "python": facts[STARTED]["first"]["python"],
         "size": facts[STARTED]["first"]["size"], "variables": facts[VARIABLE],
         "inputs": {path: state for path, state in inputs.items() if path not in outputs},
@@ -322,6 +336,9 @@ def _compare(record: dict[str, Any], folder: str, size: int) -> str:
     for name, value in record["variables"].items():
         if hash_variable(name) != value:
             return message("input-variable-changed", name=name)
+    for prefix, names in record.get("prefixes", {}).items():
+        if added := set(variables_with(prefix, os.environ)).difference(names):
+            return message("input-variable-changed", name=min(added))
     for path, state in record["inputs"].items():
         if not is_unchanged(path, state):
             return message("input-changed", path=shown(path))

@@ -18,7 +18,8 @@ import time
 
 from reitos.autosave.files import module_files, named_files
 from reitos.autosave.files.live_uses import LiveUses
-from reitos.resources.job_values import PLACEMENT
+from reitos.autosave.inputs import recorder
+from reitos.resources import job_values
 from reitos.script import report, step_files
 from reitos.script.job import FILES, Attempt, forget
 from reitos.script.run import Run, is_reading_input
@@ -35,16 +36,18 @@ from reitos.script.step_files import (
     MISSING,
     NAMED,
     OBSTACLE,
+    PREFIX,
     READ,
     SEARCHED,
     STARTED,
     VARIABLE,
     WRITTEN,
 )
-from reitos.state.common import ignored_paths
+from reitos.state.common import continue_options, ignored_paths
 from reitos.state.common.audit_events import Use
 from reitos.wording.messages import message
 
+FACTS_MAX = 4 * step_files.FILES_MAX
 LONG_S = 5  # a shorter step without a savepoint is a helper
 # Libraries start these to describe the machine or the checkout.
 PROBES = re.compile(r"git|uname|file|ldconfig|lscpu|nproc|hostname|which|nvidia-smi|nvcc|rocm-smi|fc-list"
@@ -96,7 +99,7 @@ class StepWatch:
         is_forwarded = "SLURM_STEP_ID" in self._attempt.own_variables()  # by the command's srun
         if not self._attempt.has_stream(1) and not is_forwarded:
             report(message("redirected-output-incomplete"))
-        if self._rewritten:
+        if self._rewritten and continue_options.APPLY not in continue_options.chosen():
             start_over = message("start-run-over", path=step_files.shown(self._attempt.folder))
             report(message("step-input-rewritten", path=self._rewritten, start_over=start_over))
 
@@ -142,8 +145,12 @@ class StepWatch:
         """Records a fact once, with the present state of its subject if its kind has one."""
         if (kind, subject) in self._seen:
             return
+        is_essential = kind in (OBSTACLE, LONG, CODE) or subject.endswith(named_files.SETTINGS_SUFFIXES)
+        if len(self._seen) > FACTS_MAX and not is_essential:  # those still tell a sweep's settings apart
+            self._note(OBSTACLE, message("step-files-unrecorded", why="there are too many"))
+            return
         self._seen.add((kind, subject))
-        if len(self._seen) > 4 * step_files.FILES_MAX:
+        if len(self._seen) > 2 * FACTS_MAX:
             raise OverflowError("there are too many")
         if kind in step_files.INPUTS:
             state = self._states.of(subject)
@@ -194,8 +201,9 @@ class StepWatch:
 
     def _note_word(self, text: str) -> None:
         """Records the environment variable or the path that a text may name."""
-        if named_files.VARIABLE_NAME.fullmatch(text) and not PLACEMENT.fullmatch(text):
-            self._note(VARIABLE, text, step_files.hash_variable(text))
+        if named_files.VARIABLE_NAME.fullmatch(text) and not job_values.PLACEMENT.fullmatch(text):
+            if job_values.is_setting(text):
+                self._note(VARIABLE, text, step_files.hash_variable(text))
             self._note_mention(os.environ.get(text, ""))
         if named_files.has_name(text):
             self._note_mention(text)
@@ -218,11 +226,19 @@ class StepWatch:
             elif self._is_data_folder(found) and (SEARCHED, found) not in self._seen:
                 self._note(SEARCHED, found)
                 self._note(HOLDS, found)
-                for file in list(step_files.walk([found])):
+                for file in self._walk(found):
                     self._note_path(MENTIONED, file)
                     self._note(HOLDS, os.path.dirname(file))
             elif not os.path.lexists(found):
                 self._note_path(MISSING, found)
+
+    def _walk(self, folder: str) -> list[str]:
+        """Returns the files below a folder. With too many, the step is not skipped, but recording goes on."""
+        try:
+            return list(step_files.walk([folder]))
+        except OverflowError as error:
+            self._note(OBSTACLE, message("step-files-unrecorded", why=error))
+            return []
 
     def _is_data_folder(self, path: str) -> bool:
         if not os.path.isdir(path) or ignored_paths.is_shared(path) or ignored_paths.SYSTEM.match(path):
@@ -254,6 +270,15 @@ class StepWatch:
                 for word in words:
                     self._note_word(word)
 
+    def _note_variables(self) -> None:
+        """Records the variables that the run has read, also those that its code does not spell out."""
+        assert recorder.current is not None
+        record = recorder.current.record
+        for name, (value, _) in record.encode_variables().items():
+            self._note(VARIABLE, name, step_files.hash_value(value))
+        for prefix in sorted(record.prefixes):
+            self._note(PREFIX, prefix, step_files.variables_with(prefix, recorder.inherited()))
+
     def _is_short(self) -> bool:
         return not self._run.has_saved() and time.monotonic() - self._started < LONG_S
 
@@ -269,6 +294,7 @@ class StepWatch:
             self._note(OBSTACLE, message("step-reads-input"))
         if {"multiprocessing.popen_spawn_posix", "multiprocessing.popen_forkserver"} & sys.modules.keys():
             self._note(OBSTACLE, message("step-spawns-processes"))
+        self._note_variables()
         self._note_own_mentions()  # what it has made there is needed too
         self._note_modules()
         self._note_settings()

@@ -38,6 +38,8 @@
 #define MSG_QUEUE_WAIT "queue-wait"
 #define MSG_RESULT_FAILED "result-failed"
 #define MSG_RESULT_FAILED_TEXT "Cannot exchange the finished run with the mirror: %s. Copy its files before you give up this machine."
+#define MSG_RUN_WITHOUT_ARRAY_INDEX "run-without-array-index"
+#define MSG_RUN_WITHOUT_ARRAY_INDEX_TEXT "Task %s starts its own run. To continue the unfinished run that has no array index instead, add -o %s."
 #define MSG_SERVER_NOT_STARTED "server-not-started"
 #define MSG_SERVER_NOT_STARTED_TEXT "REITOS is not saving this kernel's state: %s\nOptions go in ~/.config/reitos/reitos.ini. Restart the kernel after fixing the cause."
 #define MSG_TIME_LIMIT "time-limit"

@@ -15,6 +15,7 @@ from reitos.autosave.corrections import edits, functions
 from reitos.autosave.corrections.edits import Regions
 from reitos.autosave.corrections.plan import ABSENT, EditedCall, Plan
 from reitos.autosave.corrections.revision import parameter_names
+from reitos.autosave.position import Position, find_unfinished_command
 from reitos.state.frames import definitions, frame_reader
 from reitos.state.frames.frame_reader import SavedFunction
 
@@ -94,6 +95,19 @@ def _find_target(argument: Argument, callees: list[SavedFunction]) -> Target | N
         if parameter_names(frame["function"].__code__) not in ((), ("self",)):  # it is not merely a wrapper
             return None
     return None
+
+
+def pass_to_command(call: EditedCall, position: Position, plan: Plan) -> None:
+    """Gives an unfinished `!command` its edited line. The program's own plan then judges the new arguments."""
+    command = find_unfinished_command(position)
+    if command is None or call.callee != len(position["functions"]) or len(call.new.args) != 1:
+        return
+    line = functions.literal(call.new.args[0])
+    if not isinstance(line, str):
+        return
+    plan.defer(setattr, command, "edited", line)
+    plan.changed.append(f"!{line}")
+    plan.late.pop(call.text, None)
 
 
 def pass_on(call: EditedCall, frames: list[SavedFunction], plan: Plan) -> None:

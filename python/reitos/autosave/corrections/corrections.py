@@ -254,6 +254,7 @@ class Corrections:
             corrected.append(frame.saved)
         position["functions"] = corrected
         for call in self._plan.calls:
+            arguments.pass_to_command(call, position, self._plan)
             arguments.pass_on(call, corrected, self._plan)
         if self._policy is Policy.NOT_RUN and self.source != self.saved_source:
             self._review(position)

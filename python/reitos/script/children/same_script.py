@@ -10,6 +10,7 @@ import importlib
 import json
 import os
 import subprocess
+import sys
 import types
 from collections.abc import Callable
 from dataclasses import asdict, replace
@@ -101,9 +102,18 @@ def launch(launcher: Any, plain: Callable[[Any], None], module: Any) -> None:
         plain(launcher)
     finally:
         module.subprocess = subprocess
-    records.write_json(own.script_record(key), {"module": module.__name__, "commands": commands})
+    record = {"module": module.__name__, "commands": commands}
+    if sys.argv[1:] == run.script.arguments:  # each command has them after the program
+        record["argument_count"] = len(run.script.arguments)
+    records.write_json(own.script_record(key), record)
     _pass_on_sigterm()
     run.join(job)
+
+
+def takes_new_arguments(key: str) -> bool:
+    """Returns whether start_again() can give the ranks this process's arguments."""
+    assert runs.of_script is not None
+    return "argument_count" in (records.read_json(runs.of_script.script_record(key)) or {})
 
 
 def start_again(key: str) -> Job:
@@ -115,6 +125,10 @@ def start_again(key: str) -> Job:
                               start_over=message("start-run-over", path=runs.of_script.start_over)))
     job = runs.of_script.new_job(_name(key), len(record["commands"]) + 1, is_repeated=True)
     for command in record["commands"]:
+        if "argument_count" in record:
+            assert runs.script is not None
+            start = 3 if command["words"][1] == "-m" else 2
+            command["words"][start:start + record["argument_count"]] = runs.script.script.arguments
         kept = {name: value for name, value in os.environ.items() if name not in command["removed"]}
         _start(key, job, command, {**kept, **command["changed"]})
     _pass_on_sigterm()

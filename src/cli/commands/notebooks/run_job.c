@@ -20,6 +20,7 @@
 #include "cli/commands/notebooks/run_choice.h"
 #include "cli/commands/notebooks/run_script.h"
 #include "cli/core/python_module.h"
+#include "cli/runner/run_name.h"
 #include "cli/runner/script_footprint.h"
 
 #define HOOK "python/reitos/script/hook"
@@ -88,7 +89,6 @@ static char *absolute(const char *path)
 /* The suffix keeps it out of the steps' files (state/common/ignored_paths.py). Heap. */
 static char *name_folder(const struct cli *c)
 {
-    const char *task = sys.env("SLURM_ARRAY_TASK_ID");
     const char *given = cli_value(c, "output");
     if (given) {
         autofree char *path = absolute(given);
@@ -97,7 +97,8 @@ static char *name_folder(const struct cli *c)
         return xasprintf("%s%s", path, fnmatch("*.resume", path, 0) ? ".resume.d" : ".d");
     }
     autofree char *job = name_job(c);
-    autofree char *name = xasprintf("%.100s%s%s.resume.d", job, task ? "." : "", task ? task : "");
+    autofree char *stem = xasprintf("%.100s", job);
+    autofree char *name = run_name_path(c, stem, "resume.d");
     return absolute(name);
 }
 
@@ -139,6 +140,8 @@ static int describe_job(const struct cli *c, const struct job *job, struct err *
     if (!file)
         return err_errno(e, errno, "cannot write %s", path);
     fprintf(file, "pid=%d%cdata=%s%c", getpid(), 0, data, 0);
+    autofree char *here = getcwd(NULL, 0);
+    fprintf(file, "folder=%s%c", here ? here : "/", 0);
     if (is_on_network(data))
         fprintf(file, "network_data=1%c", 0);
     if (!cli_given(c, "data")) /* it may not suit the other nodes of `srun` */

@@ -13,6 +13,7 @@
 #include "base/config/installed.h"
 #include "base/files/fs.h"
 #include "cli/core/python_module.h"
+#include "cli/runner/run_name.h"
 #include "cli/runner/script_footprint.h"
 #include "cli/runner/script_store.h"
 
@@ -76,7 +77,7 @@ static int require_one_process(struct err *e)
 int run_script_check_options(const struct cli *c, struct err *e)
 {
     for (int i = 0; i < c->nvalues; i++)
-        if (!conf_word("resume|apply|as-saved|dry-run|json|output|data|mirror",
+        if (!conf_word("resume|name|apply|as-saved|dry-run|json|output|data|mirror",
                        c->values[i].option->name))
             return err_set(e, ERR_INVALID,
                            "--%s is for notebooks; put the script's own arguments after --",
@@ -84,17 +85,18 @@ int run_script_check_options(const struct cli *c, struct err *e)
     if (cli_given(c, "output") && !cli_given(c, "resume"))
         return err_set(e, ERR_INVALID,
                        "-o needs --resume; put the script's own arguments after --");
-    return 0;
+    return run_name_prepare(c, e);
 }
 
 /* "src/train.py" has "train.resume", and "train.7.resume" in task 7 of a job array. Heap. */
 static char *name_run_file(const struct cli *c)
 {
-    const char *script = basename(c->operands[0]), *task = sys.env("SLURM_ARRAY_TASK_ID");
+    const char *script = basename(c->operands[0]);
     if (cli_given(c, "output"))
         return xstrdup(cli_value(c, "output"));
-    size_t stem = strlen(script) - (run_script_is_named(script) ? strlen(".py") : 0);
-    return xasprintf("%.*s%s%s.resume", (int)stem, script, task ? "." : "", task ? task : "");
+    size_t length = strlen(script) - (run_script_is_named(script) ? strlen(".py") : 0);
+    autofree char *stem = xstrndup(script, length);
+    return run_name_path(c, stem, "resume");
 }
 
 uint32_t run_script_hash(const char *text)

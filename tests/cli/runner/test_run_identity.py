@@ -1,0 +1,137 @@
+"""A run keeps its identity in a new job, and never finishes the run of another setting unasked."""
+
+import json
+import os
+import shutil
+import signal
+from contextlib import closing
+
+import pytest
+from cli import PYTHON, Cli, code
+from long_cells import CUES, install_cues
+
+KILLED = -signal.SIGKILL
+STEP_KILLED = 128 + signal.SIGKILL
+JOB = "--", "sh", "job.sh"
+TRAIN = f"""import os, sys
+{CUES}
+rate, out = os.environ.get("RATE", sys.argv[1]), sys.argv[2]
+os.makedirs(out, exist_ok=True)
+for step in range(4):
+    print(step, rate, flush=True)
+    with open(out + "/log", "a") as log: log.write(str(step))
+    save_if(step == 1, "save" + rate); kill_if(step == 2, "kill" + rate)
+"""
+
+
+@pytest.fixture
+def cli():
+    with closing(Cli()) as made:
+        made.env.update(PYTHONPATH=install_cues(made.home), REITOS_STATE_AUTOSAVE="1000000",
+                        PATH=f"{os.path.dirname(PYTHON)}:{made.env['PATH']}")
+        (made.work / "train.py").write_text(TRAIN)
+        yield made
+
+
+def run(cli, *words, rc=0, **variables):
+    cli.env.update(variables)
+    return cli("run", "--resume", *words, rc=rc)
+
+
+def test_a_resubmitted_job_continues_in_its_first_folder(cli):
+    (cli.work / "show.py").write_text("import sys\nprint(open(sys.argv[1]).read())")
+    (cli.work / "job.sh").write_text("""set -e
+export CACHE=cache/$PBS_JOBID STARTED=$$
+python train.py 1 run-${PBS_JOBID%.*} --master-port $$ --host=$MASTER_ADDR
+python show.py run-${PBS_JOBID%.*}/log""")
+    run(cli, *JOB, rc=STEP_KILLED, PBS_JOBID="4815.server", MASTER_ADDR="node1")
+    assert run(cli, *JOB, PBS_JOBID="6234.server", MASTER_ADDR="node2").out == "2 1\n3 1\n0123\n"
+    assert [path.name for path in cli.work.glob("run-*")] == ["run-4815"]
+
+
+@pytest.mark.parametrize(("command", "difference"), [
+    ("python train.py {0} out{0}", "1 out1 -> 2 out2"),
+    pytest.param("env RATE={0} python train.py 0 out", "$RATE", marks=pytest.mark.extended)])
+def test_apply_finds_the_run_after_the_fresh_start_was_stopped(cli, command, difference):
+    (cli.work / "train.py").write_text(TRAIN.replace('out + "/log"', "os.devnull"))
+    run(cli, "--", *command.format(1).split(), rc=KILLED)
+    [first] = cli.work.glob("*.d/*.resume")
+    fresh = run(cli, "--", *command.format(2).split(), rc=KILLED)
+    assert fresh.out.startswith("0 2") and difference in fresh.err and "--apply" in fresh.err
+    assert run(cli, "--apply", "--", *command.format(2).split()).out == "2 2\n3 2\n"
+    assert not first.exists()
+
+
+@pytest.mark.extended
+def test_apply_does_not_give_a_sweeps_run_to_another_setting(cli):
+    for name in "save1", "kill1":
+        (cli.work / f"cue-{name}").touch()
+    (cli.work / "job.sh").write_text("set -e; for rate in 1 2; do python train.py $rate out$rate; done")
+    run(cli, *JOB, rc=STEP_KILLED)
+    done = run(cli, "--apply", *JOB)
+    assert done.out in ("0 1\n1 1\n2 1\n3 1\n2 2\n3 2\n", "2 2\n3 2\n")  # a slow first step is skipped
+
+
+def test_array_indices_separate_runs(cli):
+    (cli.work / "job.sh").write_text("python train.py 0 out$PBS_ARRAY_INDEX")
+    run(cli, *JOB, rc=STEP_KILLED, RATE="1", PBS_ARRAY_INDEX="1")
+    assert (cli.work / "job.1.resume.d").is_dir()
+    assert "$RATE" in run(cli, *JOB, rc=2, RATE="100").err
+
+
+@pytest.mark.extended
+def test_a_run_file_without_a_command_is_found(cli):
+    command = "--", "python", "train.py", "1", "out"
+    run(cli, *command, rc=KILLED)
+    [path] = cli.work.glob("*.d/*.resume")
+    record = json.loads(path.read_text())
+    released = "reitos_run", "script", "sha256", "arguments", "folder", "saved_on", "python"
+    path.write_text(json.dumps({name: record[name] for name in released}))
+    assert run(cli, *command).out == "2 1\n3 1\n"
+
+
+@pytest.mark.parametrize(("command", "move"), [
+    ("train.py -- 1 out", shutil.move),
+    pytest.param("-- python train.py 1 out", shutil.move, marks=pytest.mark.extended),
+    pytest.param("-- python train.py 1 out", shutil.copytree, marks=pytest.mark.extended)])
+def test_a_name_outlasts_the_checkout(cli, command, move):
+    first = cli.work = cli.work / "first"
+    first.mkdir()
+    (first / "helper.py").write_text("class Model: pass")
+    (first / "train.py").write_text(f"import helper\nmodel = helper.Model()\n{TRAIN}")
+    run(cli, "--name", "big", *command.split(), rc=KILLED)
+    cli.work = first.with_name("second")
+    move(first, cli.work)
+    done = run(cli, "--name", "big", *command.split())
+    assert done.out == "2 1\n3 1\n"
+    assert ((first if first.exists() else cli.work) / "out/log").read_text() == "0123", done.err
+
+
+def test_bad_names(cli):
+    for options in ("--name=",), ("--name=../a",), ("--name=a", "-o", "b"):
+        assert "--name" in run(cli, "train.py", *options, rc=2).err
+    cli.notebook("a.ipynb", code("1"))
+    assert "--name" in run(cli, "a.ipynb", "--name=a", rc=2).err
+
+
+@pytest.mark.extended
+def test_a_finished_step_runs_again_for_variables_that_its_code_does_not_spell(cli):
+    (cli.work / "job.sh").write_text("python train.py; false")
+    (cli.work / "train.py").write_text(f"""import os
+{CUES}
+print(os.path.expandvars("data/$SET"), [name for name in os.environ if name.startswith("APP_")])
+for step in range(2): save_if(step == 0, os.urandom(4).hex())""")
+    assert run(cli, *JOB, rc=1, SET="a").out == "data/a []\n"
+    assert run(cli, *JOB, rc=1, UNREAD="1").out == ""
+    assert run(cli, *JOB, rc=1, SET="b").out == "data/b []\n"
+    assert run(cli, *JOB, rc=1, APP_X="1").out == "data/b ['APP_X']\n"
+
+
+@pytest.mark.extended
+def test_a_sweep_over_a_large_data_set_keeps_its_settings_apart(cli):
+    (cli.work / "data").mkdir()
+    for number in range(50_001):
+        (cli.work / f"data/{number}").touch()
+    (cli.work / "train.py").write_text(TRAIN.replace("sys.argv[1]", "open('rate').read()"))
+    (cli.work / "job.sh").write_text("for n in 1 2; do printf $n > rate; python train.py data out; done")
+    assert run(cli, *JOB, rc=STEP_KILLED).out == "0 1\n1 1\n2 1\n0 2\n1 2\n2 2\n"
