@@ -103,7 +103,7 @@ def test_what_an_earlier_cell_has_read_in_an_earlier_process(cli):
     os.utime(cli.work / "same.json", (0, 0))
     plan = json.loads(cli("run", "a.ipynb", "--resume", "--dry-run", "--json").out)
     files = [(each["name"], each["old"], each["new"]) for each in plan["changes"] if each["kind"] == "file"]
-    assert files == [("a.yaml", "old", "new")]
+    assert files == [("a.yaml", "old", "new")], plan
 
 
 @pytest.mark.extended

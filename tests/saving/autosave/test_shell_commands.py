@@ -107,6 +107,23 @@ def test_loop_of_commands_continues_in_the_one_that_was_running(nb):
     assert not nb.job_folders()
 
 
+@pytest.mark.parametrize("is_line_edited", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_a_changed_command_reaches_the_plan_of_its_program(nb, is_line_edited):
+    script = TRAIN.replace("random.seed(sys.argv[1])", "name = sys.argv[1]")
+    (nb.folder / "train.py").write_text(script.replace("print(sys.argv[1]", "print(name"))
+    nb.run("name = 'a'")
+    nb.crash_in("!python train.py {name} hold")
+    if is_line_edited:
+        request = "%%reitos continue{}\n!python train.py b hold"
+    else:
+        request = "%reitos continue{}"
+        nb.run("name = 'b'")
+    stopped = nb.collect(nb.c.execute_async(request.format("")))
+    assert stopped.status == "error" and not printed_steps(stopped.text), nb.shown(stopped)
+    nb.run(request.format(" --apply"))
+    assert nb.rows() == steps("a")[:3] + steps("b", 3)
+
+
 def test_killed_child_leaves_the_cell_unfinished_and_its_log_is_appended_to(nb):
     request, child = nb.hold("!cd . && PYTHONPATH=.:{os.environ['PYTHONPATH']} "
                              "python -u -m train a hold 2>&1 | tee log\nprint('next')")

@@ -10,6 +10,7 @@ from typing import Any
 
 from reitos.autosave.files import databases
 from reitos.autosave.files.nodes import FILE, Node
+from reitos.state.process.moved_folder import after_rename
 
 # These spellings are stored, so they cannot change (wording/stored_reasons.py).
 OTHER_WRITER = "changed by something else"
@@ -128,6 +129,8 @@ def _checked(kind: Any, fields: dict[str, Any]) -> Any:
         type_name = "None" if value is None else type(value).__name__
         if type_name not in kind.__annotations__[key].replace("[str]", "").split(" | "):
             raise ValueError(f"{key} has the wrong type")
+    if "path" in fields:
+        fields["path"] = after_rename(fields["path"])
     return kind(**fields)
 
 

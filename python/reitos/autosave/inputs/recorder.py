@@ -58,8 +58,13 @@ def inherited() -> dict[str, str]:
     return values
 
 
+def _is_mediator(frame: types.FrameType) -> bool:
+    is_ipythons_open = frame.f_code.co_name == "_modified_open"
+    return is_ipythons_open or variable_reads.package_of(frame) in MEDIATORS
+
+
 def _is_recorded(frame: types.FrameType | None) -> bool:
-    while frame is not None and variable_reads.package_of(frame) in MEDIATORS:
+    while frame is not None and _is_mediator(frame):
         frame = frame.f_back
     return frame is not None and variable_reads.package_of(frame) not in UNRECORDED
 
@@ -154,11 +159,17 @@ class Recorder:
         self.record.variables[name] = Variable(value, (site,))
         self.revision += 1
 
+    def on_mention(self, name: str) -> None:
+        """Records a variable that may have been read from a copy. Only real reads give it sites."""
+        if job_values.is_setting(name) and name not in self.record.variables:
+            self.record.variables[name] = Variable(inherited().get(name), ())
+            self.revision += 1
+
     def on_prefix(self, prefix: str) -> None:
         self.record.prefixes.add(prefix)
-        for name, value in inherited().items():
-            if name.startswith(prefix) and job_values.is_setting(name):
-                self.record.variables.setdefault(name, Variable(value))
+        for name in inherited():
+            if name.startswith(prefix):
+                self.on_mention(name)
         self.revision += 1
 
     # ---- files and folders ----

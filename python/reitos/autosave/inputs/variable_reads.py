@@ -38,6 +38,8 @@ class Listener(Protocol):
 
     def on_variable(self, name: str, caller: types.FrameType) -> None: ...
 
+    def on_mention(self, name: str) -> None: ...
+
     def on_prefix(self, prefix: str) -> None: ...
 
 
@@ -150,7 +152,7 @@ class VariableReads:
                 if word.endswith("_") or "startswith" in reader.f_code.co_names:
                     listener.on_prefix(word)
                 else:
-                    listener.on_variable(word, reader)
+                    listener.on_mention(word)
 
 
 @functools.cache

@@ -48,6 +48,14 @@ def after_move(path: str) -> str:
     return after_arrival(path)
 
 
+def after_rename(path: str) -> str:
+    """Returns where an output is now, if the checkout of a named run has been renamed."""
+    for old in relocated:
+        if is_below(path, old) and not os.path.isdir(old):
+            return after_move(path)
+    return path
+
+
 def _relocate(state: dict[str, Any]) -> None:
     """Takes the code from the present checkout. The run stays in its working directory if that still exists."""
     if "path" in state:
