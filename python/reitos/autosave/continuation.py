@@ -223,7 +223,7 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         if "frames" in running:
             plan.has_programs = repeats_command(running["frames"]) or file_guard.has_started_ranks(cell)
         notes += file_guard.check_outputs(plan, cell, running.get("written"), has_waited)
-        changed_inputs = cell.inputs.draft(running, plan, command.as_saved, cell.execution.gather)
+        changed_inputs = cell.inputs.draft(running, plan, cell.execution.gather)
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])

@@ -196,7 +196,7 @@ def test_changes_are_refused(cli):
     write_training(cli)
     cli(*RUN, rc=-signal.SIGKILL)
     said = cli(*RUN, "--", "--steps", 1, rc=2).err
-    assert "arguments differ" in said and "delete train.resume" in said and "-o FILE" in said
+    assert "--steps" in said and "delete train.resume" in said and "--as-saved" in said
     assert cli(*RUN, "-o", "other", "--", "--help").out.startswith("usage: train.py")
     for name, place in ("train.py", "line 11 (`print()`) of main()"), ("helper.py", "helper.py"):
         text = (cli.work / name).read_text()

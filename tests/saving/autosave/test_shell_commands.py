@@ -114,7 +114,7 @@ def test_a_changed_command_reaches_the_plan_of_its_program(nb, is_line_edited):
     nb.run("name = 'a'")
     nb.crash_in("!python train.py {name} hold")
     if is_line_edited:
-        request = "%%reitos continue{}\n!python train.py b hold"
+        request = "%reitos continue{}\n!python train.py b hold"
     else:
         request = "%reitos continue{}"
         nb.run("name = 'b'")

@@ -340,7 +340,7 @@ def test_other_arguments_other_folder_and_starting_over(rent):
     done = machine(*RUN, "--", "a")
     assert done.out == "end False\n" and f"unfinished run of this script from {first}." in done.err
     machine.replace(first)
-    assert "the arguments differ from those of the unfinished run (a)" in machine(*RUN, "--", "b", rc=2).err
+    assert "a -> b" in machine(*RUN, "--", "b", rc=2).err
     (machine.work / "train.resume").unlink()
     assert machine(*RUN, "--", "b").out == "end False\n"
 

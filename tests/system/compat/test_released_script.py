@@ -44,4 +44,4 @@ def test_killed_script_continues(reitos, machine, tmp_path):
 
 
 def test_other_arguments_are_refused(reitos):
-    assert "the arguments differ from those of the unfinished run (--steps 8)" in reitos(*RUN, "-v", rc=2).err
+    assert "not given -> given" in reitos(*RUN, "-v", rc=2).err

@@ -73,9 +73,9 @@ class RunInputs:
 
     # ---- comparing ----
 
-    def draft(self, running: dict[str, Any], plan: ChangePlan, as_saved: bool, gather: Gather) -> ChangedInputs:
+    def draft(self, running: dict[str, Any], plan: ChangePlan, gather: Gather) -> ChangedInputs:
         """Adds a line to the plan for each input that differs. Returns those that concern the set-up."""
-        self._as_saved = as_saved or continue_options.AS_SAVED in continue_options.chosen()
+        self._as_saved = continue_options.AS_SAVED in continue_options.chosen()
         self._read_saved(running)
         present_job = job_values.present() | arguments.given.job
         self._variables = self._find_variables(present_job)
