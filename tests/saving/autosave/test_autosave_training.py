@@ -303,7 +303,7 @@ def test_checkpoints_of_trainer_return_and_its_runtime_excludes_the_downtime(nb)
     assert nb.value("round(result.metrics['train_runtime'] / 3600)") == "-1"  # only the savepoint was backdated
 
 
-def test_inspecting_leaves_the_run_exact_and_a_new_rate_needs_a_rerun(nb):
+def test_inspecting_leaves_the_run_exact_and_a_new_rate_needs_consent(nb):
     setup = PLAIN + """rate = 0.001
 optimizer = torch.optim.AdamW(model.parameters(), lr=rate)
 schedule = torch.optim.lr_scheduler.StepLR(optimizer, 99)
@@ -315,15 +315,16 @@ dropout, noise = model[1], torch.Generator()"""
     nb.run_until_killed(EPOCHS)
     savepoint = nb.autosaves()[0]["version"]
     nb.run("model.eval(); x = torch.randn(3, 4, generator=noise); model(x).sum().backward(); torch.rand(9)\n"
-           "torch.set_grad_enabled(False); torch.set_printoptions(precision=2); rate = 0.0005\n"
-           "first = model[0].weight")
-    shown = nb.shown(nb.run("%reitos continue"))
+           "torch.set_grad_enabled(False); torch.set_printoptions(precision=2)\n"
+           "first, state = model[0].weight, model.state_dict()")
+    nb.run("%reitos continue")
     assert nb.value(WEIGHTS) == same
     assert nb.value("first is model[0].weight, torch.ones(1) / 3") == "(True, tensor([0.33]))"
-    assert re.search(r"rate was already passed to optimizer.* `optimizer.param_groups\[0\]\['lr'\]`", shown)
+    assert nb.value("torch.equal(state['0.weight'], first)") == "True"
 
-    count = nb.run(lower).reply["execution_count"]
-    nb.run(f"%reitos continue {savepoint} --rerun {count}")
+    nb.run(lower)
+    assert nb.doubts(savepoint) == {"optimizer": "conflict-repeats-statement"}
+    nb.run(f"%reitos continue {savepoint} --apply")
     assert nb.value(WEIGHTS) == lowered
 
 
@@ -467,7 +468,7 @@ def test_custom_operators_return(nb):
     assert nb.value("torch.zeros(1).erfinv()") == "tensor([0.])"
 
 
-def test_notices_on_a_local_optimizer_and_loader_say_what_to_change(nb):
+def test_a_rate_that_the_scheduler_would_overwrite_stops_the_run(nb):
     nb.run("""import torch
 size, seen = 8, []
 def train():
@@ -481,15 +482,11 @@ def train():
     nb.run("train()", "error")
     version = nb.autosaves()[0]["version"]
     nb.run(f"%reitos open {version}")
-    nb.run("train_locals.optimizer.param_groups[0]['lr'] = 0.1; size = 4")
-    shown = nb.shown(nb.run("%reitos continue", "error"))
-    assert "already passed" not in shown and "set `train_locals.schedule.base_lrs` too" in shown
-    assert "run `%reitos open`, set train_locals.loader to a new value" in shown
-    assert nb.value("seen[-1]") == "(0.5, 1)"
+    nb.run("train_locals.optimizer.param_groups[0]['lr'] = 0.1")
+    assert list(nb.doubts().values()) == ["scheduler-overwrites-rate"]
 
-    nb.run(f"%reitos open {version}")
     nb.run("train_locals.schedule.base_lrs = [0.1]\n"
-           "train_locals.loader = torch.utils.data.DataLoader(range(8), batch_size=size)")
+           "train_locals.loader = torch.utils.data.DataLoader(range(8), batch_size=4)")
     shown = nb.shown(nb.run("%reitos continue", "error"))
     assert "To change it" not in shown
     assert nb.value("seen[-1]") == "(0.1, 2)"

@@ -60,6 +60,13 @@ class Repair(LongCellNotebook):
     def go_on(self, options=""):
         return self.shown(self.run(f"%reitos continue {options}"))
 
+    def accept(self, *codes, version=""):
+        """Checks that continuing stops with notes of these codes, and accepts. Returns the plan's lines."""
+        lines = self.doubts(version)
+        assert set(codes) <= set(lines.values()), lines
+        self.go_on(f"{version} --apply")
+        return lines
+
     def count_of(self, code):
         return self.run(code).reply["execution_count"]
 
@@ -83,7 +90,7 @@ def test_what_only_later_cells_changed_is_kept(nb, ending):
             ending)
     nb.run("rate = size = state['scale'] = 2; del spare, state['old']\nimport string\nanalysis = [done]")
     nb.run("for i in range(50): x = random.random(), rng.random()\nos.environ['MODE'] = 'safe'\n"
-           "sys.path.append('/more'); os.mkdir('sub'); state['step'] = 99")
+           "sys.path.append('/more'); os.mkdir('sub')")
     shown = nb.go_on()
     assert nb.value("[row[:5] for row in done]") == str([(i, 1, 1, 1, None) for i in range(4)]
                                                         + [(i, 2, 2, 2, "safe") for i in range(4, 9)])
@@ -93,7 +100,7 @@ def test_what_only_later_cells_changed_is_kept(nb, ending):
     assert nb.value("state, 'spare' in globals(), analysis[0] is done, string.digits[1], sys.path[-1]") == str(
         ({"step": 9, "scale": 2}, False, True, "1", "/more"))
     assert "Kept from later cells: " in shown and "rate" in shown
-    assert "without the later changes: state['step'], i, x, rng." in shown
+    assert "without the later changes: i, x, rng." in shown
 
 
 @both_endings
@@ -109,21 +116,19 @@ class Trainer:
 trainer = Trainer(arguments, {'k': 0})""".replace("END", f"save_if(i == 3); {ending}"))
     nb.stop("trainer.train(samples, options)", ending)
     nb.run("samples.remove(1); samples.remove(6); options.lr = 2; arguments.size = 4; trainer.config['k'] = 1")
-    shown = nb.go_on()
+    assert nb.accept() == {"samples": "list-edited-under-loop"}
     assert nb.value("done") == str([(i, 1, 8, 0) for i in range(4)]
-                                   + [(i, 2, 4, 1) for i in (4, 5, 7, 8, 9, 10)])
-    assert nb.value("trainer.args is arguments, trainer.steps") == "(True, 10)"
-    assert "without the later changes" not in shown and "no effect" not in shown
+                                   + [(i, 2, 4, 1) for i in (5, 7, 8, 9, 10)])  # as in plain Python
+    assert nb.value("trainer.args is arguments, trainer.steps") == "(True, 9)"
 
 
-@pytest.mark.parametrize("after", ["", "; print(items)"], ids=["only passed", "used again"])
-def test_a_replaced_argument_warns_only_if_the_cell_uses_the_old_one(nb, after):
+def test_an_argument_is_replaced_in_an_opened_savepoint(nb):
     nb.run("items = [1]\ndef train(items):\n    for i in range(9):\n"
            f"        done.append(items[0]); save_if(i == 3); {FAILS}")
-    nb.stop("train(items)" + after)
+    nb.stop("train(items)")
     nb.run("%reitos open")
     nb.run("train_locals.items = (2,)")
-    assert ("no effect" in nb.go_on()) == bool(after)
+    nb.go_on()
     assert nb.value("done") == str([1] * 4 + [2] * 5)
 
 
@@ -133,44 +138,61 @@ def test_an_edited_copy_reaches_the_running_loop(nb):
            "        done.append((i, settings['lr'])); save_if(i == 3); assert i != 6")
     nb.run("train(samples, config)", "error")
     nb.run("samples = [s for s in samples if s != [6]]\nconfig = {'lr': 2}")
-    nb.go_on()
+    nb.accept()
     assert nb.value("done") == str([(i, 1) for i in range(4)] + [(i, 2) for i in (4, 5, 7, 8)])
 
 
-def test_the_loop_wins_a_conflict_until_the_cell_is_run_again(nb):
-    nb.run("optimizer, extra = Optimizer(1), [0, 1, 2]")
+@pytest.mark.parametrize("change", [
+    "optimizer.lr *= 2", "alias = optimizer\nalias.lr = 2", "for i in [optimizer]: i.lr = 2",
+    "def set_rate(of, lr): of.lr = lr\nset_rate(optimizer, 2)"], ids=["relative", "alias", "loop", "function"])
+def test_an_intended_conflict_applies_once_it_is_accepted(nb, change):
+    nb.run("optimizer, extra, total = Optimizer(1), [0, 1, 2], 0")
+    nb.stop("for i in range(9):\n    optimizer.step(); total += 1; END")
+    nb.run(change + "\nextra.pop(); total += 100")
+    assert nb.accept() == dict.fromkeys(["optimizer", "total"], "conflict-repeats-statement")
+    assert nb.value("done, optimizer.steps, extra, total") == str(([1] * 4 + [2] * 5, 9, [0, 1], 109))
+
+
+def test_a_rerun_may_change_but_not_replace_what_was_trained(nb):
+    nb.run("optimizer = Optimizer(1)")
     nb.stop("for i in range(9):\n    optimizer.step(); END")
-    count = nb.count_of("optimizer.lr = 2; extra.pop()")
-    command = re.search(rf"optimizer\. To run cell \[{count}\] .* `%reitos continue (\d+ --rerun {count})`",
-                        nb.go_on())
-    assert nb.value("done, optimizer.steps") == str(([1] * 9, 9))
-    assert f"Ran cell [{count}] again" in nb.go_on(command[1])
-    assert nb.value("done, optimizer.steps, extra") == str(([1] * 4 + [2] * 5, 9, [0, 1]))
+    changing, replacing = nb.count_of("optimizer.lr = 2"), nb.count_of("optimizer = Optimizer(3)")
+    assert "would replace optimizer" in nb.run(f"%reitos continue --rerun {replacing}", "error").text
+    assert f"Ran cell [{changing}] again" in nb.go_on(f"--as-saved --rerun {changing}")
+    assert nb.value("done, optimizer.steps") == str(([1] * 4 + [2] * 5, 9))
+
+
+@both_endings
+def test_later_aliases_follow_the_run(nb, ending):
+    nb.run("import numpy\nhistory, weights = {'loss': [], 'batch': [-1]}, numpy.zeros((2, 2))")
+    nb.stop("for i in range(9):\n    history['loss'].append(i); history['batch'] = [i]; weights += 1; END", ending)
+    nb.run("losses, row, failed = history['loss'], weights[1], history['batch']")
+    failed = nb.value("failed")
+    nb.go_on()
+    assert nb.value("losses is history['loss'], row.tolist()") == "(True, [9.0, 9.0])"
+    assert nb.value("failed") == failed
 
 
 def test_a_rerun_that_fails_changes_nothing(nb):
     nb.stop("for i in range(9):\n    done.append(rate); END")
-    count = nb.count_of("rate = 2; done[6] = 'seen'")
+    count = nb.count_of("rate = 2; seen = done[6]")
     assert f"cell [{count}] failed on the savepoint (IndexError" in nb.run(
         f"%reitos continue --rerun {count}", "error").text
     assert "no later cell [99]" in nb.run("%reitos continue --rerun 99", "error").text
-    assert nb.value("done[6], rate") == "('seen', 2)"
+    assert nb.value("len(done), rate") == "(7, 2)"
     nb.go_on()
     assert nb.value("done") == str([1] * 4 + [2] * 5)
 
 
-def test_a_change_that_comes_too_late_is_named(nb):
+def test_values_that_the_set_up_has_used_apply_once_accepted(nb):
     nb.run("lr, size, epochs, width = 0.1, 8, 9, 2\noptimizer = Optimizer(lr)\n"
            "def build(): return [0] * width\nlayers = build()\n"
            "def train(batch):\n    for i in range(epochs):\n"
            f"        optimizer.step(); save_if(i == 3); {FAILS}; last = batch, layers")
     nb.stop("train(size)")
     nb.run("lr, size, epochs, width = 0.01, 4, 20, 3")
-    shown = nb.go_on()
-    assert re.search("lr was already passed to optimizer.* set `optimizer.lr`", shown)
-    assert re.search(r"size was already passed to train\(\).* set `train_locals.batch`", shown)
-    assert "The new width has no effect on what was made from the old one: change layers." in shown
-    assert "`range(epochs)` began with the earlier epochs" in shown
+    nb.accept()
+    assert nb.value("done, optimizer.steps, layers") == str(([0.1] * 4 + [0.01] * 16, 20, [0] * 3))
 
 
 @both_endings
@@ -328,10 +350,9 @@ pick, scale = plus, lambda x: x
             "    done.append((model.step(), cached(), Config.offset, pick(0), scale(1), size)); END")
     nb.run(setup.replace("return 1", "return 2") + "model, other = Model(), Model()")
     nb.run("Config.offset = 2; pick = minus; scale = lambda x: 2 * x; size = 2")
-    shown = nb.go_on()
+    assert nb.accept() == {"model": "built-again"}
     assert nb.value("done") == str([(1, 1, 0, 1, 1, 1)] * 4 + [(2, 2, 2, -1, 2, 2)] * 5)
     assert nb.value("model.steps, type(model) is type(other) is Model, plus(0)") == "(9, True, 1)"
-    assert "With your changes to" in shown and "without the later changes: model." in shown
 
 
 def test_a_change_that_was_taken_back_stays_so(nb):
@@ -356,14 +377,14 @@ def test_changes_that_cannot_be_saved_are_not_dropped(nb):
         ([1] * 4 + [2] * 5, True, 36))
 
 
-def test_a_restarted_kernel_keeps_new_variables_and_plain_values(nb):
+def test_a_restarted_kernel_keeps_what_the_loop_has_not_changed(nb):
     nb.run("data = [1]")
     nb.stop("for i in range(9):\n    done.append(rate + data[0]); END", DIES)
     savepoint = nb.autosaves()[0]["version"]
     nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
     nb.run("done, rate, data, analysis = [], 2, [5], 'kept'")
-    assert "without the later changes: data, done." in nb.go_on(savepoint)
-    assert nb.value("done, analysis") == str(([2] * 4 + [3] * 5, "kept"))
+    nb.accept(version=savepoint)
+    assert nb.value("done, analysis") == str(([2] * 4 + [7] * 5, "kept"))
 
 
 @both_endings
@@ -379,9 +400,8 @@ edited, replaced, config = database(1), database(1), {'db': database(1), 'lock':
             "for db in (edited, replaced, config['db'])])", ending)
     nb.run("edited.execute('update t set \"1\" = 2'); edited.commit()\n"
            "replaced, config['db'], log = database(2), database(2), open('other', 'w')")
-    shown = nb.go_on()
+    assert "log" in nb.accept()
     assert nb.value("done, log.name") == str(([[1] * 3] * 4 + [[2] * 3] * 5, "log"))
-    assert "without the later changes: log." in shown and "lock" not in shown
 
 
 def test_the_variable_of_a_scratch_loop_is_no_setting(nb):
@@ -419,9 +439,8 @@ def test_change_in_place_that_cannot_reach_a_holder_is_named(nb):
            "box = [queue, numbers]")
     nb.stop("for i in range(8):\n    END")
     nb.run("queue.append(2); numbers.append(2)")
-    shown = nb.go_on()
+    assert nb.accept() == {"numbers": "changed-copy"}
     assert nb.value("list(box[0]), box[0] is queue, list(numbers)") == "([1, 2], True, [1, 2])"
-    assert "numbers is now a changed copy, and box keeps the savepoint's" in shown
 
 
 def test_cells_run_again_if_their_change_to_an_opened_object_cannot_be_located(nb):
@@ -441,7 +460,7 @@ def test_holder_of_a_variable_that_a_later_cell_replaced(nb, size):
     nb.run("holder = Holder(); holder.model = model\nfor i in range(8):\n    holder.model.steps += 1\n"
            "    save_if(i == 2)\n    assert i < 6 or not late", "error")
     nb.run("model, late = Model(), False")
-    nb.run("%reitos continue")
+    nb.accept("built-again")
     assert nb.value("holder.model.steps, holder.model is model") == "(8, True)"
 
 
@@ -476,17 +495,16 @@ def test_data_of_classes_and_functions(nb, ending):
     nb.stop("for i in range(9):\n    CFG.steps += 1; optimizer.steps += 1\n"
             "    done.append((CFG().rate(), len(CFG.skipped), scale())); END", ending)
     nb.run("tune(CFG); CFG.skipped.append(6); CFG.steps = 99; scale.factor = 3")
-    shown = nb.go_on()
-    assert nb.value("done, CFG.steps") == str(([(1, 0, 1)] * 4 + [(2, 1, 3)] * 5, 9))
-    assert "without the later changes: CFG.steps." in shown
-    assert "CFG.lr was already passed to optimizer" in shown
+    nb.accept("conflict-repeats-statement")
+    assert nb.value("done, CFG.steps, optimizer.lr") == str(([(1, 0, 1)] * 4 + [(2, 1, 3)] * 5, 104, 2))
 
 
-def test_default_argument_that_keeps_the_old_value_is_named(nb):
+def test_default_argument_gets_the_new_value(nb):
     nb.run("def evaluate(size=rate): return size")
     nb.stop("for i in range(9):\n    done.append(evaluate()); END")
     nb.run("rate = 2")
-    assert "The new rate has no effect on what was made from the old one: change evaluate." in nb.go_on()
+    nb.go_on("--apply")
+    assert nb.value("done") == str([1] * 4 + [2] * 5)
 
 
 def test_refused_cell_is_no_later_cell(nb):
@@ -541,13 +559,11 @@ def test_later_variable_that_does_not_fit_leaves_a_way_to_continue():
         assert nb.value("done") == str(list(range(9)))
 
 
-def test_rows_that_were_taken_from_a_table_are_named(nb):
+def test_rows_that_were_taken_from_a_table_stop_the_run(nb):
     nb.run("import pandas\ntable = pandas.DataFrame({'x': range(9)})\nholder = [table]")
     nb.stop("for i, row in table.iterrows():\n    done.append(len(holder[0])); END")
     nb.run("table.loc[6, 'x'] = 0")
-    shown = nb.go_on()
-    assert "The running loop over `table.iterrows()` began with the earlier table" in shown
-    assert "holder" not in shown
+    assert nb.doubts()
 
 
 @both_endings

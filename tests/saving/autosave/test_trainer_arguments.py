@@ -1,4 +1,4 @@
-"""A changed argument of a Transformers Trainer takes effect, or a notice says that it may not."""
+"""A changed argument of a Transformers Trainer takes effect, with at most one confirmation."""
 
 import re
 
@@ -22,7 +22,6 @@ def arguments(**changed):
     return TrainingArguments("out", eval_strategy="epoch", report_to=[], use_cpu=True, **options)
 args = arguments()
 trainer = Trainer(Net(2, 1), args, train_dataset=data, eval_dataset=data)"""
-TOO_LATE = "Trainer has already used per_device_train_batch_size to set up this run"
 
 
 @pytest.fixture(scope="module")
@@ -44,26 +43,19 @@ def killed(daemon, request):
 @pytest.mark.parametrize("change", ["trainer.args.per_device_train_batch_size = 4",
                                     "args = arguments(per_device_train_batch_size=4)"],
                          ids=["in place", "new object"])
-def test_training_batch_is_named(killed, change):
+def test_training_batch_takes_effect(killed, change):
     killed.run(change)
-    assert TOO_LATE in killed.shown(killed.run("%reitos continue"))
-    assert killed.value("set(sizes[True])") == "{8}"
-
-
-def test_schedule_in_a_new_object_is_named(killed):
-    killed.run("args = arguments(lr_scheduler_type='cosine', lr_scheduler_kwargs={'num_cycles': 2})")
-    assert "has already used lr_scheduler_type, lr_scheduler_kwargs to" in killed.shown(
-        killed.run("%reitos continue"))
+    killed.run("%reitos continue --apply")
+    assert killed.value("sizes[True]") == str([8] * 3 + [4] * 18)
 
 
 def test_evaluation_batch_takes_effect(killed):
     killed.run("trainer.args.per_device_eval_batch_size = 4")
-    assert "no effect" not in killed.shown(killed.run("%reitos continue"))
+    killed.run("%reitos continue --apply")
     assert killed.value("set(sizes[False])") == "{4}"
 
 
 def test_new_trainer_for_the_model_of_a_savepoint(killed):
-    """As in the manual."""
     killed.run("untrained = trainer.model.weight.tolist()")
     killed.run("%reitos open")
     assert killed.value("trainer.model.weight.tolist() != untrained") == "True"

@@ -14,20 +14,22 @@ SUFFIX = "_locals"
 
 
 def read(function: SavedFunction) -> dict[str, object]:
+    """Returns the variables of a saved frame, including those that it shares with closures."""
     cells = {name: values.cell_content(cell) for name, cell in function["cells"].items()}
     return {name: value for name, value in (function["variables"] | cells).items()
             if name.isidentifier() and name != "__class__" and value is not ABSENT}
 
 
 class FrameLocals:
-    """`names` has a variable for each function, from the outermost. It depends only on the savepoint."""
+    """The holders of the frames' variables. Their `names`, from the outermost, depend only on the savepoint."""
 
     def __init__(self, functions: list[SavedFunction], taken: Collection[str]) -> None:
         self._functions = functions
         self.names: list[str] = []
         for function in functions:
             stem = function["function"].__name__.strip("_<>")
-            name, number = stem + SUFFIX, 1
+            name = stem + SUFFIX
+            number = 1
             while name in taken or name in self.names:
                 number += 1
                 name = f"{stem}{number}{SUFFIX}"
@@ -35,13 +37,14 @@ class FrameLocals:
         self.holders: dict[str, types.SimpleNamespace] = {}
 
     def expose(self) -> dict[str, types.SimpleNamespace]:
+        """Returns the holders by name, and creates them on the first call."""
         if not self.holders:
             self.holders = {name: types.SimpleNamespace(**read(function))
                             for name, function in zip(self.names, self._functions, strict=True)}
         return self.holders
 
     def write_back(self) -> list[str]:
-        """Returns the attributes that are no variables of their function."""
+        """Copies the holders' attributes to the frames. Returns those that are no variables of their function."""
         unknown = []
         for (name, holder), function in zip(self.holders.items(), self._functions, strict=False):
             own = definitions.from_text(function["function"].__code__, function["text"]).variables

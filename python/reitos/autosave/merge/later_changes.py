@@ -3,23 +3,28 @@
 LaterChanges saves the present state as a marker (markers.py) and remembers it. The caller loads the savepoint.
 merge() then applies each step of history.py, and changes only the namespace, the settings of the process and
 the savepoint's objects, all of which a failed load reverts. commit() edits the present objects that were kept,
-and cannot fail. If the load fails, abandon() takes the marker out of the kernel's history.
+and cannot fail. In between, draft() adds the changes to the plan, which may stop the load. If the load fails,
+abandon() takes the marker out of the kernel's history.
 """
 
 from __future__ import annotations
 
-import ast
+import contextlib
 import inspect
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
-from reitos.autosave.merge import history, markers, no_effect
+from reitos.autosave.merge import history, markers, rerun
+from reitos.autosave.merge.doubts import Doubts
 from reitos.autosave.merge.frame_locals import FrameLocals
 from reitos.autosave.merge.history import Cells, History, Opening
-from reitos.autosave.merge.loop_code import LoopCode, Position, parse
+from reitos.autosave.merge.intentions import Intentions
+from reitos.autosave.merge.loop_code import LoopCode, Position
+from reitos.autosave.merge.outcome import Outcome, Present, label, variable_in
 from reitos.autosave.merge.process import ProcessMerge
 from reitos.autosave.merge.stored import Stored
-from reitos.autosave.merge.variables import Outcome, Present, VariableMerge, is_redefinition, variable_in
+from reitos.autosave.merge.variables import VariableMerge
+from reitos.autosave.planning.changes import ChangePlan
 from reitos.state.common.held_interrupts import shielded
 from reitos.state.common.record import Savepoint, text_of
 from reitos.state.common.reflection import ABSENT
@@ -27,35 +32,33 @@ from reitos.state.common.restored import abridged, excerpt
 from reitos.state.daemon.streaming import StreamError
 from reitos.state.frames import NotResumable
 from reitos.state.restoring.checkout import DURABLE_S, Checkout
-from reitos.wording import losses
 from reitos.wording.messages import message
 
-SETTER = re.compile("assign|set_")
 SEEDING = re.compile(r"seed\w*\s*\(")
-INSIDE = re.compile(r"(\._|\['_).*")  # the private part of a path
-
-
-def _label(path: str) -> str:
-    public, last = INSIDE.sub("", path), no_effect.LAST_KEY.search(path)
-    if public == path or last is None or INSIDE.match(last[0]):
-        return public
-    return f"{public}...{last[0].removeprefix('.')}"
 
 
 class LaterChanges:
-    """`head` is the version that the kernel stands at once the savepoint is loaded. Raises NotResumable."""
+    """The later changes for one load of a savepoint. Its methods raise NotResumable.
+
+    `head` is the version that the kernel stands at once the savepoint is loaded.
+    """
 
     def __init__(self, checkout: Checkout, request: markers.Marker, is_snapshot: bool = False) -> None:
         """A snapshot gets no marker, because no cell continues from it."""
-        self._checkout, self._host = checkout, checkout.host
-        self._savepoint = checkout.saver.ask("show", version=request.savepoint)[0]
-        self._request, self._verb = request, None if is_snapshot else request.verb
+        self._checkout = checkout
+        self._host = checkout.host
+        self.savepoint = checkout.saver.ask("show", version=request.savepoint)[0]
+        self._request = request
+        self._verb = None if is_snapshot else request.verb
         self._before_marker: int | None = None
-        self.head: int = self._savepoint["parent"] or 0
-        self._history = History(self.head)
+        self.head: int = self.savepoint["parent"] or 0
+        self.history = History(self.head)
         self._present: Present | None = None
         self._process = ProcessMerge()
         self._edits: list[Callable[[], object]] = []
+        self._code: LoopCode | None = None
+        self._explained: set[str] = set()  # the paths that the plan reports, and so the notes do not
+        self.outcome = Outcome()
         self.redefined: dict[str, object] = {}
         self.frames = FrameLocals([], ())
         self.notes: list[str] = []
@@ -63,20 +66,21 @@ class LaterChanges:
 
     @property
     def has_steps(self) -> bool:
-        return bool(self._history.steps)
+        return bool(self.history.steps)
 
     @property
     def runs_cells(self) -> bool:
-        return any(isinstance(step, Cells) and step.must_rerun for step in self._history.steps)
+        return any(isinstance(step, Cells) and step.must_rerun for step in self.history.steps)
 
     # ---- before the load ----
 
     def prepare(self) -> None:
+        """Saves the present state and finds the steps, unless nothing has happened since the savepoint."""
         checkout = self._checkout
         last = checkout.saver.ask("log", limit=0)[0]["head"] or 0
         is_plain = self._verb != markers.OPEN and not self._request.rerun
         is_unsaved = checkout.saver.off or checkout.queue.complaint
-        if is_plain and not is_unsaved and last in (0, self.head):
+        if is_plain and not is_unsaved and last in (0, self.head) and not self._request.accepted:
             return
         if is_plain and self._request.as_saved and (is_unsaved or checkout.changes.whole):
             return
@@ -84,25 +88,30 @@ class LaterChanges:
         if version is None:
             raise NotResumable(message("later-changes-unsaved"))
         self.head = version
-        self._history = history.read(checkout.saver.ask, self._savepoint, version, self._request)
-        if self._history.repeated and not self._request.as_saved:
-            cells = abridged([f"[{count}]" for count in self._history.repeated])
+        self.history = history.read(checkout.saver.ask, self.savepoint, version, self._request)
+        if self.history.repeated and not self._request.as_saved:
+            cells = abridged([f"[{count}]" for count in self.history.repeated])
             self.notes.append(message("later-cells-repeated", cells=cells))
         if self._verb == markers.OPEN:
-            self._history.steps.append(Opening())
+            self.history.steps.append(Opening())
         if self.has_steps:
-            changes, variables = checkout.changes, checkout.saver.variables()
+            changes = checkout.changes
+            variables = checkout.saver.variables()
             sharing = {name for name in changes.names if changes.names[name].imports or changes.users.get(name)}
             unsaved = changes.unsaved_names()
             self._present = Present(version, variables, set(self._host.namespace), unsaved, sharing | unsaved)
 
     def _save_present(self, last: int) -> int | None:
+        """Saves the marker after the version `last`. Returns its version, or None if it cannot be saved."""
         checkout = self._checkout
-        saver, queue, cells = checkout.saver, checkout.queue, checkout.cells
+        saver = checkout.saver
+        queue = checkout.queue
+        cells = checkout.cells
         if saver.off or not checkout.link.welcomed:
             return None
         source = self._request.source() if self._verb else cells.source
-        record, seq = Savepoint(source, cells.began, cells.count, self._host), queue.seq
+        record = Savepoint(source, cells.began, cells.count, self._host)
+        seq = queue.seq
         try:
             with cells.unfinished(), shielded(in_cell=True):
                 checkout.background.compare(cell=record)
@@ -116,55 +125,75 @@ class LaterChanges:
         return queue.version
 
     def abandon(self) -> None:
+        """Takes the marker out of the kernel's history, so that the command's options are forgotten."""
         if self._verb and self._before_marker is not None:
             self._checkout.stand_at(self._before_marker)
             self._checkout.changes.forget()
 
     # ---- after it ----
 
-    def merge(self, position: Position | None) -> None:
-        """`position`: None for a snapshot."""
-        present, self._present = self._present, None
+    def loop_code(self, position: Position | None) -> LoopCode:
+        """Returns what the source of the loaded savepoint's cell shows. A snapshot has no `position`."""
+        if self._code is None:
+            self._code = LoopCode(self.savepoint["cell"]["source"], position, self._host)
+            self._code.note_created(self.history.unsaved_before)
+        return self._code
+
+    def present_variables(self) -> dict[str, object]:
+        """Returns the variables from before the load. Call it before merge(), which frees them."""
+        return self._present.variables if self._present else {}
+
+    def merge(self, position: Position | None, held: Collection[str] = ()) -> None:
+        """Applies the steps to the loaded savepoint, except for their changes to the `held` variables."""
+        present = self._present
+        self._present = None
         if present is None:
             return
         try:
-            self._merge(present, position)
+            self._merge(present, position, set(held))
         except NotResumable:
             raise
         except Exception as error:
             raise NotResumable(message("later-changes-failed", why=text_of(error))) from error
 
-    def _merge(self, present: Present, position: Position | None) -> None:
-        checkout, saved = self._checkout, self._checkout.saver.variables()
-        code = LoopCode(self._savepoint["cell"]["source"], position, self._host)
-        code.note_created(self._history.unsaved_before)
+    def _merge(self, present: Present, position: Position | None, held: set[str]) -> None:
+        saver = self._checkout.saver
+        saved = saver.variables()
+        code = self.loop_code(position)
         self.frames = FrameLocals(position["functions"] if position else [], saved)
-        stored = Stored(checkout.saver.ask, self._host.namespace)
-        try:
-            variables = VariableMerge(self._host, stored, self._history, self._savepoint["version"], code,
-                                      present, saved)
-            for step in self._history.steps:
+        with contextlib.closing(Stored(saver.ask, self._host.namespace)) as stored:
+            variables = VariableMerge(self._host, stored, self.history, self.savepoint["version"], code,
+                                      present, saved, held)
+            self.outcome = outcome = variables.outcome
+            for step in self.history.steps:
                 self._apply(step, variables, stored, code)
-        finally:
-            stored.close()
-        outcome = variables.outcome
-        self._edits, self.redefined = variables.references.finish(), outcome.redefined
+        self._edits = variables.references.finish()
+        self.redefined = outcome.redefined
         unknown = self.frames.write_back()
         if self._verb != markers.OPEN:
             for name in self.frames.holders:
                 self._host.namespace.pop(name, None)
         self._report_pruned_opening(outcome)
         outcome.kept[:] = [change for change in outcome.kept if change.path not in unknown]
-        self.notes = self._describe(outcome) + outcome.notes + self._process.notes
         if unknown:
-            self.notes.append(message("no-such-local", names=abridged(unknown)))
-        if position:
-            inputs = self._host.namespace.get("_ih", [])[:self._savepoint["execution_count"]]
-            self.notes += no_effect.Search(self._host, code, position, self.frames, inputs, outcome).notes()
+            outcome.notes.append(message("no-such-local", names=abridged(unknown)))
+
+    def draft(self, plan: ChangePlan, position: Position, intentions: Intentions, remarks: dict[str, str],
+              explained: set[str]) -> None:
+        """Adds the merged changes to the plan. `position` has the frames that will run.
+
+        The set-up gives `remarks` on kept changes, by path, and the variables that its lines have `explained`.
+        """
+        if not self.has_steps:
+            return
+        doubts = Doubts(self._host, self.loop_code(position), self.outcome, position, self.frames.names, plan)
+        doubts.add_kept(remarks)
+        doubts.add_conflicts(intentions)
+        self._explained = doubts.explained | explained
 
     def _report_pruned_opening(self, outcome: Outcome) -> None:
-        """Without its marker, nothing tells which savepoint was opened, or what was changed in its frames."""
-        if not any(isinstance(step, Cells) and step.has_gap for step in self._history.steps):
+        """Reports holders of locals whose marker was pruned, since their changes can no longer be found."""
+        if not any(isinstance(step, Cells) and step.has_gap for step in self.history.steps):
             return
         for name in self.frames.names:
             if name in outcome.added:
@@ -172,6 +201,7 @@ class LaterChanges:
                 outcome.notes.append(message("opened-version-pruned", name=name))
 
     def _apply(self, step: Cells | Opening, variables: VariableMerge, stored: Stored, code: LoopCode) -> None:
+        """Merges one step, or runs its cells again."""
         if isinstance(step, Opening):
             self._host.namespace.update(self.frames.expose())
             variables.follow(dict(self.frames.holders), set())
@@ -179,79 +209,55 @@ class LaterChanges:
         incomparable = set()
         if step.is_on_savepoint and not step.must_rerun:
             incomparable = variables.find_incomparable(step)
-        if step.must_rerun or incomparable and self._assigns_parts(step):
-            self._rerun(step, variables.outcome, code)
-            variables.refresh(self._checkout.saver.variables())
-        else:
+        if step.must_rerun:
+            rerun.require_no_rebinding(step, self._host, variables.is_trained)
+        elif not incomparable or not rerun.may_run_unasked(step, self._host):
             variables.apply(step, incomparable)
-            conflicts = len(self._process.conflicts)
-            self._process.apply(stored.process(step.base), stored.process(step.end))
-            cells = [version["execution_count"] for version in step.executed()]
-            for label in self._process.conflicts[conflicts:]:
-                variables.outcome.conflicts[label] = variables.outcome.intended[label] = cells
-            for version in step.executed():
-                is_random = any(name.endswith(" generator") for name in version.get("settings", ()))
-                if is_random and SEEDING.search(version["cell"]["source"]):
-                    variables.outcome.conflicts.setdefault("the random seed", []).append(
-                        version["execution_count"])
-
-    def _assigns_parts(self, step: Cells) -> bool:
-        """Whether the cells set an attribute or item, and so do more than look at an object.
-
-        Cells that have written files do not count, because they must not run again unasked.
-        """
-        if any(cell.get("effects", {}).get("files") for cell in step.executed()):
-            return False
-        statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._host)]
-        return any(isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load)
-                   or isinstance(node, ast.Attribute) and SETTER.match(node.attr)
-                   for statement in statements for node in ast.walk(statement))
-
-    def _rerun(self, step: Cells, outcome: Outcome, code: LoopCode) -> None:
-        """The cells see the corrected functions, and cannot move the running loops."""
-        namespace = self._host.namespace
-        before = dict(namespace)
-        namespace.update(outcome.redefined)
-        for version in step.executed():
-            count = version["execution_count"]
-            if version["status"] != "ok" and not step.must_rerun:
-                continue
-            try:
-                source = self._host.to_python(version["cell"]["source"])
-                exec(compile(source, f"<cell [{count}]>", "exec", dont_inherit=True), namespace)
-            except Exception as error:
-                raise NotResumable(message("later-cell-failed", count=count, why=text_of(error))) from None
+            self._apply_process(step, stored)
+            return
+        for cell in rerun.run(step, self._host, self.outcome, code):
+            count = cell["execution_count"]
             self.applied.append(f"cell [{count}]")
-            self.notes.append(f"Ran cell [{count}] again: {excerpt(version['cell']['source'])}")
-        for name, saved in before.items():
-            new = namespace.get(name, ABSENT)
-            if new is not saved and is_redefinition(name, saved, new):
-                outcome.redefined[name], namespace[name] = new, saved
-            elif name in code.targets:
-                namespace[name] = saved
+            self.notes.append(f"Ran cell [{count}] again: {excerpt(cell['cell']['source'])}")
+        variables.refresh(self._checkout.saver.variables())
+
+    def _apply_process(self, step: Cells, stored: Stored) -> None:
+        self._process.apply(stored.process(step.base), stored.process(step.end))
+        for version in step.executed():
+            if history.has_used_generator(version) and SEEDING.search(version["cell"]["source"]):
+                self._process.conflicts.append("the random seed")
 
     def commit(self) -> None:
+        """Makes the kept present objects refer to the savepoint's, and completes `notes` and `applied`."""
         while self._edits:
             self._edits.pop()()
+        self._note_kept()
+        self._note_conflicts()
+        self.notes += self.outcome.notes + self._process.notes
+        self.outcome = Outcome()  # it holds the values that were replaced
 
-    def _describe(self, outcome: Outcome) -> list[str]:
-        lines = [*self.notes]
-        kept = [f"del {path}" if new is ABSENT and _label(path) == path else _label(path)
-                for path, _, new in outcome.kept]
-        added = [name for name in outcome.added if not inspect.ismodule(self._host.namespace.get(name))]
-        if names := list(dict.fromkeys([*kept, *self._process.kept, *added])):
-            self.applied += names
-            lines.append(message("later-changes-kept", names=abridged(names)))
-        if not outcome.conflicts:
-            return lines
-        paths = list(dict.fromkeys(map(_label, outcome.intended | outcome.conflicts)))
-        paths = [path for path in paths if path == variable_in(path) or variable_in(path) not in paths]
-        counts = sorted({count for counts in outcome.intended.values() for count in counts})
-        counts = counts or sorted({count for counts in outcome.conflicts.values() for count in counts})[-1:]
-        conflict, offer = message("later-changes-conflict", names=abridged(paths)), ""
-        if counts and self._verb:
-            listed = ",".join(map(str, counts))
-            cells = "cell" + "s" * (len(counts) > 1) + " " + ", ".join(f"[{count}]" for count in counts)
-            offer = message("rerun-on-savepoint", cells=cells, verb=self._verb,
-                            version=self._savepoint["version"], counts=listed)
-        return [*lines, losses.join([conflict, offer], " ")]
+    def _note_kept(self) -> None:
+        names = []
+        for change in self.outcome.kept:
+            name = label(change.path)
+            if change.new is ABSENT and name == change.path:
+                name = f"del {name}"
+            if change.path not in self._explained:
+                names.append(name)
+        names += self._process.kept
+        names += (name for name in self.outcome.added if not inspect.ismodule(self._host.namespace.get(name)))
+        names = list(dict.fromkeys(names))
+        if names:
+            self.notes.append(message("later-changes-kept", names=abridged(names)))
+        self.applied += names + sorted(self._explained)
+        for name in sorted(self.outcome.copied.keys() - self._explained):
+            self.notes.append(message("changed-copy", name=name, holders=abridged(self.outcome.copied[name])))
+
+    def _note_conflicts(self) -> None:
+        outcome = self.outcome
+        paths = [*outcome.conflicts, *sorted(outcome.withheld), *self._process.conflicts]
+        paths.sort(key=lambda path: path in outcome.incidental)
+        names = dict.fromkeys(label(path) for path in paths if path not in self._explained)
+        outermost = [name for name in names if name == variable_in(name) or variable_in(name) not in names]
+        if outermost:
+            self.notes.append(message("later-changes-conflict", names=abridged(outermost)))

@@ -17,6 +17,7 @@ from reitos.state.frames import definitions
 from reitos.state.frames.syntax import SCOPES, Body, Point, walk_scope
 
 LOOPS = ast.For, ast.While
+AS_WRITTEN = "_reitos_text"  # an attribute of a node
 
 Position = Mapping[str, Any]  # see autosave/position.py
 
@@ -29,7 +30,7 @@ class Scope:
     function: int | None = None  # its index among the saved functions; None at the top level
 
     def finished(self) -> Iterator[ast.AST]:
-        """The statements that have run and that no running loop repeats."""
+        """Yields the statements that have run and that no running loop repeats."""
         for parent, child in zip(self.path, self.path[1:], strict=False):
             if isinstance(parent, LOOPS):
                 return
@@ -39,18 +40,32 @@ class Scope:
                 yield node
 
     def loops(self) -> list[ast.For | ast.While]:
+        """Returns the running loops, from the outermost."""
         return [node for node in self.path if isinstance(node, LOOPS)]
 
 
 def parse(source: str, host: Host) -> list[ast.stmt]:
-    """Returns no statements for text that is not Python."""
+    """Returns the statements of a cell, or none if its text is not Python."""
     try:
-        return ast.parse(host.to_python(source)).body
+        text = host.to_python(source)
+        body = ast.parse(text).body
     except (SyntaxError, ValueError):
         return []
+    lines = text.split("\n")
+    for node in body:
+        if hasattr(node, "body"):  # it shares no line with another statement
+            start = min(each.lineno for each in [node, *getattr(node, "decorator_list", ())])
+            setattr(node, AS_WRITTEN, "\n".join(lines[start - 1:node.end_lineno]))
+    return body
 
 
-def _stored_by(nodes: Iterable[ast.AST]) -> set[str]:
+def source_of(node: ast.AST) -> str:
+    """Returns code for a node. A block from parse() keeps its text, by which its functions are recognized."""
+    return getattr(node, AS_WRITTEN, "") or ast.unparse(node)
+
+
+def stored_by(nodes: Iterable[ast.AST]) -> set[str]:
+    """Returns the variables that the nodes assign or delete in their own scope."""
     names: set[str] = set()
     for root in nodes:
         own = {id(target) for node in walk_scope(root) if isinstance(node, ast.comprehension)
@@ -66,7 +81,7 @@ def _stored_by(nodes: Iterable[ast.AST]) -> set[str]:
 
 
 def find_scratch(statements: list[ast.stmt]) -> set[str]:
-    """The variables that the statements assign only as those of a `for` loop."""
+    """Returns the variables that the statements assign only as those of a `for` loop."""
     nodes = [node for statement in statements for node in walk_scope(statement)]
     targets = {id(part) for node in nodes if isinstance(node, ast.For) for part in ast.walk(node.target)}
     stored = [node for node in nodes if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load)]
@@ -74,6 +89,7 @@ def find_scratch(statements: list[ast.stmt]) -> set[str]:
 
 
 def _functions_in(value: Any) -> Iterator[types.FunctionType]:
+    """Yields a function of the notebook or the methods of its class, and the functions that they wrap."""
     for each in DICT(value).values() if is_a(value, type) else [value]:
         if type(each) is types.FunctionType and each.__module__ == "__main__":
             yield each
@@ -87,6 +103,7 @@ def _path_at(body: Body, point: Point) -> tuple[ast.AST, ...]:
 
 
 def _top_levels(source: str, position: Position, host: Host) -> Iterator[Scope]:
+    """Yields the frames of the cell, and of the magics' bodies in which it stands."""
     for saved in position["top_levels"]:
         path = _path_at(Body(parse(source, host)), saved["point"])
         yield Scope(path)
@@ -97,7 +114,12 @@ def _top_levels(source: str, position: Position, host: Host) -> Iterator[Scope]:
 
 
 class LoopCode:
-    """Without a position, as in a snapshot, the cell may stand in any of its loops."""
+    """The global variables of a saved cell, by what its loops do with them.
+
+    The running `for` and `with` statements bind the `targets`. Some loop or function may assign those in
+    `assigned`, and each iteration assigns those in `always_assigned`. Without a position, as in a snapshot,
+    the cell may stand in any of its loops.
+    """
 
     def __init__(self, source: str, position: Position | None, host: Host) -> None:
         self.scopes: list[Scope] = []
@@ -107,13 +129,21 @@ class LoopCode:
             done = [node for scope in self.scopes for node in scope.finished()]
             running = [loop for scope in self.scopes for loop in scope.loops()]
         else:
-            done, running = [*parse(source, host)], []
+            done = [*parse(source, host)]
+            running = []
         loops = [node for root in done for node in walk_scope(root) if isinstance(node, LOOPS)] + running
-        self.targets = _stored_by(loop.target for loop in running if isinstance(loop, ast.For))
-        self.always_assigned = _stored_by(statement for loop in running for statement in loop.body
+        self.targets = stored_by(loop.target for loop in running if isinstance(loop, ast.For))
+        self.targets |= stored_by(item for scope in self.scopes for node in scope.path
+                                  if isinstance(node, ast.With) for item in node.items)
+        self.always_assigned = stored_by(statement for loop in running for statement in loop.body
                                           if isinstance(statement, (ast.Assign, ast.AugAssign, ast.AnnAssign)))
-        self.assigned = _stored_by(loops) | self._assigned_by_functions(host.namespace, position)
-        self.created = _stored_by(done) - self.assigned  # once, before the loop
+        self.assigned = stored_by(loops) | self._assigned_by_functions(host.namespace, position)
+        augmented = {id(node.target) for loop in loops for node in walk_scope(loop)
+                     if isinstance(node, ast.AugAssign)}
+        replaced = stored_by(node for loop in loops for node in walk_scope(loop)
+                             if isinstance(node, ast.Name) and id(node) not in augmented)
+        self.augmented = stored_by(loops) - replaced  # only as in `weights -= step`, which keeps the object
+        self.created = stored_by(done) - self.assigned  # once, before the loop
         self.operated_on = self._find_operands(running)
         self._literals = {node.targets[0].id: node.value for node in done
                           if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)}
@@ -121,11 +151,24 @@ class LoopCode:
             definition = definitions.from_text(saved["function"].__code__, saved["text"])
             self.scopes.append(Scope(_path_at(definition.body, saved["point"]), index))
 
+    def replaced_keys(self) -> set[object]:
+        """Returns the attributes and keys to which the running loops assign. `int` stands for a computed key."""
+        nodes = [node for scope in self.scopes for loop in scope.loops() for node in walk_scope(loop)]
+        keys: set[object] = set()
+        for target in (target for node in nodes if isinstance(node, ast.Assign) for target in node.targets):
+            for part in getattr(target, "elts", [target]):
+                if isinstance(part, ast.Attribute):
+                    keys.add(part.attr)
+                elif isinstance(part, ast.Subscript):
+                    keys.add(part.slice.value if isinstance(part.slice, ast.Constant) else int)
+        return keys
+
     def note_created(self, names: set[str]) -> None:
         """Counts variables as made by the cell, because their earlier values are just as unknown."""
         self.created |= names - self.assigned
 
     def _assigned_by_functions(self, namespace: dict[str, Any], position: Position | None) -> set[str]:
+        """Returns the variables that the functions which the cell uses assign as globals."""
         functions = [function for name in (self.needs if position else list(namespace))
                      for function in _functions_in(namespace.get(name))]
         functions += (saved["function"] for saved in (position["functions"] if position else ())
@@ -134,7 +177,7 @@ class LoopCode:
                 for operation, name in instructions(code) if operation in GLOBAL_STORES}
 
     def _find_operands(self, running: list[ast.For | ast.While]) -> set[str]:
-        """The variables whose objects a loop calls, indexes to assign, or hands to the running function."""
+        """Returns the variables whose objects a loop calls, indexes to assign, or hands to the running function."""
         operands: list[ast.AST] = []
         for node in (node for loop in running for node in walk_scope(loop)):
             if isinstance(node, ast.Call):
@@ -153,7 +196,7 @@ class LoopCode:
         return names
 
     def literal_of(self, name: str) -> list[object]:
-        """The value that the cell gave the variable before its loop, if the source shows it."""
+        """Returns the value that the cell gave the variable before its loop, if the source shows it."""
         if name in self._literals:
             with contextlib.suppress(ValueError, TypeError):  # it is computed
                 return [ast.literal_eval(self._literals[name])]

@@ -1,18 +1,22 @@
 merge_files = files(
   '__init__.py',
+  'doubts.py',
   'frame_locals.py',
   'history.py',
+  'intentions.py',
   'later_changes.py',
   'loop_code.py',
   'markers.py',
-  'no_effect.py',
   'objects.py',
+  'outcome.py',
   'process.py',
   'references.py',
+  'rerun.py',
+  'statements.py',
   'stored.py',
-  'trainer_settings.py',
   'values.py',
   'variables.py',
+  'views.py',
 )
 foreach f : merge_files
   custom_target(input: f, output: fs.name(f), kwargs: copy_file)

@@ -8,25 +8,18 @@ unless it is a dict or another holder of settings, whose entries are merged one 
 from __future__ import annotations
 
 import collections
-import gc
 import sys
-from typing import Any, NamedTuple
+from typing import Any
 
 from reitos.autosave.merge import values
+from reitos.autosave.merge.outcome import Kept
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN
 from reitos.state.common.reflection import ABSENT, class_name, is_a
 
 # Under these names, an object that the loop changes may hold settings, as in `trainer.args`.
 SETTINGS_ATTRIBUTES = {"args", "cfg", "conf", "config", "hparams", "options", "settings"}
-LIST_ITERATOR: type = type(iter([]))
 DEPTH_MAX = 50  # below it, an object is replaced as a whole
-
-
-class Change(NamedTuple):
-    path: str  # as in `config['lr']`
-    old: object  # either may be ABSENT; they are the same object after a change in place
-    new: object
 
 
 def _entry(holder: object, parts: dict[Any, Any], key: object) -> object:
@@ -34,27 +27,31 @@ def _entry(holder: object, parts: dict[Any, Any], key: object) -> object:
 
 
 class ObjectMerge:
-    """For the variables of one step. `kept` and `conflicts` grow with each call."""
+    """Merges the variables of one step. `kept` and `conflicts` grow with each call."""
 
-    def __init__(self, references: References, variables: dict[str, object], earlier: list[Change],
+    def __init__(self, references: References, variables: dict[str, object], earlier: list[Kept],
                  is_on_savepoint: bool) -> None:
-        self._references, self._comparison = references, references.comparison
+        self._references = references
+        self._comparison = references.comparison
         self._variables = set(map(id, variables.values()))
-        self._earlier, self._is_on_savepoint = earlier, is_on_savepoint
+        self._earlier = earlier
+        self._is_on_savepoint = is_on_savepoint
         self._active: set[int] = set()  # the saved objects that are being merged
-        self.kept: list[Change] = []
+        self.kept: list[Kept] = []
         self.conflicts: list[str] = []
         self.incidental: set[str] = set()  # conflicts that come from looking at an object, or drawing from it
 
     def _is_same(self, a: object, b: object) -> bool:
-        """Of two entries. A variable is merged by itself, and not as a part of its holder."""
-        a, b = self._references.variable_of(a), self._references.variable_of(b)
+        """Returns whether two entries are equal. A variable is merged by itself, not as part of its holder."""
+        a = self._references.variable_of(a)
+        b = self._references.variable_of(b)
         return self._comparison.are_equal(a, b)
 
     def _is_variable(self, value: object) -> bool:
         return not values.is_scalar(value) and id(self._references.variable_of(value)) in self._variables
 
     def has_loop_changed(self, path: str, saved: object, before: object, base: object) -> bool:
+        """Returns whether the loop has changed a value, either before or after its savepoint."""
         if self._is_on_savepoint:
             return False
         if not self._is_same(base, saved):
@@ -66,7 +63,7 @@ class ObjectMerge:
         return not self._is_same(before, saved)
 
     def merge(self, path: str, saved: object, before: object, base: object, new: object) -> object:
-        """Takes an object that later cells did not replace. Returns `saved`, if that can hold the result."""
+        """Merges an object that later cells did not replace. Returns `saved`, if that can hold the result."""
         if self._comparison.are_equal(base, new) or id(saved) in self._active:
             return saved
         self._active.add(id(saved))
@@ -86,7 +83,8 @@ class ObjectMerge:
             names = {name for name, part in values.entries(saved).items()
                      if name in SETTINGS_ATTRIBUTES and values.is_settings(part)}
             self._merge_entries(path, saved, saved, base, new, names)
-            old, theirs = values.entries(base), values.entries(new)
+            old = values.entries(base)
+            theirs = values.entries(new)
             if names and all(self._is_same(old.get(name, ABSENT), theirs.get(name, ABSENT))
                              for name in (old.keys() | theirs.keys()) - names):
                 return saved
@@ -106,10 +104,13 @@ class ObjectMerge:
 
     def _merge_entries(self, path: str, saved: object, before: object, base: object, new: object,
                        only: set[str] | None) -> None:
+        """Merges each entry of a holder of settings by itself, or `only` those with these keys."""
         if not values.is_same_kind(before, saved):
             before = UNKNOWN
         first = {} if before is UNKNOWN else values.entries(before)
-        ours, old, theirs = values.entries(saved), values.entries(base), values.entries(new)
+        ours = values.entries(saved)
+        old = values.entries(base)
+        theirs = values.entries(new)
         for key in old | theirs:
             if only is None or key in only:
                 entry = ours.get(key, ABSENT)
@@ -119,7 +120,7 @@ class ObjectMerge:
                     values.set_entry(saved, key, merged)
 
     def merge_members(self, name: str, saved: object, before: object, base: object, new: object) -> None:
-        """The data of a class or function, entry by entry."""
+        """Merges the data of a class or function, entry by entry."""
         first = values.members(before, True) if values.is_code(before) else values.members(base, True)
         ours, old, theirs = (values.members(each, True) for each in (saved, base, new))
         for key in old | theirs:
@@ -130,6 +131,7 @@ class ObjectMerge:
                 values.set_member(saved, key, merged)
 
     def _merge_entry(self, path: str, saved: object, before: object, base: object, new: object) -> object:
+        """Returns the merged value of one entry. ABSENT stands for an entry that does not exist."""
         if self._is_same(base, new):
             return saved
         if self._is_changed_in_place(saved, new):
@@ -141,7 +143,10 @@ class ObjectMerge:
         return saved
 
     def _is_changed_in_place(self, saved: object, new: object) -> bool:
-        """No record tells this from an assignment to the entry. That matters only to other holders."""
+        """Returns whether to treat a differing entry as changed in place, rather than assigned.
+
+        No record tells the two apart. The choice matters only to other holders of the object.
+        """
         if values.is_immutable(saved) or saved is ABSENT or not values.is_same_kind(saved, new):
             return False
         if self._is_variable(saved) or self._is_variable(new) or self._references.is_split(saved):
@@ -151,10 +156,17 @@ class ObjectMerge:
     # ---- objects that only later cells changed ----
 
     def replace(self, path: str, saved: object, new: object) -> object:
+        """Records that `new` replaces `saved`, and returns it with references to the savepoint's objects."""
         if self._references.variable_of(new) is saved:  # it could not be changed in place
             self._references.unlink(new)
-        adopted = new if new is ABSENT else self._references.adopt(new)
-        self.kept.append(Change(path, saved, adopted))
+        if new is ABSENT:
+            adopted = new
+        elif path.isidentifier():
+            adopted = self._references.adopt_variable(new)
+        else:
+            self._references.note_replacement(new)
+            adopted = self._references.adopt(new)
+        self.kept.append(Kept(path, saved, adopted, self._is_on_savepoint))
         return adopted
 
     def take(self, path: str, saved: Any, new: Any) -> object:
@@ -174,7 +186,7 @@ class ObjectMerge:
         elif is_a(saved, dict) or values.has_only_attributes(saved):
             self._take_entries(path, saved, new)
         elif self._take_elements(saved, new):
-            self.kept.append(Change(path, saved, saved))
+            self.kept.append(Kept(path, saved, saved, self._is_on_savepoint))
         else:
             return self.replace(path, saved, new)
         return saved
@@ -191,7 +203,9 @@ class ObjectMerge:
             self._active.remove(id(saved))
 
     def _take_entries(self, path: str, saved: object, new: object) -> None:
-        ours, theirs = values.entries(saved), values.entries(new)
+        """Gives `saved` the entries of `new`. A PyTorch module keeps its mode."""
+        ours = values.entries(saved)
+        theirs = values.entries(new)
         if values.has_base(saved, values.MODULE) and ours["training"] != theirs["training"]:
             theirs["training"] = ours["training"]
             self._note_conflict(path, True)
@@ -202,6 +216,7 @@ class ObjectMerge:
                 values.set_entry(saved, key, taken)
 
     def _take_elements(self, saved: Any, new: Any) -> bool:
+        """Copies the contents of a set, deque, array or tensor in place. Returns whether that was possible."""
         if type(saved) is set:
             members = [self._references.adopt(member) for member in new]
             saved.clear()
@@ -230,18 +245,10 @@ class ObjectMerge:
         saved.requires_grad = new.requires_grad
         return True
 
-    def find_remaining(self, saved: list[Any], new: list[Any]) -> list[int] | None:
-        """The positions in `saved` of the items of `new`, if that only lacks some."""
-        positions, candidates = [], iter(enumerate(saved))
-        for item in new:
-            position = next((index for index, old in candidates if self._is_same(old, item)), None)
-            if position is None:
-                return None
-            positions.append(position)
-        return positions
-
     def _take_list(self, path: str, saved: list[Any], new: list[Any]) -> None:
-        old, new = list.copy(saved), list.copy(new)
+        """Gives `saved` the items of `new`. Its iterators keep their indices, as in plain Python."""
+        old = list.copy(saved)
+        new = list.copy(new)
         if len(old) == len(new):
             differing = [index for index in range(len(old)) if not self._is_same(old[index], new[index])]
             if len(differing) == 1:  # more may be a new order, in which no item has changed
@@ -249,25 +256,24 @@ class ObjectMerge:
                 item = self._take_part(values.path_to(path, saved, index), old[index], new[index])
                 list.__setitem__(saved, index, item)
                 return
-            for index in differing:
-                list.__setitem__(saved, index, self._references.adopt(new[index]))
-        elif (remaining := self.find_remaining(old, new)) is not None:
-            _set_items(saved, [old[index] for index in remaining], remaining)
-        elif (places := self.find_remaining(new, old)) is not None:
-            origins = {place: origin for origin, place in enumerate(places)}
-            items = [old[origins[place]] if place in origins else self._references.adopt(item)
-                     for place, item in enumerate(new)]
-            _set_items(saved, items, [origins.get(place) for place in range(len(new))])
-        else:
-            list.__setitem__(saved, slice(None), [self._references.adopt(item) for item in new])
-        self.kept.append(Change(path, saved, saved))
+        list.__setitem__(saved, slice(None), self._reusing_items(old, new))
+        self.kept.append(Kept(path, saved, saved, self._is_on_savepoint))
 
-
-def _set_items(saved: list[Any], items: list[Any], origins: list[int] | list[int | None]) -> None:
-    """`origins`: where each item was. A loop over the list goes on after the last item that it has had."""
-    iterators: list[Any] = [each for each in gc.get_referrers(saved) if type(each) is LIST_ITERATOR]
-    positions = [len(saved) - iterator.__length_hint__() for iterator in iterators]
-    list.__setitem__(saved, slice(None), items)
-    for iterator, position in zip(iterators, positions, strict=True):
-        passed = (index + 1 for index, origin in enumerate(origins) if origin is not None and origin < position)
-        iterator.__setstate__(max(passed, default=0))
+    def _reusing_items(self, old: list[Any], new: list[Any]) -> list[Any]:
+        """Returns the items of `new`, with equal ones of `old` in their place, as frames may hold those too."""
+        items = []
+        left = collections.deque(old)
+        removed = len(old) - len(new)
+        for item in new:
+            while removed > 0 and not self._is_same(left[0], item):
+                left.popleft()
+                removed -= 1
+            if left and self._is_same(left[0], item):
+                items.append(left.popleft())
+                continue
+            items.append(self._references.adopt(item))
+            if removed < 0:
+                removed += 1
+            else:
+                left.popleft()
+        return items

@@ -29,7 +29,7 @@ COUNTERS = "next hook"  # among PyTorch's options: it must pass the hooks of bot
 
 
 def _variables(state: dict[str, Any]) -> dict[str, object]:
-    """What differs from the start of the process. A secret is given by its checksum."""
+    """Returns the environment variables that the process has changed. A secret is given by its checksum."""
     saved = state.get("environment", {})
     return {**dict.fromkeys([*saved.get("removed", ()), *saved.get("secret", ())]), **saved.get("held", {}),
             **saved.get("changed", {})}
@@ -44,7 +44,7 @@ def note_reset(entry: Any, notes: list[str]) -> None:
 
 @contextlib.contextmanager
 def keeping_attributes(entry: Any, notes: list[str]) -> Iterator[None]:
-    """Around placing an entry of library state. Puts back the keys that it removes from a shared `__dict__`.
+    """Puts back the keys that placing an entry of library state removes from a shared `__dict__`.
 
     A library clears that dict to start again with new instances, but a continued cell still uses the old ones.
     """
@@ -59,7 +59,7 @@ def keeping_attributes(entry: Any, notes: list[str]) -> Iterator[None]:
 
 
 class ProcessMerge:
-    """Create it before the savepoint is loaded."""
+    """Merges the settings of the process. Create it before the savepoint is loaded."""
 
     def __init__(self) -> None:
         self._environment = dict(os.environ)  # no version has the secrets
@@ -68,8 +68,9 @@ class ProcessMerge:
         self.notes: list[str] = []
 
     def apply(self, base: dict[str, Any], new: dict[str, Any]) -> None:
-        """Takes the states that later cells found and left."""
-        old_variables, new_variables = _variables(base), _variables(new)
+        """Applies what differs between the states that later cells found and left."""
+        old_variables = _variables(base)
+        new_variables = _variables(new)
         for name in old_variables | new_variables:
             if old_variables.get(name, ABSENT) != new_variables.get(name, ABSENT):
                 self._set_variable(name)
@@ -88,7 +89,8 @@ class ProcessMerge:
         self.kept.append(f"os.environ[{name!r}]")
 
     def _apply_part(self, part: str, base: Any, new: Any) -> None:
-        saved, label = ambient.CAPTURES[part](), PARTS[part]
+        saved = ambient.CAPTURES[part]()
+        label = PARTS[part]
         merged: Any
         if part == "path":
             start = [entry for entry in ambient.environment.start["path"] if isinstance(entry, str)]
@@ -112,6 +114,7 @@ class ProcessMerge:
             self.kept.append(label)
 
     def _merge(self, label: str, saved: Any, base: Any, new: Any) -> Any:
+        """Returns `saved` with the changes from `base` to `new`. Where both have changed, `saved` wins."""
         if base == new or saved == new:
             return saved
         if type(saved) is dict and type(new) is dict:

@@ -13,7 +13,7 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from reitos.autosave.merge import values
+from reitos.autosave.merge import values, views
 from reitos.autosave.merge.values import Comparison
 from reitos.state.common.reflection import ABSENT, DICT, class_name, is_a
 from reitos.state.objects import attributes, reach
@@ -22,6 +22,7 @@ PAIRS_MAX = 200_000  # of objects inside variables. The nearest come first; the 
 
 
 def _parts(value: Any) -> dict[Any, Any]:
+    """Returns the items or attributes of a value that may have counterparts, by key."""
     if type(value) in (list, tuple, dict) and len(value) > PAIRS_MAX:
         return {}
     if is_a(value, (list, tuple)):
@@ -58,13 +59,18 @@ def _replace_members(holder: set[object], members: list[object]) -> None:
 class References:
     """The savepoint's counterpart of each present object that has one."""
 
-    def __init__(self, namespace: dict[str, Any]) -> None:
+    def __init__(self, namespace: dict[str, Any], replaced_keys: set[object]) -> None:
+        """`replaced_keys` are the attributes and keys to which the loop assigns new objects."""
+        self._replaced_keys = replaced_keys
+        self._replaced: set[int] = set()  # the present objects at or below those keys
+        self._viewed: dict[int, list[tuple[object, object]]] = {}  # (present, saved), by views.memory_of()
         self.comparison = Comparison(namespace, self.variable_of)
         self._variables: dict[int, tuple[object, object]] = {}  # id(present) -> (present, saved)
         self._inner: dict[int, tuple[object, object]] = {}
         self._split: set[int] = set()  # saved objects that correspond to several present ones
         self._present_of: dict[int, object] = {}
         self._visited: dict[int, object] = {id(namespace): namespace}
+        self._adopts_aliases = False
         self._todo: list[object] = []
         self._edits: list[Callable[[], object]] = []
 
@@ -74,8 +80,16 @@ class References:
             self._variables.setdefault(id(present), (present, saved))
 
     def unlink(self, present: object) -> None:
+        """Declares that a present object stays itself in the merged state."""
         self._variables.pop(id(present), None)
         self._inner.pop(id(present), None)
+        self._viewed.pop(views.memory_of(present) or 0, None)
+
+    def note_replacement(self, present: object) -> None:
+        """Declares that a present object takes the place of the savepoint's, so that its aliases keep it."""
+        self._replaced.add(id(present))
+        if id(present) in self._inner:
+            self._viewed.pop(views.memory_of(present) or 0, None)
 
     def explore(self, pairs: list[tuple[object, object]]) -> None:
         """Pairs the objects that lie at the same place in a present and a saved value."""
@@ -89,29 +103,67 @@ class References:
             if present is saved or id(present) in self._inner:
                 continue
             self._inner[id(present)] = present, saved
-            if len(todo) > PAIRS_MAX:
+            if id(present) not in self._replaced and (memory := views.memory_of(present)):
+                self._viewed.setdefault(memory, []).append((present, saved))
+            if len(todo) <= PAIRS_MAX:
+                todo += self._paired_parts(present, saved)
+
+    def _paired_parts(self, present: object, saved: object) -> Iterator[tuple[object, object]]:
+        """Yields the parts that both have under one key, and notes those that the loop replaces."""
+        present_parts = _parts(present)
+        saved_parts = _parts(saved)
+        if is_a(present, (list, tuple)) and len(present_parts) != len(saved_parts):
+            return
+        for key, part in present_parts.items():
+            if key not in saved_parts:
                 continue
-            ours, theirs = _parts(present), _parts(saved)
-            if len(ours) == len(theirs) or not is_a(present, (list, tuple)):
-                todo += ((ours[key], theirs[key]) for key in ours if key in theirs)
+            if id(present) in self._replaced or not self._replaced_keys.isdisjoint([key, type(key)]):
+                self._replaced.add(id(part))
+            yield part, saved_parts[key]
 
     def is_split(self, saved: object) -> bool:
-        """Whether later cells gave one of its holders another object, rather than change it."""
+        """Returns whether later cells gave one of its holders another object, rather than change it."""
         return id(saved) in self._split
 
     def variable_of(self, value: object) -> object:
+        """Returns the saved value for the present one of a linked variable, and any other value as it is."""
         return self._variables.get(id(value), (value, value))[1]
 
     def _counterpart(self, value: object) -> object:
-        """An inner object may be one that the loop replaces, such as its last batch. It must keep its value."""
+        """Returns the savepoint's object that is `value` at another moment of the run, or else `value`.
+
+        An inner object that the loop replaces, such as its last batch, keeps its present value.
+        """
         if id(value) in self._variables:
             return self.variable_of(value)
         if id(value) not in self._inner:
-            return value
+            return self._moved_view(value)
         saved = self._inner[id(value)][1]
         if values.has_base(value, values.MODULE, values.PARAMETER, values.OPTIMIZER):
             return saved
-        return saved if self.comparison.are_equal(saved, value) else value
+        return saved if self._follows_loop(value) or self.comparison.are_equal(saved, value) else value
+
+    def _follows_loop(self, value: object) -> bool:
+        if not self._adopts_aliases or id(value) in self._replaced:
+            return False
+        return not values.is_immutable(value) and not is_a(value, tuple)
+
+    def _moved_view(self, value: object) -> object:
+        if not self._adopts_aliases:
+            return value
+        for present, saved in self._viewed.get(views.memory_of(value) or 0, ()):
+            moved = views.move(value, present, saved)
+            if moved is not value:
+                return moved
+        return value
+
+    def adopt_variable(self, value: object) -> object:
+        """As adopt(), for a variable's value. An alias such as `losses = history["loss"]` stays an alias."""
+        self._adopts_aliases = True
+        try:
+            return self.adopt(value)
+        finally:
+            self._adopts_aliases = False
 
     def adopt(self, value: object) -> object:
         """Returns what stands for a present value in the merged state."""
@@ -121,6 +173,7 @@ class References:
         return adopted
 
     def _translate(self, value: Any) -> Any:
+        """Returns the counterpart of a value. One that has none is queued, to have its parts translated."""
         if values.is_scalar(value):
             return value
         saved = self._counterpart(value)
@@ -140,6 +193,7 @@ class References:
         return value
 
     def _edits_of(self, value: Any) -> Iterator[Callable[[], object]]:
+        """Yields the actions that make a present object refer to counterparts."""
         if values.has_base(value, *reach.BOUNDARIES):
             return
         if is_a(value, type):
@@ -179,7 +233,8 @@ class References:
                 yield functools.partial(setattr, value, "__defaults__", defaults)
         elif type(value) is functools.partial:
             self._translate(value.keywords)
-            function, arguments = self._translate(value.func), self._translate(value.args)
+            function = self._translate(value.func)
+            arguments = self._translate(value.args)
             if function is not value.func or arguments is not value.args:
                 yield functools.partial(getattr(value, "__setstate__"),  # noqa: B009 (it has no type stub)
                                         (function, arguments, value.keywords, vars(value)))

@@ -18,10 +18,11 @@ Row = dict[str, Any]  # a variable in the answer to "diff"
 
 
 class Stored:
-    """Version 0 is an empty kernel. Raises Refusal or Closed. Call close() at the end."""
+    """Reads versions, of which 0 is an empty kernel. Raises Refusal or Closed. Call close() at the end."""
 
     def __init__(self, ask: Ask, namespace: dict[str, Any]) -> None:
-        self._ask, self._namespace = ask, namespace
+        self._ask = ask
+        self._namespace = namespace
         self._images: dict[int, list[int]] = {}
         self._differences: dict[tuple[int, int], dict[str, Row]] = {}
 
@@ -30,7 +31,7 @@ class Stored:
             close_all(self._images.popitem()[1])
 
     def differing(self, old: int, new: int) -> dict[str, Row]:
-        """The variables that are stored differently. Objects that they share may be the only reason."""
+        """Returns the variables that are stored differently, if only because of objects that they share."""
         if old == new:
             return {}
         if (old, new) not in self._differences:
@@ -43,12 +44,15 @@ class Stored:
         return self._differences[old, new]
 
     def _decode(self, version: int, options: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Returns the variables that the options select, and the decoder's report on them."""
         if version not in self._images:
             self._images[version] = self._ask("checkout", version=version)[1]
-        image, values = self._images[version], {}  # type: list[int], dict[str, Any]
+        image = self._images[version]
+        values: dict[str, Any] = {}
         if not image:
             raise Refusal("the daemon sent no state")
-        reopening, open_files.reopening = open_files.reopening, None  # these copies' files are not the cell's
+        reopening = open_files.reopening
+        open_files.reopening = None  # these copies' files are not the cell's
         try:
             with generators.trial_load(), displaced.overflowing(True, may_queue=False):
                 report = _state.decode(image[0], values,
@@ -59,14 +63,21 @@ class Stored:
         return values, report
 
     def value(self, version: int, name: str, others: dict[str, Any]) -> object:
-        """A copy, which refers to the values of `others` where it referred to those variables."""
+        """Returns a copy of a variable, which refers to `others` where it referred to those variables."""
         if not version:
             return ABSENT
         values, report = self._decode(version, {"only": {name}, "live": others})
         return values.get(name, UNKNOWN if name in report else ABSENT)
 
+    def values(self, version: int, names: set[str]) -> dict[str, Any]:
+        """Returns copies of those variables that the version has. They share objects only with each other."""
+        if not version or not names:
+            return {}
+        loaded = self._decode(version, {"only": names})[0]
+        return {name: loaded[name] for name in names & loaded.keys()}
+
     def process(self, version: int) -> dict[str, Any]:
-        """The state of the process, as ambient.capture() gave it."""
+        """Returns the state of the process, as ambient.capture() gave it."""
         state: dict[str, Any] = {}
         if version:
             self._decode(version, {"only": set(), "ambient": state.update})

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ast
 import collections
 import functools
 import hashlib
+import math
 import os
 import sys
 import types
@@ -13,7 +15,7 @@ from typing import Any
 
 from reitos import _state
 from reitos.analysis.names import instructions
-from reitos.autosave.merge.stored import UNKNOWN
+from reitos.autosave.merge.stored import UNKNOWN as UNKNOWN
 from reitos.state.common.reflection import ABSENT, DICT, MRO, class_name, is_a, lookup, solid_base
 from reitos.state.daemon.channel import memory_file
 from reitos.state.objects import attributes, substitutes
@@ -21,13 +23,17 @@ from reitos.state.objects.fingerprint import has_own_pickling
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 SCALAR_IDS = frozenset(map(id, SCALARS))  # a metaclass may refuse to be hashed
-MODULE, TENSOR = ("torch.nn.modules.module", "Module"), ("torch", "Tensor")
-PARAMETER, OPTIMIZER = ("torch.nn.parameter", "Parameter"), ("torch.optim.optimizer", "Optimizer")
+MODULE = ("torch.nn.modules.module", "Module")
+TENSOR = ("torch", "Tensor")
+PARAMETER = ("torch.nn.parameter", "Parameter")
+OPTIMIZER = ("torch.optim.optimizer", "Optimizer")
 ARRAY = "numpy", "ndarray"
 SETTINGS = {("argparse", "Namespace"), ("types", "SimpleNamespace"), ("pydantic.main", "BaseModel")}
 SETTINGS_NAMES = "Config", "Configuration", "Settings", "Options", "Args", "Arguments", "CFG", "Params"
 RANDOM_GENERATORS = {"Random", "RandomState", "Generator", "BitGenerator"}
 TRACES_OF_USE = "training", "_buffers"  # what calling or evaluating a PyTorch module changes
+LITERAL_ITEMS_MAX = 20
+LITERAL_CHARACTERS_MAX = 1000
 CHUNK_BYTES = 16 << 20
 
 Pairs = Iterable[tuple[Any, Any]]
@@ -42,6 +48,7 @@ def are_scalars(values: Iterable[object]) -> bool:
 
 
 def has_base(value: object, *names: tuple[str, str]) -> bool:
+    """Returns whether the value is an instance of a class with one of these modules and names."""
     return any(class_name(base) in names for base in MRO(type(value)))
 
 
@@ -50,7 +57,7 @@ def is_code(value: object) -> bool:
 
 
 def is_immutable(value: Any) -> bool:
-    """Only an assignment can change a variable with this value. Functions, classes and modules count too."""
+    """Returns whether only an assignment can change the value. Functions, classes and modules count too."""
     if type(value) in (tuple, frozenset):
         return all(map(is_immutable, value))
     if is_scalar(value) or is_code(value) or is_a(value, (types.ModuleType, types.BuiltinFunctionType)):
@@ -67,13 +74,14 @@ def is_random_generator(value: object) -> bool:
 
 
 def has_only_attributes(value: object) -> bool:
+    """Returns whether all of an object's state is in its attributes."""
     if is_a(value, (type, types.ModuleType)) or type(value) is object:
         return False
     return solid_base(type(value)) in (object, types.SimpleNamespace)
 
 
 def is_settings(value: object) -> bool:
-    """Whether its entries are independent of each other, so that each can be merged by itself."""
+    """Returns whether a value's entries are independent, so that each can be merged by itself."""
     if is_a(value, dict):
         return True
     if not has_only_attributes(value) or has_base(value, MODULE):
@@ -84,19 +92,19 @@ def is_settings(value: object) -> bool:
 
 
 def is_same_kind(a: object, b: object) -> bool:
-    """Each load makes its own copies of the notebook's classes."""
+    """Returns whether two values have the same class. Each load makes its own copies of the notebook's."""
     return type(a) is type(b) or class_name(type(a)) == class_name(type(b))
 
 
 def entries(value: Any) -> dict[Any, Any]:
-    """The items of a dict, or the attributes of another object."""
+    """Returns the items of a dict, or the attributes of another object."""
     if is_a(value, collections.OrderedDict):
         return dict(collections.OrderedDict.items(value))
     return dict(dict.items(value)) if is_a(value, dict) else attributes.snapshot(value)
 
 
 def members(value: Any, are_data: bool) -> dict[str, object]:
-    """Of a function or class: its attributes that are data, as in `Config.rate`, or else all others."""
+    """Returns the attributes of a function or class that are data, as `Config.rate` is, or all others."""
     found = DICT(value) if is_a(value, type) else vars(value)
     return {name: member for name, member in found.items() if _is_data_member(name, member) == are_data}
 
@@ -108,7 +116,7 @@ def _is_data_member(name: str, member: object) -> bool:
 
 
 def set_member(holder: Any, name: str, value: object) -> None:
-    """ABSENT removes it."""
+    """Sets an attribute of a function or class, or removes it if the value is ABSENT."""
     base: Any = type if is_a(holder, type) else object
     if value is ABSENT:
         base.__delattr__(holder, name)
@@ -117,7 +125,7 @@ def set_member(holder: Any, name: str, value: object) -> None:
 
 
 def set_entry(holder: Any, key: Any, value: object) -> None:
-    """ABSENT removes it."""
+    """Sets an item of a dict or an attribute of another object, or removes it if the value is ABSENT."""
     base: Any = collections.OrderedDict if is_a(holder, collections.OrderedDict) else dict
     if not is_a(holder, dict):
         attributes.assign(holder, key, value)
@@ -128,13 +136,41 @@ def set_entry(holder: Any, key: Any, value: object) -> None:
 
 
 def path_to(path: str, holder: object, key: object) -> str:
+    """Returns the path of an entry, given that of its holder."""
     if is_a(holder, (dict, list, tuple)):
         return f"{path}[{key!r}]" if is_scalar(key) else f"{path}[...]"
     return f"{path}.{key}"
 
 
+def follow(variable: object, path: str) -> object:
+    """Returns the part of a variable's value that a result of path_to() names, or UNKNOWN if it cannot tell."""
+    try:
+        return _follow(variable, ast.parse(path, mode="eval").body)
+    except SyntaxError:  # the state of a module or a library has a name with spaces
+        return UNKNOWN
+
+
+def _follow(variable: object, node: ast.expr) -> Any:
+    if isinstance(node, ast.Name):
+        return variable
+    if not isinstance(node, (ast.Attribute, ast.Subscript)):
+        return UNKNOWN
+    holder = _follow(variable, node.value)
+    if isinstance(node, ast.Attribute):
+        key: object = node.attr
+    else:
+        key = node.slice.value if isinstance(node.slice, ast.Constant) else UNKNOWN
+    if is_code(holder):
+        return members(holder, True).get(str(key), UNKNOWN)
+    if is_a(holder, list) and isinstance(key, int) and key < len(holder):
+        return list.__getitem__(holder, key)
+    if is_a(holder, dict) or has_only_attributes(holder):
+        return entries(holder).get(key, UNKNOWN)
+    return UNKNOWN
+
+
 def _have_same_bytes(a: Any, b: Any, are_equal: Callable[[Any, Any], bool]) -> bool:
-    """Takes two arrays or tensors of bytes."""
+    """Returns whether two flat arrays or tensors of bytes are equal, without a large temporary one."""
     return all(are_equal(a[start:start + CHUNK_BYTES], b[start:start + CHUNK_BYTES])
                for start in range(0, len(a), CHUNK_BYTES))
 
@@ -150,7 +186,7 @@ def _array_parts(a: Any, b: Any) -> Pairs | None:
 
 
 def have_same_elements(a: Any, b: Any) -> bool:
-    """Of two tensors."""
+    """Returns whether two tensors have the same type, shape and bytes."""
     torch = sys.modules["torch"]
     if (a.dtype, a.shape) != (b.dtype, b.shape):
         return False
@@ -170,13 +206,47 @@ def cell_content(cell: types.CellType) -> object:
 
 
 def has_closure_state(value: object) -> bool:
-    """Whether it is a function that assigns a variable of its closure, or has a container there."""
+    """Returns whether it is a function that assigns a variable of its closure, or has a container there."""
     if type(value) is not types.FunctionType or not value.__closure__:
         return False
     if any(type(cell_content(cell)) in (list, dict, set) for cell in value.__closure__):
         return True
     code = value.__code__
     return any(step == "STORE_DEREF" and name in code.co_freevars for step, name in instructions(code))
+
+
+def _has_definition(name: str, value: Any) -> bool:
+    """Returns whether a value is the notebook's `def name`, also below a decorator."""
+    found = [value]
+    if not is_immutable(value):  # lru_cache() is assigned instead, which discards the old results
+        found = [attributes.instance_dict(value).get("__wrapped__")]
+    elif type(value) is types.FunctionType:
+        found += map(cell_content, value.__closure__ or ())
+    return any(type(each) is types.FunctionType and (each.__module__, each.__qualname__) == ("__main__", name)
+               for each in found)
+
+
+def is_redefinition(name: str, saved: Any, new: Any) -> bool:
+    """Returns whether `new` is a later `def` or `class` for `saved`.
+
+    `loss = other_loss` is none: it must not change the function that `loss` was before.
+    """
+    if is_a(saved, type) and is_a(new, type):
+        return all((each.__module__, each.__name__) == ("__main__", name) for each in (saved, new))
+    return _has_definition(name, saved) and _has_definition(name, new)
+
+
+def is_literal(value: Any) -> bool:
+    """Returns whether repr() gives short source code for the value."""
+    if type(value) is tuple:
+        return len(value) <= LITERAL_ITEMS_MAX and all(map(is_literal, value))
+    if type(value) in (str, bytes):
+        return len(value) <= LITERAL_CHARACTERS_MAX
+    if type(value) is float:
+        return math.isfinite(value)
+    if type(value) is int:
+        return value.bit_length() <= LITERAL_CHARACTERS_MAX
+    return value is None or type(value) is bool
 
 
 def _reduced(value: object) -> list[object]:
@@ -189,14 +259,14 @@ def _reduced(value: object) -> list[object]:
 
 
 def _are_same_rows(a: Any, b: Any) -> bool:
-    """A shortcut for lists and tuples of plain values. False leaves the question open."""
+    """Returns True for equal lists or tuples of plain values. False leaves the question open."""
     if type(a) is not type(b) or (type(a) is not tuple and type(a) is not list) or len(a) != len(b):
         return False
     return are_scalars(a) and are_scalars(b) and a == b and list(map(type, a)) == list(map(type, b))
 
 
 def _digest(value: object, namespace: dict[str, Any]) -> bytes | None:
-    """Of the value as it would be saved; None if it cannot be."""
+    """Returns a digest of the value as it would be saved, or None if it cannot be saved."""
     with os.fdopen(memory_file("compared"), "rb") as image:
         if _state.encode({"value": value}, image.fileno(), {"globals": namespace})["value"][0] == "missing":
             return None
@@ -208,13 +278,15 @@ def _digest(value: object, namespace: dict[str, Any]) -> bytes | None:
 
 
 class Comparison:
-    """`variable_of` returns the savepoint's value for that of a present variable, and any other as it is.
+    """Compares values by content.
 
-    Such a value counts as equal to the savepoint's: its changes are its own, and not those of its holders.
+    `variable_of` returns the savepoint's value for that of a present variable, and any other as it is. Such a
+    value counts as equal to the savepoint's: its changes are its own, and not those of its holders.
     """
 
     def __init__(self, namespace: dict[str, Any], variable_of: Callable[[object], object]) -> None:
-        self._namespace, self._variable_of = namespace, variable_of
+        self._namespace = namespace
+        self._variable_of = variable_of
         self.has_skipped = False  # two objects that cannot be saved counted as equal
         self._pickles: Callable[[type], bool] = functools.cache(has_own_pickling)
 
@@ -222,7 +294,8 @@ class Comparison:
         """Compares the contents of `a` and `b` themselves, even if they are variables."""
         if _are_same_rows(a, b):
             return True
-        todo, seen = [(a, b)], {}  # type: list[tuple[Any, Any]], dict[tuple[int, int], object]
+        todo: list[tuple[Any, Any]] = [(a, b)]
+        seen: dict[tuple[int, int], object] = {}
         while todo:
             x, y = todo.pop()
             if x is UNKNOWN or y is UNKNOWN:
@@ -259,7 +332,8 @@ class Comparison:
         if type(a) is types.MethodType:
             return [(a.__func__, b.__func__), (a.__self__, b.__self__)]
         if is_a(a, dict):
-            a, b = entries(a), entries(b)
+            a = entries(a)
+            b = entries(b)
             return [(list(a), list(b)), *zip(a.values(), b.values(), strict=True)] if len(a) == len(b) else None
         if is_a(a, (list, tuple, collections.deque)):
             if len(a) != len(b):

@@ -1,73 +1,32 @@
-"""Decides for each variable that later cells touched whether their value or the savepoint's is used."""
+"""Decides for each variable that later cells touched whether their value or the savepoint's is used.
+
+A new variable is added. A change is kept if the loop has left that variable or entry alone, and is a conflict
+otherwise. The *held* variables stay as saved in any case, because later cells built them by repeating the
+set-up (setup/notebook.py). Nothing here asks the user: doubts.py turns the outcome into lines of the plan.
+"""
 
 from __future__ import annotations
 
-import re
-import types
-from dataclasses import dataclass, field
 from typing import Any
 
 from reitos.autosave.merge import values
 from reitos.autosave.merge.history import Cells, History
 from reitos.autosave.merge.loop_code import LoopCode, find_scratch, parse
-from reitos.autosave.merge.objects import Change, ObjectMerge
+from reitos.autosave.merge.objects import ObjectMerge
+from reitos.autosave.merge.outcome import Outcome, Present
 from reitos.autosave.merge.process import keeping_attributes, note_reset
 from reitos.autosave.merge.references import References
 from reitos.autosave.merge.stored import UNKNOWN, Stored
 from reitos.state.common.host import Host
 from reitos.state.common.names import is_result
 from reitos.state.common.reflection import ABSENT, is_a
-from reitos.state.common.restored import CARRIED, RUNNING_CELL, abridged, counted
-from reitos.state.objects import attributes, reach
+from reitos.state.common.restored import CARRIED, RUNNING_CELL, counted
+from reitos.state.objects import reach
 from reitos.state.process import library_state, modules
-from reitos.wording.messages import message
 
 COMPARED_BYTES_MAX = 64 << 20  # a larger object that both changed is not loaded once more to find out how
 SLOTS = "__dict__", "__weakref__", "__slotnames__", "_abc_impl"  # Python's own, in each copy of a class
 LEFT_IN_PLACE = modules.FIGURE, modules.COMM, library_state.DERIVED, RUNNING_CELL, *CARRIED
-
-
-@dataclass
-class Present:
-    """The kernel just before the savepoint was loaded."""
-
-    version: int
-    variables: dict[str, Any]  # as the saver collects them
-    bound: set[str]  # also those that are excluded from saving
-    unsaved: set[str]
-    sharing: set[str]  # those that share objects with another
-
-
-@dataclass
-class Outcome:
-    kept: list[Change] = field(default_factory=list)
-    added: list[str] = field(default_factory=list)
-    conflicts: dict[str, list[int]] = field(default_factory=dict)  # by path, the later cells that changed it
-    intended: dict[str, list[int]] = field(default_factory=dict)  # those that are more than a look or scratch
-    redefined: dict[str, object] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
-
-
-def _has_definition(name: str, value: Any) -> bool:
-    """Whether it is the notebook's `def name`, also below a decorator. A factory's closure is not."""
-    found = [value]
-    if not values.is_immutable(value):  # lru_cache() is assigned instead, which discards the old results
-        found = [attributes.instance_dict(value).get("__wrapped__")]
-    elif type(value) is types.FunctionType:
-        found += map(values.cell_content, value.__closure__ or ())
-    return any(type(each) is types.FunctionType and (each.__module__, each.__qualname__) == ("__main__", name)
-               for each in found)
-
-
-def is_redefinition(name: str, saved: Any, new: Any) -> bool:
-    """`loss = other_loss` is none: it must not change the function that `loss` was before."""
-    if is_a(saved, type) and is_a(new, type):
-        return all((each.__module__, each.__name__) == ("__main__", name) for each in (saved, new))
-    return _has_definition(name, saved) and _has_definition(name, new)
-
-
-def variable_in(path: str) -> str:
-    return re.split(r"[.\[]", path)[0]
 
 
 def _is_data(value: object) -> bool:
@@ -75,28 +34,37 @@ def _is_data(value: object) -> bool:
 
 
 class VariableMerge:
-    """Create it once the savepoint is loaded. Changes the namespace and the savepoint's objects."""
+    """Changes the namespace and the savepoint's objects. Create it once the savepoint is loaded."""
 
     def __init__(self, host: Host, stored: Stored, history: History, savepoint: int, code: LoopCode,
-                 present: Present, saved: dict[str, Any]) -> None:
-        self._host, self._stored, self._history = host, stored, history
-        self._savepoint, self._code, self._present = savepoint, code, present
+                 present: Present, saved: dict[str, Any], held: set[str]) -> None:
+        self._held = held
+        self._host = host
+        self._stored = stored
+        self._history = history
+        self._savepoint = savepoint
+        self._code = code
+        self._present = present
         self._saved = saved  # as loaded, and never rebound: copies of earlier versions refer to these
         self._values = dict(saved)
         self._assigned: set[str] = set()  # by the step that is being applied
+        self._intended: set[str] = set()  # the conflicts that were more than incidental in some step
         self._scratch: set[str] = set()  # the variables of the running loops, and of the loops in a step
-        self.references, self.outcome = References(host.namespace), Outcome()
+        self.references = References(host.namespace, code.replaced_keys())
+        self.outcome = Outcome()
         self._comparison = self.references.comparison
         assigned = {name for step in history.steps if isinstance(step, Cells) for name in step.assigned()}
-        self.follow({name: value for name, value in saved.items() if name not in code.assigned}, assigned)
+        replaced = code.assigned - code.augmented
+        self.follow({name: value for name, value in saved.items() if name not in replaced}, assigned)
 
     def follow(self, saved: dict[str, Any], assigned: set[str]) -> None:
         """Declares variables whose present objects are the saved ones, unless later cells `assigned` them."""
         self._saved.update(saved)
         self._values.update(saved)
-        present, pairs = self._present.variables, []
+        present = self._present.variables
+        pairs = []
         for name in sorted(saved.keys() & present.keys(), key=lambda name: (name in assigned, name)):
-            if name in assigned and not is_redefinition(name, saved[name], present[name]):
+            if name in assigned and not values.is_redefinition(name, saved[name], present[name]):
                 continue
             if values.is_same_kind(present[name], saved[name]) and not library_state.is_entry(name):
                 self.references.link(present[name], saved[name])
@@ -104,10 +72,11 @@ class VariableMerge:
         self.references.explore(pairs)
 
     def refresh(self, variables: dict[str, Any]) -> None:
-        """After code has run on the savepoint."""
+        """Takes the variables again, after code has run on the savepoint."""
         self._values = variables
 
     def _bind(self, name: str, value: object) -> None:
+        """Sets a variable or an entry of module or library state, or removes it if the value is ABSENT."""
         if value is self._values.get(name, ABSENT):
             return
         if value is ABSENT:
@@ -130,13 +99,15 @@ class VariableMerge:
             results[int(name[1:])] = value
 
     def _value_at(self, version: int, name: str) -> object:
+        """Returns a variable as a version has it. That is the present object if it has not changed since."""
         if name not in self._stored.differing(version, self._present.version):
             return self._present.variables.get(name, ABSENT)
         return self._stored.value(version, name, self._saved)
 
     def _compared_value(self, version: int, name: str) -> object:
-        """The variable in a version that is only compared with the savepoint."""
-        saved, row = self._values[name], self._stored.differing(version, self._savepoint).get(name)
+        """Returns a variable of a version only for comparing, or UNKNOWN if it is too large for that."""
+        saved = self._values[name]
+        row = self._stored.differing(version, self._savepoint).get(name)
         if row is None and saved is self._saved.get(name):
             return saved
         if row and row["bytes"] > COMPARED_BYTES_MAX and not _is_data(saved):
@@ -144,7 +115,9 @@ class VariableMerge:
         return self._stored.value(version, name, self._saved)
 
     def _before(self, name: str) -> object:
-        saved, parent = self._values[name], self._history.parent
+        """Returns a variable from before the unfinished cell, or UNKNOWN for an object that it has changed."""
+        saved = self._values[name]
+        parent = self._history.parent
         if name in self._code.created or name not in self._stored.differing(parent, self._savepoint):
             return saved
         if _is_data(saved) or values.is_immutable(saved):
@@ -152,11 +125,12 @@ class VariableMerge:
         return UNKNOWN
 
     def find_incomparable(self, step: Cells) -> set[str]:
-        """The variables that the cells may have changed in place, but in which no change can be located.
+        """Returns the variables that the cells may have changed in place, but in which no change can be located.
 
         They are too large, or two copies of them already differ, as those of a Keras model do.
         """
-        rows, found = self._stored.differing(step.base, step.end), set()
+        rows = self._stored.differing(step.base, step.end)
+        found = set()
         touched = (rows.keys() & step.touched() & self._values.keys()) - step.assigned()
         for name in filter(self._can_merge, touched):
             saved = self._values[name]
@@ -172,38 +146,44 @@ class VariableMerge:
         return found
 
     def apply(self, step: Cells, incomparable: set[str]) -> None:
-        rows, assigned = self._stored.differing(step.base, step.end), step.assigned()
-        names = sorted(filter(self._can_merge, (rows.keys() & step.touched()) - incomparable | assigned))
-        for name in sorted(incomparable):
-            self.outcome.conflicts.setdefault(name, []).extend(step.counts_for(name))
-        merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
+        """Merges the changes of one step. The `incomparable` variables stay as saved."""
+        rows = self._stored.differing(step.base, step.end)
+        self._assigned = step.assigned()
+        changed = (rows.keys() & step.touched()) - incomparable
+        names = sorted(filter(self._can_merge, changed | self._assigned))
+        self.outcome.conflicts += sorted(incomparable)
         statements = [node for cell in step.executed() for node in parse(cell["cell"]["source"], self._host)]
-        self._assigned = assigned
-        self._scratch = self._code.targets | find_scratch(statements) & self._code.needs
+        self._scratch = self._code.targets | (find_scratch(statements) & self._code.needs)
         added = [name for name in names if name not in self._values]
+        merge = ObjectMerge(self.references, self._saved, self.outcome.kept, step.is_on_savepoint)
         # Assignments come first: they decide which of the present objects stand for the savepoint's.
-        for name in sorted(set(names).difference(added), key=lambda name: (name not in assigned, name)):
-            kept, conflicts = len(merge.kept), len(merge.conflicts)
-            merged = self._merge(merge, step, name, name in rows or name in self._present.unsaved)
-            if merged is not self._values[name] and name not in assigned and counted(name):
-                self._report_holders(name)
-            self._bind(name, merged)
-            if library_state.is_entry(name) or not counted(name) and modules.is_variable(name):
-                del merge.kept[kept:], merge.conflicts[conflicts:]  # any call of a library may change these
-            for path in merge.conflicts[conflicts:]:
-                counts = self.outcome.conflicts.setdefault(path, [])
-                if name in self._scratch or name in self._code.assigned - self._code.needs:
-                    continue  # running the cell again would make no difference
-                counts += step.counts_for(name)
-                if path not in merge.incidental:
-                    self.outcome.intended.setdefault(path, []).extend(step.counts_for(name))
+        for name in sorted(set(names).difference(added),
+                           key=lambda name: (name not in self._held, name not in self._assigned, name)):
+            self._apply_variable(merge, step, name, name in rows or name in self._present.unsaved)
         self.outcome.kept += merge.kept
+        self.outcome.conflicts += merge.conflicts
+        self._intended |= (set(merge.conflicts) - merge.incidental) | incomparable
+        self.outcome.incidental = set(self.outcome.conflicts) - self._intended
         for name in added:
             self._add(name)
         self._report_resets(step, rows.keys() & self._values.keys())
 
+    def _apply_variable(self, merge: ObjectMerge, step: Cells, name: str, differs: bool) -> None:
+        kept = len(merge.kept)
+        conflicts = len(merge.conflicts)
+        merged = self._merge(merge, step, name, differs)
+        if merged is not self._values[name] and name not in self._assigned and counted(name):
+            self._report_holders(name)
+        self._bind(name, merged)
+        is_internal = modules.is_variable(name) and not counted(name)
+        if is_internal or library_state.is_entry(name):  # any call of a library may change these
+            del merge.kept[kept:]
+            del merge.conflicts[conflicts:]
+        if name in self._scratch or name in self._code.assigned - self._code.needs:
+            merge.incidental.update(merge.conflicts[conflicts:])
+
     def _report_resets(self, step: Cells, names: set[str]) -> None:
-        """An entry of library state vanishes when a cell returns it to its value after the import."""
+        """Reports the entries of library state that vanished, because a cell reset them."""
         for name in sorted(names - self._present.variables.keys()):
             if not name.startswith(library_state.STATE) or self._history.is_restarted:
                 continue
@@ -211,18 +191,19 @@ class VariableMerge:
                 note_reset(self._values[name], self.outcome.notes)
 
     def _holders_of(self, name: str) -> list[str]:
-        """The other variables that reach its value."""
+        """Returns the other variables that reach its value."""
         value = self._values[name]
         others = {other: each for other, each in self._values.items() if other != name and counted(other)}
         found = reach.find(others, {id(value), id(self._host.namespace)}, lambda _: False)
         return sorted(other for other in found if id(value) in found[other])
 
     def _report_holders(self, name: str) -> None:
-        """A later cell changed it in place, which cannot be repeated on the savepoint's object."""
+        """Records who keeps the saved object of a variable whose change in place needed a copy."""
         if not values.is_immutable(self._values[name]) and (holders := self._holders_of(name)):
-            self.outcome.notes.append(message("changed-copy", name=name, holders=abridged(holders)))
+            self.outcome.copied[name] = holders
 
     def _can_merge(self, name: str) -> bool:
+        """Returns whether a later change to this variable or entry may need merging."""
         present = self._present.variables.get(name, ABSENT)
         if name.startswith(LEFT_IN_PLACE):
             return False
@@ -234,64 +215,79 @@ class VariableMerge:
         return present is not self._saved.get(name) or values.is_immutable(present)
 
     def _add(self, name: str) -> None:
+        """Keeps a variable that the savepoint does not have."""
         if name not in self._present.variables:
             return
         value = self._present.variables[name]
         if name in self._present.sharing:
-            value = self.references.adopt(value)
+            value = self.references.adopt_variable(value)
         self._bind(name, value)
         if counted(name):
             self.outcome.added.append(name)
 
     def _merge(self, merge: ObjectMerge, step: Cells, name: str, differs: bool) -> object:
-        saved, present = self._values[name], self._present.variables.get(name, ABSENT)
+        """Returns the merged value of a variable. `differs` says that the step has stored it differently."""
+        saved = self._values[name]
+        present = self._present.variables.get(name, ABSENT)
         if name in self.outcome.added:
             return saved  # it has its present value
         if step.has_gap and name not in self._assigned and name in self._code.assigned | self._code.operated_on:
             if not values.is_code(saved):
-                return self._refuse(merge, step, name, self._value_at(step.end, name))
+                return self._keep_saved(merge, step, name, self._value_at(step.end, name))
         if name not in self._assigned and values.is_code(saved) and self._merge_members(merge, step, name):
             return saved
-        if is_redefinition(name, saved, present):
+        if values.is_redefinition(name, saved, present):
             if present is not saved and self.references.variable_of(present) is saved:
                 self.outcome.redefined[name] = present
                 return saved
         new = self._value_at(step.end, name)
-        if new is UNKNOWN:
-            new = present
+        return self._merge_value(merge, step, name, present if new is UNKNOWN else new, differs)
+
+    def _merge_value(self, merge: ObjectMerge, step: Cells, name: str, new: object, differs: bool) -> object:
+        """Returns the merged value of a variable that the cells have left as `new`."""
+        saved = self._values[name]
         if new is saved:
             return saved
         if new is ABSENT and modules.is_variable(name) and name not in self._assigned:
             return saved  # a crash lost it
         if new is ABSENT and library_state.is_entry(name):
             return saved  # the library was reset, and the savepoint's objects were made with that state
+        if name in self._held and not step.is_on_savepoint and name not in self._present.unsaved:
+            self._hold(merge, step, name, new)
+            return saved
         if name not in self._assigned and values.is_immutable(saved):  # it may only be stored differently
             if self._comparison.are_equal(self._compared_value(step.base, name), new):
                 return saved
         if name in self._assigned or new is ABSENT or values.is_immutable(saved):
             return self._merge_assignment(merge, step, name, new, differs)
-        if self._history.is_restarted or name in self._code.assigned and not step.is_on_savepoint:
-            return self._refuse(merge, step, name, new)
+        is_loops = name in self._code.assigned and not step.is_on_savepoint
+        if is_loops or self._history.is_restarted:
+            return self._keep_saved(merge, step, name, new)
         if self._only_holds_replaced(merge, step, name, new):
             return saved
         return merge.merge(name, saved, self._before(name), self._compared_value(step.base, name), new)
 
     def _merge_members(self, merge: ObjectMerge, step: Cells, name: str) -> bool:
-        """Of a class or function that the cells changed in place. Returns whether only its data changed."""
-        saved, new = self._values[name], self._value_at(step.end, name)
+        """Merges a class or function that was changed in place. Returns whether only its data changed."""
+        saved = self._values[name]
+        new = self._value_at(step.end, name)
         base = self._compared_value(step.base, name)
         if not all(values.is_code(each) and values.is_same_kind(saved, each) for each in (base, new)):
             return False
         merge.merge_members(name, saved, self._before(name), base, new)
         if not is_a(saved, type):
             return self._comparison.are_equal(base, new)
-        old, present = values.members(base, False), values.members(new, False)
+        old = values.members(base, False)
+        present = values.members(new, False)
         keys = [key for key in old | present if key not in SLOTS]
         return self._comparison.are_equal([*map(old.get, keys)], [*map(present.get, keys)])
 
     def _only_holds_replaced(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
-        """After `model = Net()`, an object that holds the earlier model is stored with a copy of it. That copy
-        has the state from the end of the cell, which is no change by a later cell."""
+        """Returns whether an object differs only in holding the earlier value of an assigned variable.
+
+        After `model = Net()`, an object that holds the earlier model is stored with a copy of it. That copy
+        has the state from the end of the cell, which is no change by a later cell.
+        """
         changed = self._assigned & self._stored.differing(step.base, self._savepoint).keys()
         replaced = {other for other in changed if not values.is_scalar(self._saved.get(other))}
         row = self._stored.differing(step.base, step.end).get(name)
@@ -307,7 +303,8 @@ class VariableMerge:
         others = {other: value for other, value in self._saved.items() if other not in replaced}
         return self._comparison.are_equal(self._stored.value(step.base, name, others), new)
 
-    def _refuse(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
+    def _keep_saved(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> object:
+        """Returns the saved value, and records a conflict if the cells have really changed it."""
         saved = self._values[name]
         if not self._comparison.are_equal(self._compared_value(step.base, name), new):
             if not self._comparison.are_equal(saved, new):
@@ -316,6 +313,7 @@ class VariableMerge:
 
     def _merge_assignment(self, merge: ObjectMerge, step: Cells, name: str, new: object,
                           differs: bool) -> object:
+        """Returns the merged value of a variable that the cells have assigned or deleted."""
         saved = self._values[name]
         if self.references.variable_of(new) is saved:
             return saved
@@ -324,22 +322,44 @@ class VariableMerge:
         if self._comparison.are_equal(saved, new) and not self._comparison.has_skipped and not is_other_class:
             self._stand_in(name, new)
             return saved
-        if not differs:  # the cells assigned the value that it had, which only the cell itself had replaced
-            if name in self._code.created and any(version["status"] == "ok" and name in version["writes"]
-                                                  for version in step.executed() if "writes" in version):
-                merge.conflicts.append(name)
+        if not differs and not step.has_assigned(name):  # a cell failed before it reached the assignment
             return saved
+        # Even if it is stored as before, it may refer to a variable that has changed, as a slice does.
         if self._is_loops(merge, step, name, new):
-            self._stand_in(name, new)
-            merge.conflicts.append(name)
+            self._keep_loops(merge, name, new)
             return saved
-        if self._is_edited_copy(merge, name, new):
-            self.references.link(new, saved)
-            return merge.take(name, saved, new)
         return merge.replace(name, saved, new)
 
+    def _hold(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> None:
+        """Leaves a variable of the set-up as saved, and records whether its present value differs."""
+        saved = self._values[name]
+        if not self._comparison.are_equal(saved, new, ignores_use=True):
+            if self._is_loops(merge, step, name, new):
+                self._keep_loops(merge, name, new)
+                return
+            self.outcome.withheld.add(name)
+        self._stand_in(name, new)
+
+    def _keep_loops(self, merge: ObjectMerge, name: str, new: object) -> None:
+        """Records that the loop's value of a variable stays, although the cells have left it as `new`."""
+        self._stand_in(name, new)
+        merge.conflicts.append(name)
+        if name in self._assigned and new is not ABSENT and not values.is_immutable(new):
+            self.outcome.rebuilt.add(name)
+
+    def is_trained(self, name: str) -> bool:
+        """Returns whether the variable has an object in which the loop has accumulated its work."""
+        if values.is_immutable(self._values.get(name)) or name in self._code.targets:
+            return False
+        if name in self._code.assigned:
+            return name in self._code.needs
+        if name in self._code.created:
+            return self._may_be_trained(name)
+        before = self._compared_value(self._history.parent, name)
+        return before is not ABSENT and not self._comparison.are_equal(before, self._values[name])
+
     def _stand_in(self, name: str, new: object) -> None:
-        """The saved value stays. Objects that were built from the assigned one get it too."""
+        """Gives the objects that were built from an assigned value the saved one, which stays."""
         if name in self._code.assigned or not values.is_same_kind(new, self._values[name]):
             return
         if sum(value is new for value in self._present.variables.values()) == 1:
@@ -347,9 +367,12 @@ class VariableMerge:
             self.references.explore([(new, self._values[name])])
 
     def _is_loops(self, merge: ObjectMerge, step: Cells, name: str, new: object) -> bool:
-        """Whether the loop's value of a variable wins over a later assignment or `del`."""
-        saved, code = self._values[name], self._code
-        if name in self._scratch or new is ABSENT and name in code.needs:
+        """Returns whether the loop's value of a variable wins over a later assignment or `del`."""
+        saved = self._values[name]
+        code = self._code
+        if name in self._scratch:
+            return True
+        if new is ABSENT and name in code.needs:
             return True
         if step.is_on_savepoint:
             return False
@@ -369,21 +392,8 @@ class VariableMerge:
         return not self._comparison.are_equal(self._before(name), self._values[name])
 
     def _may_be_trained(self, name: str) -> bool:
-        """No earlier version has an object that the cell created, so only its code and type can tell."""
+        """Returns whether code or type suggest that the loop changes an object which the cell created."""
         saved = self._values[name]
         if values.has_base(saved, values.MODULE, values.OPTIMIZER, values.PARAMETER):
             return True
         return name in self._code.operated_on and not values.is_settings(saved)
-
-    def _is_edited_copy(self, merge: ObjectMerge, name: str, new: Any) -> bool:
-        """As after `samples = [s for s in samples if ok(s)]`. The running loop then gets the edit as well."""
-        saved = self._values[name]
-        if not values.is_same_kind(saved, new) or id(self.references.variable_of(new)) != id(new):
-            return False
-        if is_a(saved, list):
-            is_similar = 2 * len(new) >= len(saved) and merge.find_remaining(saved, new) is not None
-        else:
-            is_similar = values.is_settings(saved) and values.entries(new).keys() >= set(values.entries(saved))
-        if not is_similar:
-            return False
-        return self._code.created.issuperset(self._holders_of(name))

@@ -35,7 +35,7 @@ class Table:
 
 
 exact_reducers, completions, closed_tests, replacements = Table(), Table(), Table(), Table()
-trainers, trainer_settings = Table(), Table()
+trainers = Table()
 plain = Table()  # a class's name may be "*"
 resources: set[tuple[str, str]] = set()
 _savepoint_contexts: list[Callable[[], contextlib.AbstractContextManager[None]]] = []
@@ -81,11 +81,6 @@ class BuiltIn(Adapter):
         It returns the epoch and the step as the library shows them, or None if that method is not training.
         """
         return trainers.adding(self, classes)
-
-    def run_settings(self, *classes: str) -> Callable[[Function], Function]:
-        """Decorates a function of a trainer. It returns the trainer's settings object, and the names of the
-        entries that may change during a run. The others count as read only when the run starts."""
-        return trainer_settings.adding(self, classes)
 
     def around_savepoints(self, context: Callable[[], contextlib.AbstractContextManager[None]]) -> None:
         """Each savepoint is taken in this context, which stops the library's threads from changing state."""

@@ -1,0 +1,236 @@
+"""Turns the outcome of a merge into lines of the plan.
+
+A kept change is certain unless the running code would miss it, or is in the middle of what it changed. A
+conflict gets a line only if a later statement made it on purpose, as `group["lr"] = 0.01` does. Accepting the
+line runs that statement on the savepoint, so that it does what it would have done there in plain Python.
+Looking at an object, or reusing a name, leaves the savepoint's value and asks nothing.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import gc
+import types
+from typing import Any
+
+from reitos.autosave.merge import frame_locals, rerun, values
+from reitos.autosave.merge.intentions import Intentions, LaterStatement
+from reitos.autosave.merge.loop_code import LoopCode, Position
+from reitos.autosave.merge.outcome import Kept, Outcome, label, variable_in
+from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
+from reitos.state.common.host import Host
+from reitos.state.common.reflection import ABSENT, is_a, lookup
+from reitos.state.common.restored import abridged
+from reitos.state.objects import reach
+from reitos.state.objects.attributes import instance_dict
+from reitos.state.process import credentials, secret_values
+from reitos.wording.messages import message
+
+LIST_ITERATORS = type(iter([])), type(reversed([]))
+RATE = "['lr']"  # in a group of a PyTorch optimizer
+TEXT_MAX = 80  # characters of a value or statement in the plan
+
+
+def shown(name: str, text: str) -> str:
+    """Returns a text about a variable as the plan may show it: on one short line, and without secrets."""
+    if credentials.is_secret_attribute(name) or secret_values.contains_secret(text):
+        return "..."
+    line = " ".join(text.split())
+    return line if len(line) <= TEXT_MAX else line[:TEXT_MAX] + "..."
+
+
+def _shown_value(path: str, value: object) -> str:
+    if not values.is_literal(value):
+        return ""
+    if isinstance(value, str) and secret_values.is_secret_variable(path.upper(), value):
+        return "..."
+    return shown(path, repr(value))
+
+
+def _computes_rates_from_base(scheduler: object, optimizer: object) -> bool:
+    """Returns whether a scheduler ignores the optimizer's present rate, as LambdaLR does and StepLR does not."""
+    get_lr = lookup(type(scheduler), "get_lr")
+    if not isinstance(get_lr, types.FunctionType):
+        return False
+    if instance_dict(scheduler).get("optimizer") is not optimizer:
+        return False
+    return not {"base_lrs", "_schedule_phases"}.isdisjoint(get_lr.__code__.co_names)
+
+
+class Doubts:
+    """Create it after the merge. `position` has the frames that will run, and `aliases` names their locals."""
+
+    def __init__(self, host: Host, code: LoopCode, outcome: Outcome, position: Position, aliases: list[str],
+                 plan: ChangePlan) -> None:
+        self._host = host
+        self._code = code
+        self._outcome = outcome
+        self._position = position
+        self._frames = dict(zip(aliases, position["functions"], strict=True))
+        self._plan = plan
+        self.explained: set[str] = set()  # the paths that have a line which needs consent
+
+    def _ask(self, name: str, note: str, **fields: Any) -> None:
+        self._plan.add(Change(Kind.VARIABLE, name, Verdict.CONFIRM, note=note, **fields))
+
+    def _used_values(self) -> dict[str, object]:
+        """Returns what the running code holds or will read, by the names that users know."""
+        namespace = self._host.namespace
+        used = {name: namespace[name] for name in self._code.needs & namespace.keys()}
+        for frame in self._frames.values():
+            function = frame["function"].__name__
+            used.update((f"{name} in {function}()", value) for name, value in frame_locals.read(frame).items())
+        used["the running loop"] = [frame["stack"]
+                                    for frame in (*self._position["top_levels"], *self._frames.values())]
+        return used
+
+    def _read(self, path: str) -> object:
+        """Returns the value at a path as the running code will see it, or UNKNOWN."""
+        variable = variable_in(path)
+        if variable in self._frames:
+            return values.follow(types.SimpleNamespace(**frame_locals.read(self._frames[variable])), path)
+        return values.follow(self._host.namespace.get(variable, ABSENT), path)
+
+    def _has_value(self, path: str, value: object) -> bool:
+        """Reads a path back from the running code. A path through a key without a name counts as read."""
+        found = self._read(path)
+        if found is values.UNKNOWN or found is value:
+            return True
+        return values.is_literal(value) and type(found) is type(value) and found == value
+
+    # ---- changes that were kept ----
+
+    def add_kept(self, remarks: dict[str, str]) -> None:
+        """Adds a line for each kept change. `remarks` has, by path, the doubts that the set-up has raised."""
+        changes: dict[str, Kept] = {}
+        for change in self._outcome.kept:
+            first = changes.pop(change.path, change)
+            changes[change.path] = change._replace(old=first.old)
+        doubts = self._find_iterated(changes) | self._find_holders(changes) | self._find_scheduled(changes)
+        doubts |= remarks
+        last = {variable_in(path): path for path in changes}  # an earlier change may have been overwritten
+        lines: dict[str, Change] = {}
+        of_set_up = {line.name for line in self._plan.changes}
+        for path, change in changes.items():
+            name = label(path)
+            if path not in doubts and (name in lines or name in of_set_up):
+                continue
+            check = None
+            if last[variable_in(path)] == path:
+                check = functools.partial(self._has_value, path, change.new)
+            lines[name] = Change(Kind.VARIABLE, name, Verdict.CONFIRM if path in doubts else Verdict.CERTAIN,
+                                 _shown_value(path, change.old), _shown_value(path, change.new),
+                                 doubts.get(path, ""), is_in_effect=check)
+        self.explained.update(doubts)
+        self._plan.changes[:0] = lines.values()  # causes come before their effects
+
+    def _find_iterated(self, changes: dict[str, Kept]) -> dict[str, str]:
+        """Returns a note for each list that was edited while a loop is in the middle of it."""
+        lists = {id(change.new): change for change in changes.values()
+                 if change.old is change.new and is_a(change.new, list) and not change.is_on_savepoint}
+        if not lists:
+            return {}
+        notes: dict[str, str] = {}
+        for holder in gc.get_referrers(*(change.new for change in lists.values())):
+            if type(holder) in LIST_ITERATORS:
+                _, [items], index = holder.__reduce__()
+                notes[lists[id(items)].path] = message("list-edited-under-loop", index=index)
+        return notes
+
+    def _find_scheduled(self, changes: dict[str, Kept]) -> dict[str, str]:
+        """Returns a note for each rate that was set in an opened savepoint, and that a scheduler overwrites."""
+        notes: dict[str, str] = {}
+        if any(".base_lrs" in path for path in changes):
+            return notes
+        for path, change in changes.items():
+            optimizer, _, rest = path.partition(".param_groups")
+            if not change.is_on_savepoint or not rest.endswith(RATE):
+                continue
+            if scheduler := self._find_scheduler([optimizer]):
+                notes[path] = message("scheduler-overwrites-rate", scheduler=scheduler, name=optimizer)
+        return notes
+
+    def _find_holders(self, changes: dict[str, Kept]) -> dict[str, str]:
+        """Returns a note for each object that was replaced, although the running code still holds it."""
+        notes: dict[str, str] = {name: message("changed-copy", name=name, holders=abridged(holders))
+                                 for name, holders in self._outcome.copied.items()}
+        replaced = {id(change.old): path for path, change in changes.items() if self._is_replacement(change)}
+        if not replaced:
+            return notes
+        found = reach.find(self._used_values(), {*replaced, id(self._host.namespace)}, lambda _: False)
+        for identity, path in replaced.items():
+            if holders := sorted(name for name in found if identity in found[name]):
+                notes.setdefault(path, message("holders-keep-old-value", name=path, holders=abridged(holders)))
+        return notes
+
+    @staticmethod
+    def _is_replacement(change: Kept) -> bool:
+        if change.old is change.new or change.old is ABSENT or change.new is ABSENT:
+            return False
+        return change.path.isidentifier() and not values.is_immutable(change.old)
+
+    # ---- changes that conflict with the loop's ----
+
+    def add_conflicts(self, intentions: Intentions) -> None:
+        """Adds a line for each later statement that has changed, on purpose, what the loop changes too."""
+        conflicts = [path for path in self._outcome.conflicts if path not in self._outcome.incidental]
+        edits = intentions.find_edits(conflicts, [change.path for change in self._outcome.kept])
+        for edit in edits:
+            self.explained.update(edit.conflicts)
+            name = abridged(list(dict.fromkeys(map(label, edit.conflicts))))
+            if not edit.can_repeat:
+                self._ask(name, message("conflict-left-out", count=edit.later.count))
+                continue
+            note = message("conflict-repeats-statement", count=edit.later.count)
+            sets_rate = RATE in ast.unparse(edit.later.statement.node)
+            if sets_rate and (scheduler := self._find_scheduler(edit.conflicts)):
+                note = message("scheduler-overwrites-rate", scheduler=scheduler, name=name)
+            repeat = RepeatedStatement(self._host, edit.later, edit.preparation)
+            self._ask(name, note, new=shown(name, edit.later.statement.text), apply=repeat.run,
+                      is_in_effect=repeat.is_in_effect)
+
+    def _find_scheduler(self, paths: list[str]) -> str:
+        """Returns the name of a scheduler that would overwrite the rate of one of these optimizers, or ""."""
+        optimizers = list(map(self._read, paths))
+        for name, value in self._used_values().items():
+            if any(_computes_rates_from_base(value, optimizer) for optimizer in optimizers):
+                return name
+        return ""
+
+
+class RepeatedStatement:
+    """Runs a later statement on the savepoint, after the `preparation` that assigns its temporary variables."""
+
+    def __init__(self, host: Host, later: LaterStatement, preparation: list[LaterStatement]) -> None:
+        self._host = host
+        self._later = later
+        self._preparation = preparation
+        self._has_landed = False
+
+    def run(self) -> None:
+        """Leaves the temporary variables as they were, because the loop may use the same names."""
+        namespace = self._host.namespace
+        statement = self._later.statement
+        temporary = {name for later in self._preparation for name in later.statement.binds}
+        if hasattr(statement.node, "body"):
+            temporary |= statement.binds
+        before = {name: namespace[name] for name in temporary & namespace.keys()}
+        try:
+            for later in *self._preparation, self._later:
+                rerun.execute(later.statement.text, later.count, self._host)
+            self._has_landed = self._reads_back()
+        finally:
+            namespace.update(before)
+
+    def _reads_back(self) -> bool:
+        """Returns False if the statement assigns a constant, and its target has another plain value."""
+        node = self._later.statement.node
+        if not isinstance(node, ast.Assign) or not isinstance(node.value, ast.Constant):
+            return True
+        path = ast.unparse(node.targets[0])
+        found = values.follow(self._host.namespace.get(variable_in(path), ABSENT), path)
+        return not values.is_literal(found) or found == node.value.value
+
+    def is_in_effect(self) -> bool:
+        return self._has_landed

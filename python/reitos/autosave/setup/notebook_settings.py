@@ -1,0 +1,71 @@
+"""Shows the rules of autosave/settings the plain values that the merge has already changed.
+
+Those rules move a loop over `range(0, n, batch)`, or recount a trainer's steps, only if they see the setting
+change. They therefore draft on the saved values, which the merged ones then replace again. If the set-up has
+made nothing from the values, and neither a library nor the pass under way has them, the changes stay certain.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from reitos.autosave.merge import values
+from reitos.autosave.merge.outcome import LAST_KEY, Kept, variable_in
+from reitos.autosave.planning.changes import Change
+from reitos.autosave.settings import kinds
+from reitos.autosave.settings.scopes import Scopes
+from reitos.autosave.setup.job import Outcome
+from reitos.autosave.setup.rerun import SetUp
+
+
+class MergedField(NamedTuple):
+    """A variable, item or attribute to which the merge has given another plain value."""
+
+    holder: Any
+    key: str
+    change: Kept
+
+    def put(self, value: object) -> None:
+        if values.is_code(self.holder):
+            values.set_member(self.holder, self.key, value)
+        else:
+            values.set_entry(self.holder, self.key, value)
+
+    def is_of_library(self) -> bool:
+        if not values.has_only_attributes(self.holder) or values.has_base(self.holder, *values.SETTINGS):
+            return False
+        return kinds.is_from_library(self.holder)
+
+
+def find_fields(kept: list[Kept], namespace: dict[str, Any]) -> Iterator[MergedField]:
+    """Yields the place of each kept change from one plain value to another."""
+    for change in kept:
+        if not values.is_literal(change.old) or not values.is_literal(change.new):
+            continue
+        last = LAST_KEY.search(change.path)
+        if change.path in namespace:
+            yield MergedField(namespace, change.path, change)
+        elif last:
+            holder = values.follow(namespace.get(variable_in(change.path)), change.path[:last.start()])
+            if holder is not None and holder is not values.UNKNOWN:
+                yield MergedField(holder, last[0].strip(".[']"), change)
+
+
+class SetUpAfterMerge(SetUp):
+    """Set the two attributes before calling compare()."""
+
+    merged: Sequence[MergedField] = ()
+    is_in_use = False  # the pass under way has read one of them
+
+    def _draft_settings(self, edited: Outcome, saved: Scopes) -> list[Change]:
+        if not self.is_in_use and not any(field.is_of_library() for field in self.merged):
+            changes = super()._draft_settings(edited, saved)
+            if not changes or not self.merged:
+                return changes
+        with contextlib.ExitStack() as merge_again:
+            for field in reversed(self.merged):
+                merge_again.callback(field.put, field.change.new)
+                field.put(field.change.old)
+            return super()._draft_settings(edited, saved)

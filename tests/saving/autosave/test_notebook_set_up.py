@@ -1,0 +1,197 @@
+"""A setting that a notebook's set-up has used reaches the savepoint, however the user has changed it."""
+
+import json
+import re
+
+import pytest
+from long_cells import LongCellNotebook, start_daemon
+from waiting import wait_until
+
+extended = pytest.mark.extended
+CELLS = {
+    "library": """import os, random
+class Optimizer:
+    def __init__(self, lr):
+        self.lr, self.used = lr, []
+    def step(self):
+        self.used.append(self.lr)
+def scaled(value):
+    return 10 * value""",
+    "settings": "rate = 1\nlabel = 'first'",
+    "data": "ids = random.sample(range(100), 100)\ntrain_ids, test_ids = ids[:80], ids[80:]\nlr = scaled(rate)",
+    "model": "optimizer = Optimizer(lr)\nseen = set()",
+    "report": "for_later = {'lr': lr}",
+    "train": """for i in range(12):
+    optimizer.step(); seen.update(train_ids); last = label
+    save_if(i == 3); kill_if(i == 5 and os.path.exists('crashes'))
+    assert i < 6 or os.path.exists('fixed')
+    save_if(i == 7, 'next'); assert i < 9 or not os.path.exists('fails')""",
+}
+RESULT = "optimizer.used, for_later['lr'], len(seen), seen.isdisjoint(test_ids)"
+DOUBLED = str(([10] * 4 + [20] * 8, 20, 80, True))
+UNCHANGED = str(([10] * 12, 10, 80, True))
+
+
+@pytest.fixture(scope="module")
+def daemon():
+    started = start_daemon(preload="json")
+    yield started
+    started.close()
+
+
+class EditedNotebook(LongCellNotebook):
+    has_ids = True
+
+    def fail(self, **cells):
+        """Runs all cells, with these instead of the usual ones. The last fails after a savepoint."""
+        self.cells = CELLS | cells
+        self.run_cells(*list(self.cells)[:-1])
+        self.run_cells("train", status="error")
+        (self.folder / "fixed").touch()
+
+    def run_cells(self, *names, status="ok"):
+        for name in names:
+            self.run(self.cells[name], status, cell_id=name if self.has_ids else None)
+
+    def edit(self, name, old, new):
+        """Edits a cell, and saves the notebook file."""
+        assert old in self.cells[name]
+        self.cells[name] = self.cells[name].replace(old, new)
+        cells = [{"cell_type": "code", "id": key, "source": source, "metadata": {}, "outputs": [],
+                  "execution_count": None} for key, source in self.cells.items()]
+        (self.folder / "a.ipynb").write_text(
+            json.dumps({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 5}))
+
+
+@pytest.fixture
+def nb(daemon, request):
+    notebook = EditedNotebook(daemon, re.sub(r"\W", "_", request.node.name))
+    yield notebook
+    notebook.close()
+
+
+@pytest.mark.parametrize("names, has_ids", [
+    ("library settings data model report", True),
+    pytest.param("settings", True, marks=extended),
+    pytest.param("settings data model", False, marks=extended),
+    pytest.param("", False, marks=extended)], ids=["all", "one", "without_ids", "none"])
+def test_an_edited_setting_applies_whichever_cells_have_run(nb, names, has_ids):
+    nb.has_ids = has_ids
+    nb.fail()
+    nb.edit("settings", "rate = 1", "rate = 2")
+    nb.run_cells(*names.split())
+    nb.run("%reitos continue --apply")
+    assert nb.value(RESULT) == DOUBLED
+
+
+def test_a_second_edit_builds_on_the_first(nb):
+    nb.fail()
+    nb.run("rate = 2")
+    (nb.folder / "fails").touch()
+    assert nb.run("%reitos continue --apply", "error").reply["ename"] == "AssertionError"
+    (nb.folder / "fails").unlink()
+    nb.edit("library", "10 *", "100 *")
+    nb.run("%reitos continue --apply")
+    assert nb.value("optimizer.used, scaled(1)") == str(([10] * 4 + [20] * 4 + [200] * 4, 100))
+
+
+def test_an_accepted_edit_survives_automatic_continuing(nb):
+    nb.fail()
+    nb.edit("settings", "rate = 1", "rate = 2")
+    nb.edit("train", "last = label", "last = label * 2")
+    (nb.folder / "crashes").touch()
+    nb.server.api("POST", "reitos/api/auto-continue", {"on": True})
+    try:
+        nb.c.execute("%reitos continue --apply")
+        wait_until(lambda: nb.value("i") == "11", "the end of the continued cell")
+    finally:
+        nb.server.api("POST", "reitos/api/auto-continue", {"on": False})
+    assert (nb.folder / "cue-kill").exists()
+    assert (nb.value(RESULT), nb.value("last")) == (DOUBLED, "'firstfirst'")
+
+
+def test_data_that_was_drawn_again_and_another_experiment_stop_the_run(nb):
+    nb.fail()
+    nb.run_cells("data")
+    assert nb.doubts() == {"ids, test_ids, train_ids": "drawn-again"}
+    nb.run("label = 'second'")
+    nb.run_cells("model")
+    assert nb.doubts()["optimizer, seen"] == "built-again"
+    nb.run("%reitos continue --apply")
+    assert nb.value(RESULT) == UNCHANGED
+
+
+def test_no_set_up_runs_for_a_value_that_the_loop_reads(nb):
+    nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])
+    nb.edit("settings", "first", "second")
+    nb.run_cells("library", "settings")
+    nb.run("%reitos continue")
+    assert (nb.value(RESULT), nb.value("last")) == (UNCHANGED, "'second'")
+
+
+@extended
+def test_rebuilt_objects_serve_if_the_cells_cannot_run_again(nb):
+    nb.fail(train="assert not os.path.exists('fixed')\n" + CELLS["train"])
+    nb.run("rate = 2")
+    nb.run_cells("data", "model", "report")
+    nb.run("%reitos continue --apply")
+    assert nb.value(RESULT) == DOUBLED
+
+
+@extended
+def test_a_new_cell_changes_a_value_that_the_unfinished_cell_sets(nb):
+    nb.fail(train="%%time\nfactor = 1; optimizer = Optimizer(lr * factor)\n" + CELLS["train"])
+    nb.run("factor = 3")
+    stopped = nb.run("%reitos continue", "error").text
+    nb.run("%reitos continue --apply")
+    assert nb.value("optimizer.used") == str([10] * 4 + [30] * 8), stopped
+
+
+@extended
+def test_an_edit_applies_after_a_restart(nb):
+    nb.fail()
+    nb.calm()
+    savepoint = nb.autosaves()[0]["version"]
+    nb.server.api("POST", f"api/kernels/{nb.kid}/restart")
+    nb.edit("settings", "rate = 1", "rate = 2")
+    nb.run_cells(*list(CELLS)[:-1])
+    nb.run(f"%reitos continue {savepoint} --apply")
+    assert nb.value(RESULT) == DOUBLED
+
+
+@extended
+def test_a_corrected_file_applies_without_running_its_cell(nb):
+    (nb.folder / "rate.json").write_text("1")
+    nb.fail(settings="with open('rate.json') as file:\n    rate = int(file.read())\nlabel = 'first'")
+    (nb.folder / "rate.json").write_text("2")
+    nb.run("%reitos continue --apply")
+    assert nb.value(RESULT) == DOUBLED
+
+
+@extended
+def test_corrected_data_reaches_its_slices_and_copies(nb):
+    nb.fail(report="import numpy\nx = numpy.arange(-1.0, 3) * 100\nx_train, x_test = x[:2], x[2:]\nhalf = x / 2",
+            train=CELLS["train"].replace("= label", "= x_train.tolist(), half.tolist()"))
+    nb.edit("report", " * 100", "")
+    nb.run_cells("report")
+    nb.run("x[x < 0] = 0")
+    nb.run("%reitos continue --apply")
+    assert nb.value("last, x_test.tolist()") == str((([0.0, 0.0], [0.0, 0.0, 0.5, 1.0]), [1.0, 2.0]))
+
+
+@extended
+def test_a_value_that_the_running_pass_has_used_applies_to_its_rest(nb):
+    nb.fail(report="size, rows = 2, []", train="""for epoch in range(1):
+    for start in range(0, 8, size):
+        rows.append(list(range(8))[start:start + size]); save_if(start == 2)
+        assert start < 6 or os.path.exists('fixed')""")
+    nb.run("size = 1")
+    assert nb.doubts()
+    nb.run("%reitos continue --apply")
+    assert nb.value("rows") == "[[0, 1], [2, 3], [4], [5], [6], [7]]"
+
+
+def test_an_edited_default_does_not_read_a_later_value(nb):
+    nb.fail(train="size = 1\ndef get(value=size): return value\nsize = 5\n" + CELLS["train"] + "; get()")
+    edited = nb.cells["train"].replace("value=size", "value=size + 1")
+    assert "assigned again below" in nb.run(f"%reitos continue\n{edited}", "error").text
