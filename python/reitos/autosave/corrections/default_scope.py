@@ -69,6 +69,15 @@ def local_variables(expression: ast.expr, around: list[ast.AST],
     return found
 
 
+def require_same_values(expression: ast.expr, function: ast.stmt | ast.expr, scope: ast.AST) -> None:
+    """Raises Gone if the `scope` around a function assigns a variable of its default again further down."""
+    end = function.end_lineno or function.lineno
+    nodes = [node for statement in ast.iter_child_nodes(scope) for node in walk_scope(statement)]
+    assigned = _bound_by(node for node in nodes if isinstance(node, ast.Name) and node.lineno > end)
+    if names := _read_by(expression) & assigned:
+        raise Gone(message("default-reads-reassigned-variable", name=min(names)))
+
+
 def reads_loop_variable(expression: ast.expr, around: list[ast.AST]) -> bool:
     """Returns whether a default reads a variable that a loop around its `def` assigns.
 

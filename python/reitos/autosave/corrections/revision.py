@@ -88,7 +88,7 @@ class Source:
     """The functions of a cell, a file or a single function. `tree` is None if the text is not known."""
 
     def __init__(self, code: types.CodeType, tree: ast.AST | None, outer: Name = ()) -> None:
-        self._tree = tree
+        self.tree = tree
         self.functions: dict[Name, list[types.CodeType]] = {}
         for name, inner in _walk(code, outer):
             self.functions.setdefault(name, []).append(inner)
@@ -111,9 +111,9 @@ class Source:
 
     def statement_of(self, code: types.CodeType) -> str | None:
         """Returns a dump of the statement that creates a lambda, without lambdas' bodies, or None."""
-        if self._tree is None:
+        if self.tree is None:
             return None
-        statements = [node for node in ast.walk(self._tree) if isinstance(node, ast.stmt)]
+        statements = [node for node in ast.walk(self.tree) if isinstance(node, ast.stmt)]
         for statement in statements:
             if any(isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno
                    for node in ast.walk(without_blocks(statement))):
@@ -122,10 +122,10 @@ class Source:
 
     def node_of(self, code: types.CodeType) -> Function | None:
         """Returns the `def` or lambda with the code's name and first line, if there is exactly one."""
-        if self._tree is None:
+        if self.tree is None:
             return None
         found = []
-        for node in ast.walk(self._tree):
+        for node in ast.walk(self.tree):
             if not isinstance(node, Function) or getattr(node, "name", "<lambda>") != code.co_name:
                 continue
             decorators = getattr(node, "decorator_list", [])
@@ -136,8 +136,8 @@ class Source:
 
     def around(self, node: ast.AST) -> list[ast.AST]:
         """Returns the nodes that contain a node of this source, from the innermost."""
-        assert self._tree is not None
-        parents = {child: parent for parent in ast.walk(self._tree) for child in ast.iter_child_nodes(parent)}
+        assert self.tree is not None
+        parents = {child: parent for parent in ast.walk(self.tree) for child in ast.iter_child_nodes(parent)}
         found = []
         while node in parents:
             node = parents[node]
