@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from reitos.autosave.merge.markers import AS_SAVED, RERUN
 from reitos.resources import resource_requests
@@ -32,6 +32,8 @@ class Command:
     apply: bool = False  # the user accepts the plan
     dry_run: bool = False  # the plan is only shown
     as_json: bool = False
+    unrun: dict[str, str] = field(default_factory=dict)  # edited earlier cells, as in markers.Edits
+    accepted_at: float | None = None  # the time.time() of an earlier command, if `apply` stems from that
     is_automatic: bool = False  # after a crash or a move, so nobody is there to accept a change
 
 

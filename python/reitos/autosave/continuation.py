@@ -98,7 +98,11 @@ def _restore_stopped(checkout: Checkout, autosave: Autosave, head: int | None) -
 
 
 def _marker(verb: str, autosave: Autosave, command: Command) -> markers.Marker:
-    return markers.Marker(verb, autosave.version, command.as_saved, command.rerun, key_of(autosave.name))
+    accepted = None
+    if command.apply and command.source and not command.dry_run:
+        accepted = markers.Edits("" if command.source == autosave.source else command.source, command.unrun)
+    return markers.Marker(verb, autosave.version, command.as_saved, command.rerun, key_of(autosave.name),
+                          accepted)
 
 
 def restore_snapshot(checkout: Checkout, autosave: Autosave, command: Command) -> tuple[list[str], bool]:
@@ -195,7 +199,7 @@ def _require_consent(plan: ChangePlan, autosave: Autosave, cell: RunningCell, co
 
     if not command.dry_run:
         file_guard.refuse_if_only_finding(plan)
-    answer = consent.Answer(accepts=continue_options.APPLY in continue_options.chosen(),
+    answer = consent.Answer(accepts=continue_options.APPLY in continue_options.chosen() and not plan.is_newer,
                             shown_id=os.environ.get(continue_options.SHOWN_PLAN, ""),
                             is_shared=plan.has_programs or cell.host.is_script, is_dry_run=command.dry_run)
     consent.require(plan, answer, cell.execution.gather, quote)
@@ -227,13 +231,21 @@ def load(checkout: Checkout, output: ContinuedOutput, constants: Constants, auto
         downtime = Downtime(checkout.host, cell.source, autosave.count, running.get("clocks"))
         if later.has_steps and "frames" in running:
             downtime.before_later_changes(running["frames"])
-        later.merge(running.get("frames"))
+        notebook = None
+        if "frames" in running and not checkout.host.is_script:
+            from reitos.autosave.setup.notebook import NotebookChanges
+            notebook = NotebookChanges(checkout, later, autosave, command, running, changed_inputs)
+            notebook.merge(corrections)
+        else:
+            later.merge(running.get("frames"))
         if displaced.waiting():
             free_saved()
             if placement.after_checkout(checkout.host):
                 raise NotResumable(message("tensors-do-not-fit"))
         if "frames" in running:
             cell.resumption = corrections.resume(running["frames"], later.redefined)
+            if notebook:
+                cell.amendments = notebook.draft(plan, corrections)
             if checkout.host.is_script and (changed_inputs or corrections.needs_setup):
                 from reitos.autosave.setup.rerun import SetUp
                 SetUp(checkout, corrections, changed_inputs, plan, running.get("written")).draft_script()

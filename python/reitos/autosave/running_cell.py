@@ -136,6 +136,7 @@ class RunningCell:
         self.inputs = RunInputs(self.source, self.files)
         self.unstarted: list[ast.stmt] = []  # the top-level statements that run from their start
         self.resumption: Resumes | None = None  # set while a continuing cell has code left to rewrite
+        self.amendments: dict[str, Any] | None = None  # to a notebook's set-up; see setup/notebook.py
         self.applied_changes: list[str] = []  # what the user has changed since the savepoint that was loaded
 
         # When to save.
@@ -642,6 +643,7 @@ class RunningCell:
             "clocks": moments.now(),
             "includes": list(self._saver.coalescer.cells),
             "inputs": self.inputs.capture(),
+            "amendments": self.amendments,
             "transcript": self.execution.capture_output(),
             "work": self.execution.work.capture(),
             "written": self.execution.capture_files(),

@@ -390,6 +390,8 @@ class Autosaver:
     def _policy(self, request: Command, metadata: dict[str, Any]) -> Policy:
         if BATCH in metadata or self._host.is_script:
             return Policy.NOT_RUN
+        if request.accepted_at is not None:
+            return Policy.ALL
         if request.as_saved or AUTOMATIC in metadata or SUSPENDED in metadata:
             return Policy.NONE
         return Policy.ALL
@@ -424,6 +426,9 @@ class Autosaver:
                 source = found.source
                 if self._policy(request, metadata) is not Policy.NONE:
                     source = edited_cell.find(found, request, metadata, self._notebook, self._saver.ask)
+                from reitos.autosave.setup import notebook_acceptance
+                request, source = notebook_acceptance.complete(request, source, found, self._notebook,
+                                                               self._checkout)
                 if request.dry_run:  # the history must not get the code of a cell that does not run
                     self._dry_run = found, dataclasses.replace(request, source=source)
                     return
