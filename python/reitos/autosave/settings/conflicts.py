@@ -1,7 +1,8 @@
-"""Decides about the fields for which no special rule has: what the loop has learned stays, and noise is dropped."""
+"""The general rules: what the loop has learned stays, noise is dropped, and tensors keep their device."""
 
 from __future__ import annotations
 
+import ast
 import functools
 import re
 import sys
@@ -29,7 +30,13 @@ def _is_noise(write: Write) -> bool:
 
 def _is_scratch(write: Write, edit: Edit) -> bool:
     """Returns whether the field is a variable that the program assigns before it reads it again."""
-    if write.place.key[0] != fields.VARIABLE or write.field_name in edit.saved.needs:
+    if write.place.key[0] != fields.VARIABLE:
+        return False
+    loops = [node for loop in write.place.holder.loops()[:1] for node in ast.walk(loop)
+             if isinstance(node, ast.For)]
+    if any(getattr(node, "id", None) == write.field_name for loop in loops for node in ast.walk(loop.target)):
+        return True
+    if write.field_name in edit.saved.needs:
         return False
     return all(frame.path and write.field_name not in frame.live for frame in edit.saved.frames)
 
@@ -57,6 +64,12 @@ def settle(edit: Edit) -> None:
 
 
 def refuse_unwritable(edit: Edit) -> None:
+    """Refuses what is built into an iterator or a pipeline."""
+    filled = {id(write.value) for write in edit.having(State.WRITE) if write.is_in_place}
+    for write in edit.having(State.DROP):
+        is_consumed = write.saved is ABSENT and kinds.is_a(write.place.holder, "builtins.generator")
+        if is_consumed and write.place.holder.gi_frame is not None and id(write.value) not in filled:
+            write.decide(State.REFUSE, message("setting-in-iterator"))
     for write in edit.having(State.WRITE):
         is_writable = write.is_in_place or write.place.is_writable()
         if not is_writable or write.is_within("tensorflow.DatasetV2"):

@@ -12,10 +12,11 @@ import collections
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from reitos.autosave.settings import expressions, fields, kinds, samples
+from reitos.analysis.names import codes
+from reitos.autosave.settings import constructed, expressions, fields, kinds, samples
 from reitos.autosave.settings.edit import Edit, Remark, State
 from reitos.autosave.settings.scopes import Frame
-from reitos.state.common.reflection import ABSENT
+from reitos.state.common.reflection import ABSENT, lookup
 from reitos.state.frames.syntax import walk_scope
 from reitos.wording.messages import message
 
@@ -48,6 +49,24 @@ def _stores(root: ast.AST) -> collections.Counter[str]:
                                if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
 
 
+def _mentioned_by(definition: Any) -> set[object]:
+    """Returns the names and strings in the user's function or class, and in those that it refers to."""
+    found: set[object] = set()
+    todo = [definition]
+    while todo:
+        value = todo.pop()
+        if not kinds.is_a(value, "builtins.function", "builtins.type") or not kinds.is_own(value):
+            continue
+        if isinstance(value, type):
+            todo.append(lookup(value, "__init__"))
+            continue
+        for code in codes(value.__code__):
+            names = {*code.co_names, *code.co_freevars, *(each for each in code.co_consts if type(each) is str)}
+            todo += (value.__globals__.get(name) for name in names - found)
+            found |= names
+    return found
+
+
 class Derivation:
     """Brings one frame up to date. `path` starts where the set-up's part of the frame ends."""
 
@@ -68,6 +87,9 @@ class Derivation:
         before, after = self.values(node)
         if not expressions.is_same(before, after):
             return expressions.is_same(before, expressions.evaluate(node, self.frame))  # unlike `matrix.T`
+        mentioned = _mentioned_by(before)
+        if any(write.difference and write.field_name in mentioned for write in self.edit.having(State.WRITE)):
+            return True
         if kinds.is_from_library(before) or callable(before) or kinds.is_a(before, "builtins.module"):
             return False
         return any(before is (write.saved if write.is_in_place else write.place.holder)
@@ -92,8 +114,18 @@ class Derivation:
             self.frame.recomputed[name] = present = before
         if is_known and is_only_source and expressions.is_same(before, present):
             self.edit.put(self.frame.recomputed if name in self.frame.recomputed else self.frame, name, after)
+        elif is_only_source and isinstance(node, ast.Call) and source._reconstruct(present, node):
+            return
         elif not self._renumber(name, present) and not kinds.is_a(present, "tqdm.tqdm"):
             self.stale.add(name)
+
+    def _reconstruct(self, value: object, call: ast.Call) -> bool:
+        """Gives an object the new arguments of its constructor's call. Returns whether that is possible."""
+        if expressions.evaluate(call.func, self.frame) is not type(value):
+            return False
+        changed = {key: self.values(node) for key, node in self._arguments(call)
+                   if any(map(self._is_changed, expressions.inputs(node, self.frame)))}
+        return constructed.update(self.edit, value, changed) and not self.reads_stale(call)
 
     def _renumber(self, name: str, order: Any) -> bool:
         """Removes the deleted samples from a permutation. Returns False for any other value."""

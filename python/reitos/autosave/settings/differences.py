@@ -184,7 +184,8 @@ def find(reference: Outline, scopes: Scopes) -> Differences:
     if not result.found and not result.unread:
         return Differences(Outline([]))
     shared = {id(comparison.values[new]): old for new, old in comparison.old_of.items()
-              if not kinds.is_a(comparison.values[new], "builtins.module", "builtins.builtin_function_or_method")}
+              if not kinds.is_a(comparison.values[new], "builtins.module",
+                                "builtins.builtin_function_or_method")}
     shared[id(scopes.namespace)] = parcel.GLOBALS
     values = {}
     for each in result.found:

@@ -15,6 +15,9 @@ SIZE = 8  # bytes
 DEPTH_MAX = 6  # of the containers in one sample
 ROWS_MAX = 2_000_000  # longer arrays get only one digest
 TABLE_BYTES_MAX = 64 << 20  # likewise for larger Arrow tables, whose rows are slow to read
+SHARED_TEXT_MIN = 2000  # characters; a larger part, such as a vocabulary that all samples hold, is read once
+
+Known = dict[int, tuple[object, str]]  # by id(): such a part, and its digest
 
 
 class NotData(Exception):
@@ -33,31 +36,42 @@ def split(rows: bytes) -> list[bytes]:
     return [rows[start:start + SIZE] for start in range(0, len(rows), SIZE)]
 
 
-def _sample_text(value: Any, depth: int) -> str:
+def _sample_text(value: Any, depth: int, known: Known) -> str:
     if kinds.is_plain(value):
         return repr(value)
+    if id(value) in known:
+        return known[id(value)][1]
+    text = _compound_text(value, depth, known)
+    if len(text) > SHARED_TEXT_MIN or kinds.is_a(value, *kinds.ARRAYS):
+        text = of_text(text).hex()
+        known[id(value)] = value, text
+    return text
+
+
+def _compound_text(value: Any, depth: int, known: Known) -> str:
     if not depth or callable(value) or kinds.is_weight(value):
         raise NotData
     if isinstance(value, (list, tuple)):
         if kinds.SCALARS.issuperset(map(type, value)):
             return repr(value)
-        return f"[{','.join(_sample_text(item, depth - 1) for item in value)}]"
+        return f"[{','.join(_sample_text(item, depth - 1, known) for item in value)}]"
     if isinstance(value, (set, frozenset)):
-        return repr(sorted(_sample_text(item, depth - 1) for item in value))
+        return repr(sorted(_sample_text(item, depth - 1, known) for item in value))
     if isinstance(value, dict):
-        return _sample_text(list(value), depth) + _sample_text(list(value.values()), depth)
+        return _compound_text([*value, *value.values()], depth, known)
     if kinds.is_a(value, *kinds.ARRAYS):
         return of_array(value, has_rows=False)[0].hex()
     if kinds.is_a(value, "PIL.Image"):
         return of_native(value).hex()
     if hasattr(value, "__dict__") and not kinds.is_a(value, "builtins.module"):
-        return type(value).__name__ + _sample_text(vars(value), depth - 1)
+        return type(value).__name__ + _sample_text(vars(value), depth - 1, known)
     raise NotData
 
 
 def of_samples(samples: Iterable[object]) -> bytes:
     """Returns the digests of the samples, joined. Raises NotData."""
-    return b"".join([of_text(_sample_text(sample, DEPTH_MAX)) for sample in samples])
+    known: Known = {}
+    return b"".join([of_text(_sample_text(sample, DEPTH_MAX, known)) for sample in samples])
 
 
 def _as_numpy(array: Any) -> Any:

@@ -40,6 +40,7 @@ class Write:
     difference: Difference | None = None
     state: State = State.WRITE
     is_in_place: bool = False
+    keeps_order: bool = False  # a rule has arranged the new samples like the saved ones
     is_doubtful: bool = False  # it needs consent, however plain it is
     notes: list[str] = field(default_factory=list)
 
@@ -145,6 +146,7 @@ class Edit:
         # By a data set's old and new length: the indices of the deleted samples, or None if they are unknown.
         self.deleted: dict[tuple[int, int], list[int] | None] = {}
         self.deleted_from: dict[int, list[int]] = {}  # the same by the id() of a subset
+        self.followed: set[Frame] = set()  # the frames that were brought up to date
         self.drained: set[int] = set()  # the id() of the iterators inside the passes that get a new order
         self.before_writes: list[Callable[[], object]] = []
         self.after_writes: list[Callable[[], object]] = []

@@ -1,4 +1,4 @@
-"""Evaluates the expressions that have no side effects, such as `len(loader) // args.steps`, in a saved frame."""
+"""Evaluates expressions without side effects, such as `len(loader) // args.steps`, in a saved frame."""
 
 from __future__ import annotations
 

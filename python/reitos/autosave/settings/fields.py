@@ -33,7 +33,7 @@ OPAQUE_PACKAGES = {"logging", "threading", "_thread", "multiprocessing", "concur
                    "socket", "subprocess", "weakref", "_weakrefset", "os", "tempfile", "typing", "IPython",
                    "ipykernel", "ipywidgets", "zmq", "matplotlib", "rich", "loguru", "psutil", "tensorboard",
                    "reitos", "_abc", "click"}
-OPAQUE = ("argparse._ActionsContainer", "argparse.Action", "torch._BaseDataLoaderIter", "torch.FileWriter",
+OPAQUE = ("argparse._ActionsContainer", "argparse.Action", "torch.FileWriter",
           "torch._TorchDynamoContext", "wandb.Run", "keras.Tracker", "keras.Node", "keras.KerasTensor",
           "tensorflow.Graph", "tensorflow.Function", "jaxlib.PjitFunction", "lightning._ResultCollection",
           "lightning._LoggerConnector", "lightning._BaseProgress", "lightning._SignalConnector")
@@ -48,7 +48,7 @@ IGNORED = {kinds.LOADER: ("_iterator",),
 
 def is_opaque(value: object) -> bool:
     """Returns whether only the value's class is compared."""
-    if type(value) in (Scopes, Frame) or kinds.is_own(type(value)):
+    if type(value) in (Scopes, Frame) or kinds.is_own(type(value)) or kinds.is_a(value, *kinds.PASSES):
         return False
     return kinds.package_of(type(value)) in OPAQUE_PACKAGES or kinds.is_a(value, *OPAQUE)
 
@@ -124,6 +124,17 @@ def _of_object(value: Any) -> dict[Key, Any]:
     return found
 
 
+def _of_pass(iterator: Any) -> dict[Key, Any]:
+    """Returns the settings of a loader's iterator, since nothing else may hold the loader."""
+    held = attributes(attributes(iterator).get("_live") or iterator)
+    names = "dataset", "collate_fn", "num_workers"
+    if "_loader" in held:
+        found = {(FIXED, name): getattr(held["_loader"], name) for name in names}
+        return found | {(FIXED, "batch_sampler"): held["_loader"]._index_sampler}
+    return {(FIXED, name): held[f"_{name}"]
+            for name in names} | {(FIXED, "batch_sampler"): held["_index_sampler"]}
+
+
 def read(value: Any) -> dict[Key, Any]:
     """Returns the fields of a value."""
     kind = type(value)
@@ -140,7 +151,8 @@ def read(value: Any) -> dict[Key, Any]:
     if kind is types.GeneratorType:
         return {(FIXED, name): item for name, item in iterators.variables_of(value).items()}
     if kind is functools.partial:
-        return {(FIXED, "func"): value.func, (ATTRIBUTE, "args"): value.args, (FIXED, "keywords"): value.keywords}
+        return {(FIXED, "func"): value.func, (ATTRIBUTE, "args"): value.args,
+                (FIXED, "keywords"): value.keywords}
     if reflection.is_a(value, type) and not kinds.is_own(value):
         return {}
     if reflection.is_a(value, types.ModuleType) and vars(value).get("__name__") not in reflection.own_modules:
@@ -148,6 +160,8 @@ def read(value: Any) -> dict[Key, Any]:
     if reflection.is_a(value, type):
         return {(ATTRIBUTE, name): item for name, item in vars(value).items()
                 if name in ("__init__", "__call__") or not _is_special(name)}
+    if kinds.is_a(value, *kinds.PASSES):
+        return _of_pass(value)
     if kinds.is_a(value, "torch.Tensor"):
         return {(ATTRIBUTE, "requires_grad"): value.requires_grad}
     if kinds.is_a(value, "datasets.Dataset"):
@@ -237,8 +251,6 @@ class Place:
         if reflection.is_a(holder, tuple):
             assert self.parent is not None
             self.parent.set(tuple.__new__(type(holder), (*holder[:name], value, *holder[name + 1:])))
-        elif how == VARIABLE and value is ABSENT:
-            holder.variables.pop(name, None)
         elif how == VARIABLE:
             holder.write(name, value)
         elif how == ITEM:

@@ -54,6 +54,8 @@ def sources(iterator: Any) -> list[Any]:
         return []
     if type(iterator) in COMBINATORS:
         return [source for inner in _arguments(iterator) for source in sources(inner)]
+    if kinds.is_a(iterator, "itertools.product", "itertools.combinations", "itertools.permutations"):
+        return [held for held in gc.get_referents(iterator) if type(held) is tuple][:1]  # its copy of the items
     if kinds.package_of(type(iterator)) == "itertools":
         return [source for inner in gc.get_referents(iterator) if kinds.is_iterator(inner)
                 for source in sources(inner)]

@@ -11,6 +11,7 @@ from reitos.state.common import reflection
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes, range})
 LOADER = "torch.DataLoader"
+PASSES = "torch._BaseDataLoaderIter", "reitos.RestoredLoaderIterator"
 MODELS = "torch.Module", "keras.Layer"
 SCHEDULERS = "torch.LRScheduler", "torch.ReduceLROnPlateau", "timm.Scheduler"
 ARRAYS = "numpy.ndarray", "torch.Tensor", "jaxlib.ArrayImpl", "tensorflow.EagerTensor", "keras.Variable"
@@ -42,7 +43,7 @@ def is_own(definition: Any) -> bool:
 
 
 def is_from_library(value: object) -> bool:
-    """Returns whether a library manages the value's fields. That is not so for containers and configurations."""
+    """Returns whether a library manages the value's fields, unlike those of a container or configuration."""
     package = package_of(type(value))
     return package != "reitos" and package not in RECORD_PACKAGES and not is_own(type(value))
 
@@ -52,7 +53,7 @@ def is_plain(value: Any) -> bool:
     if type(value) in SCALARS:
         return True
     if type(value) is tuple:
-        return all(type(item) in SCALARS for item in value)
+        return SCALARS.issuperset(map(type, value))
     if reflection.is_a(value, (enum.Enum, pathlib.PurePath, int, float, str)):
         return True
     return is_a(value, "numpy.generic", "numpy.dtype", "torch.dtype", "torch.device", "torch.Size",
@@ -82,6 +83,8 @@ def name_of(value: Any) -> str:
         return f"module {vars(value).get('__name__')}"
     if is_a(value, "builtins.method", "builtins.builtin_function_or_method", "builtins.generator"):
         return f"{type(value).__name__} {getattr(value, '__name__', '')}"
+    if is_a(value, *PASSES):  # the class depends on the number of workers
+        return "DataLoader iterator"
     if type(value) is functools.partial:
         return f"partial {name_of(value.func)}"
     return f"{type(value).__module__}.{type(value).__qualname__}"

@@ -63,7 +63,8 @@ def follow(edit: Edit, passes: list[Pass]) -> None:
     for trainer in edit.instances("lightning.Trainer"):
         training = trainer.fit_loop.epoch_loop
         validation = training.val_loop
-        for loop, fetcher in ((training, trainer.fit_loop._data_fetcher), (validation, validation._data_fetcher)):
+        for loop, fetcher in ((training, trainer.fit_loop._data_fetcher),
+                              (validation, validation._data_fetcher)):
             combined = getattr(getattr(fetcher, "iterator", None), "_iterator", None)
             if combined is None or fetcher.length is None:
                 continue
@@ -71,6 +72,7 @@ def follow(edit: Edit, passes: list[Pass]) -> None:
                 if not any(running.iterator is each for each in combined.iterators):
                     continue
                 if len(combined.iterators) == 1 and running.remaining >= 0:
-                    edit.after_writes.append(functools.partial(_recount, loop, fetcher, running, fetcher.length))
+                    edit.after_writes.append(functools.partial(_recount, loop, fetcher, running,
+                                                               fetcher.length))
                 elif write := edit.find(fetcher, "length"):
                     write.decide(State.REFUSE, message("setting-in-iterator"))

@@ -7,6 +7,7 @@ Halving a batch size changes a variable, the loader, its sampler and a trainer's
 from __future__ import annotations
 
 import collections
+import dataclasses
 import functools
 import re
 
@@ -16,11 +17,13 @@ from reitos.autosave.settings.differences import DEFINITIONS
 from reitos.autosave.settings.edit import Edit, State, Write
 from reitos.autosave.settings.outline import Form
 from reitos.state.common.reflection import ABSENT
+from reitos.state.common.restored import abridged
 from reitos.state.process import credentials
 from reitos.wording import losses
 from reitos.wording.messages import message
 
-WIDTH = 60  # characters of a value
+LINES_MAX = 30
+WIDTH = 80  # characters of a value
 HIDDEN = "(hidden)"
 UNSET = "(not set)"
 QUOTED = re.compile(r"""['"]([^'"]+)""")
@@ -101,7 +104,8 @@ def _is_read(write: Write, edit: Edit) -> bool:
     frame = write.place.holder
     if frame.code is not None:
         return write.field_name in frame.live or write.field_name in frame.cells
-    return write.field_name in edit.saved.needs or any(write.field_name in each.live for each in edit.saved.frames)
+    return write.field_name in edit.saved.needs or any(write.field_name in each.live
+                                                       for each in edit.saved.frames)
 
 
 def _is_certain(write: Write, edit: Edit) -> bool:
@@ -144,6 +148,7 @@ def _change(edit: Edit, group: list[Write]) -> Change:
     notes = list(dict.fromkeys(note for write in group for note in write.notes))
     if old == new:
         old = ""
+        new += ", changed"
     return Change(Kind.SETTING, name, verdict, old, new, losses.join(notes, " ") if notes else "",
                   edit.apply, functools.partial(_is_in_effect, edit, group))
 
@@ -151,7 +156,12 @@ def _change(edit: Edit, group: list[Write]) -> Change:
 def changes(edit: Edit) -> list[Change]:
     writes = edit.having(State.WRITE, State.RULE, State.KEEP, State.REFUSE)
     _note_lack_of_effect(edit, writes)
-    found = [_change(edit, group) for group in _groups(writes)]
+    groups = sorted(_groups(writes), key=lambda group: group[0].state is not State.REFUSE)
+    found = [_change(edit, group) for group in groups[:LINES_MAX]]
+    if rest := [write for group in groups[LINES_MAX:] for write in group]:
+        names = abridged(sorted({naming.root_of(write.place) for write in rest}))
+        found.append(dataclasses.replace(_change(edit, rest), name=names, old="",
+                                         new=f"{len(rest):,} more fields"))
     for remark in dict.fromkeys(edit.remarks):
         verdict = Verdict.REFUSED if remark.is_refusal else Verdict.CONFIRM
         found.append(Change(Kind.SETTING, remark.name, verdict, note=remark.note, apply=edit.apply,

@@ -44,7 +44,6 @@ def _iterated(node: ast.expr, derivation: Derivation) -> list[ast.expr]:
 class _Loops:
     def __init__(self, edit: Edit) -> None:
         self._edit = edit
-        self._followed: set[Frame] = set()
 
     def _ranges_in(self, iterator: object) -> list[Any]:
         return [each for each in self._edit.rebuilder.walk(iterator) if kinds.is_a(each, *iterators.RANGES)]
@@ -68,7 +67,8 @@ class _Loops:
         """Changes the outermost loop's ranges, which both set-ups have evaluated."""
         edit = self._edit
         loop = derivation.frame.loops()[0] if derivation else None
-        counting = positions.CountingLoop(derivation, loop) if derivation and isinstance(loop, ast.For) else None
+        counting = positions.CountingLoop(derivation, loop) if derivation and isinstance(loop,
+                                                                                         ast.For) else None
         ranges = [(index, source) for index, source in enumerate(iterators.sources(edit.saved.iterator))
                   if type(source) is range]
         for (index, source), running in zip(ranges, self._ranges_in(edit.saved.iterator), strict=False):
@@ -109,8 +109,11 @@ class _Loops:
             elif not derivation.depends_on_edit(node):
                 continue
             elif old is ABSENT or derivation.reads_stale(node):
-                is_index = any(edit.deleted.values()) and bool(positions.CountingLoop(derivation, loop).subscripts())
-                note = message("setting-position-unknown") if is_index else message("setting-old-until-loop-ends")
+                is_index = any(edit.deleted.values()) and bool(positions.CountingLoop(derivation,
+                                                                                      loop).subscripts())
+                note = message("setting-old-until-loop-ends")
+                if is_index:
+                    note = message("setting-position-unknown")
                 edit.remarks.append(Remark(name, note, is_refusal=is_index))
             elif old is not new and not kinds.is_a(old, "builtins.tuple", "builtins.list", "numpy.ndarray"):
                 edit.remarks.append(Remark(name, message("setting-old-until-loop-ends")))
@@ -128,12 +131,13 @@ class _Loops:
         has_moved = self._move(running, old, new, counting)
         if has_moved and self._edit.rebuilder.is_replaced(running):
             start = iterators.rest_of(self._edit.rebuilder.rebuilt(running)).start
-            self._edit.remarks.append(Remark(ast.unparse(node), message("setting-loop-goes-on", position=start)))
+            self._edit.remarks.append(Remark(ast.unparse(node),
+                                             message("setting-loop-goes-on", position=start)))
         return has_moved
 
     def follow(self, frame: Frame, caller: Derivation | None, call: ast.AST | None) -> Derivation:
         """Updates a frame that has started after the set-up."""
-        self._followed.add(frame)
+        self._edit.followed.add(frame)
         derivation = Derivation(self._edit, frame, frame.path)
         if frame.code is not None:
             if caller is not None and isinstance(call, ast.Call):
@@ -148,7 +152,8 @@ class _Loops:
             return  # the rules for the trainers know what their frames derive
         derivation.follow_assignments()
         slots = frame.iterator_slots()
-        for loop, slot in zip([each for each in frame.loops() if isinstance(each, ast.For)], slots, strict=False):
+        for loop, slot in zip([each for each in frame.loops() if isinstance(each, ast.For)], slots,
+                              strict=False):
             if frame.stack[slot] is not self._edit.saved.iterator:
                 self._inner(derivation, loop, frame.stack[slot])
         derivation.name_stale()
@@ -161,17 +166,17 @@ class _Loops:
             if frame is None or not frame.path or id(generator) in edit.drained:
                 continue
             for write in edit.having(State.WRITE):
-                if write.place.holder is generator and not write.is_in_place:  # the set-up has created it
+                if write.place.holder is generator and not (write.is_in_place or frame.is_library):
                     write.place = fields.Place(frame, (fields.VARIABLE, write.field_name), write.place.parent)
                     edit.rebuilder.edited.add(frame)
-            if frame not in self._followed and not frame.is_library:
+            if frame not in self._edit.followed and not frame.is_library:
                 self.follow(frame, None, None)
             if frame in edit.rebuilder.edited and id(generator) not in edit.replaceable:
                 edit.remarks.append(Remark(f"{frame.name}()", message("setting-in-iterator"), is_refusal=True))
 
 
-def follow(edit: Edit) -> None:
-    """Carries the edit into the running loops, and into the frames and generators within them."""
+def follow_frames(edit: Edit) -> None:
+    """Carries the edit into the running loops, and into the frames within them."""
     first = edit.saved.loop_frame()
     if first is None:
         return
@@ -182,10 +187,15 @@ def follow(edit: Edit) -> None:
         loops.follow_body(caller)
     loops.outermost(caller)
     for frame in edit.saved.frames[edit.saved.frames.index(first) + 1:]:
-        is_decorator = frame.code is not None and not frame.code.co_argcount and frame.code.co_flags & CO_VARARGS
+        code = frame.code
+        is_decorator = code is not None and not code.co_argcount and code.co_flags & CO_VARARGS
         if frame.path and not is_decorator:  # a decorator passes its caller's arguments on
             caller = loops.follow(frame, caller, caller.frame.path[-1] if caller else None)
-    loops.follow_generators()
+
+
+def follow_iterators(edit: Edit) -> None:
+    """Carries the edit into the remaining generators and iterators. Call it after the rules for loaders."""
+    _Loops(edit).follow_generators()
     for iterator in edit.instances(*iterators.SEQUENCES):
         if id(iterator) not in edit.drained:
             positions.follow_sequence(edit, iterator)

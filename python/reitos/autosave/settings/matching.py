@@ -116,7 +116,7 @@ def _is_read(write: Write, saved: Scopes) -> bool:
 
 
 def _is_needless(write: Write) -> bool:
-    """Returns whether the field is a removed variable, a finished local, or code that corrections look after."""
+    """Returns whether the field is a removed or unknown variable, or code that corrections look after."""
     assert write.difference is not None
     holder = write.place.holder
     is_scope = type(holder) is Frame or kinds.is_a(holder, "builtins.module", "builtins.type")

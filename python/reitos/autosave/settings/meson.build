@@ -1,6 +1,7 @@
 settings_files = files(
   '__init__.py',
   'conflicts.py',
+  'constructed.py',
   'derived.py',
   'differences.py',
   'digests.py',

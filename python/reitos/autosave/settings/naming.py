@@ -28,7 +28,7 @@ def name_of(place: Place) -> str:
         elif how == fields.VARIABLE or (how != fields.SCOPE and key not in TRANSPARENT):
             name += f".{PUBLIC.get(key, key)}"
         is_attribute = how != fields.VARIABLE and key in TRANSPARENT
-    return name.removeprefix(".")
+    return name.removeprefix(".").replace(".batch_sampler.batch_size", ".batch_size")
 
 
 def root_of(place: Place) -> str:

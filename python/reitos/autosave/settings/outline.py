@@ -17,6 +17,7 @@ from reitos.state.common import reflection
 
 NODES_MAX = 1_000_000
 SHORT_LIST = 8  # items; a longer list of like items counts as data
+FEW_OBJECTS = 32  # the same for objects, such as agents, which may have settings
 SHORT_DICT = 1000
 TEXT_MAX = 4000  # characters that are kept of a value
 
@@ -92,7 +93,7 @@ def _is_data(items: Any) -> bool:
     if not isinstance(items, (list, tuple)):
         return True
     if len(items) > SHORT_LIST and len(set(map(type, items))) == 1:
-        return True
+        return len(items) > FEW_OBJECTS or not fields.attributes(items[0])
     return not hasattr(items, "_fields") and all(map(kinds.is_plain, items))
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 import operator
 from typing import Any
 
-from reitos.autosave.settings import fields, iterators, kinds, naming, samples
-from reitos.autosave.settings.edit import Edit, State, Write
+from reitos.autosave.settings import constructed, fields, iterators, kinds, naming, samples
+from reitos.autosave.settings.edit import Edit, Remark, State, Write, reachable
+from reitos.autosave.settings.outline import SHORT_LIST
 from reitos.autosave.settings.scopes import Frame
 from reitos.state.pytorch import loader_passes, loader_remainder
 from reitos.state.pytorch.loader_remainder import Progress, RemainingBatches
@@ -47,13 +48,14 @@ class Pass:
         with edit.trial():
             length = operator.length_hint(self.loader.dataset)
             is_batched = self.loader.batch_sampler is not None
-        if self._progress.has_started():
+        if self._progress.has_started() and not self._is_over():
             deleted = self._find_deleted(length)
             is_endless = not 0 < operator.length_hint(self._progress.index_sampler) <= loader_passes.INDICES_MAX
             if is_endless or is_batched != (self.loader.batch_sampler is not None):
                 line.decide(State.REFUSE, message("setting-in-iterator"))
                 return
-            if deleted is None or any(samples.is_reordered(write) for write in changes if not write.notes):
+            if deleted is None or any(samples.is_reordered(write, min(length, SHORT_LIST))
+                                      for write in changes):
                 line.decide(State.REFUSE, message("setting-position-unknown"))
                 return
             self._deleted = deleted
@@ -63,6 +65,13 @@ class Pass:
         edit.after_writes.append(self._restart)
         edit.checks.append(lambda: Progress(self.iterator).dataset is self.loader.dataset)
 
+    def _is_over(self) -> bool:
+        """Returns whether the loop has received the last batch. Accelerate may still hold that one."""
+        is_complete = self._progress.batches == operator.length_hint(self._progress.index_sampler)
+        if not is_complete or isinstance(self._progress.source, RemainingBatches):
+            return False
+        return not self._edit.instances("accelerate.DataLoaderShard")
+
     def _find_deleted(self, length: int) -> list[int] | None:
         dataset = self.loader.dataset
         if length == operator.length_hint(dataset):
@@ -71,12 +80,17 @@ class Pass:
 
     def _describe(self, line: Write, changes: list[Write], length: int) -> None:
         self._take_back_batch()
+        saved = self._edit.saved
+        names = {name for name, value in saved.namespace.items() if value is self.iterator}
+        if names and names.isdisjoint(saved.needs):  # the set-up has only looked at a first batch
+            return
         line.notes.append(message("setting-pass-goes-on", samples=f"{self._samples:,}"))
         if self.remaining:
             line.notes.append(message("setting-batch-loaded"))
         has_other_order = any(write.field_name in ("sampler", "batch_sampler") or (
             kinds.is_a(write.place.holder, "torch.Sampler")
-            and write.field_name not in ("batch_size", "drop_last", "indices", "data_source")) for write in changes)
+            and write.field_name not in ("batch_size", "drop_last", "indices", "data_source"))
+                              for write in changes)
         if has_other_order or length > operator.length_hint(self.loader.dataset):
             line.notes.append(message("setting-order-next-pass"))
 
@@ -149,7 +163,8 @@ def _stand_in(iterator: Any) -> Any:
     import torch.utils.data
     if hasattr(iterator, "_loader"):
         return iterator._loader
-    loader: Any = torch.utils.data.DataLoader(iterator._dataset, batch_size=None, collate_fn=iterator._collate_fn,
+    loader: Any = torch.utils.data.DataLoader(iterator._dataset, batch_size=None,
+                                              collate_fn=iterator._collate_fn,
                                               pin_memory=iterator._pin_memory)
     vars(loader)["batch_sampler" if iterator._auto_collation else "sampler"] = iterator._index_sampler
     return loader
@@ -157,7 +172,7 @@ def _stand_in(iterator: Any) -> Any:
 
 def draft(edit: Edit) -> list[Pass]:
     """Returns the passes under way whose loader or data changes."""
-    running = edit.instances("torch._BaseDataLoaderIter", "reitos.RestoredLoaderIterator")
+    running = edit.instances(*kinds.PASSES)
     copies = {id(fields.attributes(iterator).get("_loader")) for iterator in running}
     loaders = [loader for loader in edit.instances(kinds.LOADER) if id(loader) not in copies]
     passes = []
@@ -165,8 +180,16 @@ def draft(edit: Edit) -> list[Pass]:
         live = fields.attributes(iterator).get("_live")
         progress = Progress(live or iterator)
         loader = next((each for each in loaders if each._index_sampler is progress.index_sampler), None)
+        own = [write for write in edit.having(State.WRITE) if write.place.holder is iterator]
         if loader is None:
             loader = _stand_in(progress.iterator)
+            for write in own:
+                write.place = fields.Place(loader, (fields.ATTRIBUTE, write.field_name), write.place.parent)
+                if write.field_name == "num_workers":
+                    constructed.set_workers(edit, loader, write.value)
+        for write in own:
+            if edit.find(loader, write.field_name) not in (None, write):
+                write.decide(State.DROP)
         changes = edit.within(loader, NOT_DATA)
         exchanged = [write for write in edit.having(State.WRITE) if write.saved is loader]
         for write in exchanged:
@@ -179,4 +202,8 @@ def draft(edit: Edit) -> list[Pass]:
             passes[-1].draft(changes)
         else:
             changes[0].decide(State.REFUSE, message("setting-in-iterator"))
+    for cycle in edit.instances("itertools.cycle"):
+        has_tensors = any(kinds.is_a(value, "torch.Tensor") for value in reachable([cycle]).values())
+        if has_tensors and any(edit.within(loader, NOT_DATA) for loader in loaders):
+            edit.remarks.append(Remark("cycle()", message("setting-cycle")))
     return passes

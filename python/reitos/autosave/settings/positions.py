@@ -1,7 +1,8 @@
 """Finds the position at which a loop over changed data goes on, or finds that there is none.
 
 `for start in range(0, n, size)` goes on at the same sample. So does `for batch in range(n // size)` with
-`batch * size` in its body, if a batch of the new size starts there. `for item in items` goes on at the same item.
+`batch * size` in its body, if a batch of the new size starts there. `for item in items` goes on at the same
+item.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ def _deleted_places(edit: Edit, value: object) -> list[int] | None:
     if write is None or not hasattr(write.value, "__len__") or not hasattr(value, "__len__"):
         return []
     if len(write.saved) == len(write.value):
-        return None if not write.notes and samples.is_reordered(write) else []
+        return None if samples.is_reordered(write) else []
     deleted = edit.deleted.get((len(write.saved), len(write.value)))
     if deleted and samples.is_numbering(write.saved) and samples.is_numbering(write.value):
         gone = set(deleted)
@@ -45,7 +46,8 @@ class CountingLoop:
             is_sum = isinstance(node, ast.Assign) and not any(
                 isinstance(each, ast.Subscript) for each in ast.walk(node.value))
             if isinstance(node, ast.Assign) and is_sum and self._is_position(node.value):
-                self._positions.update(each.id for each in ast.walk(node.targets[0]) if isinstance(each, ast.Name))
+                self._positions.update(each.id for each in ast.walk(node.targets[0])
+                                       if isinstance(each, ast.Name))
 
     def _is_position(self, node: ast.AST) -> bool:
         if isinstance(node, ast.Name):
@@ -55,7 +57,8 @@ class CountingLoop:
         return any(map(self._is_position, ast.iter_child_nodes(node)))
 
     def subscripts(self) -> list[ast.Subscript]:
-        return [node for node in self._nodes if isinstance(node, ast.Subscript) and self._is_position(node.slice)]
+        return [node for node in self._nodes
+                if isinstance(node, ast.Subscript) and self._is_position(node.slice)]
 
     def _batch_sizes(self) -> tuple[int, int]:
         """Returns the old and the new number by which the body multiplies the counter to slice its data."""

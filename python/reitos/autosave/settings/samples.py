@@ -87,15 +87,19 @@ def find_deleted(old: list[bytes], new: list[bytes]) -> list[int] | None:
     return None
 
 
-def is_reordered(write: Write) -> bool:
-    """Returns whether data keeps its length, while a sample that can be recognized takes another place."""
+def is_reordered(write: Write, length_min: int = 0) -> bool:
+    """Returns whether data keeps its length, while its samples take other places. Shorter data is ignored."""
+    before, after = ((node.shape or (0,))[0] for node in write.nodes)
+    if write.keeps_order or before != after or before < length_min:
+        return False
     old, new = set_up_rows(write)
     if len(old) != len(new) or isinstance(write.saved, (dict, set)):
         return False
     if 2 * len(set(old)) <= len(old):  # labels
         return False
-    lost = {before for before, after in zip(old, new, strict=True) if before != after}
-    return any(after in lost for before, after in zip(old, new, strict=True) if before != after)
+    changed = [index for index, row in enumerate(old) if row != new[index]]
+    moved = {old[index] for index in changed} & {new[index] for index in changed}
+    return 2 * len(moved) > len(changed)  # a corrected sample may equal another by chance
 
 
 def note_deleted(edit: Edit, old_length: int, new_length: int, deleted: list[int]) -> None:
@@ -117,6 +121,7 @@ def _follow_shuffle(edit: Edit, write: Write, old: list[bytes], new: list[bytes]
     value = take(write.value, [places[row] for row in saved if row not in gone])
     if value is not None:
         write.value = value
+        write.keeps_order = True
         write.decide(State.WRITE, message("setting-keeps-order"))
         note_deleted(edit, len(old), len(new), [index for index, row in enumerate(saved) if row in gone])
 
@@ -151,13 +156,17 @@ def trace(edit: Edit) -> None:
     writes = [write for write in edit.having(State.WRITE, State.CONFLICT) if write.nodes[0].shape]
     orders = [write for write in writes if is_numbering(write.value) and is_numbering(write.saved)]
     others = [write for write in writes if write not in orders]
+    traced = set()
     for write in others:
-        _trace(edit, write)
+        if write.state is State.CONFLICT or id(write.value) not in traced:
+            traced.add(id(write.value))
+            _trace(edit, write)
     resized = {tuple((node.shape or (0,))[0] for node in write.nodes) for write in others}
     for write in orders:
         lengths = len(write.saved), len(write.value)
         if deleted := edit.deleted.get(lengths):
             write.value = like(write.saved, renumbered(write.saved, deleted))
+            write.keeps_order = True
             write.decide(State.WRITE)
         elif lengths not in resized:
             _trace(edit, write)

@@ -1,8 +1,8 @@
 """Rules for optimizers and the schedules of their rates.
 
 A rate that a schedule has changed is scaled by the factor by which the user changed its initial value. A
-schedule that is a function of the step is evaluated again. One whose length follows a loader's moves to the same
-fraction of it.
+schedule that is a function of the step is evaluated again. One whose length follows a loader's moves to the
+same fraction of it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,8 @@ def scale_rates(edit: Edit) -> None:
             for old, new in zip(write.saved.param_groups, write.value.param_groups, strict=False):
                 if old.get("initial_lr") and "initial_lr" in new:
                     edit.put(new, "lr", new["initial_lr"] * old["lr"] / old["initial_lr"])
-        if kinds.is_a(write.value, "torch.Optimizer", *kinds.SCHEDULERS) and id(write.value) not in edit.objects:
+        if kinds.is_a(write.value, "torch.Optimizer",
+                      *kinds.SCHEDULERS) and id(write.value) not in edit.objects:
             write.notes.append(message("setting-starts-anew"))
 
 
@@ -106,7 +107,8 @@ def follow(edit: Edit) -> None:
         if ratios and scheduler not in managed and not _counts_epochs(edit, scheduler):
             _rescale(edit, scheduler, changes, ratios)
         groups = scheduler.optimizer.param_groups
-        rates = [write for group in groups for name in ("initial_lr", "max_lr") if (write := edit.find(group, name))]
+        rates = [write for group in groups for name in ("initial_lr", "max_lr")
+                 if (write := edit.find(group, name))]
         is_alone = sum(other.optimizer is scheduler.optimizer for other in schedulers) == 1
         if not is_alone or not (changes or rates):
             continue

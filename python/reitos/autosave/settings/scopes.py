@@ -49,8 +49,13 @@ class Frame:
         return self.variables | shared
 
     def write(self, name: str, value: object) -> None:
+        """Assigns a variable, or unbinds it if the value is ABSENT."""
         if name in self.cells:
             self.cells[name].cell_contents = value
+            if value is reflection.ABSENT:
+                del self.cells[name].cell_contents
+        elif value is reflection.ABSENT:
+            self.variables.pop(name, None)
         else:
             self.variables[name] = value
 

@@ -21,7 +21,8 @@ def _selections(edit: Edit) -> list[tuple[Any, Any]]:
     def depth(dataset: Any) -> int:
         return 1 + depth(dataset.dataset) if kinds.is_a(dataset, "torch.Subset") else 0
 
-    found = {id(subset): (subset, subset.dataset) for subset in sorted(edit.instances("torch.Subset"), key=depth)}
+    found = {id(subset): (subset, subset.dataset)
+             for subset in sorted(edit.instances("torch.Subset"), key=depth)}
     for loader in edit.instances(kinds.LOADER):
         if kinds.is_a(loader.sampler, "torch.SubsetRandomSampler"):
             found[id(loader.sampler)] = loader.sampler, loader.dataset
@@ -37,7 +38,8 @@ def _keep_selection(edit: Edit, selection: Any, dataset: Any) -> list[Write]:
     with edit.trial():
         length = len(getattr(selection, "dataset", dataset))
     deleted = [] if length == len(dataset) else edit.deleted.get((len(dataset), length))
-    if deleted is None or any(samples.is_reordered(write) for write in changes if not write.notes):
+    if deleted is None or any(samples.is_reordered(write, min(length, outline.SHORT_LIST))
+                              for write in changes):
         changes[0].decide(State.REFUSE, message("setting-moves-split"))
         return []
     if not deleted:
@@ -75,7 +77,12 @@ def _find_moves(rows: Rows) -> list[Write]:
             losers[row].append(write)
     moved = set()
     for write, (old, new) in rows.items():
-        for row in losers.keys() & set(new).difference(old):
+        gained = set(new).difference(old)
+        arrived = losers.keys() & gained
+        is_corrected = len(old) == len(new) and 2 * len(arrived) < len(gained)
+        if is_corrected and samples.as_indices(write.value):  # small integers coincide by chance
+            continue
+        for row in arrived:
             moved.update([write, *losers[row]])
     return [write for write in rows if write in moved]
 
@@ -113,18 +120,25 @@ def _keep_parts(edit: Edit, parts: list[Write], rows: Rows) -> bool:
         return False
     for write, kept in masks.items():
         write.value = values[id(write.saved)]
+        write.keeps_order = True
+        if len(kept) == len(write.saved):
+            write.decide(State.DROP)
+            continue
         write.decide(State.WRITE, message("setting-keeps-split"))
-        samples.note_deleted(edit, len(write.saved), len(kept), sorted(set(range(len(write.saved))) - set(kept)))
+        samples.note_deleted(edit, len(write.saved), len(kept),
+                             sorted(set(range(len(write.saved))) - set(kept)))
     return True
 
 
 def _note_untraced(edit: Edit, writes: list[Write]) -> None:
-    """Warns if data of several sizes has changed, and some has lost or gained samples that cannot be traced."""
+    """Warns if data of several sizes has changed, and the samples of some cannot be traced."""
     sizes = {write: tuple((node.shape or (0,))[0] for node in write.nodes) for write in writes}
     if len({old for old, _ in sizes.values() if old > outline.SHORT_LIST}) < 2:
         return
     for write, (old, new) in sizes.items():
-        if old > outline.SHORT_LIST and old != new and edit.deleted.get((old, new)) is None:
+        is_resized = old != new and edit.deleted.get((old, new)) is None
+        is_too_large = write.nodes[0].form is outline.Form.DATA and write.nodes[0].rows is None
+        if old > outline.SHORT_LIST and (is_resized or is_too_large):
             write.notes.append(message("setting-split-unknown"))
 
 

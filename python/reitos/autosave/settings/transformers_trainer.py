@@ -111,7 +111,8 @@ class _Recount:
         state = self._trainer.state
         if self._trainer.args.max_steps > 0:
             epochs = math.ceil((state.max_steps - state.global_step) / per_epoch)
-            self._edit.rebuilder.replace(self._edit.saved.iterator, iter(range(self._epochs, self._epochs + epochs)))
+            self._edit.rebuilder.replace(self._edit.saved.iterator,
+                                         iter(range(self._epochs, self._epochs + epochs)))
             return
         state.max_steps -= shift
         if kinds.is_a(self._trainer.lr_scheduler, "torch.LambdaLR"):

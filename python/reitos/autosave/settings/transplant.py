@@ -7,7 +7,7 @@ refusal. Nothing changes before the plan is applied.
 
 from __future__ import annotations
 
-from reitos.autosave.planning.changes import ChangePlan
+from reitos.autosave.planning.changes import Change, ChangePlan, Kind, Verdict
 from reitos.autosave.settings import (
     conflicts,
     keras_fit,
@@ -25,14 +25,12 @@ from reitos.autosave.settings import (
 from reitos.autosave.settings.differences import Differences
 from reitos.autosave.settings.edit import State
 from reitos.autosave.settings.scopes import Scopes
+from reitos.wording.messages import message
 
 TRAINERS = transformers_trainer, lightning_trainer, keras_fit
 
 
-def draft(differences: Differences, saved: Scopes, plan: ChangePlan) -> None:
-    """Adds to the plan what the differences mean for the loaded savepoint."""
-    if not differences.found and not differences.unread:
-        return
+def _changes(differences: Differences, saved: Scopes) -> list[Change]:
     edit = matching.match(differences, saved)
     if differences.reference.is_savepoint:
         without_control.restrict(edit)
@@ -43,12 +41,25 @@ def draft(differences: Differences, saved: Scopes, plan: ChangePlan) -> None:
         trainer.prepare(edit)
     conflicts.settle(edit)
     if not edit.having(State.REFUSE):
+        loops.follow_frames(edit)
         running = passes.draft(edit)
-        loops.follow(edit)
+        loops.follow_iterators(edit)
         for trainer in TRAINERS:
             trainer.follow(edit, running)
         schedules.follow(edit)
         conflicts.refuse_unwritable(edit)
         conflicts.place_tensors(edit)
-    for change in lines.changes(edit):
+    return lines.changes(edit)
+
+
+def draft(differences: Differences, saved: Scopes, plan: ChangePlan) -> None:
+    """Adds to the plan what the differences mean for the loaded savepoint."""
+    if not differences.found and not differences.unread:
+        return
+    try:
+        changes = _changes(differences, saved)
+    except Exception as error:  # the rules call the user's __len__(), and read libraries of any version
+        note = message("setting-not-planned", why=f"{type(error).__name__}: {error}")
+        changes = [Change(Kind.SETTING, "settings", Verdict.REFUSED, note=note)]
+    for change in changes:
         plan.add(change)

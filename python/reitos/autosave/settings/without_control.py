@@ -112,7 +112,8 @@ def _is_edited(write: Write, written: set[str]) -> bool:
             return write.field_name not in ("epoch", "_epoch", "generator")
         if kinds.is_a(place.holder, *kinds.MODELS, *kinds.SCHEDULERS, "torch.Optimizer", "builtins.generator"):
             return False
-    return not any(kinds.is_from_library(place.holder) or naming.is_library_frame(place.holder) for place in chain)
+    return not any(kinds.is_from_library(place.holder) or naming.is_library_frame(place.holder)
+                   for place in chain)
 
 
 def restrict(edit: Edit) -> None:
@@ -120,7 +121,8 @@ def restrict(edit: Edit) -> None:
     learned = [write for write in edit.having(State.WRITE, State.CONFLICT, State.REFUSE)
                if not kinds.is_weight(write.saved) and not _is_edited(write, written)]
     changed = {id(write.saved) for write in learned if not kinds.is_plain(write.saved)} - {id(ABSENT)}
-    learned += [write for write in edit.writes if id(write.saved) in changed and not write.is_within(*DATA_HOLDERS)]
+    learned += [write for write in edit.writes
+                if id(write.saved) in changed and not write.is_within(*DATA_HOLDERS)]
     for write in learned:
         write.decide(State.DROP)
     for write in edit.having(State.WRITE):

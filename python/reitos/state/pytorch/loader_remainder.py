@@ -69,7 +69,7 @@ class Progress:
             self.batches = iterator._num_yielded
             self.source = iterator._sampler_iter
         while isinstance(self.source, Tasks):
-            self._requested += self.source._recorded
+            self._requested.extend(self.source._recorded)
             self.source = self.source._sampler
         if self._delivered is None and isinstance(self.source, RemainingBatches):
             self._delivered = self.source.batches[:self.source.taken]
@@ -107,7 +107,8 @@ class Progress:
             inner = next(reversed(_held_iterators(inner)), None)
         if type(inner) is not type(iter([])):
             return None
-        _, (order,), *position = inner.__reduce__()
+        reduced: Any = inner.__reduce__()
+        _, (order,), *position = reduced
         if position != [self.batches * size]:
             return None
         return list(order[position[0] - size:position[0]])

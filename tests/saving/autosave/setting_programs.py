@@ -1,0 +1,351 @@
+"""Programs whose set-up is edited while they are saved. `<<old|new|newer>>` has a text for each version."""
+
+import re
+from dataclasses import dataclass
+
+REFUSED = "refused"
+
+
+@dataclass
+class Case:
+    text: str
+    result: str  # an expression that holds at the end, or REFUSED
+    lines: list[str] | None = None  # the names in the plan
+    codes: str = ""  # of notes in the plan, without "setting-"
+    has_control: bool = True
+
+
+def version_of(text, version):
+    return re.sub("<<(.*?)>>", lambda found: found[1].split("|")[:version + 1][-1], text)
+
+
+def epochs(set_up, value):
+    return f"{set_up}\nlog = []\nfor epoch in range(4):\n    log.append({value})\n    save_if(epoch == 1)\n"
+
+
+def holder(set_up, value, name=None):
+    return Case(epochs(set_up, value), "log == [1, 1, 2, 2]", [name or value])
+
+
+def batching(loop, set_up="data = list(range(100, 112))\nsize = <<4|2>>"):
+    return f"{set_up}\nlog = []\nfor epoch in range(2):\n    {loop}\n        save_if(len(log) == 1)\n"
+
+
+HALVED = "list(map(len, log)) == [4] + [2] * 10 and sum(log, []) == data * 2"
+CALLBACKS = """
+class Count:
+    def __init__(self, model, name): self.model, self.name, self.calls = model, name, 0
+    def __call__(self):
+        self.calls += 1
+        return self.name, self.calls, self.model["steps"]
+model = {"steps": 0}
+"""
+CALLING = "model.update(steps=epoch) or [each() for each in callbacks]"
+FILES = "import random\nfiles = [f'f{n}' for n in range(20) if n != <<-1|%d>>]\n"
+
+PLAIN = {
+    "unedited": Case(epochs("import re, threading\nheld = re.compile('a'), threading.Lock(), {1, 2}", "1"),
+                     "log == [1] * 4", []),
+    "class": holder("class CFG:\n    size = <<1|2>>", "CFG.size"),
+    "slots": holder("import dataclasses\n@dataclasses.dataclass(frozen=True, slots=True)\n"
+                    "class C:\n    n: int\nc = C(<<1|2>>)", "c.n"),
+    "argparse": holder("import argparse\np = argparse.ArgumentParser()\np.add_argument('-n', default=<<1|2>>)\n"
+                       "args = p.parse_args([])", "args.n"),
+    "closure": holder("def make(n):\n    return lambda: n\nf = make(<<1|2>>)", "f()", "f.n"),
+    "partial": holder("import functools\nf = functools.partial(max, <<1|2>>)", "f(0)", "f.args"),
+    "tuple": holder("pair = ([], ({}, <<1|2>>))", "pair[1][1]"),
+    "added-key": holder("c = {<<|'n': 2>>}", "c.get('n', 1)", "c['n']"),
+    "removed-key": holder("c = {<<'n': 1|>>}", "c.get('n', 2)", "c['n']"),
+    "other-object": holder("a = {'n': 1}\nb = {'n': 2}\nc = {'use': <<a|b>>}", "c['use']['n'] * a['n']",
+                           "c['use']"),
+    "other-object-first": Case(epochs("both = [{'n': 1}, {'n': 2}]\nuse = both[<<0|1>>]", "use['n']"),
+                               "log == [1, 1, 2, 2] and both == [{'n': 1}, {'n': 2}] and use is both[1]"),
+    "secret": Case(epochs("c = {'password': <<''|'hunter2'>>}", "len(c['password'])"), "log[-1] == 7"),
+    "no-effect": Case(epochs("seed = <<1|2>>", "0"), "seed == 2", ["seed"], "not-read"),
+    "callback-added": Case(epochs(CALLBACKS + "callbacks = [<<|Count(model, 'new'), >>Count(model, 'old')]",
+                                  CALLING),
+                           "log[-1] == [('new', 2, 3), ('old', 4, 3)] and type(callbacks[0]) is Count",
+                           ["callbacks"]),
+    "callback-removed": Case(epochs(CALLBACKS + "callbacks = [<<lambda: 0, |>>Count(model, <<'a'|'b'>>)]",
+                                    CALLING),
+                             "log[-1] == [('b', 4, 3)]"),
+    "counter-kept": Case("n = <<0|50>>\nfor epoch in range(4):\n    n += 1\n    save_if(epoch == 1)",
+                         "n == 4", ["n"], "kept"),
+    "decayed-rate": Case("lr = <<8.0|4.0>>\nfor epoch in range(4):\n    lr /= 2\n    save_if(epoch == 1)",
+                         "lr == 0.25", ["lr"], "rate-scaled"),
+    "epochs": Case("n = <<3|5|6>>\nlog = []\nfor i, epoch in enumerate(range(1, n + 1)):\n"
+                   "    log.append(i + epoch)\n    save_if(i in (1, 3))", "log == [1, 3, 5, 7, 9, 11]", ["n"]),
+    "parameter": Case("""
+def one_epoch(scale):
+    double = 2 * scale
+    table = [scale for _ in "a"]
+    for step in range(2):
+        log.append((double, table[0]))
+        save_if(len(log) == 1)
+def main():
+    options = {"scale": <<1|5>>}
+    for epoch in range(2):
+        one_epoch(**options)
+log = []
+main()""", "log == [(2, 1), (10, 1), (10, 5), (10, 5)]", ["options['scale']", "table"], "stale"),
+    "built-by-function": Case(batching("table = build()\n    for step in 'ab':\n        log.append(table[0])",
+                                       "size = <<4|2>>\ndef build():\n    return [size]"),
+                              "log == [4, 4, 2, 2]", ["size", "table"], "stale"),
+    "stepped-range": Case(batching("for i in range(0, len(data), size):\n        log.append(data[i:i + size])"),
+                          HALVED),
+    "numbered-batches": Case(batching("count = len(data) // size\n    for b in range(count):\n"
+                                      "        start = b * size\n        log.append(data[start:start + size])"),
+                             HALVED),
+    "numbered-uneven": Case(batching("for b in range(12 // size):\n        log.append(data[b * size:][:size])",
+                                     "data = [0] * 12\nsize = <<4|3>>"), REFUSED, codes="position-unknown"),
+    "generator": Case("def batches(rows, n):\n    for i in range(0, len(rows), n):\n"
+                      "        yield rows[i:i + n]\n"
+                      + batching("for _, batch in enumerate(batches(data, size)):\n        log.append(batch)"),
+                      HALVED),
+    "own-loader": Case(batching("for batch in loader:\n        log.append(batch)", """
+class Loader:
+    def __iter__(self):
+        for i in range(0, len(data), self.size):
+            yield data[i:i + self.size]
+data = list(range(100, 112))
+loader = Loader()
+loader.size = <<4|2>>"""), HALVED),
+    "deleted-under-zip": Case(FILES % 2 + "labels = [int(name[1:]) // 10 for name in files]\nlog = []\n"
+                              "for pair in zip(files, labels):\n    log.append(pair)\n"
+                              "    save_if(len(log) == 5)",
+                              "log == [(f'f{n}', n // 10) for n in range(20)]", codes="items-go-on"),
+    "deleted-ambiguous": Case("for n, item in enumerate([0] * <<9|8>>):\n    save_if(n == 3)", REFUSED),
+    "deleted-shuffled": Case(batching("random.Random(1).shuffle(files)\n    for name in files:\n"
+                                      "        log.append(name)", FILES % 7),
+                             "sorted(log) == sorted(files * 2) and len(files) == 19", codes="keeps-order"),
+    "deleted-permutation": Case(batching(
+        "order = random.Random(1).sample(range(len(files)), len(files))\n"
+        "    for i in range(0, len(files), 4):\n"
+        "        log.append([files[n] for n in order[i:i + 4]])", FILES % 4),
+        "'f4' in log[0] and sorted(sum(log, [])) == sorted(files * 2 + ['f4'])"),
+    "split-moves": Case(epochs(FILES % -1 + "train, test = files[:<<15|12>>], files[<<15|12>>:]", "len(train)"),
+                        REFUSED, codes="moves-split"),
+    "split-kept": Case(epochs(FILES % 0 + "mixed = random.Random(1).sample(files, len(files))\n"
+                              "train, test = mixed[8:], mixed[:8]", "(set(train), set(test))"),
+                       "log[-1] == (log[0][0] - {'f0'}, log[0][1]) != log[0]", codes="keeps-split"),
+    "without-control": Case(epochs("data = [<<1|2>>] * 20\nweights = [0]\ndef step(w):\n    w[0] += data[0]",
+                                   "step(weights)"), "weights == [6] and len(log) == 4", codes="undecided",
+                            has_control=False),
+}
+
+IMPORTS = """
+import torch
+from torch import nn
+from torch.optim import lr_scheduler as schedules
+from torch.utils.data import *
+from tqdm import tqdm
+torch.manual_seed(0)
+data = list(range(100, 126))
+def seeded(): return torch.Generator().manual_seed(1)
+def order(): return [int(n) for n in DataLoader(range(100, 126), shuffle=True, generator=seeded())]
+"""
+
+
+def loading(set_up, when="len(log) == 2"):
+    return f"""{IMPORTS}{set_up}
+log = []
+for epoch in tqdm(range(2), disable=True):
+    for step, (batch, _) in enumerate(zip(tqdm(loader, disable=True), range(99))):
+        log.append([int(n) for n in batch])
+        save_if({when})
+"""
+
+
+def training(set_up):
+    return f"""{IMPORTS}model = nn.Sequential(nn.Linear(1, 2), nn.Dropout(0.1))
+{set_up}
+log = []
+for epoch in tqdm(range(4), disable=True):
+    for batch in loader:
+        log.append(optimizer.param_groups[0]["lr"])
+        model(torch.ones(1)).sum().backward()
+        optimizer.step()
+        schedule.step()
+        save_if(len(log) == 2)
+"""
+
+
+SHUFFLED = "loader = DataLoader(data, %s, shuffle=True, generator=seeded())"
+RESIZED = "sum(log, [])[:26] == order() and list(map(len, log)) == [4, 4] + [2] * 22"
+DELETED = "data = [n for n in data if n != <<0|order()[%d]>>]\n"
+SGD = "loader = [0]\noptimizer = torch.optim.SGD(model.parameters(), %s, momentum=0.9)\nschedule = schedules."
+HALVING = "StepLR(optimizer, 1, 0.5)"
+ACCELERATE = "\nfrom accelerate.data_loader import prepare_data_loader\nloader = prepare_data_loader(loader)"
+
+TORCH = {
+    "batch-size": Case(loading("size = <<4|2>>\n" + SHUFFLED % "size"), RESIZED, ["loader.batch_size"],
+                       "pass-goes-on"),
+    "drop-last": Case(loading(SHUFFLED % "<<4|2>>, drop_last=True"), RESIZED),
+    "twice": Case(loading(SHUFFLED % "<<4|3|2>>", "len(log) in (2, 4)"),
+                  "sum(log, [])[:26] == order() and list(map(len, log[:5])) == [4, 4, 3, 3, 2]"),
+    "more-workers": Case(loading(SHUFFLED % "<<4|2>>, num_workers=<<0|1>>"), RESIZED),
+    "no-workers": Case(loading(SHUFFLED % "<<4|2>>, num_workers=<<1|0>>"), RESIZED),
+    "persistent": Case(loading(SHUFFLED % "<<4|2>>, num_workers=1, persistent_workers=True"), RESIZED),
+    "collate": Case(loading("loader = DataLoader(data, 4<<|, collate_fn=lambda rows: rows[:1]>>)"),
+                    "log[1:3] == [[104, 105, 106, 107], [108]]", ["loader.collate_fn"]),
+    "sampler": Case(loading("loader = DataLoader(data, 4, shuffle=<<False|True>>)"),
+                    "sum(log[:7], []) == data != sum(log[7:], [])", ["loader.sampler"], "order-next-pass"),
+    "stream": Case(loading("class Stream(IterableDataset):\n    def __iter__(self):\n        yield from data\n"
+                           "loader = DataLoader(Stream(), <<4|2>>)"),
+                   "sum(log, []) == data * 2 and len(log) == 24"),
+    "corrected": Case(loading("x = torch.arange(26.) * <<1|-1>>\nloader = DataLoader(x[:20], 4)"),
+                      "log[1][0] == 4 and log[2][0] == -8"),
+    "deleted": Case(loading(DELETED % 12 + SHUFFLED % "4"),
+                    "sum(log, [])[:25] == order()[:12] + order()[13:] and len(sum(log, [])) == 50", ["data"]),
+    "deleted-in-split": Case(loading(DELETED % 18 + "train, test = random_split(data, [0.8, 0.2])\n"
+                                     "loader = DataLoader(train, 4, shuffle=True)"),
+                             "set(sum(log, [])).isdisjoint(test) and sorted([*train, *test]) == data",
+                             ["data"], "keeps-split"),
+    "other-split": Case(loading("torch.manual_seed(<<1|2>>)\ntrain, test = random_split(data, [20, 6])\n"
+                                "loader = DataLoader(train)"), REFUSED, codes="moves-split"),
+    "unnamed-loader": Case(IMPORTS + "log = []\nfor batch in DataLoader(data, <<4|2>>, num_workers=<<1|0>>):\n"
+                           "    log.append(batch.tolist())\n    save_if(len(log) == 2)",
+                           "sum(log, []) == data and len(log) == 11"),
+    "loader-of-a-fold": Case(batching("loader = DataLoader(data, batch_size=size)\n    for batch in loader:\n"
+                                      "        log.append(batch.tolist())",
+                                      IMPORTS + "del data[12:]\nsize = <<4|2>>"),
+                             HALVED, ["size"], "pass-goes-on"),
+    "preview": Case(loading(SHUFFLED % "<<4|2>>" + "\nfirst = iter(loader)\nbatch = next(first)"),
+                    "len(log) == 24", ["loader.batch_size"]),
+    "scheduled-rate": Case(training(SGD % "<<8.0|4.0>>" + HALVING), "log == [8, 4, 1, 0.5]",
+                           ["optimizer.param_groups[0]['lr']"], "rate-scaled"),
+    "warm-up": Case(training(SGD % "<<1.0|3.0>>" + "LambdaLR(optimizer, lambda step: step)"),
+                    "log == [0, 1, 6, 9]"),
+    "other-optimizer": Case(training((SGD % "8.0").replace("SGD", "<<SGD|RMSprop>>") + HALVING),
+                            "log == [8, 4, 2, 1] and model[0].weight in optimizer.state", codes="starts-anew"),
+    "one-cycle": Case(training((SGD % "1").replace("[0]", "DataLoader(range(16), <<4|2>>)")
+                               + "OneCycleLR(optimizer, 1, 4 * len(loader))"),
+                      "schedule.last_epoch == 32 and log[-1] < 1e-5", codes="schedule-rescaled"),
+    "more-epochs": Case(training(SGD % "1" + HALVING).replace("range(4)", "range(<<4|6>>)"), "len(log) == 6"),
+    "dropout": Case(training(SGD % "1" + HALVING).replace("0.1", "<<0.1|0.2>>"), "model[1].p == 0.2",
+                    ["model[1].p"]),
+    "shape": Case(training(SGD % "1" + HALVING).replace("(1, 2)", "(1, <<2|3>>)"), REFUSED,
+                  codes="changes-shape"),
+    "structure": Case(training("<<|model.append(nn.Linear(2, 2))>>\n" + SGD % "1" + HALVING), REFUSED,
+                      codes="changes-model"),
+    "accelerate": Case(loading(SHUFFLED % "<<4|2>>" + ACCELERATE), RESIZED, ["loader.batch_size"]),
+}
+
+
+def trainer(options, when="len(log) == 9", callbacks=""):
+    return f"""{IMPORTS}
+import transformers as T
+log, evaluated, rates = [], [], []
+class Net(nn.Linear):
+    def forward(self, x, labels):
+        (log if self.training else evaluated).append(x.tolist())
+        rates.append(trainer.optimizer.param_groups[0]["lr"])
+        save_if({when})
+        return dict(loss=super().forward(x[:, None] / 99).square().mean(), logits=x)
+rows = [dict(x=n, labels=0.0) for n in data[:24]]
+args = T.TrainingArguments("out", **{{**dict(use_cpu=True, save_strategy="no", per_device_train_batch_size=4,
+                                            disable_tqdm=True), **dict({options})}})
+trainer = T.Trainer(Net(1, 1), args, train_dataset=rows, eval_dataset=rows, callbacks=[{callbacks}],
+                    compute_metrics=lambda each: dict(count=len(each.predictions)))
+trainer.train()
+"""
+
+
+def lightning(options="", size="4", rate="0.1", when="self.training and len(log) == 9"):
+    return f"""{IMPORTS}
+import lightning as L
+from lightning.pytorch.callbacks import EarlyStopping
+log, evaluated = [], []
+class Net(L.LightningModule):
+    def __init__(self, rate):
+        super().__init__()
+        self.save_hyperparameters()
+        self.layer = nn.Linear(1, 1)
+    def training_step(self, x):
+        (log if self.training else evaluated).append(x.tolist())
+        save_if({when})
+        return self.layer(x[:, None] / 99).square().mean()
+    def validation_step(self, x): self.log_dict(dict(loss=self.training_step(x), score=1.0))
+    def configure_optimizers(self): return torch.optim.SGD(self.parameters(), self.hparams.rate)
+model = Net({rate})
+loader, validation = DataLoader(data[:24], {size}, shuffle=True), DataLoader(data[:24], {size})
+trainer = L.Trainer(**{{**dict(max_epochs=3, logger=False, enable_checkpointing=False,
+                              enable_progress_bar=False, num_sanity_val_steps=0), **dict({options})}})
+trainer.fit(model, loader, validation)
+"""
+
+
+THREE_EPOCHS = "sorted(sum(log, [])) == sorted(data[:24] * 3)"
+SMALLER = THREE_EPOCHS + " and list(map(len, log)) == [4] * 9 + [2] * 18"
+ENDED = (" and trainer.state.global_step == trainer.state.max_steps"
+         " and trainer.lr_scheduler.get_last_lr()[0] == 0 < rates[-1]")
+
+TRAINERS = {
+    "trainer-unedited": Case(trainer(""), THREE_EPOCHS, []),
+    "trainer-batch": Case(trainer("per_device_train_batch_size=<<4|2>>"), SMALLER + ENDED,
+                          ["args.per_device_train_batch_size"], "steps-rescaled pass-goes-on"),
+    "trainer-accumulation": Case(trainer("per_device_train_batch_size=<<4|2>>, "
+                                         "gradient_accumulation_steps=<<1|2>>"),
+                                 SMALLER + ENDED + " and trainer.state.global_step == 18"),
+    "trainer-within-step": Case(trainer("gradient_accumulation_steps=<<2|3|1>>", "len(log) in (7, 14)"),
+                                THREE_EPOCHS + ENDED),
+    "trainer-max-steps": Case(trainer("per_device_train_batch_size=<<4|2>>, max_steps=24"),
+                              "len(log) == 24" + ENDED),
+    "trainer-epochs": Case(trainer("num_train_epochs=<<2|3>>"), THREE_EPOCHS + ENDED,
+                           ["args.num_train_epochs"]),
+    "trainer-rate": Case(trainer("learning_rate=<<0.1|0.5>>"), "rates[9] == 0.25", ["args.learning_rate"]),
+    "trainer-evaluation": Case(trainer("eval_strategy='epoch', per_device_eval_batch_size=<<7|2>>",
+                                       "len(evaluated) == 1"),
+                               "sum(evaluated, []) == data[:24] * 3 and len(evaluated[1]) == 2 "
+                               "and trainer.state.log_history[0]['eval_count'] == 24"),
+    "trainer-metric": Case(trainer("eval_strategy='epoch', save_strategy='epoch', save_total_limit=<<3|1>>, "
+                                   "metric_for_best_model=<<'f1'|'count'>>", "len(log) == 3",
+                                   "<<|T.EarlyStoppingCallback()>>"),
+                           "trainer.state.best_metric == 24 and len(log) == 12"),
+    "lightning-unedited": Case(lightning(), THREE_EPOCHS, []),
+    "lightning-batch": Case(lightning(size="<<4|2>>"), SMALLER + " and len(evaluated) == 30",
+                            ["loader.batch_size", "validation.batch_size"]),
+    "lightning-evaluation": Case(lightning(size="<<4|2>>", when="len(evaluated) == 2"),
+                                 THREE_EPOCHS + " and sum(evaluated, []) == data[:24] * 3"),
+    "lightning-epochs": Case(lightning("max_epochs=<<2|3>>", rate="<<0.1|0.2>>"),
+                             THREE_EPOCHS + " and trainer.optimizers[0].param_groups[0]['lr'] == 0.2",
+                             ["trainer.max_epochs", "model.hparams['rate']"]),
+    "lightning-monitor": Case(lightning("callbacks=[EarlyStopping(<<'loss'|'score', mode='max'>>)]"),
+                              "trainer.callbacks[0].best_score == 1", codes="best-forgotten"),
+}
+
+
+def keras(backend, options="batch_size=4, epochs=3", rate="1.0", monitor="'val_loss'"):
+    """Each sample lowers its own weight by the rate, so the weights count what was trained on."""
+    return f"""
+import os
+os.environ["KERAS_BACKEND"] = {backend!r}
+import keras, numpy
+log = []
+class Cue(keras.callbacks.Callback):
+    def on_train_batch_begin(self, batch, logs=None):
+        log.append(batch)
+        save_if(len(log) == 9)
+class Total(keras.losses.Loss):
+    def call(self, true, predicted): return predicted
+x = numpy.eye(24, dtype="float32")
+model = keras.Sequential([keras.layers.Dense(1, use_bias=False, kernel_initializer="zeros")])
+model.compile(keras.optimizers.SGD({rate}), Total(reduction="sum"))
+stopper = keras.callbacks.EarlyStopping({monitor})
+model.fit(x, x[:, :1], validation_data=(x, x[:, :1]), callbacks=[Cue(), stopper], verbose=0, {options})
+weights = sorted(model.get_weights()[0][:, 0].tolist())
+"""
+
+
+def keras_cases(backend):
+    return {
+        f"{backend}-batch": Case(keras(backend, "batch_size=<<4|2>>, epochs=3"),
+                                 "weights == [-3] * 24 and len(log) == 27", ["batch_size"], "pass-goes-on"),
+        f"{backend}-rate": Case(keras(backend, "batch_size=4, epochs=<<2|3>>", "<<1.0|2.0>>",
+                                      "<<'val_loss'|'loss'>>"),
+                                "weights == [-5] * 12 + [-4] * 12",
+                                ["epochs", "model.optimizer.learning_rate", "stopper.monitor"]),
+    }
+
+
+KERAS = keras_cases("torch") | keras_cases("jax")

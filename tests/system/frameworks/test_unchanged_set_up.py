@@ -1,0 +1,55 @@
+"""Running the set-up of any framework scenario again finds no setting but the one that was edited."""
+
+import json
+import os
+import shutil
+import signal
+
+import pytest
+import upload_mock
+from cli import Cli
+from keras_runs import KERAS
+from lightning_runs import LIGHTNING
+from long_cells import install_cues
+from matrix import FOR_KERNELS, HERE, IMPORTS, PYTHON, SETTINGS, search_path
+from trainer_runs import TRAINER
+
+CUES = """
+import autosave_cues
+steps = []
+def cue(point):
+    if point == "step":
+        steps.append(point)
+        autosave_cues.kill_if(autosave_cues.service._active.execution.where is not None)
+        if len(steps) >= 3:
+            autosave_cues.save_now()
+"""
+RUNS = [pytest.param(framework, run, id=f"{framework.name}-{run.name}")
+        for framework in (KERAS, LIGHTNING, TRAINER) for run in framework.runs if not run.refusal]
+
+
+@pytest.fixture
+def cli():
+    made = Cli()
+    with upload_mock.receiving() as uploads:
+        made.env.update(SETTINGS, SERVICE_URL=uploads.url, HF_ENDPOINT=uploads.url, REITOS_PYTHON=PYTHON,
+                        FRAMEWORK_PLAN="absent", REITOS_STATE_AUTOSAVE="1000000")
+        yield made
+    made.close()
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(("framework", "run"), RUNS)
+def test_plan_has_no_noise(cli, framework, run):
+    libraries = install_cues(cli.home)
+    for name in FOR_KERNELS:
+        shutil.copy(HERE / name, libraries)
+    cli.env["PYTHONPATH"] = os.pathsep.join([libraries, *search_path(run.overlay or framework.overlay)])
+    text = "\n".join([IMPORTS, CUES, framework.setup, run.code, framework.training])
+    script = cli.work / "train.py"
+    script.write_text(f"witness = list('a')\n{text}")  # its line shows that the set-up has run
+    cli("run", "train.py", "--resume", rc=-signal.SIGKILL)
+    script.write_text(f"witness = list('b')\n{text}")
+    changes = json.loads(cli("run", "train.py", "--resume", "--dry-run", "--json").out)["changes"]
+    assert [change["name"] for change in changes if change["kind"] != "code"] == ["witness"], changes
