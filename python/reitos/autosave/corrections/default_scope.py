@@ -16,8 +16,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from reitos.autosave.corrections import edits
+from reitos.state.frames import NotResumable
 from reitos.state.frames.syntax import walk_scope
-from reitos.wording.messages import message
+from reitos.wording.messages import message, reason_of
 
 
 class Gone(Exception):
@@ -76,6 +77,26 @@ def require_same_values(expression: ast.expr, function: ast.stmt | ast.expr, sco
     assigned = _bound_by(node for node in nodes if isinstance(node, ast.Name) and node.lineno > end)
     if names := _read_by(expression) & assigned:
         raise Gone(message("default-reads-reassigned-variable", name=min(names)))
+
+
+def _defaults_in(definition: ast.AST) -> list[ast.expr]:
+    """Returns the defaults of a function, or of the methods of a class."""
+    if isinstance(definition, ast.ClassDef):
+        return [default for member in definition.body for default in _defaults_in(member)]
+    if isinstance(definition, ast.FunctionDef):
+        return list(filter(None, [*definition.args.defaults, *definition.args.kw_defaults]))
+    return []
+
+
+def require_same_globals(new: ast.stmt, old: ast.AST | None, module: ast.AST) -> None:
+    """Raises NotResumable if running a top-level definition now would give an edited default a later value."""
+    unedited = set(map(ast.dump, _defaults_in(old))) if old else set()
+    try:
+        for default in _defaults_in(new):
+            if ast.dump(default) not in unedited:
+                require_same_values(default, new, module)
+    except Gone as gone:
+        raise NotResumable(reason_of(gone)) from None
 
 
 def reads_loop_variable(expression: ast.expr, around: list[ast.AST]) -> bool:

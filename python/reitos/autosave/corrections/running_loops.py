@@ -72,7 +72,7 @@ def frames_of(position: Position, source: str, host: Host) -> list[SavedFrame]:
         else:
             tree = host.transform_tree(ast.parse(host.to_python(source)))
         frames.append(SavedFrame(TOP_LEVEL, "", Body(tree.body), level["point"], level["stack"], namespace))
-        call = frames[-1].path[-1]
+        call = getattr(frames[-1].path[-1], "value", frames[-1].path[-1])
         if isinstance(call, ast.Call) and call.args:  # if it is a magic, this is the next level's source
             source = str(getattr(call.args[-1], "value", ""))
     for saved in position["functions"]:

@@ -15,7 +15,7 @@ import warnings
 from dataclasses import dataclass
 from typing import Any
 
-from reitos.autosave.corrections import compiled, edits, frames, redefinitions
+from reitos.autosave.corrections import compiled, default_scope, edits, frames, redefinitions
 from reitos.autosave.corrections.passed_lines import FrameEdit
 from reitos.autosave.corrections.plan import ABSENT, Plan
 from reitos.autosave.corrections.redefinitions import Redefinitions
@@ -132,6 +132,7 @@ class Correction:
             if self._must_run(definition.old, definition.new):
                 to_run[definition.new] = definition.old
         for statement in sorted(to_run, key=lambda node: node.lineno):
+            default_scope.require_same_globals(statement, to_run[statement], self._new.tree)
             self._run(statement, to_run[statement])
         return new_point
 
